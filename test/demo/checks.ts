@@ -30,7 +30,7 @@ export async function withServers<T>(guests: readonly Guest[], use: () => Promis
 export async function tcpFrom(from: Guest, to: Guest): Promise<Outcome> {
   const source = await connectTcp(from.namespace, to.address, PORT);
   if (source === null) return { reached: false, text: 'NO CONNECTION' };
-  if (source !== from.address) return { reached: false, text: `came as ${source}` };
+  if (source !== from.address) return { reached: false, text: `source was ${source}` };
   return { reached: true, text: 'own address' };
 }
 

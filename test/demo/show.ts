@@ -60,7 +60,7 @@ export async function show(stage: Stage, options: ShowOptions): Promise<Showing>
 }
 
 async function startHosts(stage: Stage, lab: Lab, docker: boolean): Promise<readonly Agent[]> {
-  stage.say('Four hosts: a, b and c on one L2, d behind a router');
+  stage.say('Four hosts: a, b and c on one LAN, d behind a router');
   const { a, b, c, d } = await fourHosts(lab);
   mkdirSync(join(lab.directory, 'bin'));
   symlinkSync(executable(), join(lab.directory, 'bin', 'tsflannel'));
@@ -74,7 +74,7 @@ async function startCluster(stage: Stage, agents: readonly Agent[]): Promise<voi
   const [first, ...others] = agents;
   if (first === undefined) throw new Error('the demo has hosts');
   const voters = agents.slice(0, 3).map(({ host }) => host.address);
-  stage.say('One command makes the cluster');
+  stage.say('One command creates the cluster');
   const printed = await startAgent(
     stage,
     first,
@@ -82,14 +82,14 @@ async function startCluster(stage: Stage, agents: readonly Agent[]): Promise<voi
     /tsflannel join .*\n/,
   );
   const [, joinLine = ''] = /tsflannel (join .*)/.exec(printed) ?? [];
-  stage.say('One line joins a host: the one that init printed');
+  stage.say('Each host joins with the command that init printed');
   for (const agent of others)
     await startAgent(stage, agent, joinLine.trim().split(/\s+/), /^written .*subnet\.env\n/m);
   await until('three voters', async () => (await first.status()).raft.voters === 3);
   await routed(agents);
   stage.say('The cluster');
   for (const command of ['status', 'members', 'leases']) await typeCommand(stage, first, command);
-  stage.say('What Docker gets');
+  stage.say('The options for Docker');
   for (const { host, subnetFile } of agents) await type(stage, host, ['cat', subnetFile]);
 }
 
@@ -174,9 +174,9 @@ async function showPaths(stage: Stage, agents: readonly Agent[], guests: readonl
   const [a, b, , d] = guests;
   const [first] = agents;
   if (a === undefined || b === undefined || d === undefined || first === undefined) return;
-  stage.say('The way from container to container on one L2: gateway, other host, container');
+  stage.say('The path between containers on one LAN: gateway, other host, container');
   await typeInside(stage, a, ['traceroute', '-n', '-q', '1', b.address]);
-  stage.say('And to the host behind the router, through flannel.1');
+  stage.say('The path to the host behind the router, through flannel.1');
   await typeInside(stage, a, ['traceroute', '-n', '-q', '1', d.address]);
   stage.say('The routes of host a');
   await typeCommand(stage, first, 'routes');
@@ -230,6 +230,6 @@ function keep(stage: Stage, lab: Lab): void {
   writeFileSync(remove, `#!/bin/sh\nexec ${process.execPath} ${demo} --remove ${directory}\n`);
   for (const script of [enter, remove]) chmodSync(script, 0o755);
   lab.keep();
-  stage.say('The hosts stay. To enter one, and to remove them all:');
+  stage.say('The hosts keep running. To enter one, or to remove them all:');
   stage.table([[`${enter} a tsflannel status`], [`${enter} b`], [remove]]);
 }

@@ -36,7 +36,7 @@ export const METRICS = {
 
   raftRunning: gauge(
     'tsflannel_raft_running',
-    '1 while the replica of this host runs; 0 with a damaged database.',
+    '1 while the Raft replica of this host is running; 0 if its database is damaged.',
   ),
   raftRole: gauge(
     'tsflannel_raft_role',
@@ -57,16 +57,13 @@ export const METRICS = {
     'Replicas in the Raft configuration, by role: voter or learner.',
     'role',
   ),
-  raftMissing: gauge('tsflannel_raft_missing_voters', 'Voters that this replica has no contact with.'),
+  raftMissing: gauge('tsflannel_raft_missing_voters', 'Voters that are unreachable from this replica.'),
   raftPeerLag: gauge(
     'tsflannel_raft_peer_lag_entries',
     'Log entries that a peer does not have yet. Only on the leader.',
     ...PEER,
   ),
-  raftLeaderChanges: counter(
-    'tsflannel_raft_leader_changes_total',
-    'Times that this replica learned of a new leader.',
-  ),
+  raftLeaderChanges: counter('tsflannel_raft_leader_changes_total', 'Leader changes seen by this replica.'),
   raftProposals: counter(
     'tsflannel_raft_proposals_total',
     'Commands proposed to this replica, successful or not.',
@@ -81,7 +78,7 @@ export const METRICS = {
   ),
   raftSnapshots: counter(
     'tsflannel_raft_snapshots_total',
-    'Snapshots of the state, by origin: made here, or installed from the leader.',
+    'State snapshots, by origin: created locally, or installed from the leader.',
     'origin',
   ),
   raftBytes: counter(
@@ -101,7 +98,7 @@ export const METRICS = {
   leaseHeld: gauge('tsflannel_lease_held', '1 while this host has a lease.'),
   backupAge: gauge(
     'tsflannel_backup_age_seconds',
-    'Time since this agent last backed up the cluster state, or found it backed up.',
+    'Time since this agent last wrote or verified a backup of the cluster state.',
   ),
 
   paths: gauge(
@@ -116,10 +113,10 @@ export const METRICS = {
     'state',
   ),
   pathRtt: gauge('tsflannel_path_rtt_seconds', 'Round-trip time of probes on the path in use.', ...PEER),
-  pathLoss: gauge('tsflannel_path_loss_ratio', 'Share of lost probes on the path in use, 0 to 1.', ...PEER),
+  pathLoss: gauge('tsflannel_path_loss_ratio', 'Probe loss ratio on the path in use, 0 to 1.', ...PEER),
   pathSwitches: counter(
     'tsflannel_path_switches_total',
-    'Times that the packets of a peer changed to another path.',
+    'Times that traffic to a peer switched to another path.',
   ),
   probesSent: counter(
     'tsflannel_probes_sent_total',
@@ -128,18 +125,18 @@ export const METRICS = {
   ),
   probesAnswered: counter(
     'tsflannel_probes_answered_total',
-    'Probes answered in time, by path: direct, vxlan or wireguard.',
+    'Probe replies received in time, by path: direct, vxlan or wireguard.',
     'path',
   ),
 
   routes: gauge(
     'tsflannel_routes',
-    'Routes to peers, by state: desired, installed, or foreign, where a route of another program is used.',
+    'Routes to peers, by state: desired, installed, or foreign (installed by another program).',
     'state',
   ),
   passes: summary(
     'tsflannel_reconciler_pass_duration_seconds',
-    'Duration of a check of routes and devices, repairs included.',
+    'Duration of route and device reconciliation, including repairs.',
   ),
   repairs: counter(
     'tsflannel_reconciler_repairs_total',
@@ -148,15 +145,15 @@ export const METRICS = {
   ),
   firewallPasses: summary(
     'tsflannel_firewall_pass_duration_seconds',
-    'Duration of a check of the firewall, changes included.',
+    'Duration of firewall reconciliation, including changes.',
   ),
   firewallRepairs: counter(
     'tsflannel_firewall_repairs_total',
-    'Checks that repaired rules or settings that another program had changed.',
+    'Reconciliations that repaired firewall rules or settings changed by another program.',
   ),
   questions: counter(
     'tsflannel_dns_questions_total',
-    'DNS queries that reached the agent: answered by it, or passed on to their resolver.',
+    'DNS queries that reached the agent, by outcome: answered locally, or forwarded to the original resolver.',
     'result',
   ),
 

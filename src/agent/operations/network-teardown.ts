@@ -28,7 +28,8 @@ export async function removeDockerNetworks(
       if (labels[LABELS.network] === undefined) continue;
       if (containers.length > 0) {
         stays.push(
-          `Docker network ${name} stays, because containers use it: ${shortList(containers, NAMED_MAX)}. Remove them, then run "docker network rm ${name}".`,
+          `Kept the Docker network ${name}, which containers still use: ` +
+            `${shortList(containers, NAMED_MAX)}. Remove them, then run "docker network rm ${name}".`,
         );
         continue;
       }

@@ -14,7 +14,7 @@ export function requireOneOwner(name: string, owners: readonly Owner[]): void {
   const fail = (text: string, choices: ReadonlySet<string>, fix: string): never => {
     const list = shortList([...choices].sort(), 5);
     throw new TsflannelError(
-      userError('name-ambiguous', EXIT.usage, `${text} are called ${name}: ${list}.`, fix),
+      userError('name-ambiguous', EXIT.usage, `${text} are named ${name}: ${list}.`, fix),
     );
   };
   const networks = new Set(owners.map(({ network }) => network ?? NETWORK_NAME));
@@ -30,7 +30,7 @@ export function requireOneOwner(name: string, owners: readonly Owner[]): void {
     );
   if (projects.size > 1)
     fail(
-      'Containers of several Compose projects',
+      'Containers in several Compose projects',
       projects,
       `Use the full container name; "tsflannel names ${name}" lists them.`,
     );

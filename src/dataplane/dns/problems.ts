@@ -80,7 +80,7 @@ function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): 
         .filter(
           (holder) => isVisible(client, holder) && meant?.includes(holder.container?.names[0]) === false,
         )
-        .map(({ container }) => `"${name}" can lead ${client.name} to ${container?.names[0]}`);
+        .map(({ container }) => `"${name}" may resolve to ${container?.names[0]} for ${client.name}`);
     }),
   );
   return problemIf(conflicts, (conflicts) => problem('names-network-conflict', { conflicts }));
