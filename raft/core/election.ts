@@ -14,7 +14,7 @@ export interface Voter {
   /** The candidate that this replica voted for in `term`. */
   readonly vote: ReplicaId | null;
   readonly last: EntryId;
-  /** True on the leader, and on a replica that heard the leader of `term` within the minimum election timeout. */
+  /** True on the leader, and on a replica that heard from the leader of `term` within the minimum election timeout. */
   readonly leaderIsAlive: boolean;
   /**
    * Whether this replica may vote. False for a while after a restart, so that peers have time to report if this

@@ -33,7 +33,7 @@ export interface RaftOptions {
    * and a busy leader sends larger requests instead of more. For clusters with hundreds of learners; off by default.
    */
   readonly batchesForLearners?: boolean;
-  /** Lower end of the election timeout. A follower that heard its leader within this time refuses votes. */
+  /** Lower end of the election timeout. A follower that heard from its leader within this time refuses votes. */
   readonly electionTimeoutMsMin: number;
   /** Upper end of the election timeout. A leader that no quorum answers for this long steps down. */
   readonly electionTimeoutMsMax: number;

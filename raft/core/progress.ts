@@ -236,7 +236,7 @@ export class Progress {
     this.#retransmitAt = Number.POSITIVE_INFINITY;
   }
 
-  /** Stops sending to a silent peer. Its next heartbeat answer resumes sending. */
+  /** Stops sending to an unresponsive peer. Its next heartbeat answer resumes sending. */
   pause(): void {
     this.#probe(this.#resumeFrom, true);
   }

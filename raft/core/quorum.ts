@@ -18,7 +18,7 @@ function majority(size: number): number {
 
 /**
  * The highest value that a quorum has reached. For match indexes this is the index that may be committed; for times of
- * contact it is the last time at which a quorum was heard.
+ * contact it is the last time at which a quorum was heard from.
  */
 export function quorumReached<T extends number>(
   configuration: Configuration,

@@ -45,7 +45,7 @@ export interface RaftInit {
 export interface FollowerRole {
   readonly kind: 'follower';
   readonly leader: ReplicaId | null;
-  /** When `leader` was last heard. */
+  /** When `leader` was last heard from. */
   heardAt: number;
   readonly timeoutMs: number;
   electionAt: number;
@@ -196,7 +196,7 @@ export class ReplicaState {
     return this.role.kind === 'follower' && !this.isVoter ? 'learner' : this.role.kind;
   }
 
-  /** True if this replica leads or heard its leader within the minimum election timeout. It then refuses votes. */
+  /** True if this replica leads or heard from its leader within the minimum election timeout. It then refuses votes. */
   get leaderIsAlive(): boolean {
     if (this.role.kind === 'leader') return true;
     if (this.role.kind === 'candidate' || this.role.leader === null) return false;

@@ -51,7 +51,7 @@ export class MembershipChange {
     }
   }
 
-  /** Lets the new voters of `target` catch up as learners. Returns null if the change may go on, else its outcome. */
+  /** Lets the new voters of `target` catch up as learners. Returns null if the change may continue, else its outcome. */
   async #admit(target: Membership): Promise<ConfigurationOutcome | null> {
     const status = this.#status();
     // Not the leader: pass the change on to the core, which refuses it.
@@ -75,7 +75,7 @@ export class MembershipChange {
 
   /**
    * Waits until all `joining` replicas have caught up, and then resolves with null. Resolves early with the id of a
-   * replica that does not answer, or with `lost` when this replica is no longer leader.
+   * replica that does not respond, or with `lost` when this replica is no longer leader.
    */
   async #catchUp(joining: readonly ReplicaId[]): Promise<ReplicaId | 'lost' | null> {
     for (;;) {

@@ -199,7 +199,7 @@ export class RaftNode<Result> implements AsyncDisposable {
 
   /**
    * Changes voters and learners. Resolves when the change is complete. A replica that is to become a voter is a learner
-   * until it has caught up. If it does not answer, the outcome is `invalid` and the membership stays as it was, because a
+   * until it has caught up. If it does not respond, the outcome is `invalid` and the membership stays as it was, because a
    * voter that does not exist could cost the cluster its quorum. Never rejects.
    */
   changeConfiguration(target: Membership): Promise<ConfigurationOutcome> {

@@ -93,7 +93,7 @@ function wait<F>(
   });
 }
 
-/** Resolves with the outcome of a call, or with `lost` if `signal` is aborted first. The call itself goes on. */
+/** Resolves with the outcome of a call, or with `lost` if `signal` is aborted first. The call itself continues. */
 export function lostOnAbort<F>(
   outcome: Promise<F>,
   signal: AbortSignal | undefined,

@@ -81,7 +81,7 @@ export function sha256(data: Uint8Array): Uint8Array {
 }
 
 /**
- * Makes a snapshot from the state machine's pieces. Returns null if `isCancelled` becomes true meanwhile, or if the
+ * Creates a snapshot from the state machine's pieces. Returns null if `isCancelled` becomes true meanwhile, or if the
  * state is larger than any snapshot can be.
  */
 export async function makeSnapshot(

@@ -37,7 +37,7 @@ export class RegisterMachine implements StateMachine<number> {
     this.#digest = state.digest;
   }
 
-  /** Makes a random command. `count` makes all commands of a run different. */
+  /** Creates a random command. `count` makes all commands of a run different. */
   static command(random: Random, count: number): Uint8Array {
     const bytes = Buffer.alloc(1 + random.integer(4, 64));
     bytes.writeUInt8(random.integer(0, REGISTERS - 1));

@@ -420,7 +420,7 @@ export class SimulatedReplica {
     this.#makeSnapshot(life, life.core.snapshotMeta(), pieces, []);
   }
 
-  /** Makes a snapshot one piece at a time, so that other events happen in between. */
+  /** Creates a snapshot one piece at a time, so that other events happen in between. */
   #makeSnapshot(
     life: Incarnation,
     meta: SnapshotMeta,

@@ -97,8 +97,8 @@ export class DatagramPath {
   }
 
   /**
-   * Returns true if the path has just become blocked. `heardMs` is when the peer was last heard, by datagram or stream.
-   * A peer that has been completely silent may be down, so its path does not count as blocked.
+   * Returns true if the path has just become blocked. `heardMs` is when the peer was last heard from, by datagram or stream.
+   * A peer that has sent nothing at all may be down, so its path does not count as blocked.
    */
   tick(nowMs: number, heardMs: number): boolean {
     if (this.#state === 'blocked' || this.#unanswered === null) return false;

@@ -547,7 +547,7 @@ export class PeerTransport implements Transport {
 
   #planTick(): void {
     // After the event loop was blocked, timers run before sockets are read. `setImmediate` lets the sockets be read
-    // first, so that no peer is wrongly declared silent.
+    // first, so that no peer is wrongly declared unreachable.
     this.#housekeeping = setTimeout(() => {
       this.#planTick();
       setImmediate(() => this.#tick());

@@ -30,7 +30,7 @@ const DAY_MS = 24 * 60 * 60_000;
 const KEPT = 24;
 const INDEX_DIGITS = 12;
 
-/** The part of this host's replica from which backups are made. */
+/** The part of this host's replica from which backups are created. */
 export interface BackupSource {
   readonly state: ClusterState | null;
   readonly clusterTime: ClusterTime;
@@ -80,7 +80,7 @@ export class Backups implements AsyncDisposable {
     return Number.isFinite(this.#savedAtMs) ? performance.now() - this.#savedAtMs : null;
   }
 
-  /** Makes a backup now. Resolves even if the backup cannot be written; `problem` then has the reason. */
+  /** Creates a backup now. Resolves even if the backup cannot be written; `problem` then has the reason. */
   take(): Promise<void> {
     return this.#worker.finish();
   }

@@ -95,7 +95,7 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   };
 }
 
-/** Makes a token for a cluster whose `init` was interrupted before it showed the first one. */
+/** Creates a token for a cluster whose `init` was interrupted before it showed the first one. */
 async function anotherToken({ replica, membership }: Agent): Promise<NewToken> {
   if (replica === null) throw new TsflannelError(alreadyMember(membership.clusterId));
   const token = newToken();

@@ -56,7 +56,7 @@ export type Member = ReturnType<typeof member>;
 /** The status that another host reports of itself. */
 export const hostAnswer = looseObject({
   status: nullable(status),
-  /** Why there is no status. `silent`: the host does not answer. `old`: its version does not know the request. */
+  /** Why there is no status. `silent`: the host does not respond. `old`: its version does not know the request. */
   reason: nullable(oneOf('silent', 'old')),
 });
 export type HostAnswer = ReturnType<typeof hostAnswer>;

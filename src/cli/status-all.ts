@@ -106,7 +106,7 @@ function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
   ];
 }
 
-/** A host's subnet, from its own status or, if it does not answer, from that of another host. */
+/** A host's subnet, from its own status or, if it does not respond, from that of another host. */
 function subnetOf({ id, status }: Host, hosts: readonly Host[]): string | null {
   const seen = hosts.flatMap((host) => host.status?.peers.find((peer) => peer.id === id) ?? []);
   const lease = status?.lease ?? seen[0];

@@ -7,7 +7,7 @@ import { parseAddressList } from '../config/user-input.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { withoutSecret } from './format.ts';
 
-/** Makes a usage error. Without a `fix`, the user is told to read the help of the command. */
+/** Creates a usage error. Without a `fix`, the user is told to read the help of the command. */
 export function usageError(text: string, fix = ''): TsflannelError {
   return new TsflannelError(userError('usage', EXIT.usage, text, fix));
 }

@@ -2,7 +2,7 @@
  * The lease of this host. `init` and `join` make a single request for it, so that the user sees a refusal immediately.
  * From then on a LeaseHolder renews the lease, keeps the cluster's record of this host up to date, and requests a new
  * lease if the lease is lost or no longer fits. The holder retries for as long as the agent runs: meanwhile the data
- * plane goes on with the last lease, and in a full network a subnet may become free.
+ * plane continues with the last lease, and in a full network a subnet may become free.
  */
 import { randomUUID } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';

@@ -5,7 +5,7 @@ import { isOfCluster } from './certificates/credentials.ts';
 import type { Membership } from './cluster-file.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer } from './rpc.ts';
 
-/** Asks a host which cluster it is in; null if it does not answer, or `verify` rejects its key. */
+/** Asks a host which cluster it is in; null if it does not respond, or `verify` rejects its key. */
 export async function probe(
   endpoint: Endpoint,
   verify: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean,

@@ -285,7 +285,7 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * Records that `init` has probed the hosts in `--peers` once and goes on. From now on this host answers probes with
+   * Records that `init` has probed the hosts in `--peers` once and continues. From now on this host answers probes with
    * the state `founding`.
    */
   decideFounding(): void {

@@ -129,7 +129,7 @@ const ANSWERS = {
   probe: {
     /**
      * `initialising`: the host's `init` is probing the hosts in `peers` for the first time. `founding`: that probe
-     * found no conflict and `init` goes on. `member`: the host is in a cluster.
+     * found no conflict and `init` continues. `member`: the host is in a cluster.
      */
     state: oneOf('initialising', 'founding', 'member'),
     clusterId: textUpTo(64),

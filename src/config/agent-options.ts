@@ -220,7 +220,7 @@ class OptionReader {
   }
 }
 
-/** Makes a valid member name from a host name, which on Linux can be any text: `Büro 1` becomes `Buro-1`. */
+/** Creates a valid member name from a host name, which on Linux can be any text: `Büro 1` becomes `Buro-1`. */
 function nameOfHost(hostName: string): string {
   const plain = hostName
     .normalize('NFKD')

@@ -59,7 +59,7 @@ export interface DataPlaneOptions {
   readonly openProbeSocket?: OpenProbeSocket;
 }
 
-/** Counts the passes over the firewall, their time, and the passes that restored rules which somebody had removed. */
+/** Counts the passes over the firewall, their time, and the passes that restored rules which another program had removed. */
 export interface FirewallCounters {
   passes: number;
   seconds: number;
@@ -347,7 +347,7 @@ export class DataPlane implements AsyncDisposable {
 
   /**
    * Looks for a cause on this host when a peer stops responding to probes: our MAC filter may be dropping its packets, or
-   * somebody may have changed the WireGuard settings, which causes no kernel event.
+   * another program may have changed the WireGuard settings, which causes no kernel event.
    */
   #checkUnresponsivePeers(): void {
     if (this.#macs.setUnresponsive(this.paths.directDead, this.paths.allDead)) this.#firewallWorker.wake();
@@ -433,7 +433,7 @@ export class DataPlane implements AsyncDisposable {
     const counters = this.firewallCounters;
     counters.passes += 1;
     counters.seconds += (performance.now() - startedMs) / 1000;
-    // Rules that were rewritten for an unchanged configuration are a repair: somebody had removed some.
+    // Rules that were rewritten for an unchanged configuration are a repair: another program had removed some.
     if (wrote && isDeepStrictEqual(config, this.#firewallConfig)) counters.repairs += 1;
     this.#firewallConfig = config;
   }

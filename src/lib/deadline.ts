@@ -26,7 +26,7 @@ export function deadline(ms: number, parent?: AbortSignal): AbortSignal {
   return controller.signal;
 }
 
-/** The value of `work`, or undefined when the signal aborts first. The work itself goes on, and its result is dropped. */
+/** The value of `work`, or undefined when the signal aborts first. The work itself continues, and its result is dropped. */
 export function untilAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   return new Promise((resolve, reject) => {
     const abort = (): void => resolve(undefined);

@@ -73,7 +73,7 @@ export function isOurDevice(link: Link, nodeId: string): boolean {
   return isTunnel(link) && link.alias === aliasOf(nodeId);
 }
 
-/** Whether a device was made by tsflannel on this host, also under an earlier node id. */
+/** Whether a device was created by tsflannel on this host, also under an earlier node id. */
 export function wasMadeByUs(link: Link): boolean {
   return isTunnel(link) && (link.alias?.startsWith(ALIAS_PREFIX) ?? false);
 }

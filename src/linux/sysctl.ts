@@ -1,7 +1,7 @@
 /**
  * The sysctls that containers need to reach other hosts: forwarding, a reverse path filter that is not strict (a path may
  * change on one host first), and marks that are copied from a probe to its answer. Computes the changes, and restores the
- * old values later, unless somebody else has set another value since.
+ * old values later, unless another program has set another value since.
  */
 import { readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';

@@ -38,7 +38,7 @@ export interface NetworkPlan {
   readonly id: string;
   readonly name: string;
   readonly state: 'ready' | 'pending' | 'failed' | 'removing' | 'removed';
-  /** The next change; the plan is made again after it. */
+  /** The next change; the plan is recomputed after it. */
   readonly step?: NetworkStep;
   readonly problems: readonly Problem[];
 }

@@ -92,7 +92,7 @@ export function setInDaemonJson(text: string): readonly string[] | undefined {
   }
 }
 
-/** Whether a daemon.json lets anybody reach published ports by the address of their container. */
+/** Whether a daemon.json lets any host reach published ports by the address of their container. */
 export function routesDirectly(text: string): boolean {
   return /"allow-direct-routing"\s*:\s*true/.test(text);
 }

@@ -39,7 +39,7 @@ export interface HostView {
   readonly name: string;
   readonly address: string | null;
   readonly role: MemberRole | 'leader';
-  /** The host's health. `silent`: the host does not answer. `old`: its version is too old to report its status. */
+  /** The host's health. `silent`: the host does not respond. `old`: its version is too old to report its status. */
   readonly health: Health | 'silent' | 'old';
   readonly version: string | null;
   readonly applied: number | null;

@@ -97,7 +97,7 @@ export async function measureFleet(
   return figures;
 }
 
-/** Makes the hosts of the real agents, and the one that has the addresses of all other learners. */
+/** Creates the hosts of the real agents, and the one that has the addresses of all other learners. */
 async function makeHosts(lab: Lab, size: number): Promise<{ voters: Host[]; further: Host; crowd: Host }> {
   const l2 = await lab.l2('x');
   const addresses = Array.from({ length: size }, (_, place) => addressOf(place));

@@ -1,7 +1,7 @@
 /**
  * The baseline for the cost of an agent: the smallest program that asks of Node and the kernel what any agent must,
  * with none of our logic. `floor.js DIR` does the work of a restart and exits. `floor.js DIR join VOTER...` adds the
- * handshakes, files and firewall transactions of a join. `floor.js DIR idle` goes on to send the packets of an idle voter
+ * handshakes, files and firewall transactions of a join. `floor.js DIR idle` continues to send the packets of an idle voter
  * with two peers.
  */
 const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);

@@ -165,7 +165,7 @@ async function runDocker(host: Host, subnet: string): Promise<void> {
   await host.run(['iptables-nft', '-D', 'DOCKER-USER', '-j', 'RETURN']);
 }
 
-/** Makes the route to a peer's subnet by hand, in the form that the agent gives it (src/dataplane/render.ts). */
+/** Creates the route to a peer's subnet by hand, in the form that the agent gives it (src/dataplane/render.ts). */
 async function route(kind: PathKind, host: Host, own: number, peer: Host, subnet: number): Promise<void> {
   if (kind === 'direct') {
     await host.ip(`route add 10.5.${subnet}.0/24 via ${peer.address} dev eth0 metric 6473`);

@@ -17,7 +17,7 @@ import { engineGuest, type Guest, plainGuest } from './guest.ts';
 import { showNetworks } from './networks.ts';
 import type { Stage } from './stage.ts';
 
-/** The hosts that run a Docker engine if one is installed: two on one L2. */
+/** The hosts that run a Docker engine if one is installed: two on one LAN. */
 const ENGINE_HOSTS = ['a', 'b'];
 
 export interface ShowOptions {

@@ -27,7 +27,7 @@ const PORTS = [80, 81, 8080];
 /** Our nftables table where it holds nothing but an ingress filter. */
 const ingressFilterTable = (family: string, rules: readonly string[]): string =>
   `table ${family} tsflannel { chain forward { type filter hook forward priority filter - 10; policy accept; ${rules.join(' ')} } }`;
-/** The nftables rule that guards a bridge which Docker lets anybody into. */
+/** The nftables rule that guards a bridge which Docker lets any sender into. */
 const bridgeFilter = (name: string): string =>
   `oifname "${name}" iifname != "${name}" ct state new ct status ! dnat drop`;
 
@@ -160,11 +160,11 @@ describe.concurrent.each(ENGINE_CASES)(
   'Docker $which.version, iptables-$iptables, the lease on $network, $families',
   ({ which, iptables, network, families, number }) => {
     const isLegacy = iptables === 'legacy';
-    /** Docker before 28 lets anybody who routes to a container reach its published ports, and in IPv6 all ports. */
+    /** Docker before 28 lets any host that routes to a container reach its published ports, and in IPv6 all ports. */
     const isOld = Number.parseInt(which.version, 10) < 28;
     const hasIpv6 = families !== 'IPv4';
     const hostIpv6 = `2001:db8:1::${number}`;
-    /** The ingress filters that must stay: from 28 on Docker lets anybody into our network. */
+    /** The ingress filters that must stay: from 28 on Docker lets any sender into our network. */
     const guards =
       isOld || network === 'docker0'
         ? []

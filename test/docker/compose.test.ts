@@ -177,7 +177,7 @@ describe.each(variants)(
       await compose('other@b', 'up --detach db');
       expect(await host('b').agent.reports('names-conflict')).toMatchObject({
         severity: 'error',
-        text: expect.stringContaining('"db" can lead project prod to other-db-1'),
+        text: expect.stringContaining('"db" may resolve to other-db-1 for project prod'),
       });
       await Promise.all(['other@b', 'prod@b'].map((owner) => compose(owner, 'down')));
     });

@@ -123,7 +123,7 @@ export async function voters(agents: readonly Agent[], count: number): Promise<v
     });
 }
 
-/** Waits until every agent's `status` is healthy: a host that has just come back is not heard by all at once. */
+/** Waits until every agent's `status` is healthy: a host that has just come back is not connected to all others at once. */
 export async function healthy(agents: readonly Agent[]): Promise<void> {
   for (const agent of agents)
     await passes(`${agent.host.name} is healthy`, async () => {
@@ -183,7 +183,7 @@ export function unrouted(host: Host, subnet: string): Promise<void> {
   return until(`${host.name} has no route to ${subnet}`, async () => (await ownRoute(host, subnet)) === '');
 }
 
-/** Makes one plain container on each host. */
+/** Creates one plain container on each host. */
 export async function containers(lab: Lab, agents: readonly Agent[]): Promise<Named<Container>> {
   const made = await Promise.all(agents.map((agent) => agent.container(lab)));
   return byName(made.map((container) => [container.host.name, container]));

@@ -142,7 +142,7 @@ export class Lab implements AsyncDisposable {
     return host;
   }
 
-  /** Makes a namespace with only a loopback device. */
+  /** Creates a namespace with only a loopback device. */
   namespace(name: string): Promise<Namespace> {
     return this.#make(new Namespace(name, `${this.prefix}-${name}`));
   }

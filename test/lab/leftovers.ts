@@ -1,5 +1,5 @@
 /**
- * Records what a lab has made, and removes it. Every lab keeps a directory whose `owner` file names the process that made it
+ * Records what a lab has created, and removes it. Every lab keeps a directory whose `owner` file names the process that made it
  * and whose `namespaces` file lists each namespace before it is created, so that teardown removes exactly those: at
  * the end, at an interrupt, or by the next lab after the owner was killed. A name that is not listed is never touched.
  */
@@ -22,7 +22,7 @@ const EXIT_TIMEOUT_MS = 5000;
 const open = new Set<string>();
 let catchesInterrupts = false;
 
-/** Makes the directory of a lab. The first call installs the handlers that clean up after an interrupt. */
+/** Creates the directory of a lab. The first call installs the handlers that clean up after an interrupt. */
 export function openDirectory(): string {
   if (!catchesInterrupts) catchInterrupts();
   const directory = mkdtempSync(join(tmpdir(), DIRECTORY_PREFIX));
@@ -32,7 +32,7 @@ export function openDirectory(): string {
   return directory;
 }
 
-/** Call this before the namespace is made. */
+/** Call this before the namespace is created. */
 export function recordNamespace(directory: string, name: string): void {
   appendFileSync(join(directory, 'namespaces'), `${name}\n`);
 }

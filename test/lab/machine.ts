@@ -81,7 +81,7 @@ export class Machine {
     return this.gateway.replace('.1/', '.0/');
   }
 
-  /** Makes a plain container with the first address that Docker would give. */
+  /** Creates a plain container with the first address that Docker would give. */
   container(lab: Lab): Promise<Container> {
     const { gateway } = this;
     return lab.container(`c-${this.name}`, this.host, { address: gateway.replace('.1/', '.2/'), gateway });
@@ -108,7 +108,7 @@ export class Machine {
   }
 }
 
-/** Makes the files of a machine, and returns the shell commands that mount them. */
+/** Creates the files of a machine, and returns the shell commands that mount them. */
 async function prepare(lab: Lab, host: Host, { diskMiB }: MachineOptions): Promise<readonly string[]> {
   const at = (...names: readonly string[]): string => join(host.directory, ...names);
   const home = join(lab.directory, 'root');

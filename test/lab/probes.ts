@@ -173,7 +173,7 @@ export function orderedPairs<T>(items: readonly T[]): readonly (readonly [from: 
   return items.flatMap((from) => items.filter((to) => to !== from).map((to) => [from, to] as const));
 }
 
-/** The addresses of the hops to `to`, the destination last; `*` for a hop that does not answer. */
+/** The addresses of the hops to `to`, the destination last; `*` for a hop that does not respond. */
 export async function traceroute(from: Namespace, to: string): Promise<readonly string[]> {
   const output = await from.run(['traceroute', '-n', '-q', '1', '-w', '2', '-m', '8', to]);
   return output

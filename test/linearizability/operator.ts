@@ -20,7 +20,7 @@ export class Operator {
     this.#random = random;
   }
 
-  /** Makes the changes one after the other. */
+  /** Applies the changes one after the other. */
   async change(steps: readonly Membership[]): Promise<void> {
     for (const step of steps) {
       while (!(await this.#isDone(step))) await delay(RETRY_MS);

@@ -1,6 +1,6 @@
 /**
  * Clients of a simulated cluster, and the history of what they saw. They ask any replica that claims to lead, wait for
- * what a real program would wait for, and go on after a while without an answer.
+ * what a real program would wait for, and continue after a while without an answer.
  */
 import type { ReadOutcome } from '../../raft/core/effects.ts';
 import { assert, type CommandEntry, type EntryId, type ReplicaId } from '../../raft/core/types.ts';

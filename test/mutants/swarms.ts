@@ -79,7 +79,7 @@ export const SWARMS: Readonly<Record<Swarm, Shape>> = {
     cluster: { ...drawn.cluster, voters: 3, learners: 3 },
     faults: ['crash', 'crash-all', 'partition-halves'],
   }),
-  /** A leader that stops while answers to it are under way, and goes on when another one leads. */
+  /** A leader that stops while answers to it are under way, and continues when another one leads. */
   paused: ({ cluster }) => ({
     cluster: {
       ...withShortTimeouts(cluster),
@@ -117,7 +117,7 @@ export const SWARMS: Readonly<Record<Swarm, Shape>> = {
     proposeEveryMsMax: 10,
     readEveryMsMax: 10,
   }),
-  /** Leaders that go on appending alone, so that logs differ by much. */
+  /** Leaders that keep appending alone, so that logs differ by much. */
   tails: (drawn) => ({
     ...partitionsOf(drawn),
     cluster: { ...withSnapshots(drawn.cluster), voters: 3 },

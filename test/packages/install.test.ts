@@ -169,7 +169,7 @@ describe.concurrent('the Debian package', () => {
       '/usr/lib/tsflannel/bin/node\n',
     );
     if (isLong) await b.join(init.token, [root.host.address]);
-    // The host that has just joined is not heard at once.
+    // The host that has just joined is not connected at once.
     await eventually('both are well', async () => ((await status()).health === 'healthy' ? true : undefined));
   });
 

@@ -1,6 +1,6 @@
 /**
  * Every command with `--json` on a small cluster, and what it leaves in files: each document has the fields that it had
- * when it was released. Options that have a default are not given. One cluster; each test goes on from the one before.
+ * when it was released. Options that have a default are not given. One cluster; each test continues from the one before.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { type IncomingMessage, request } from 'node:http';

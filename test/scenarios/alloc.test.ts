@@ -1,4 +1,4 @@
-/** The backend `alloc`: leases and subnet.env for somebody else's data plane, and no tsflannel state in the kernel. */
+/** The backend `alloc`: leases and subnet.env for another program's data plane, and no tsflannel state in the kernel. */
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, healthy } from '../lab/cluster.ts';

@@ -1,4 +1,4 @@
-/** The cluster time goes on across restarts, reboots and recoveries: tokens expire, and the history keeps its times. */
+/** The cluster time continues across restarts, reboots and recoveries: tokens expire, and the history keeps its times. */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';

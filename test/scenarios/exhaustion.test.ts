@@ -1,5 +1,5 @@
 /**
- * All subnets are taken: a joining host is refused, and the cluster goes on. Then a host returns whose subnet was given
+ * All subnets are taken: a joining host is refused, and the cluster continues. Then a host returns whose subnet was given
  * away while it was absent, which happens only in a full network or by an operator's command.
  */
 import { existsSync } from 'node:fs';

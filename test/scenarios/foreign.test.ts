@@ -1,4 +1,4 @@
-/** What somebody else put into the kernel is untouched: before, during and after, even with our names and addresses. */
+/** What another program put into the kernel is untouched: before, during and after, even with our names and addresses. */
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';

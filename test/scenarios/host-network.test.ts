@@ -1,6 +1,6 @@
 /**
  * Hosts whose network is not as simple as that of a lab: two interfaces on one LAN, several addresses on an interface, and
- * an interface that gets another name or a bridge. Containers go on talking, and nobody has to tell the agent anything.
+ * an interface that gets another name or a bridge. Containers keep talking, and nobody has to tell the agent anything.
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

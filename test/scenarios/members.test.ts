@@ -1,4 +1,4 @@
-/** An operator changes the voters and the leader and removes members, while the network and the cluster go on. */
+/** An operator changes the voters and the leader and removes members, while the network and the cluster continue. */
 import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import {

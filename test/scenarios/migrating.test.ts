@@ -1,6 +1,6 @@
 /**
  * Hosts that flannel connected are taken over one after the other, as docs/guides/migrating.md says: containers talk all the
- * time, also with those on hosts that have not moved yet. What flannel leaves on a host is made by hand here, exactly as
+ * time, also with those on hosts that have not moved yet. What flannel leaves on a host is created by hand here, exactly as
  * flanneld makes it: with host-gw, and with vxlan and DirectRouting, which is direct routes on one LAN and its device to
  * the host behind the router.
  */
@@ -46,7 +46,7 @@ function moving(host: Host, net: string, mac: string, segment: string, six: Six 
   return { host, net, mac, segment, six, agent: new Agent(host) };
 }
 
-/** Makes the devices, routes, rules and subnet.env that flanneld leaves on a host, and some entries of the operator. */
+/** Creates the devices, routes, rules and subnet.env that flanneld leaves on a host, and some entries of the operator. */
 async function flannel(own: Moving, all: readonly Moving[], backend: Backend): Promise<void> {
   const { host, net, mac, segment, six } = own;
   const others = all.filter((other) => other !== own);
@@ -174,7 +174,7 @@ async function foreign({ host }: Moving): Promise<readonly string[]> {
   ];
 }
 
-/** Makes a container on every host, and has them all ping each other. */
+/** Creates a container on every host, and has them all ping each other. */
 async function talking(lab: Lab, all: readonly Moving[]): Promise<Traffic> {
   const made: Container[] = [];
   for (const { host, net, six } of all) {

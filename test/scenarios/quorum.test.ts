@@ -1,4 +1,4 @@
-/** Two of three voters are gone: what goes on, what waits, and what happens when they return. */
+/** Two of three voters are gone: what continues, what waits, and what happens when they return. */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';

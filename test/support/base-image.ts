@@ -1,4 +1,4 @@
-/** Makes a base image for our Dockerfile from the files of this machine's Debian packages, as there is no registry. */
+/** Creates a base image for our Dockerfile from the files of this machine's Debian packages, as there is no registry. */
 import { existsSync, lstatSync, realpathSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { run } from '../lab/command.ts';

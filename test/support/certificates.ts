@@ -1,5 +1,5 @@
 /**
- * Throw-away certificates for tests of TLS: a CA, and nodes that it signed. They are made by a library, so that a
+ * Throw-away certificates for tests of TLS: a CA, and nodes that it signed. They are created by a library, so that a
  * test of the transport does not depend on the product's own CA.
  */
 import 'reflect-metadata';

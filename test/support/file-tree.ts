@@ -7,13 +7,13 @@ import { onTestFinished } from 'vitest';
 export class FileTree {
   readonly root: string = mkdtempSync(join(tmpdir(), 'tsflannel-root-'));
 
-  /** Makes the tree with these files. It is removed when the running test ends. */
+  /** Creates the tree with these files. It is removed when the running test ends. */
   constructor(files: Readonly<Record<string, string>> = {}) {
     onTestFinished(() => rmSync(this.root, { recursive: true }));
     for (const [name, text] of Object.entries(files)) this.write(name, text);
   }
 
-  /** The full path of a file, whose directory is made. */
+  /** The full path of a file, whose directory is created. */
   readonly path = (name: string): string => {
     mkdirSync(dirname(join(this.root, name)), { recursive: true });
     return join(this.root, name);

@@ -1,6 +1,6 @@
 /**
  * Opens sockets in another network namespace: this thread enters it, opens them, and returns. A socket stays in the
- * namespace it was made in, so a test process can hold the kernels of several hosts at once.
+ * namespace it was created in, so a test process can hold the kernels of several hosts at once.
  */
 import { closeSync, openSync } from 'node:fs';
 import koffi from 'koffi';

@@ -40,7 +40,7 @@ export function installed(desired: Route): ActualRoute {
   return { ...desired, protocol: ROUTE_PROTOCOL, plain: true };
 }
 
-/** A static route of somebody else, through the router 10.99.1.1. */
+/** A static route of another program, through the router 10.99.1.1. */
 export function foreignRoute(dst: string, more: Partial<ActualRoute> = {}): ActualRoute {
   return { ...route(dst, '10.99.1.1'), metric: 0, protocol: PROTOCOL_STATIC, plain: true, ...more };
 }

@@ -17,7 +17,7 @@ import { NODE_ID, opsTo } from './kernel-samples.ts';
 
 export interface KillableHost {
   readonly kernel: Kernel;
-  /** Makes a device as a kill between its two messages leaves it: not marked, and down. */
+  /** Creates a device as a kill between its two messages leaves it: not marked, and down. */
   makeUnmarked(device: VxlanDevice): unknown;
   close?(): void;
 }

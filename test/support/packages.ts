@@ -1,4 +1,4 @@
-/** Makes the packages of this tree, and fetches Nodes to install them on, with the scripts that a release uses. */
+/** Creates the packages of this tree, and fetches Nodes to install them on, with the scripts that a release uses. */
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';

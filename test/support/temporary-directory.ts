@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { onTestFinished } from 'vitest';
 
-/** Makes an empty directory that is removed when the current test ends. */
+/** Creates an empty directory that is removed when the current test ends. */
 export function temporaryDirectory(): string {
   const directory = mkdtempSync(join(tmpdir(), 'tsflannel-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));

@@ -11,7 +11,7 @@ import {
 
 export interface SampleOptions {
   readonly hosts: number;
-  /** Adds a path that works in one direction only, and a host that does not answer. */
+  /** Adds a path that works in one direction only, and a host that does not respond. */
   readonly isTroubled?: boolean;
   /** Replaces the name of the last host. */
   readonly lastName?: string;

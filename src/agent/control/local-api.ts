@@ -26,7 +26,7 @@ export interface Directories {
 export interface StartOptions extends Directories {
   /** The agent options that the user gave, all valid. They override stored options and defaults. */
   readonly flags: RawAgentOptions;
-  /** How long to wait for other hosts. Then the start is refused (exit 4 or 8) and names the hosts that did not answer. */
+  /** How long to wait for other hosts. Then the start is refused (exit 4 or 8) and names the hosts that did not respond. */
   readonly timeoutMs: number;
   readonly log: ProcessLog;
 }

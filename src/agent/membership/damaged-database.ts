@@ -1,7 +1,7 @@
 /**
  * Replaces a damaged database. The agent keeps the container network running from the cached leases, while
  * DamagedDatabase asks the leader for a new replica id, moves the damaged database aside and starts an empty replica,
- * which gets the log from the others. The node id and the lease stay. The attempts go on until one succeeds or the
+ * which gets the log from the others. The node id and the lease stay. The attempts continue until one succeeds or the
  * agent stops.
  *
  * Nothing changes on this host before the cluster has agreed, and the new replica id is stored before its database is

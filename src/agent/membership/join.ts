@@ -119,7 +119,7 @@ async function joinAsNew(
 }
 
 /**
- * After a recovery the cluster goes on in a newer epoch, with another CA. A member of the old epoch joins the new one
+ * After a recovery the cluster continues in a newer epoch, with another CA. A member of the old epoch joins the new one
  * with a token, and keeps its node id and its lease. Nothing on this host changes before the cluster has admitted it.
  */
 async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember): Promise<StartedMember> {
@@ -206,7 +206,7 @@ async function becomeMember(
  */
 async function databaseFor(dataDir: string, membership: Membership): Promise<LevelStorage> {
   const database = databasePath(dataDir, membership.epoch);
-  // This file names the replica that the database was made for.
+  // This file names the replica that the database was created for.
   const owner = `${database}.replica`;
   const name = `${membership.clusterId} ${membership.replicaId}`;
   if ((await readFile(owner, 'utf8').catch(() => null)) === name)

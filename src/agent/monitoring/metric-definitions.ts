@@ -1,5 +1,5 @@
 /**
- * All metrics of an agent: name, kind, labels and meaning. docs/reference/metrics.md is made from this list. Values are in base
+ * All metrics of an agent: name, kind, labels and meaning. docs/reference/metrics.md is derived from this list. Values are in base
  * units, which are part of the name. A label has few values or names a member of the cluster. The name of a released
  * metric never changes.
  */

@@ -18,7 +18,7 @@ export function mayPassOn({ id, raft }: Replica, target: ReplicaId): boolean {
   return raft.configuration.voters.includes(id) && raft.configuration.learners.includes(target);
 }
 
-/** Passes a query on to a learner. Throws TsflannelError with the learner's refusal, or if no answer comes in time. */
+/** Passes a query on to a learner. Throws TsflannelError with the learner's refusal, or if no response comes in time. */
 export async function passOn(
   replica: Replica,
   learner: ReplicaId,

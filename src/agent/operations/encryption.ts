@@ -45,7 +45,7 @@ export async function checkEncryptionChange(
   if (!yes) refuseSilent(operation, silent);
 }
 
-/** Asks one host whether it can use WireGuard; null if it does not answer, or does not know the request. */
+/** Asks one host whether it can use WireGuard; null if it does not respond, or does not know the request. */
 async function askForCheck(
   { agent, replica, signal }: Operation,
   { members }: ClusterState,

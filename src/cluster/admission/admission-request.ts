@@ -55,7 +55,7 @@ interface Call<K extends RpcAnswer['kind']> extends Requester {
    * its direct issuer first.
    */
   readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
-  /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to go on. */
+  /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to continue. */
   readonly accepts?: (probe: AnswerOf<'probe'>) => UserError | null;
   readonly request: (session: AnonymousSession, own: OwnAddress) => SignedRequest;
   readonly answer: K;

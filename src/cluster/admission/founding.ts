@@ -1,7 +1,7 @@
 /**
  * Keeps two clusters from being created on one set of hosts. Before `init` creates a cluster, it asks the hosts named by
  * `--peers` whether one of them is in a cluster already, or is creating one that includes this host. If two hosts run
- * `init` at the same time, the one with the higher address gives way. Hosts that do not answer are ignored.
+ * `init` at the same time, the one with the higher address gives way. Hosts that do not respond are ignored.
  */
 import type { Endpoint } from '../../../raft/index.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';

@@ -42,7 +42,7 @@ export function provesIdentity(request: Signed, session: SessionEnd): boolean {
 }
 
 /**
- * Makes the proof of leadership: a signature with the CA key, in base64. Only voters have that key, so neither a
+ * Creates the proof of leadership: a signature with the CA key, in base64. Only voters have that key, so neither a
  * learner nor a former member with its old certificate can claim to be the leader.
  */
 export function proveLeadership({ caKey }: Authority, clusterId: string, session: SessionEnd): string {

@@ -1,12 +1,12 @@
 /**
- * Makes the certificates of the CA and of the members (RFC 5280, RFC 8410), and reads the names in them. The holder of
+ * Creates the certificates of the CA and of the members (RFC 5280, RFC 8410), and reads the names in them. The holder of
  * a certificate supplies only the public key. Node parses X.509 but does not write it, so these two kinds of
  * certificate are assembled by hand: a library would block the event loop for 60 to 90 ms while it loads. The tests
  * compare both kinds with a library's output, byte for byte.
  *
  * A new CA has the name of the previous CA and is signed by it (RFC 4210, 4.4). So a host that was offline, or that
  * joins with an older token, can verify the new CA with the old one. Members recognise each other by the public keys in
- * their member records, so sessions go on while all certificates change. A `caCert` string holds the certificate of the
+ * their member records, so sessions continue while all certificates change. A `caCert` string holds the certificate of the
  * current CA, optionally followed by those of earlier CAs.
  *
  * The validity dates of a certificate only say when it is due for renewal. The member records decide who is a member.
@@ -95,7 +95,7 @@ export function makeCa(clusterId: string, epoch: number, nowMs: number = Date.no
 }
 
 /**
- * Makes a successor to the CAs in `caCert`. The new CA is signed by the newest of those CAs whose key is in `heldKeys`;
+ * Creates a successor to the CAs in `caCert`. The new CA is signed by the newest of those CAs whose key is in `heldKeys`;
  * any newer CAs are dropped from the chain. Without such a key the new CA is self-signed, and hosts can learn of it
  * only from the log.
  */
@@ -130,7 +130,7 @@ export function renewalMs(pem: string): number {
   return endMs - (endMs - Date.parse(validFrom)) * RENEWAL_PART;
 }
 
-/** Makes a CA that is signed by `issuer`, or by itself if that is null. */
+/** Creates a CA that is signed by `issuer`, or by itself if that is null. */
 function createCa(name: string, issuer: KeyObject | null, nowMs: number): Authority {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   const caCert = certificate(issuer ?? privateKey, {
@@ -151,7 +151,7 @@ function nameOf(caCert: string): string {
   return name;
 }
 
-/** Makes the certificate of a member; PEM. Throws unless its key is an Ed25519 key. */
+/** Creates the certificate of a member; PEM. Throws unless its key is an Ed25519 key. */
 export function issue({ caCert, caKey, publicKey, names, nowMs = Date.now() }: IssueRequest): string {
   const uri = Buffer.from(certificateUri(names), 'latin1');
   return certificate(createPrivateKey(caKey), {

@@ -1,7 +1,7 @@
 /**
  * Renews the certificate of this host well before it expires, and when the CA was replaced. The leader signs the new
  * one for the key in the member record. The certificate is stored first, and then presented on new connections. Open
- * sessions go on, and a late renewal disconnects no host.
+ * sessions continue, and a late renewal disconnects no host.
  */
 import { randomInt, X509Certificate } from 'node:crypto';
 import type { RaftStatus } from '../../../raft/index.ts';

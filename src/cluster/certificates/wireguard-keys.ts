@@ -26,7 +26,7 @@ export class WireguardKeys {
     this.#flannelKey = flannelKey;
   }
 
-  /** Makes a new WireGuard key, and returns what goes into the lease: the public key and the salt. */
+  /** Creates a new WireGuard key, and returns what goes into the lease: the public key and the salt. */
   create(): WireguardData {
     const salt = randomBytes(SALT_BYTES).toString('hex');
     return { publicKey: publicKeyOf(this.#derive(salt)), salt };

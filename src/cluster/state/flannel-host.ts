@@ -1,7 +1,7 @@
 /**
  * The hosts that flannel knew when this cluster took over its network, as read from a dump of flannel's etcd. Until
  * such a host joins, it has an absent lease like a removed member: no other host gets its subnet, and packets are
- * routed to it as flannel routes them. It has no identity key yet, so its node id is made from its address. Pure.
+ * routed to it as flannel routes them. It has no identity key yet, so its node id is derived from its address. Pure.
  *
  * With such leases, a host that has migrated to tsflannel reaches the remaining flannel hosts through the same code as
  * any peer. Keeping flannel's own routes and kernel entries instead would need special cases in the firewall, the data

@@ -354,7 +354,7 @@ export const DISPLACED = 'displaced';
 
 /**
  * The refusal of a new lease for a host whose bridge is still on a subnet that another host now holds; else null. The
- * bridge would go on answering for that subnet. A lease that a non-member holds at this host's address is no conflict,
+ * bridge would keep answering for that subnet. A lease that a non-member holds at this host's address is no conflict,
  * because this host gets that lease as soon as it asks.
  */
 export function displacement(

@@ -21,7 +21,7 @@ export interface Firewall {
    * restart from zero at any time, and with the fast path some packets count twice.
    */
   carried(): ReadonlyMap<Cidr, bigint> | null;
-  /** Calls the listener when somebody else has changed rules since the last `apply`. Returns a function that unsubscribes. */
+  /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
   /** Removes our rules and restores the settings that we changed, except those that containers still rely on. */
   remove(): Promise<FirewallRemains>;

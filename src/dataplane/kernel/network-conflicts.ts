@@ -1,5 +1,5 @@
 /**
- * Finds addresses and routes of this host that lie in the container network and belong to somebody else: they would
+ * Finds addresses and routes of this host that lie in the container network and belong to another program: they would
  * break containers, or be broken by them. Docker bridges that get their subnet from us are no conflict. Pure.
  */
 

@@ -25,7 +25,7 @@ export function isUnknown<T>(part: Part<T>): part is { readonly unknown: string 
 }
 
 export interface HostRecord {
-  /** When the record was made, by the clock of this host; ISO 8601. */
+  /** When the record was created, by the clock of this host; ISO 8601. */
   readonly takenAt: string;
   /** The version of the program that made the record, which may differ from the agent's. */
   readonly version: string;
@@ -83,7 +83,7 @@ export interface DiskRecord {
 }
 
 export type MembershipRecord =
-  /** The host is in no cluster. It may still have a node id, which is made before the first membership and outlasts it. */
+  /** The host is in no cluster. It may still have a node id, which is created before the first membership and outlasts it. */
   | { readonly state: 'none'; readonly nodeId: NodeId | null }
   | { readonly state: 'unfinished'; readonly command: 'init' | 'join' }
   | { readonly state: 'unreadable'; readonly reason: string }
@@ -149,10 +149,10 @@ export interface Contact {
   readonly name: string;
   readonly ip: Ip;
   readonly port: number;
-  /** `refused`: the host is up and no agent listens. `silent`: no answer in time. */
+  /** `refused`: the host is up and no agent listens. `silent`: no response in time. */
   readonly outcome: 'answered' | 'refused' | 'silent' | 'unreachable';
   /** How far that host's clock is ahead of this host's; null if it did not tell the time. */
   readonly clockAheadMs: number | null;
-  /** The highest feature level that the other host's program knows; null if it did not answer. */
+  /** The highest feature level that the other host's program knows; null if it did not respond. */
   readonly featureLevel: number | null;
 }

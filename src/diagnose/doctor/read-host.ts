@@ -1,5 +1,5 @@
 /**
- * Makes the record of this host for `doctor`: asks the agent, and reads the disk, the kernel, the firewall and Docker.
+ * Creates the record of this host for `doctor`: asks the agent, and reads the disk, the kernel, the firewall and Docker.
  * It changes nothing. A part that cannot be read is recorded as unknown, with the reason. Every part is bounded in time
  * and size.
  */
@@ -40,7 +40,7 @@ export interface ReadOptions {
   /** The path of subnet.env; null for the path in the stored options. */
   readonly subnetFile: string | null;
   readonly environment: Readonly<Record<string, string | undefined>>;
-  /** How long to wait for an agent that does not answer. */
+  /** How long to wait for an agent that does not respond. */
   readonly timeoutMs: number;
 }
 

@@ -1,6 +1,6 @@
 /**
  * Reads what the kernel and firewall of this host hold for the container network. Changes nothing. If the kernel or a
- * tool does not answer, that part of the host record holds the reason instead of a value.
+ * tool does not respond, that part of the host record holds the reason instead of a value.
  */
 import { readdir, readFile } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';

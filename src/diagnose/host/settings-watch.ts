@@ -33,7 +33,7 @@ export class HostSettingsWatch implements AsyncDisposable {
     return this.#problems;
   }
 
-  /** Makes the first check now. Idempotent. */
+  /** Runs the first check now. Idempotent. */
   start(): void {
     if (this.#worker !== null) return;
     const onError = (error: unknown): never => {

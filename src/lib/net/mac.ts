@@ -22,7 +22,7 @@ export function macToBytes(mac: Mac): Uint8Array {
 }
 
 /**
- * Makes a MAC from the first 6 bytes of `seed`: unicast and locally administered, like those of the kernel's
+ * Creates a MAC from the first 6 bytes of `seed`: unicast and locally administered, like those of the kernel's
  * eth_random_addr.
  */
 export function localMac(seed: Uint8Array): Mac {

@@ -145,7 +145,7 @@ export class NftTables {
     const { wanted } = claim;
     if (wanted === null) return;
     try {
-      // A change of elements fails if somebody has just damaged the table. The second attempt replaces the table.
+      // A change of elements fails if another program has just damaged the table. The second attempt replaces the table.
       if (!(await this.#write(claim, wanted))) await this.#write(claim, wanted);
       Object.assign(claim, { isApplied: claim.wanted === wanted, error: null });
     } catch (error) {

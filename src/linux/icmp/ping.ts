@@ -17,7 +17,7 @@ export interface PingOptions {
 }
 
 /**
- * The result of a ping. `silent`: no answer came. `unsent`: there is no route, or the packet is longer than the link
+ * The result of a ping. `silent`: no response came. `unsent`: there is no route, or the packet is longer than the link
  * allows. `unable`: no raw socket could be opened.
  */
 export type PingResult =

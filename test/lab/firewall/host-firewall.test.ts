@@ -42,7 +42,7 @@ describe.each(['nft', 'legacy'] as const)(
       ]);
     }
 
-    /** Adds rules of somebody else to a host, until the result is disposed. */
+    /** Adds rules of another program to a host, until the result is disposed. */
     async function addRules(host: Host, ...rules: readonly string[]): Promise<AsyncDisposable> {
       await iptables(host, variant, ...rules);
       const deletions = rules.map((rule) => rule.replace(/-[AI] /, '-D '));
@@ -169,7 +169,7 @@ describe.each(['nft', 'legacy'] as const)('foreign firewall rules, with iptables
   const rulesOf = (host: Host): Promise<string> =>
     allRules(host, 'iptables-nft-save', 'iptables-legacy-save');
 
-  /** A host with rules of somebody else everywhere that we put ours. */
+  /** A host with rules of another program everywhere that we put ours. */
   async function busyHost(lines: readonly string[] = []): Promise<Host> {
     const host = await lab.host(`h${hosts++}`, { l2, address: '10.99.1.11/24' });
     const rules = [

@@ -147,7 +147,7 @@ export interface TwoHosts {
   readonly externalHost: Host;
 }
 
-/** Makes the two MEMBERS with routes to each other's lease, and the external host. */
+/** Creates the two MEMBERS with routes to each other's lease, and the external host. */
 export async function twoHosts(lab: Lab): Promise<TwoHosts> {
   const l2 = await lab.l2('x');
   const host = (name: string, number: number) => lab.host(name, { l2, address: `10.99.1.${number}/24` });
@@ -161,7 +161,7 @@ export async function twoHosts(lab: Lab): Promise<TwoHosts> {
   return { a, b, externalHost };
 }
 
-/** Makes a container without an engine on the lease of member N. It has 10.5.N.2, and listens. */
+/** Creates a container without an engine on the lease of member N. It has 10.5.N.2, and listens. */
 export async function plainContainer(lab: Lab, host: Host, member: number): Promise<Container> {
   const container = await lab.container(`c${host.name}`, host, {
     address: `10.5.${member}.2/24`,

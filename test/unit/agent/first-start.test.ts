@@ -1,5 +1,5 @@
 /**
- * `init` and `join` that are killed after any change on the disk: the same command goes on, and costs one member and one
+ * `init` and `join` that are killed after any change on the disk: the same command continues, and costs one member and one
  * lease. Whole agents on loopback, without a kernel to program.
  */
 import { mkdtempSync, rmSync } from 'node:fs';

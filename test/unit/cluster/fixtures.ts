@@ -68,7 +68,7 @@ export function changeEvents(): {
   };
 }
 
-/** Replaces timers and clocks in all tests of a file. Files and sockets go on working. */
+/** Replaces timers and clocks in all tests of a file. Files and sockets keep working. */
 export function useFakeTime(): void {
   beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance', 'Date'] }));
   afterEach(() => void vi.useRealTimers());

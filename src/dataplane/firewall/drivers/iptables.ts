@@ -120,7 +120,7 @@ export class Iptables {
     this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
     this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
     this.#learn(RAW_CHAIN, raw, written.raw);
-    // From now on a policy of DROP is somebody else's.
+    // From now on a policy of DROP is another program's.
     if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
     return true;
   }
@@ -143,7 +143,7 @@ export class Iptables {
     return lines !== '';
   }
 
-  /** Makes the changes. On a kernel without the conntrack match it leaves out the rules that use it. */
+  /** Applies the changes. On a kernel without the conntrack match it leaves out the rules that use it. */
   async #restore(tool: string, lines: string): Promise<void> {
     try {
       await runRestore(this.#exec, tool, this.#supported(lines.split('\n')).join('\n'));
@@ -173,7 +173,7 @@ export class Iptables {
     return rules.join('\n') === spelling?.wanted ? spelling.printed : rules;
   }
 
-  /** Remembers how the tool prints the rules just written, unless somebody has already removed some of them. */
+  /** Remembers how the tool prints the rules just written, unless another program has already removed some of them. */
   #learn(chain: string, rules: readonly string[] | null, table: ChainTable): void {
     if (rules === null) return;
     const printed = rulesOf(table, chain);

@@ -222,7 +222,7 @@ function iptablesAction(option: '-j' | '-g', target: string): Action {
     : { kind: option === '-g' ? 'goto' : 'jump', chain: target };
 }
 
-/** Targets after which the packet goes on to the next rule. */
+/** Targets after which the packet continues to the next rule. */
 const EXTENSIONS =
   /^(LOG|NFLOG|ULOG|MARK|CONNMARK|TCPMSS|TRACE|CT|NOTRACK|TTL|HL|DSCP|TOS|CLASSIFY|SET|AUDIT|SECMARK|CONNSECMARK|CHECKSUM|TEE|RATEEST|LED)$/;
 

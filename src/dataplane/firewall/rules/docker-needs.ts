@@ -73,7 +73,7 @@ export function bridgesLeftOpen({ tables, docker, opened }: KernelRules): readon
 
 /**
  * All of Docker's bridges, if it uses the nftables backend with an accept mark, as we advise. We also advise
- * `allow-direct-routing`, which lets anybody reach published ports at a container's own address, even ports that are
+ * `allow-direct-routing`, which lets any host reach published ports at a container's own address, even ports that are
  * published on 127.0.0.1.
  */
 function directlyRouted(docker: DockerBridges | null): readonly string[] {

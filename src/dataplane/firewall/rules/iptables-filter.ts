@@ -175,7 +175,7 @@ function userJumpAt(table: ChainTable, index: number): readonly string[] {
 }
 
 /**
- * What goes on restricting the forwarding that we turned on, after our other rules are removed: the routing filter, or the
+ * What keeps restricting the forwarding that we turned on, after our other rules are removed: the routing filter, or the
  * policy of DROP that Docker would have set. Null if forwarding is off again, or was not our doing.
  */
 export type Restriction = RoutingRules | 'policy' | null;

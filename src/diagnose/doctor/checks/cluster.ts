@@ -25,7 +25,7 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
     .map((contact) => unreached(contact, isUp(contact)));
 }
 
-/** The problem for an agent that does not answer. `isUp`: its host answers probes, so only the port is closed. */
+/** The problem for an agent that does not respond. `isUp`: its host answers probes, so only the port is closed. */
 function unreached(contact: Contact, isUp: boolean): Problem {
   if (contact.outcome === 'refused') return problem('agent-down', contact);
   return problem(isUp ? 'tcp-blocked' : 'host-unreached', contact);

@@ -1,4 +1,4 @@
-/** When several hosts create clusters at once and name each other, exactly one host goes on. */
+/** When several hosts create clusters at once and name each other, exactly one host continues. */
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { foundingError } from '../../../../src/cluster/admission/founding.ts';

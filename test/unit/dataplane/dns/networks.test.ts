@@ -261,7 +261,7 @@ describe('each network has a db, and all projects have the same name', () => {
     ]);
     expect(holdersOf(directory, 'db.prod').flatMap(addressesOf)).toEqual(['10.7.2.3']);
     expect(() => requireOneOwner('db', [{ network: 'prod' }, { network: null }])).toThrow(
-      'several networks are called db: prod, tsflannel',
+      'several networks are named db: prod, tsflannel',
     );
   });
 });
@@ -320,7 +320,9 @@ describe('a container on several networks', () => {
       const { scope, containers } = cluster(['web@app staging prod', local], ['mine@app staging:db']);
       return namingProblems(scope, containers).map(({ text }) => text);
     };
-    expect(problemsOf('other@blog prod:db')).toEqual([expect.stringContaining('"db" can lead web to other')]);
+    expect(problemsOf('other@blog prod:db')).toEqual([
+      expect.stringContaining('"db" may resolve to other for web'),
+    ]);
     expect(problemsOf('other@blog back:db')).toEqual([]);
   });
 });

@@ -8,7 +8,7 @@ import { FakeKernel } from '../../../support/fake-kernel.ts';
 import { mac, NODE_ID, opsTo, vxlanDevice } from '../../../support/kernel-samples.ts';
 import { desiredState, foreignRoutes } from './arbitraries.ts';
 
-/** Makes one pass, in which every operation must succeed. */
+/** Runs one pass, in which every operation must succeed. */
 async function pass(desired: DesiredState, kernel: FakeKernel): Promise<void> {
   expect(await kernel.apply(await opsTo(desired, kernel))).toEqual([]);
 }

@@ -11,7 +11,7 @@ const WANTED = tableOf('ip saddr != 10.5.0.0/16 drop');
 describe('when nft prints a rule in a different form', () => {
   let host: FakeHost;
   let generation: number;
-  /** A transaction of somebody else, between our write and the listing that follows it. */
+  /** A transaction of another program, between our write and the listing that follows it. */
   let meanwhile: (() => void) | null;
   let claim: TableClaim;
 

@@ -16,7 +16,7 @@ let generation: number;
 let legacy: string;
 let started: string[];
 let code: number;
-/** What somebody else does while a tool runs. */
+/** What another program does while a tool runs. */
 let meanwhile: () => void;
 let run: Exec;
 
