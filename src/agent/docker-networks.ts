@@ -63,6 +63,8 @@ interface Failure {
 /** How long a query waits for Docker before it reports the containers as unknown. */
 export const DOCKER_TIMEOUT_MS = 3_000;
 const RETRY_MS = 5_000;
+/** The pause between two rounds of changes, so that a runtime which ignores a change causes no busy loop. */
+const ROUND_PAUSE_MS = 100;
 const PROPOSAL_TIMEOUT_MS = 10_000;
 const MARKER_TEXT = 'Docker may have networks that tsflannel created for "tsflannel network create".\n';
 
@@ -206,12 +208,16 @@ export class DockerNetworks implements AsyncDisposable {
       if (!plans.some((plan) => plan.id === id && plan.step !== undefined)) this.#failures.delete(id);
     this.#gone = plans.filter(({ state }) => state === 'removed').map(({ id }) => id);
     if (this.#gone.length > 0) this.#confirmer.wake();
-    // No event tells of the end of a retry pause, or of a marker that the user has deleted.
-    if (plans.some(({ state, step }) => step !== undefined || state === 'removing'))
+    if (this.#duePlans().length > 0) this.#reconciler.wake(ROUND_PAUSE_MS);
+    // No event tells of the end of a retry pause, of a Docker that responds again, or of a marker that the user has deleted.
+    const isUnreadable = engine.failure !== null;
+    if (plans.some(({ state, step }) => isUnreadable || step !== undefined || state === 'removing'))
       this.#reconciler.wake(RETRY_MS);
     const docker = this.#docker();
-    if (docker !== null)
-      await this.#setMarker(managedNetworks(this.#options.clusterId, docker.networks).length > 0);
+    if (docker === null) return;
+    if (managedNetworks(this.#options.clusterId, docker.networks).length > 0) await this.#setMarker(true);
+    // While a network is wanted, Docker may have stopped between its creation and the next read.
+    else if (this.#options.wanted()?.every(({ network }) => isRemoved(network))) await this.#setMarker(false);
   }
 
   #duePlans(): readonly NetworkPlan[] {
@@ -226,11 +232,11 @@ export class DockerNetworks implements AsyncDisposable {
     if (client === null || state === null) return;
     const driver = networkDriver(client, state);
     const plans = this.#duePlans();
-    // Removals come first, while the list of containers is fresh.
-    for (const action of ['remove', 'create'])
-      for (const plan of plans)
-        if (plan.step?.action === action && !signal.aborted)
-          await untilAborted(this.#apply(driver, plan, plan.step), signal);
+    const creations = plans.filter(({ step }) => step?.action === 'create');
+    // One removal at a time: each needs a fresh list of containers, and an outdated network is recreated before the next goes.
+    for (const plan of creations.length > 0 ? creations : plans.slice(0, 1))
+      if (plan.step !== undefined && !signal.aborted)
+        await untilAborted(this.#apply(driver, plan, plan.step), signal);
   }
 
   async #apply(driver: NetworkDriver, { id, name }: NetworkPlan, step: NetworkStep): Promise<void> {

@@ -12,6 +12,7 @@ import { until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
 
+/** Long tests are not declared otherwise: a skipped step would run as soon as a later one does. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const PATIENT = ['--timeout', '60s'];
 
@@ -164,29 +165,32 @@ describe('tsflannel network', () => {
     await until('race is gone', async () => (await listed('race')) === undefined);
   });
 
-  test('a foreign network of the same name is reported and never touched', async () => {
-    const created = await create('legacy');
-    expect(states(created)).toBe('a ready, b failed, c no-docker');
-    expect(created.hosts[1]?.reason).toContain('did not create');
-    await b.reports('network-name-taken');
-    await remove('legacy');
-    expect(inDocker(dockerB, 'legacy')?.Id).toBe('legacy');
-  });
+  if (LONG)
+    test('a foreign network of the same name is reported and never touched', async () => {
+      const created = await create('legacy');
+      expect(states(created)).toBe('a ready, b failed, c no-docker');
+      expect(created.hosts[1]?.reason).toContain('did not create');
+      await b.reports('network-name-taken');
+      await remove('legacy');
+      expect(inDocker(dockerB, 'legacy')?.Id).toBe('legacy');
+    });
 
-  test("Docker's error is shown, and does not hold up other networks", async () => {
-    dockerB.answers.set('/networks/create', (response) => {
-      response.writeHead(500).end(JSON.stringify({ message: 'no space left on device' }));
+  if (LONG)
+    test("Docker's error is shown, and does not hold up other networks", async () => {
+      dockerB.answers.set('/networks/create', (response) => {
+        response.writeHead(500).end(JSON.stringify({ message: 'no space left on device' }));
+      });
+      expect((await create('full')).hosts[1]).toMatchObject({
+        state: 'failed',
+        reason: expect.stringContaining('no space left'),
+      });
+      dockerB.answers.delete('/networks/create');
+      expect(states(await create('other'))).toBe('a ready, b ready, c no-docker');
+      await Promise.all([remove('full'), remove('other')]);
     });
-    expect((await create('full')).hosts[1]).toMatchObject({
-      state: 'failed',
-      reason: expect.stringContaining('no space left'),
-    });
-    dockerB.answers.delete('/networks/create');
-    expect(states(await create('next'))).toBe('a ready, b ready, c no-docker');
-    await remove('full');
-  });
 
   test('a stopped Docker does not confirm a removal, even after an agent restart', async () => {
+    await create('next');
     await dockerB.stop();
     await b.restart();
     await expect(remove('next')).rejects.toThrow(/Containers on b .* may still use network next/);
@@ -201,49 +205,67 @@ describe('tsflannel network', () => {
     expect(inDocker(dockerB, 'next')).toBeUndefined();
   });
 
-  test('a host that is down is named, and catches up when it is back', async () => {
-    await create('old');
-    await b.stop();
-    const created = await a.ask('networkCreate', {
-      name: 'new',
-      subnet: toCidr('172.30.0.0/20'),
-      internal: false,
+  if (LONG)
+    test('a host that is down is named, and catches up when it is back', async () => {
+      await create('old');
+      await b.stop();
+      const created = await a.ask('networkCreate', {
+        name: 'new',
+        subnet: toCidr('172.30.0.0/20'),
+        internal: false,
+      });
+      expect(states(created)).toBe('a ready, b unreachable, c no-docker');
+      await expect(remove('old')).rejects.toThrow(/b \(not responding\)/);
+      await remove('old', true);
+      await b.agent();
+      await until(
+        'b has caught up',
+        async () => inDocker(dockerB, 'new') !== undefined && (await listed('old')) === undefined,
+      );
+      expect(inDocker(dockerB, 'old')).toBeUndefined();
     });
-    expect(states(created)).toBe('a ready, b unreachable, c no-docker');
-    await expect(remove('old')).rejects.toThrow(/b \(not responding\)/);
-    await remove('old', true);
-    await b.agent();
-    await until(
-      'b has caught up',
-      async () => inDocker(dockerB, 'new') !== undefined && (await listed('old')) === undefined,
-    );
-    expect(inDocker(dockerB, 'old')).toBeUndefined();
-  });
+
+  if (LONG)
+    test('after an MTU change, unused networks are recreated one by one', async () => {
+      const before = dockerB.requests.length;
+      await b.host.ip('link set eth0 mtu 1400');
+      const hasNewMtu = (name: string): boolean =>
+        JSON.stringify(inDocker(dockerB, name) ?? {}).includes('mtu":"1400"');
+      await until('both have the new MTU', () => ['back', 'new'].every(hasNewMtu));
+      const changes = dockerB.requests
+        .slice(before)
+        .map(({ method }) => method)
+        .filter((method) => method !== 'GET');
+      expect(changes).toEqual(['DELETE', 'POST', 'DELETE', 'POST']);
+    });
 
   test('leave removes the unused Docker networks and names the others', async () => {
-    attach(dockerB, 'job', 'new', false);
+    await create('used');
+    attach(dockerB, 'job', 'used', false);
     const { code, stdout, stderr } = await b.cli(['leave', '--yes', ...PATIENT]);
-    expect([code, stdout + stderr]).toEqual([0, expect.stringMatching(/network\s+new\s+stays.*job/s)]);
-    expect(dockerB.networks.map(({ Name }) => Name).sort()).toEqual(['legacy', 'new']);
+    expect([code, stdout + stderr]).toEqual([0, expect.stringMatching(/network\s+used\s+stays.*job/s)]);
+    expect(dockerB.networks.map(({ Name }) => Name).sort()).toEqual(['legacy', 'used']);
   });
 
-  test.runIf(LONG)('recover keeps the networks, and a restored snapshot removes later ones', async () => {
-    const file = join(a.host.directory, 'cluster.snapshot');
-    await a.json(['snapshot', 'save', file]);
-    await create('later');
-    const before = dockerA.networks.map(({ Id }) => Id);
-    await Promise.all([a.stop(), c.stop()]);
-    await a.json(['recover', '--force-new-cluster', '--yes']);
-    await a.agent();
-    await until(
-      'all are ready',
-      async () => (await a.status()).networks?.every(({ state }) => state === 'ready') === true,
-    );
-    expect(dockerA.networks.map(({ Id }) => Id)).toEqual(before);
-    await a.stop();
-    await a.json(['snapshot', 'restore', file, '--yes']);
-    await a.agent();
-    await until('later is gone', () => inDocker(dockerA, 'later') === undefined);
-    expect(dockerA.networks.map(({ Id }) => Id)).toEqual(before.slice(0, -1));
-  });
+  if (LONG)
+    test('recover keeps the networks, and a restored snapshot removes later ones', async () => {
+      const file = join(a.host.directory, 'cluster.snapshot');
+      await a.json(['snapshot', 'save', file]);
+      expect((await a.cli(['snapshot', 'inspect', file])).stdout).toMatch(/^networks +back\b/m);
+      await create('later');
+      const before = dockerA.networks.map(({ Id }) => Id);
+      await Promise.all([a.stop(), c.stop()]);
+      await a.json(['recover', '--force-new-cluster', '--yes']);
+      await a.agent();
+      await until(
+        'all are ready',
+        async () => (await a.status()).networks?.every(({ state }) => state === 'ready') === true,
+      );
+      expect(dockerA.networks.map(({ Id }) => Id)).toEqual(before);
+      await a.stop();
+      await a.json(['snapshot', 'restore', file, '--yes']);
+      await a.agent();
+      await until('later is gone', () => inDocker(dockerA, 'later') === undefined);
+      expect(dockerA.networks.map(({ Id }) => Id)).toEqual(before.slice(0, -1));
+    });
 });

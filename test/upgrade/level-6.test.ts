@@ -152,7 +152,7 @@ describe('an upgrade of a cluster with container names', () => {
     }
   });
 
-  test('AllowedSources is rejected with the names of the hosts to upgrade, whichever version leads', async () => {
+  test('AllowedSources and named networks are rejected with the names of the hosts to upgrade, whichever version leads', async () => {
     const file = configFile(hosts.b, { Network: '10.5.0.0/16', AllowedSources: ['192.168.1.0/24'] });
     for (const leader of ['a', 'b']) {
       await passes(`${leader} leads`, () => a.ask('transferLeader', { node: leader }));
@@ -161,6 +161,8 @@ describe('an upgrade of a cluster with container names', () => {
           /"feature-level".*level 7\) on a(,| and) d\./,
         ),
       );
+      const create = b.ask('networkCreate', { name: 'shop', subnet: null, internal: false });
+      await expect(create).rejects.toThrow(/level 7\) on a(,| and) d\./);
     }
   });
 

@@ -2,6 +2,7 @@
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import type { LocalRead, SavedState } from '../../api/answers.ts';
 import { toNodeId } from '../../cluster/state/lease.ts';
+import { isRemoved } from '../../cluster/state/named-network.ts';
 import { leaseOverview, memberOverview } from '../../cluster/state/overview.ts';
 import {
   decodeSnapshotFile,
@@ -69,6 +70,9 @@ function inspection({ state, ...header }: SnapshotFile): Report {
   const { savedBy, savedAt, staleMs, term, voters } = header;
   const members = memberOverview(state, voters);
   const leases = leaseOverview(state);
+  const networks = state.networks
+    .filter((network) => !isRemoved(network))
+    .map(({ id, name, range, internal }) => ({ id, name, subnet: range, internal }));
   const details = pairs([
     ['cluster', clusterId],
     ['epoch', String(epoch)],
@@ -76,6 +80,7 @@ function inspection({ state, ...header }: SnapshotFile): Report {
     ['saved', `${moment(savedAt)} by ${members.find(({ id }) => id === savedBy)?.name ?? savedBy}`],
     ['age when saved', duration(staleMs)],
     ['config', `revision ${configRevision}`],
+    ...(networks.length === 0 ? [] : [['networks', networks.map(({ name }) => name).join(', ')] as const]),
   ]);
   return {
     document: {
@@ -88,6 +93,7 @@ function inspection({ state, ...header }: SnapshotFile): Report {
       staleMs,
       members,
       leases,
+      ...(networks.length > 0 && { networks }),
       configRevision,
       config,
     },

@@ -4,6 +4,7 @@ import { type Caller, toReplicaId } from '../../../raft/index.ts';
 import { encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../../../src/cluster/rpc.ts';
 import { type HostViewer, RpcServer } from '../../../src/cluster/rpc-server.ts';
 import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { cluster, node } from './state/samples.ts';
@@ -58,6 +59,12 @@ test('the RPC server serves members, but leadership changes and the CA key only 
   expect(await refused(question)).toEqual([false, false, true]);
   expect(await refused({ method: 'transfer-leadership', target: null })).toEqual([false, true, true]);
   expect(await refused({ method: 'ca-key' })).toEqual([false, true, true]);
+  expect(await refused({ method: 'ranges-in-use', within: toCidr('10.0.0.0/8') })).toEqual([
+    false,
+    true,
+    true,
+  ]);
+  expect(await refused({ method: 'network-state', id: '00000000aa' })).toEqual([false, true, true]);
   expect(await refused(removal(LEARNER)), 'a learner removes itself').toEqual([false, false, true]);
   expect(await refused(removal(VOTER)), 'and nobody else').toEqual([false, true, true]);
 });

@@ -5,6 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { DurationHistogram } from '../../../../raft/runtime/counters.ts';
 import { METRICS, type MetricDefinition } from '../../../../src/agent/monitoring/metric-definitions.ts';
 import { type MetricInputs, metricsText } from '../../../../src/agent/monitoring/metrics.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { readExposition } from '../../../support/exposition.ts';
 import { downPeer, healthy, peer } from '../../diagnose/status/samples.ts';
 
@@ -92,6 +93,23 @@ describe('/metrics', () => {
     expect(sampleOf(text, 'tsflannel_subnets_free', { family: 'ipv4' })).toBe(252);
     expect(sampleOf(text, 'tsflannel_path_state', { state: 'direct' })).toBe(1);
     expect(sampleOf(text, 'tsflannel_path_state', { state: 'down' })).toBe(0);
+  });
+
+  test('counts named networks by state', () => {
+    const network = {
+      id: '00000000aa',
+      name: 'shop',
+      subnet: toCidr('10.6.0.0/16'),
+      internal: false,
+      slice: null,
+      gateway: null,
+    };
+    const networks = (['ready', 'failed', 'ready'] as const).map((state) => ({ ...network, state }));
+    const text = metricsText({ ...facts, agent: { ...healthy, networks } });
+    const counts = ['ready', 'failed', 'pending'].map((state) =>
+      sampleOf(text, 'tsflannel_networks', { state }),
+    );
+    expect(counts).toEqual([2, 1, 0]);
   });
 
   test('counts problems by code, and omits unknown values', () => {
