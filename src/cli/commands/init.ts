@@ -24,7 +24,7 @@ import { type Flags, type OptionSpec, switchOption, textOption } from '../option
 import type { Report } from '../output.ts';
 import { readCredentials } from '../setup/credentials.ts';
 import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
-import { pastableJoinLine } from '../setup/join-line.ts';
+import { joinLineFor } from '../setup/join-line.ts';
 import { usageError } from '../usage-errors.ts';
 
 const PEERS: OptionSpec<readonly Address[]> = {
@@ -150,7 +150,7 @@ function initReport(context: Context, ready: InitReady, asked: NetworkConfig): R
     ? '\n\nThe configured network contains addresses of hosts, so only the part above is used.'
     : '';
   const mode = context.flags.isOn(DOCKER) ? 'docker' : isDetached(context) ? 'detach' : 'foreground';
-  const line = pastableJoinLine(joinCommand, mode, context.terminal.environment);
+  const line = joinLineFor(joinCommand, mode);
   return {
     document: { clusterId, token, joinCommand, node, lease },
     text: `${readyText(ready)}${note}\n\nTo add a host, run this on it:\n\n  ${line}\n`,

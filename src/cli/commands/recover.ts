@@ -10,7 +10,7 @@ import type { Context } from '../context.ts';
 import { both, count, orDash, pairs, shortId, table } from '../format.ts';
 import { switchOption, YES } from '../options.ts';
 import type { Report } from '../output.ts';
-import { joinLineLikeThisHost } from '../setup/join-line.ts';
+import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';
 import { usageError } from '../usage-errors.ts';
 
 const FORCE_NEW_CLUSTER = switchOption(
@@ -111,6 +111,9 @@ export async function newEpochReport(context: Context, newEpoch: NewEpoch): Prom
   ].join('\n');
   return {
     document: newEpoch,
-    text: `${details}\n\n${next}\n\n  ${await joinLineLikeThisHost(context, joinCommand)}\n`,
+    text: pastable(
+      `${details}\n\n${next}\n\n  ${await joinLineLikeThisHost(context, joinCommand)}\n`,
+      context,
+    ),
   };
 }

@@ -9,7 +9,7 @@ import { accepts } from '../../lib/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import { fromNow, pairs, table } from '../format.ts';
 import { durationOption, type Flags, integerOption, wordOption } from '../options.ts';
-import { joinLineLikeThisHost } from '../setup/join-line.ts';
+import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';
 import { usageError } from '../usage-errors.ts';
 
 const ROLE = wordOption(
@@ -38,7 +38,7 @@ const create: CommandSpec = {
   async run(context) {
     const created = await context.ask('tokenCreate', readTerms(context.flags));
     const line = await joinLineLikeThisHost(context, created.joinCommand);
-    context.output.report({ document: created, text: createdText(created, line) });
+    context.output.report({ document: created, text: pastable(createdText(created, line), context) });
   },
 };
 

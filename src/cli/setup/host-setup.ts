@@ -16,6 +16,7 @@ import type { Report } from '../output.ts';
 import { agentPid } from '../run-directory.ts';
 import { isService } from '../service-manager.ts';
 import { usageError } from '../usage-errors.ts';
+import { pastable } from './join-line.ts';
 import { isRepetition, requestOf, type SetupArguments } from './repetition.ts';
 
 export const DOCKER = switchOption('docker', 'also create the Docker network tsflannel; implies --detach');
@@ -131,7 +132,7 @@ async function conclude(
   const docker = flags.isOn(DOCKER) ? await (await import('./docker.ts')).setUpDocker(context) : null;
   const lacksUnit = background && directories.dataDir === DEFAULT_DATA_DIR && !(await services.hasUnit());
   const paragraphs = [
-    text.trimEnd(),
+    pastable(text.trimEnd(), context),
     ...(lacksUnit ? [NO_SERVICE] : []),
     ...(docker === null ? (started ? [NEXT_STEP] : []) : [docker.text]),
   ];

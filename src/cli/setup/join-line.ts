@@ -1,26 +1,33 @@
-/** The join command as it is printed for people, who paste it into the shell of another host. */
+/** The printed join command, which people paste into the shell of another host, and scripts read from a pipe. */
 import { readSetupRecord } from '../../config/setup-record.ts';
 import type { Context } from '../context.ts';
-import type { Environment } from '../options.ts';
 
 /** How the joining host runs its agent. `docker` runs it in the background, too. */
 export type JoinMode = 'foreground' | 'detach' | 'docker';
 
-/**
- * Completes the `joinCommand` of a JSON document. A user who needed sudo here needs it there, and a shell would read
- * the brackets of `[IPv6]:PORT` as a file name pattern.
- */
-export function pastableJoinLine(joinCommand: string, mode: JoinMode, environment: Environment): string {
-  const sudo = (environment['SUDO_USER'] ?? '') === '' ? '' : 'sudo ';
-  const options = { foreground: '', detach: ' --detach', docker: ' --detach --docker' }[mode];
-  return `${sudo}${joinCommand.replace(/\[\S+$/, "'$&'")}${options}`;
+/** Adds the options of a mode to the `joinCommand` of a JSON document. */
+export function joinLineFor(joinCommand: string, mode: JoinMode): string {
+  return `${joinCommand}${{ foreground: '', detach: ' --detach', docker: ' --detach --docker' }[mode]}`;
 }
 
 /** The line by which a host joins in the background, with `--docker` if this host was set up with it. */
-export async function joinLineLikeThisHost(
-  { directories, terminal }: Context,
-  joinCommand: string,
-): Promise<string> {
+export async function joinLineLikeThisHost({ directories }: Context, joinCommand: string): Promise<string> {
   const record = await readSetupRecord(directories.dataDir);
-  return pastableJoinLine(joinCommand, record?.docker ? 'docker' : 'detach', terminal.environment);
+  return joinLineFor(joinCommand, record?.docker ? 'docker' : 'detach');
+}
+
+interface Reader {
+  readonly output: Pick<Context['output'], 'isTerminal'>;
+  readonly terminal: Pick<Context['terminal'], 'environment'>;
+}
+
+/**
+ * Adapts the join line in a report to a person at a terminal. A user who needed sudo here needs it there, and a shell
+ * would read the brackets of `[IPv6]:PORT` as a file name pattern. In a pipe the words stay as they are, because scripts
+ * select them by position.
+ */
+export function pastable(text: string, { output, terminal }: Reader): string {
+  if (!output.isTerminal) return text;
+  const sudo = (terminal.environment['SUDO_USER'] ?? '') === '' ? '' : 'sudo ';
+  return text.replace(/(?<=^ {2})tsflannel join .*$/m, (line) => `${sudo}${line.replace(/\[\S+/, "'$&'")}`);
 }
