@@ -36,11 +36,14 @@ export function formatCredentials(credentials: InitCredentials): string {
   return `${CREDENTIALS_PREFIX}${Buffer.from(JSON.stringify(credentials)).toString('base64url')}`;
 }
 
-/** Parses the text form, ignoring white space. Undefined if it is malformed or its parts do not belong together. */
+/**
+ * Parses the text form, ignoring white space, comment lines, and surrounding text such as quotes or the name of a
+ * variable. Undefined if it is malformed or its parts do not belong together.
+ */
 export function parseCredentials(content: string): InitCredentials | undefined {
-  const line = content.replace(/\s/g, '');
-  if (!line.startsWith(CREDENTIALS_PREFIX)) return undefined;
-  const json = Buffer.from(line.slice(CREDENTIALS_PREFIX.length), 'base64url');
+  const [, encoded] = /tsfc1\.([\w-]+)/.exec(content.replace(/^[ \t]*#.*$|\s/gm, '')) ?? [];
+  if (encoded === undefined) return undefined;
+  const json = Buffer.from(encoded, 'base64url');
   const credentials = unlessMalformed(() => initCredentials(parseJsonBytes(json, CREDENTIALS_BYTES_MAX)));
   return credentials !== undefined && isConsistent(credentials) ? credentials : undefined;
 }

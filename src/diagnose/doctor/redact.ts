@@ -1,5 +1,5 @@
 /**
- * Removes secrets from a text: private keys, secrets of tokens, values of fields with names such as `secret`, and every
+ * Removes secrets from a text: private keys, secrets of tokens, credentials for `init`, values of fields with names such as `secret`, and every
  * line of this host's key files. Pure. This is only a safety net for `doctor --bundle`, whose parts should hold no
  * secrets in the first place.
  */
@@ -12,6 +12,7 @@ const SECRET_CHARS_MIN = 16;
 const PATTERNS: readonly (readonly [pattern: RegExp, replacement: string])[] = [
   [/-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]*?(-----END [A-Z ]*PRIVATE KEY-----|$)/g, REDACTED],
   [/\b(tsf1\.[0-9a-f]{10})\.[\w-]{20,}\.[\w-]{20,}/g, `$1.${REDACTED}`],
+  [/\b(tsfc1)\.[\w-]{20,}/g, `$1.${REDACTED}`],
   [
     /((?:secret|private_?key|ca_?key|password|passphrase|psk)(?:\\?["'])?\s*[:=]\s*(?:\\?["'])?)[^\s"'\\,;}]+/gi,
     `$1${REDACTED}`,

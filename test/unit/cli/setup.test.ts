@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, statSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import { pastableJoinLine } from '../../../src/cli/setup/join-line.ts';
+import { joinLineFor, pastable } from '../../../src/cli/setup/join-line.ts';
 import {
   formatCredentials,
   generateCredentials,
@@ -14,9 +14,18 @@ const { file, path, run } = useFakeHost({});
 const terms = { role: 'learner', ttlMs: 1_000, usesMax: null } as const;
 
 test('the join line survives a shell that rejects unmatched patterns, and keeps sudo', () => {
-  const line = pastableJoinLine('tsflannel join T [fd00::1]:7000', 'docker', { SUDO_USER: 'ann' });
+  const line = pastable(`  ${joinLineFor('tsflannel join T [fd00::1]:7000', 'docker')}`, {
+    output: { isTerminal: true },
+    terminal: { environment: { SUDO_USER: 'ann' } },
+  });
   const words = execFileSync('bash', ['-O', 'failglob', '-c', `echo ${line}`], { encoding: 'utf8' });
   expect(words).toBe('sudo tsflannel join T [fd00::1]:7000 --detach --docker\n');
+});
+
+test('in a pipe the join line starts with "tsflannel" and has no quotes, as scripts expect', () => {
+  const text = 'To add a host, run this on it:\n\n  tsflannel join T [fd00::1]:7000 --detach\n';
+  const terminal = { environment: { SUDO_USER: 'ann' } };
+  expect(pastable(text, { output: { isTerminal: false }, terminal })).toBe(text);
 });
 
 test('token generate writes a private file, prints only the token, and overwrites nothing', async () => {
@@ -38,6 +47,22 @@ test('init rejects credentials on the command line without printing them', async
   const text = formatCredentials(generateCredentials(terms));
   const { code, stderr } = await run(['init', '--credentials', text]);
   expect([code, stderr.includes(text.slice(0, 20))]).toEqual([2, false]);
+});
+
+test.each([
+  ['in quotes', (text: string) => `"${text}"`],
+  ['with the name of the variable', (text: string) => `TSFLANNEL_CREDENTIALS=${text}`],
+  ['below a comment', (text: string) => `# tsfc1. is the prefix\r\n${text}\r\n\r\n`],
+])('credentials are accepted %s, and never printed as if they were a path', async (_, wrap) => {
+  const credentials = generateCredentials(terms);
+  const text = formatCredentials(credentials);
+  expect(parseCredentials(wrap(text))).toEqual(credentials);
+  const damaged = wrap(text.slice(0, -9));
+  for (const { code, stderr } of [
+    await run(['init', '--credentials', damaged]),
+    await run(['init'], { environment: { TSFLANNEL_CREDENTIALS: damaged } }),
+  ])
+    expect([code, stderr.includes(text.slice(0, 20))]).toEqual([2, false]);
 });
 
 test('--docker tells a missing Docker from a stopped one and from one that is starting', async () => {

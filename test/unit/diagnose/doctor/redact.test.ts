@@ -2,6 +2,10 @@
 import { generateKeyPairSync } from 'node:crypto';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import {
+  formatCredentials,
+  generateCredentials,
+} from '../../../../src/cluster/admission/init-credentials.ts';
 import { formatToken, newTokenSecret } from '../../../../src/cluster/admission/token.ts';
 import { REDACTED, redact } from '../../../../src/diagnose/doctor/redact.ts';
 
@@ -14,6 +18,13 @@ const token = formatToken({ id, secret, caDigest: 'd'.repeat(43) });
 test("redaction keeps a token's id and removes its secret", () => {
   expect(redact(`tsflannel join ${token} 10.0.0.11`, [])).toBe(
     `tsflannel join tsf1.${id}.${REDACTED} 10.0.0.11`,
+  );
+});
+
+test('redaction removes the credentials for init', () => {
+  const text = formatCredentials(generateCredentials({ role: 'learner', ttlMs: 1, usesMax: null }));
+  expect(redact(`TSFLANNEL_CREDENTIALS=${text} next`, [])).toBe(
+    `TSFLANNEL_CREDENTIALS=tsfc1.${REDACTED} next`,
   );
 });
 
