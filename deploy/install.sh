@@ -137,8 +137,10 @@ fetch_archive() {
   if [ -z "$checksum" ] || [ -z "$name" ]; then
     fetch "${directory}SHA256SUMS" "$work/sums" ||
       fail "Cannot read ${directory}SHA256SUMS. Put it beside the archive, or give the archive with --sha256 CHECKSUM."
-    # Leaves lines of the form "CHECKSUM NAME".
-    tr -d '\r' <"$work/sums" | sed -n 's|^\([0-9a-fA-F]\{64\}\) [ *]\(\./\)\{0,1\}|\1 |p' >"$work/list"
+    # Leaves lines of the form "CHECKSUM NAME", whatever the byte order mark, the line ends and the spacing.
+    { tr '\r\t' '\n ' <"$work/sums" && echo; } |
+      sed -nE -e "s/^$(printf '\357\273\277')//" -e 's/ +$//' -e 's|^ *([0-9a-fA-F]{64}) +\*?(\./)?|\1 |p' >"$work/list"
+    [ -s "$work/list" ] || fail "${directory}SHA256SUMS has no checksums. Download it again, or use --sha256 CHECKSUM."
   fi
   if [ -z "$name" ]; then
     name=$(cut -c 66- "$work/list" | grep -x "tsflannel-[0-9A-Za-z.+-]*-linux-$cpu\.tar\.gz") &&

@@ -87,6 +87,9 @@ describe('install.sh', () => {
     const small = await makeArchive('small', '');
     expect(await install('--sha256', '0'.repeat(64), small)).toMatchObject(failure('Checksum mismatch'));
     expect(await install('--sha256', '', small)).toMatchObject({ code: 2 });
+    // A byte order mark, a trailing space and no final newline, as an editor may save it.
+    await root.shell(`printf '\\357\\273\\277%s  next.tar.gz ' ${'0'.repeat(64)} >/srv/small/SHA256SUMS`);
+    expect(await install(small)).toMatchObject(failure('Checksum mismatch'));
     await root.run(['rm', '/srv/small/SHA256SUMS']);
     expect(await install(small)).toMatchObject(failure('Cannot read /srv/small/SHA256SUMS'));
     const foreign = await makeArchive('foreign', 'echo 1.0.0 riscv64 >RELEASE');
