@@ -1,6 +1,8 @@
 /** The argument of `why`: an address, a container name or a host name, each with an optional TCP port. */
+import type { WhyAnswer } from '../api/answers.ts';
 import { PORT_MAX } from '../config/limits.ts';
 import { requireOneOwner } from '../dataplane/dns/ambiguous-name.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
 import type { Context } from './context.ts';
@@ -9,13 +11,27 @@ import { usageError } from './usage-errors.ts';
 /** `NAME`, `NAME:PORT` or `[IPv6]:PORT`. A DNS name has at most 253 characters and a final dot. */
 const TARGET = /^(?:\[([\da-f:.]{1,64})\]|([\w.-]{1,254}))(?::(\d{1,5}))?$/i;
 
-export interface Target {
+interface Target {
   readonly ip: Ip;
   readonly port?: number;
 }
 
+/** Asks the agent about a target, as the user wrote it. Throws TsflannelError. */
+export async function askWhy(context: Context, text: string, from: Ip | null): Promise<WhyAnswer> {
+  const target = await resolveTarget(context, text, from);
+  const answer = await context.ask('why', { ...target, from });
+  if (target.port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
+    throw new TsflannelError(agentTooOld());
+  return answer;
+}
+
+function agentTooOld(): UserError {
+  const text = 'The running agent is an older version that cannot test ports.';
+  return userError('not-understood', EXIT.failed, text, 'Restart the agent, or leave out the port.');
+}
+
 /** A name resolves in the family of `from`, if that is given. Throws TsflannelError; names need a running agent. */
-export async function resolveTarget(context: Context, text: string, from: Ip | null): Promise<Target> {
+async function resolveTarget(context: Context, text: string, from: Ip | null): Promise<Target> {
   const bare = parseIp(text);
   if (bare !== undefined) return { ip: bare };
   const [, bracketed, name = bracketed, digits] = TARGET.exec(text) ?? [];

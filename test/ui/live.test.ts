@@ -50,6 +50,11 @@ test('the web UI shows three hosts with direct paths', async () => {
   await expect.poll(() => page.locator('line.direct').count(), { timeout: 30_000 }).toBe(6);
 });
 
+test('the web UI asks why about a host name and a port', async () => {
+  const answer = await page.evaluate(async () => await (await fetch('why?q=a:1')).text());
+  expect(answer).toContain('TCP port 1');
+});
+
 test('the web UI shows a newly started container', async () => {
   const address = agents[0]?.subnet.replace(/0\/24$/, '2') ?? '';
   engine.containers.push({ Id: 'web', Names: ['/web'], networks: [NETWORK.Id], address });

@@ -2,7 +2,7 @@
 
 import { hostname } from 'node:os';
 import { type Address, parseAddress } from '../../config/user-input.ts';
-import { parseIp, toIp } from '../../lib/net/ip.ts';
+import { toIp } from '../../lib/net/ip.ts';
 import { findNames, networkView } from '../../ui/network-view.ts';
 import type { UiQueries } from '../../ui/server.ts';
 import { desktopUser, openBrowser } from '../browser.ts';
@@ -10,7 +10,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import type { OptionSpec } from '../options.ts';
 import { networkHealth, problemsOnce, readNetworkStatus } from '../status-all.ts';
-import { usageError } from '../usage-errors.ts';
+import { askWhy } from '../why-target.ts';
 import { examineHost } from './doctor.ts';
 
 const LISTEN: OptionSpec<Address> = {
@@ -81,12 +81,7 @@ function queries(context: Context): UiQueries {
       return { ...(await context.ask('hostStatus', { id })), routes };
     },
     names: async (text) => findNames(await context.ask('names', { name: null }), text),
-    why: async (address) => {
-      const ip = parseIp(address.trim());
-      if (ip === undefined)
-        throw usageError(`${JSON.stringify(address)} is not an IP address.`, 'Enter an IP address.');
-      return (await context.ask('why', { ip, from: null })).conclusion;
-    },
+    why: async (target) => (await askWhy(context, target.trim(), null)).conclusion,
     checks: async () => (await examineHost(context)).results,
   };
 }

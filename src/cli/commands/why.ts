@@ -11,12 +11,12 @@ import type {
   PathsToPeer,
   WhyObservations,
 } from '../../api/why.ts';
-import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { EXIT } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { named, orDash, type Paint, pairs, wrap } from '../format.ts';
 import type { OptionSpec } from '../options.ts';
-import { resolveTarget } from '../why-target.ts';
+import { askWhy } from '../why-target.ts';
 
 const FROM: OptionSpec<Ip> = {
   name: 'from',
@@ -37,20 +37,11 @@ export const why: CommandSpec = {
     'tsflannel why 10.5.42.7 --from 10.5.23.2    from that container',
   ],
   async run(context, [text = '']) {
-    const from = context.flags.get(FROM) ?? null;
-    const target = await resolveTarget(context, text, from);
-    const answer = await context.ask('why', { ...target, from });
-    if (target.port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
-      throw new TsflannelError(agentTooOld());
+    const answer = await askWhy(context, text, context.flags.get(FROM) ?? null);
     context.output.report({ document: answer, text: whyText(answer, context.output.paint) });
     return answer.conclusion.kind === 'works' ? EXIT.ok : EXIT.failed;
   },
 };
-
-function agentTooOld(): UserError {
-  const text = 'The running agent is an older version that cannot test ports.';
-  return userError('not-understood', EXIT.failed, text, 'Restart the agent, or leave out the port.');
-}
 
 function whyText({ facts, conclusion, name = null }: WhyAnswer, paint: Paint): string {
   const { kind, text, fix } = conclusion;
