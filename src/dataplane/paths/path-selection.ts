@@ -187,9 +187,7 @@ function whyNotUsed({ kind, setup, evidence }: KnownPath): string | null {
     case 'unknown':
       return `the ${name} has not responded yet`;
     case 'dead':
-      return evidence.everAnswered
-        ? `the ${name} stopped responding`
-        : `the ${name} has never responded: something between the hosts drops container traffic`;
+      return evidence.everAnswered ? `the ${name} stopped responding` : `the ${name} has never responded`;
     case 'up':
       return `the ${name} responds again and will be used once it has been up for ten seconds`;
   }

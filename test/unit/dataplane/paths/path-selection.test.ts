@@ -85,7 +85,7 @@ describe('path selection for a new peer', () => {
 
   test('keeps the tunnel and gives the reason if only the tunnel responds', () => {
     const peer = new Peer();
-    const reason = 'the direct path has never responded: something between the hosts drops container traffic';
+    const reason = 'the direct path has never responded';
     expect(peer.pass(300, ['vxlan'])).toMatchObject({ kind: 'vxlan', state: 'vxlan', reason });
     // The check is switched off.
     expect(peer.pass(0.1, BOTH)).toMatchObject({ kind: 'direct', state: 'direct' });
