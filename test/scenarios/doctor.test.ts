@@ -89,11 +89,16 @@ describe('doctor on three hosts', () => {
 
   test('reports a clock that differs from those of the other hosts', async () => {
     const off = 'data:text/javascript,globalThis.n=Date.now;Date.now=()=>n()+7200000';
-    const { results } = await b.doctor([], { env: { NODE_OPTIONS: `--import=${off}` } });
-    const clock = results.find(({ code }) => code === 'D12');
-    expect(clock?.findings.map(({ text }) => text)).toEqual([
-      'The clock of this host differs from those of all other hosts by 2 h.',
-    ]);
+    // doctor gives each agent one second, and compares only with those that respond in that time.
+    const findings = await eventually('both other agents have told their time', async () => {
+      const { results } = await b.doctor([], { env: { NODE_OPTIONS: `--import=${off}` } });
+      const clock = results.find(({ code }) => code === 'D12');
+      const texts = clock?.findings.map(({ text }) => text) ?? [];
+      const isPartial =
+        clock?.state === 'skipped' || (texts.length === 1 && !texts[0]?.includes('all other'));
+      return isPartial ? undefined : texts;
+    });
+    expect(findings).toEqual(['The clock of this host differs from those of all other hosts by 2 h.']);
   });
 
   test('writes a support bundle that has no secrets and is readable only by root', async () => {
