@@ -3,6 +3,7 @@
 import { writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { entryOf, examplesOf, PROBLEM_CODES, type ProblemCode } from '../src/api/problems/catalogue.ts';
+import { CAUSE_CODES } from '../src/api/problems/cause-codes.ts';
 import { REPAIRS } from '../src/api/problems/definition.ts';
 import { ERROR_PROBLEMS } from '../src/api/problems/errors.ts';
 
@@ -22,12 +23,16 @@ export function problemReference(): string {
   const errors = Object.entries(ERROR_PROBLEMS).map(
     ([code, { title, check }]) => `| \`${code}\` | ${title} | ${check} |`,
   );
+  const causes = Object.entries(CAUSE_CODES).map(([code, meaning]) => `| \`${code}\` | ${meaning} |`);
   return `${[
     INTRODUCTION,
     ...PROBLEM_CODES.toSorted().map(section),
     '## Errors that persist',
     'A running agent also reports an error that it keeps meeting, with the text and fix of that error. These are the usual ones.',
     ['| code | meaning | check of `doctor` |', '|---|---|---|', ...errors].join('\n'),
+    '## Causes that why reports',
+    'The JSON output of [`tsflannel why`](why.md) has one of these in `conclusion.code` if it has found a cause.',
+    ['| code | cause |', '|---|---|', ...causes].join('\n'),
   ].join('\n\n')}\n`;
 }
 

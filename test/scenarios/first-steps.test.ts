@@ -11,10 +11,13 @@ async function newHost(lab: Lab): Promise<Agent> {
 test('doctor before init names each precondition, and fails those that this host does not meet', async () => {
   await using lab = await Lab.create();
   const a = await newHost(lab);
+  // A host that is about to be migrated has flannel's device on the VXLAN port.
+  await a.host.configure(['link add flannel.1 type vxlan id 1 dstport 8472', 'link set flannel.1 up']);
   const { code, stdout } = await a.cli(['doctor']);
   expect([code, stdout]).toEqual([0, expect.stringMatching(/^P06 ports +ok$[\s\S]*is ready for/m)]);
 
   await a.host.configure([
+    'link delete flannel.1',
     'link add other type vxlan id 9 dstport 8472',
     'link set other up',
     'route add 10.6.0.0/16 dev eth0',

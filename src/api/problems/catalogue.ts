@@ -17,6 +17,7 @@ import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
 import { ISOLATION_PROBLEMS } from './isolation.ts';
 import { KERNEL_PROBLEMS } from './kernel.ts';
 import { PEER_PROBLEMS } from './peers.ts';
+import { PRECONDITION_PROBLEMS } from './preconditions.ts';
 import { ROUTE_PROBLEMS } from './routes.ts';
 
 const DEFINITIONS = {
@@ -30,6 +31,7 @@ const DEFINITIONS = {
   ...ISOLATION_PROBLEMS,
   ...DOCKER_NETWORK_PROBLEMS,
   ...PEER_PROBLEMS,
+  ...PRECONDITION_PROBLEMS,
   ...ROUTE_PROBLEMS,
 };
 
@@ -58,8 +60,11 @@ export function problem<Code extends ProblemCode>(code: Code, facts: FactsOf<Cod
   } as Problem;
 }
 
-/** The problem for an error that a running agent keeps meeting. */
-export function problemFromError({ code, text, fix }: Pick<UserError, 'code' | 'text' | 'fix'>): Problem {
+/**
+ * The problem for an error that an operation has failed with, or would fail with. It takes only a whole error, so that a
+ * new finding has to be declared in the catalogue.
+ */
+export function problemFromError({ code, text, fix }: UserError): Problem {
   return { code, severity: 'error', text, fix } as Problem;
 }
 

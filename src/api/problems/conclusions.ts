@@ -1,5 +1,6 @@
 /** The conclusions that `tsflannel why` can reach, with their codes and texts. src/diagnose/why/conclusion.ts picks one. */
 import type { Conclusion } from '../why.ts';
+import type { CauseCode } from './cause-codes.ts';
 import { describePeerFault, type PeerFault } from './peer-fault.ts';
 
 /** The sending host, or the one that holds the address. */
@@ -170,7 +171,7 @@ export function works(code: 'works' | 'local', text: string): Conclusion {
   return { kind: 'works', code, text, fix: '' };
 }
 
-export function cause(code: string, text: string, fix: string): Conclusion {
+export function cause(code: CauseCode, text: string, fix: string): Conclusion {
   return { kind: 'cause', code, text, fix };
 }
 

@@ -5,8 +5,8 @@ import { shortList } from '../../lib/errors.ts';
 export type Severity = 'error' | 'warning';
 
 type Digit = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9;
-/** The code of a check of `doctor`, such as `D07`. */
-export type CheckCode = `D${Digit}${Digit}`;
+/** The code of a check of `doctor`, such as `D07`. A `P` stands for a precondition of `init` and `join`. */
+export type CheckCode = `${'D' | 'P'}${Digit}${Digit}`;
 
 /** What `doctor --fix` can do about a problem, with the words for the reference. */
 export const REPAIRS = {

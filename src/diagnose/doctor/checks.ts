@@ -55,7 +55,7 @@ interface Check {
 
 export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
   /** The code of a check, or of one of the preconditions in preconditions.ts. */
-  readonly code: Check['code'] | `P${string}`;
+  readonly code: CheckCode;
   readonly state: 'ok' | 'warning' | 'failed' | 'skipped';
   /** Why the check was skipped; null if it was not. */
   readonly reason: string | null;
@@ -222,7 +222,7 @@ export function examine(record: HostRecord): readonly CheckResult[] {
   const results = CHECKS.map(({ code, title, looksAt, judge }): CheckResult => {
     const verdict = judge(record);
     const own = 'skipped' in verdict ? [] : verdict;
-    const reported = all.filter((problem) => (entryOf(problem.code)?.check ?? OTHER_PROBLEMS) === code);
+    const reported = all.filter((problem) => checkOf(problem) === code);
     // The check's own finding replaces a problem of `status` with the same code, because it says more.
     const findings = [
       ...reported.filter(({ code }) => own.every((finding) => finding.code !== code)),
@@ -234,6 +234,12 @@ export function examine(record: HostRecord): readonly CheckResult[] {
   });
   const everything = results.flatMap(({ findings }) => findings);
   return results.map((result) => ({ ...result, findings: markExplained(result.findings, everything) }));
+}
+
+/** The check that shows a problem of `status`. Preconditions are not checked on a host that has an agent. */
+function checkOf({ code }: Problem): CheckCode {
+  const check = entryOf(code)?.check;
+  return check?.startsWith('D') ? check : OTHER_PROBLEMS;
 }
 
 function stateOf(findings: readonly Problem[]): CheckResult['state'] {

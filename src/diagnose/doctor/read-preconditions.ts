@@ -3,20 +3,21 @@ import { constants, existsSync } from 'node:fs';
 import { access, readFile, stat, statfs } from 'node:fs/promises';
 import { release } from 'node:os';
 import { dirname } from 'node:path';
+import type { WantedPort } from '../../api/problems/preconditions.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { narrowNetwork } from '../../config/narrow-network.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import { readHostNetwork } from '../../dataplane/interface/host-network.ts';
 import { selectInterface } from '../../dataplane/interface/interface-selection.ts';
 import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
-import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
+import { flannelNetwork, isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
 import { networkConflicts, usedRanges } from '../../dataplane/kernel/network-conflicts.ts';
-import { TsflannelError } from '../../lib/errors.ts';
+import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { hasNetworkAdmin } from '../../linux/capabilities.ts';
 import { exec, output } from '../../linux/firewall/exec.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { engineCondition } from '../../runtime/engine-socket.ts';
-import type { Failure, PortUse, PreconditionFacts } from './preconditions.ts';
+import type { PortUse, PreconditionFacts } from './preconditions.ts';
 
 /** The settings that `init` would run with. */
 export interface PlannedSetup {
@@ -36,7 +37,7 @@ export async function readPreconditions(setup: PlannedSetup): Promise<Preconditi
     modules: { vxlan: await hasModule('vxlan'), wireguard: await hasModule('wireguard') },
     nft: await toolFailure(['nft', 'list', 'tables']),
     iptables: await toolFailure(['iptables-save']),
-    ports: await readPorts(setup),
+    ports: await readPorts(kernel, setup),
     iface: await interfaceFailure(kernel, setup),
     network: await networkFailure(kernel, setup.config),
     docker: await engineCondition(setup.environment),
@@ -53,7 +54,7 @@ async function hasModule(name: string): Promise<boolean | null> {
   return lists.join('') === '' ? null : lists.some((list) => list.includes(`/${name}.ko`));
 }
 
-async function toolFailure(command: Parameters<typeof output>[1]): Promise<Failure | null> {
+async function toolFailure(command: Parameters<typeof output>[1]): Promise<UserError | null> {
   try {
     await output(exec, command);
     return null;
@@ -63,14 +64,25 @@ async function toolFailure(command: Parameters<typeof output>[1]): Promise<Failu
   }
 }
 
-async function readPorts({ options, config: { Backend } }: PlannedSetup): Promise<readonly PortUse[]> {
+/** The port of flannel's own device counts as free, because tsflannel takes that device over. */
+async function readPorts(
+  kernel: NetlinkKernel,
+  { options, config: { Backend } }: PlannedSetup,
+): Promise<readonly PortUse[]> {
+  const { links } = await kernel.read();
+  const isOfFlannel = ({ user, port }: WantedPort): boolean =>
+    user === 'VXLAN' &&
+    links.some((link) => {
+      const vni = link.vxlan?.vni;
+      return vni !== undefined && isFlannelDevice(link, { name: `flannel.${vni}`, vni, port });
+    });
   const taken = { TCP: await boundPorts('tcp'), UDP: await boundPorts('udp') };
-  const wanted: readonly Omit<PortUse, 'isTaken'>[] = [
+  const wanted: readonly WantedPort[] = [
     { protocol: 'TCP', port: options.port, user: 'agent' },
     { protocol: 'UDP', port: options.port, user: 'agent' },
     ...('Port' in Backend ? [{ protocol: 'UDP', port: Backend.Port, user: 'VXLAN' } as const] : []),
   ];
-  return wanted.map((use) => ({ ...use, isTaken: taken[use.protocol].has(use.port) }));
+  return wanted.map((use) => ({ ...use, isTaken: taken[use.protocol].has(use.port) && !isOfFlannel(use) }));
 }
 
 async function boundPorts(protocol: 'tcp' | 'udp'): Promise<ReadonlySet<number>> {
@@ -83,7 +95,7 @@ async function boundPorts(protocol: 'tcp' | 'udp'): Promise<ReadonlySet<number>>
   );
 }
 
-async function interfaceFailure(kernel: NetlinkKernel, setup: PlannedSetup): Promise<Failure | null> {
+async function interfaceFailure(kernel: NetlinkKernel, setup: PlannedSetup): Promise<UserError | null> {
   const { dataDir, options, config } = setup;
   const criteria = {
     ...options,
@@ -98,7 +110,7 @@ async function interfaceFailure(kernel: NetlinkKernel, setup: PlannedSetup): Pro
 }
 
 /** A conflict that `init` avoids by narrowing the network is no failure. */
-async function networkFailure(kernel: NetlinkKernel, config: NetworkConfig): Promise<Failure | null> {
+async function networkFailure(kernel: NetlinkKernel, config: NetworkConfig): Promise<UserError | null> {
   if (config.Network === undefined) return null;
   const actual = await kernel.read();
   const used = usedRanges(

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest';
 import { problemReference } from '../../../../deploy/problem-reference.ts';
 import { entryOf, examplesOf, PROBLEM_CODES } from '../../../../src/api/problems/catalogue.ts';
 import { CHECKS } from '../../../../src/diagnose/doctor/checks.ts';
+import { PRECONDITIONS } from '../../../../src/diagnose/doctor/preconditions.ts';
 
 test('docs/reference/problems.md is up to date ("npm run docs" regenerates it)', () => {
   const path = new URL('../../../../docs/reference/problems.md', import.meta.url);
@@ -10,7 +11,7 @@ test('docs/reference/problems.md is up to date ("npm run docs" regenerates it)',
 });
 
 test('every problem has an example, and belongs to a check of doctor', () => {
-  const checks = CHECKS.map(({ code }) => code);
+  const checks = [...CHECKS, ...PRECONDITIONS].map(({ code }) => code);
   for (const code of PROBLEM_CODES) {
     expect(examplesOf(code), code).not.toEqual([]);
     expect(checks, code).toContain(entryOf(code).check);

@@ -31,7 +31,7 @@ describe('a problem that another explains', () => {
   });
 
   test('is shown if its code is not in the catalogue', () => {
-    const unknown = problemFromError({ code: 'constructor', text: 'Text.', fix: 'Fix.' });
+    const unknown = problemFromError({ code: 'constructor', exitCode: 1, text: 'Text.', fix: 'Fix.' });
     expect(shownProblems(markExplained([unknown, conflict]))).toEqual([unknown, conflict]);
   });
 });

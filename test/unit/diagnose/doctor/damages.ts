@@ -388,6 +388,7 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
       { ...healthy, agent: { state: 'silent', reason: 'It says nothing.' } },
     ],
     reported('something-new'),
+    reported('port-unavailable'),
   ],
   D24: [reported('names-resolver-closed')],
 };

@@ -1,6 +1,7 @@
 /** The conclusion of `why` for each fault: the right cause, or "not known", and never a wrong one. */
-import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
+import { CAUSE_CODES } from '../../../../src/api/problems/cause-codes.ts';
+import { NETWORK_CAUSES } from '../../../../src/api/problems/network-conclusions.ts';
 import type { PeerFault } from '../../../../src/api/problems/peer-fault.ts';
 import {
   type HostView,
@@ -240,13 +241,14 @@ describe('the why command says when it cannot determine the cause', () => {
   });
 });
 
-test('docs/reference/why.md lists every cause, and no other', () => {
-  const document = readFileSync(new URL('../../../../docs/reference/why.md', import.meta.url), 'utf8');
-  const listed = [...document.slice(document.indexOf('## Causes')).matchAll(/^\| `([a-z-]+)` \|/gm)].map(
-    ([, code]) => code,
-  );
-  expect(listed.toSorted()).toEqual(
-    [...new Set([...faults.map(([, code]) => code), ...outages.map(([code]) => code)])].sort(),
+test('the catalogue lists every cause, and no other', () => {
+  const ofNetworks = [
+    NETWORK_CAUSES.isolated('10.6.0.2', 'shop', '10.5.2.2', null),
+    NETWORK_CAUSES.internal('10.6.0.2', 'shop', '10.5.2.2'),
+    NETWORK_CAUSES.unavailable('a', 'shop'),
+  ].map(({ code }) => code);
+  expect(Object.keys(CAUSE_CODES).toSorted()).toEqual(
+    [...new Set([...faults.map(([, code]) => code), ...outages.map(([code]) => code), ...ofNetworks])].sort(),
   );
 });
 

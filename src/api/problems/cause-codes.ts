@@ -1,0 +1,36 @@
+/** The code of each cause that `tsflannel why` can report, with its meaning for the generated reference. */
+export const CAUSE_CODES = {
+  outside:
+    'the address is not in the container network; the text says whether `AllowedSources` lets it connect to containers',
+  'no-lease': 'its subnet is not assigned to any host',
+  'networks-isolated': '`--from` and the address are on different networks',
+  'network-internal': '`--from` is on an internal network, and the address is outside it',
+  'network-unavailable': 'the address is in a named network that is not set up on this host',
+  'link-down-here': "this host's interface to the other hosts is down",
+  'wrong-address':
+    'a host announces one address and is seen at another: public and private addresses are mixed, or NAT translates it',
+  'no-way':
+    'no path is possible: there is a router between the hosts but no tunnel, or the other host has not announced its address or key',
+  'network-drops':
+    "both hosts are up, but the tunnel's port or container addresses are blocked between them, or NAT does not forward the port",
+  'peer-silent': "neither the other host's subnet nor its agent responds",
+  'firewall-here': 'a rule on this host drops the packets, the replies or the tunnel; the rule is shown',
+  'firewall-there': 'the same on the other host',
+  'no-bridge-here': 'no bridge on this host uses its subnet: Docker uses another one, or is not running',
+  'no-bridge-there': 'the same on the other host',
+  'forwarding-here': 'IP forwarding is off for an interface of this host',
+  'forwarding-there': 'the same on the other host',
+  'reverse-path': 'a host drops the packets because its return route uses another interface (rp_filter)',
+  'foreign-route':
+    "another program's route diverts the packets, such as that of a Docker network in the same range",
+  'no-route-here': 'this host has no route for the packets',
+  'no-route-there': 'the other host has no route for the replies',
+  'nobody-here': 'no container on this host has the address',
+  'nobody-there': 'no container on the other host has it',
+  'container-silent': 'the container exists, but does not reply to pings from its own host',
+  'port-closed': 'the container refuses the connection',
+  'port-filtered':
+    'the container replies to pings but not on the port, and no forwarding rule of the hosts drops it',
+} as const;
+
+export type CauseCode = keyof typeof CAUSE_CODES;
