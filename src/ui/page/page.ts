@@ -296,9 +296,9 @@ function whyForm(name: string): Element {
   const answer = html('p', { role: 'status' });
   const address = html('input', {
     type: 'text',
-    placeholder: '10.5.42.7',
+    placeholder: 'db:5432 or 10.5.42.7',
     'aria-label': 'Address',
-    maxlength: 45,
+    maxlength: 200,
   });
   const submit = (event: Event): void => {
     event.preventDefault();
