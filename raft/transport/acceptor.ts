@@ -160,7 +160,7 @@ export class Acceptor {
       if (type !== FRAME.hello) throw new DecodeError(`frame type ${type} before the hello`);
       const hello = decodeHello(body);
       const certificate = socket.getPeerX509Certificate() ?? null;
-      const refusal = this.#judge(hello, certificate, unproven.seen);
+      const refusal = this.#evaluate(hello, certificate, unproven.seen);
       if (refusal === null) {
         const address = canonicalAddress(socket.remoteAddress ?? '');
         if (hello.replica !== null && !this.#options.mayConnect(hello.replica, address))
@@ -178,7 +178,7 @@ export class Acceptor {
     };
   }
 
-  #judge(hello: Hello, certificate: X509Certificate | null, seen: PeerPositions): Refusal | null {
+  #evaluate(hello: Hello, certificate: X509Certificate | null, seen: PeerPositions): Refusal | null {
     const { replica } = hello;
     const own = this.#options.hello();
     if (replica === null) return null;

@@ -84,8 +84,8 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
         resolve(opened);
       } catch (error) {
         if (!(error instanceof DecodeError || error instanceof TransportError)) throw error;
-        const isJudged = error instanceof TransportError;
-        fail('untrusted', isJudged ? error.message : 'its hello is not valid', error);
+        const isRejected = error instanceof TransportError;
+        fail('untrusted', isRejected ? error.message : 'its hello is not valid', error);
       }
     };
     // Keep the server's certificate, because Node returns it only once.

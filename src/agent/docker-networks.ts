@@ -97,12 +97,12 @@ export class DockerNetworks implements AsyncDisposable {
     this.#options = options;
     this.#reconciler = new Worker({
       run: (signal) => this.#reconcile(signal),
-      onError: (err) => log.error('networks-not-updated', 'The Docker networks cannot be updated.', { err }),
+      onError: (err) => log.error('networks-not-updated', 'Cannot update the Docker networks.', { err }),
     });
     this.#confirmer = new Worker({
       run: (signal) => this.#confirmRemovals(signal),
       onError: (err) =>
-        log.warn('network-removal-unconfirmed', 'The removal of a network cannot be confirmed yet.', { err }),
+        log.warn('network-removal-unconfirmed', 'Cannot confirm the removal of a network yet.', { err }),
     });
   }
 
@@ -139,7 +139,7 @@ export class DockerNetworks implements AsyncDisposable {
     const related = [plan, ...plans.filter(({ name }) => name === plan.name)];
     const [cause] = state === 'ready' ? [] : related.flatMap((one) => this.#problemsOf(one));
     const reason =
-      cause?.text ?? (engine.failure === null ? null : `Docker cannot be queried: ${engine.failure}.`);
+      cause?.text ?? (engine.failure === null ? null : `Cannot query Docker: ${engine.failure}.`);
     const docker = isFresh ? this.#docker() : null;
     if (docker === null) return { state, reason, containers: this.#hasMarker() ? null : [] };
     const existing = managedNetworks(clusterId, docker.networks).find((one) => namedIdOf(one) === id);

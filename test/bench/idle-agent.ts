@@ -32,7 +32,7 @@ export interface IdleAgent {
 export async function measureIdleAgent(peers: number, settleMs: number, idleMs: number): Promise<IdleAgent> {
   await using lab = await Lab.create();
   const l2 = await lab.l2('x');
-  const agent = peers === 2 ? await inClusterOfThree() : await withStrangers(peers);
+  const agent = peers === 2 ? await inClusterOfThree() : await withNonMembers(peers);
   await countProbes(agent.host);
   await delay(settleMs);
   const before = await readCounters(agent);
@@ -57,14 +57,14 @@ export async function measureIdleAgent(peers: number, settleMs: number, idleMs: 
     return first;
   }
 
-  async function withStrangers(count: number): Promise<Agent> {
+  async function withNonMembers(count: number): Promise<Agent> {
     const lone = new Agent(await lab.host('h1', { l2, address: '10.99.250.1/16' }));
     await lone.init(['--iface', 'eth0', '--network', '10.128.0.0/9']);
     await lone.stop();
     const path = join(lone.dataDir, 'dataplane.json');
     const cache = await readLeaseCache(path);
     if (cache === undefined) throw new Error(`${path} is missing`);
-    const strangers = Array.from({ length: count }, (_, place) => stranger(place, cache.snapshot.own));
+    const strangers = Array.from({ length: count }, (_, place) => nonMember(place, cache.snapshot.own));
     const memberIps = strangers.map(({ attributes }) => attributes.publicIp).filter((ip) => ip !== null);
     const snapshot = {
       ...cache.snapshot,
@@ -83,7 +83,7 @@ export async function measureIdleAgent(peers: number, settleMs: number, idleMs: 
 }
 
 /** The lease of a host that does not exist, with a subnet and an address of its own. */
-function stranger(place: number, own: Lease | null): Lease {
+function nonMember(place: number, own: Lease | null): Lease {
   if (own === null) throw new Error('this host has a lease');
   const number = place + 1_000;
   const base = lease({ number: 1, address: '10.99.1.1' }, { Type: 'alloc' });

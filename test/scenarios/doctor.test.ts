@@ -54,7 +54,7 @@ describe('doctor on three hosts', () => {
     await a.host.ip(`route add ${b.subnet} via 10.99.1.1 proto static`);
     const heals = [
       await dropOnHost(a.host, 'forward', ['ip daddr 10.5.0.0/16']),
-      // Of TCP only new connections are dropped, so the sessions of the agents go on.
+      // Of TCP only new connections are dropped, so the sessions of the agents continue.
       await dropOnHost(b.host, 'input', ['tcp dport 6473 tcp flags & (syn | ack) == syn', 'udp dport 6473']),
       // A cloud's source and destination check for host b, and a policy against tunnels for host c.
       await dropOnSwitch(

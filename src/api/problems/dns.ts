@@ -37,7 +37,7 @@ export const DNS_PROBLEMS = {
     title: 'Docker resolves a name to another project',
     severity: 'error',
     check: 'D24',
-    examples: [{ conflicts: ['"db" can lead project shop to blog-db-1'] as readonly string[] }],
+    examples: [{ conflicts: ['"db" may resolve to blog-db-1 for project shop'] as readonly string[] }],
     text: ({ conflicts }) =>
       `Docker resolves names of this host's containers without regard to their Compose project: ${sorted(conflicts)}.`,
     fix: () =>
@@ -47,7 +47,7 @@ export const DNS_PROBLEMS = {
     title: 'Docker resolves a name to another network',
     severity: 'error',
     check: 'D24',
-    examples: [{ conflicts: ['"db" can lead shop-web-1 to blog-db-1'] as readonly string[] }],
+    examples: [{ conflicts: ['"db" may resolve to blog-db-1 for shop-web-1'] as readonly string[] }],
     text: ({ conflicts }) =>
       `For a container on several networks, Docker prefers this host's containers to its own project's service: ${sorted(conflicts)}.`,
     fix: () =>

@@ -50,7 +50,7 @@ export const ui: CommandSpec = {
   },
 };
 
-/** Answers the queries of the page by asking the agent. */
+/** Answers the queries of the web UI by asking the agent. */
 function queries(context: Context): UiQueries {
   return {
     view: async () => {

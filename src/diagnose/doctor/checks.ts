@@ -50,7 +50,7 @@ interface Check {
   /** What the check examines, in words for users. */
   readonly looksAt: string;
   /** Finds problems beyond those of `status`. A skip is reported only if `status` has no problem for this check. */
-  readonly judge: (record: HostRecord) => Verdict;
+  readonly evaluate: (record: HostRecord) => Verdict;
 }
 
 export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
@@ -72,155 +72,155 @@ export const CHECKS: readonly Check[] = [
     code: 'D01',
     title: 'routes',
     looksAt: 'whether a route to the subnet of another host is missing, stale or overridden',
-    judge: evaluateRoutes,
+    evaluate: evaluateRoutes,
   },
   {
     code: 'D02',
     title: 'route cleanup',
     looksAt: 'whether systemd-networkd removes routes and rules that it did not create',
-    judge: skipWithoutSettings,
+    evaluate: skipWithoutSettings,
   },
   {
     code: 'D03',
     title: 'devices',
     looksAt: 'whether udev, NetworkManager or another flannel has changed the flannel.* devices',
-    judge: evaluateDevices,
+    evaluate: evaluateDevices,
   },
   {
     code: 'D04',
     title: 'firewall',
     looksAt:
       "whether tsflannel's firewall rules exist and precede Docker's, and whether other rules drop its packets",
-    judge: evaluateFirewall,
+    evaluate: evaluateFirewall,
   },
   {
     code: 'D05',
     title: 'direct paths',
     looksAt:
       'whether hosts on the local network accept container packets (source/destination check, port security)',
-    judge: evaluateDirect,
+    evaluate: evaluateDirect,
   },
   {
     code: 'D06',
     title: 'tunnels',
     looksAt: 'whether the tunnel to each host carries packets with intact checksums',
-    judge: evaluateTunnels,
+    evaluate: evaluateTunnels,
   },
   {
     code: 'D07',
     title: 'MTU',
     looksAt: "the MTU of the interface, tsflannel's routes, subnet.env, Docker networks and containers",
-    judge: evaluateMtu,
+    evaluate: evaluateMtu,
   },
   {
     code: 'D08',
     title: 'reverse path filter',
     looksAt: "whether rp_filter is strict on tsflannel's interfaces",
-    judge: skipWithoutSettings,
+    evaluate: skipWithoutSettings,
   },
   {
     code: 'D09',
     title: 'forwarding',
     looksAt: "IP forwarding on the host and on tsflannel's interfaces; router advertisements with IPv6",
-    judge: skipWithoutSettings,
+    evaluate: skipWithoutSettings,
   },
   {
     code: 'D10',
     title: 'UDP between agents',
     looksAt: 'whether UDP datagrams pass between the agents',
-    judge: skipWithoutAgent,
+    evaluate: skipWithoutAgent,
   },
   {
     code: 'D11',
     title: 'TCP between agents',
     looksAt: 'whether the agents of other hosts respond, and which ports firewalld and ufw allow',
-    judge: evaluateTcp,
+    evaluate: evaluateTcp,
   },
   {
     code: 'D12',
     title: 'clock',
     looksAt: 'whether the clocks of other hosts agree with this one',
-    judge: evaluateClock,
+    evaluate: evaluateClock,
   },
   {
     code: 'D13',
     title: 'disk',
     looksAt: 'whether the data directory has free space, is writable, and is private to root',
-    judge: evaluateDisk,
+    evaluate: evaluateDisk,
   },
   {
     code: 'D14',
     title: 'Docker address pools',
     looksAt: 'networks and default-address-pools of Docker that overlap the container network',
-    judge: skipWithoutEngine,
+    evaluate: skipWithoutEngine,
   },
   {
     code: 'D15',
     title: 'Docker subnet',
     looksAt: 'whether containers of this host are in its subnet',
-    judge: evaluateEngine,
+    evaluate: evaluateEngine,
   },
   {
     code: 'D16',
     title: 'subnet',
     looksAt: 'whether the subnet of this host is in subnet.env, and used by no other host or program',
-    judge: evaluateSubnet,
+    evaluate: evaluateSubnet,
   },
   {
     code: 'D17',
     title: 'leftovers',
     looksAt: 'an unfinished init or join; routes, devices and rules left from an earlier cluster',
-    judge: evaluateLeftovers,
+    evaluate: evaluateLeftovers,
   },
   {
     code: 'D18',
     title: 'quorum',
     looksAt: 'whether there is a leader and all voters respond',
-    judge: skipWithoutAgent,
+    evaluate: skipWithoutAgent,
   },
   {
     code: 'D19',
     title: 'voters',
     looksAt: 'whether the number of voters is odd, and at least three in a cluster of three or more hosts',
-    judge: evaluateVoters,
+    evaluate: evaluateVoters,
   },
   {
     code: 'D20',
     title: 'certificate',
     looksAt: 'whether the certificate of this host was renewed in time',
-    judge: evaluateCertificate,
+    evaluate: evaluateCertificate,
   },
   {
     code: 'D21',
     title: 'version',
     looksAt: 'whether the agent runs the installed version, and whether any host runs an older one',
-    judge: evaluateVersion,
+    evaluate: evaluateVersion,
   },
   {
     code: 'D22',
     title: 'other hosts',
     looksAt: 'hosts that are unreachable on every path',
-    judge: skipWithoutAgent,
+    evaluate: skipWithoutAgent,
   },
   {
     code: 'D23',
     title: 'agent',
     looksAt: 'whether the agent is running and responding, and all other problems of "tsflannel status"',
-    judge: evaluateAgent,
+    evaluate: evaluateAgent,
   },
   {
     code: 'D24',
     title: 'names',
     looksAt: 'whether DNS names resolve to the right containers, and which resolver settings interfere',
-    judge: skipWithoutAgent,
+    evaluate: skipWithoutAgent,
   },
 ];
 
 /** Runs all checks, and returns the list that `doctor` prints. */
 export function examine(record: HostRecord): readonly CheckResult[] {
   const all = statusProblems(record);
-  const results = CHECKS.map(({ code, title, looksAt, judge }): CheckResult => {
-    const verdict = judge(record);
+  const results = CHECKS.map(({ code, title, looksAt, evaluate }): CheckResult => {
+    const verdict = evaluate(record);
     const own = 'skipped' in verdict ? [] : verdict;
     const reported = all.filter((problem) => checkOf(problem) === code);
     // The check's own finding replaces a problem of `status` with the same code, because it says more.

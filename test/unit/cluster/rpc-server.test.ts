@@ -18,7 +18,7 @@ const question: RpcRequest = {
 };
 const VOTER = 1;
 const LEARNER = 2;
-const STRANGER = 9;
+const NON_MEMBER = 9;
 
 /** Sends a request to the leader of a cluster with one voter and one learner. */
 async function ask(
@@ -50,7 +50,7 @@ test('the RPC server serves members, but leadership changes and the CA key only 
   });
   const refused = async (request: RpcRequest): Promise<readonly boolean[]> =>
     await Promise.all(
-      [VOTER, LEARNER, STRANGER].map(async (from) => (await ask(from, request))?.kind === 'refused'),
+      [VOTER, LEARNER, NON_MEMBER].map(async (from) => (await ask(from, request))?.kind === 'refused'),
     );
   expect(await refused({ method: 'read-index' })).toEqual([false, false, true]);
   expect(await refused({ method: 'clock' })).toEqual([false, false, true]);
@@ -71,7 +71,7 @@ test('the RPC server serves members, but leadership changes and the CA key only 
 
 test('the RPC server rejects a non-member before reading its request', async () => {
   const viewer: HostViewer = () => expect.unreachable();
-  expect(await ask(STRANGER, question, viewer)).toMatchObject({ refusal: { code: 'not-a-member' } });
+  expect(await ask(NON_MEMBER, question, viewer)).toMatchObject({ refusal: { code: 'not-a-member' } });
 });
 
 test("a request for the host's view is served once its data plane runs, and can return an error", async () => {

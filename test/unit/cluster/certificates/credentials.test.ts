@@ -19,7 +19,7 @@ import { certificateOf, clusterId, membershipOf } from '../fixtures.ts';
 import { cluster, member, node } from '../state/samples.ts';
 
 const endpoint = { host: '10.0.0.1', port: 6473 };
-const [first, stranger] = [makeCa(clusterId, 1), makeCa(clusterId, 1)];
+const [first, nonMember] = [makeCa(clusterId, 1), makeCa(clusterId, 1)];
 const second = succeedCa(first.caCert, [first.caKey], Date.now());
 const third = succeedCa(second.caCert, [second.caKey], Date.now());
 
@@ -51,7 +51,7 @@ interface Setup extends Partial<Pick<Membership, 'epoch' | 'known' | 'caCert'>> 
 function believes(certificate: X509Certificate, claimed: number, setup: Setup): boolean {
   const { self = createIdentity(), state = log.state, caCert = first.caCert, ...change } = setup;
   // Once there is a state, its CA counts and that of cluster.json does not.
-  const membership = membershipOf(3, { caCert: state === null ? caCert : stranger.caCert, ...change });
+  const membership = membershipOf(3, { caCert: state === null ? caCert : nonMember.caCert, ...change });
   const current = state && { ...state, ca: { ...state.ca, certificates: caCert } };
   return new Credentials(self, membership, null).isReplica(certificate, toReplicaId(claimed), current);
 }
@@ -66,7 +66,7 @@ describe('a replica whose member record has not arrived yet', () => {
   it('is not trusted if a replaced or unknown CA signed its certificate', async () => {
     const { caCert } = second;
     expect(believes(await shown(identity, first, 4), 4, { caCert })).toBe(false);
-    expect(believes(await shown(identity, stranger, 4), 4, {})).toBe(false);
+    expect(believes(await shown(identity, nonMember, 4), 4, {})).toBe(false);
   });
 
   it('is not trusted with the ids of another member or of a removed one', async () => {
@@ -80,7 +80,7 @@ describe('a replica whose member record has not arrived yet', () => {
 it('a member is identified by its recorded key, regardless of its certificate', async () => {
   const record = member(1, { publicKey: identity.publicKey.toString('base64') });
   const state = { ...log.state, members: new Map([[record.nodeId, record]]) };
-  const certificate = await shown(identity, stranger, 9);
+  const certificate = await shown(identity, nonMember, 9);
   expect(believes(certificate, 1, { state })).toBe(true);
   expect(believes(await shown(createIdentity(), first, 1), 1, { state })).toBe(false);
 });
@@ -103,7 +103,7 @@ it('a rejoining host recognises its cluster by a voter or by the CA, across CA r
     isOfCluster(membership, who, issuersOf(who));
   const { caCert } = first;
   expect(recognises(await shown(createIdentity(), third, 4), { caCert, known: [] })).toBe(true);
-  expect(recognises(await shown(createIdentity(), stranger, 4), { caCert, known: [] })).toBe(false);
+  expect(recognises(await shown(createIdentity(), nonMember, 4), { caCert, known: [] })).toBe(false);
   const known = [{ replicaId: toReplicaId(1), nodeId: identity.nodeId, endpoint }];
   expect(recognises(await shown(identity, first, 1), { caCert: second.caCert, known })).toBe(true);
 });

@@ -53,7 +53,7 @@ const WORLDS = {
   4: { source: toIp('10.5.1.0'), subnet: toCidr('10.5.2.0/24'), peer: toIp('10.5.2.0') },
   6: { source: toIp('fd00:5:0:1::'), subnet: toCidr('fd00:5:0:2::/64'), peer: toIp('fd00:5:0:2::') },
 } as const;
-const STRANGER = { 4: toIp('10.5.3.0'), 6: toIp('fd00:5:0:3::') } as const;
+const NON_MEMBER = { 4: toIp('10.5.3.0'), 6: toIp('fd00:5:0:3::') } as const;
 const CODE = 1;
 const IDENTIFIER = 4;
 const SEQUENCE = 6;
@@ -137,7 +137,7 @@ describe.each([4, 6] as const)('an IPv%i probe reply', (family: Family) => {
   });
 
   test.each<[string, (sent: Sent) => Received]>([
-    ['another address', (sent) => ({ ...answerTo(sent), from: STRANGER[family] })],
+    ['another address', (sent) => ({ ...answerTo(sent), from: NON_MEMBER[family] })],
     ['another identifier', (sent) => answerTo(sent, flip(IDENTIFIER))],
     ['another sequence number', (sent) => answerTo(sent, flip(SEQUENCE))],
     ['another nonce', (sent) => answerTo(sent, flip(NONCE))],
