@@ -346,13 +346,14 @@ function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | 
       internal: network.internal,
     })),
     holders: holders.flatMap(({ side, slot }) => {
-      const mac = named.macs.get(side.publicIp);
+      const { subnet, publicIp } = side;
+      const mac = named.macs.get(publicIp);
       const direct = directLinks(state, tunnel, side).flatMap((iface) => {
-        if (named.linksWithoutMac.has(iface)) return { slot, iface, mac: null };
-        return mac === undefined ? [] : { slot, iface, mac };
+        if (named.linksWithoutMac.has(iface)) return { slot, subnet, iface, mac: null };
+        return mac === undefined ? [] : { slot, subnet, iface, mac };
       });
       const tunnelled = tunnel?.source(side);
-      return tunnelled ? [...direct, { slot, iface: tunnelled.iface, mac: tunnelled.mac }] : direct;
+      return tunnelled ? [...direct, { slot, ...tunnelled }] : direct;
     }),
     clamps: holders.flatMap(({ side, slot }) => {
       const mtu = clamps.get(side.subnet);

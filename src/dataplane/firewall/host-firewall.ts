@@ -99,7 +99,8 @@ export class HostFirewall implements Firewall {
   readonly #counters: NftablesCounters | null;
   readonly #interfaces: HostFirewallOptions['interfaces'];
   readonly #adoptsFlannel: boolean;
-  #counted: readonly Cidr[] = [];
+  /** The configuration of the last `apply`; null before the first, and after `remove`. */
+  #config: FirewallConfig | null = null;
   #problems: readonly Problem[] = [];
   /** The problems caused by other programs' rules that drop our packets. */
   #foreignDrops: readonly Problem[] = [];
@@ -159,8 +160,8 @@ export class HostFirewall implements Firewall {
   }
 
   carried(): ReadonlyMap<Cidr, bigint> | null {
-    if (this.#counters === null || this.#counted.length === 0) return null;
-    return readCarried(this.#counters, this.#counted);
+    if (this.#counters === null || !this.#config?.counted.length) return null;
+    return readCarried(this.#counters, this.#config);
   }
 
   onChange(listener: () => void): () => void {
@@ -179,7 +180,7 @@ export class HostFirewall implements Firewall {
   async #apply(config: FirewallConfig): Promise<boolean> {
     const interfaces = await this.#interfaces();
     const text = JSON.stringify([config, interfaces.links.map(({ name, master }) => [name, master])]);
-    this.#counted = config.counted;
+    this.#config = config;
     let wrote = false;
     for (let round = 0; round < ROUNDS_MAX; round++) {
       // Takes the rules' fingerprint before reading them, so that a change during the read shows as a new fingerprint.
@@ -287,7 +288,7 @@ export class HostFirewall implements Firewall {
     this.#settled = null;
     this.#problems = [];
     this.#foreignDrops = [];
-    this.#counted = [];
+    this.#config = null;
     const before = await this.#readFound();
     await this.#fastPath?.remove();
     const bridges = await this.#isolation.remove(await this.#interfaces());

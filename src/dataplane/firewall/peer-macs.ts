@@ -41,6 +41,10 @@ export class PeerMacs {
   readonly #directDead = new Map<Ip, number | null>();
   /** Peers that send from other MACs than ARP gives. */
   readonly #varying = new Set<Ip>();
+  /** Those of them that showed it while their tunnel responded, so that a short outage of the host is ruled out. */
+  readonly #surelyVarying = new Set<Ip>();
+  /** The peers in `#directDead` whose tunnel stopped responding too. */
+  readonly #allDead = new Set<Ip>();
   /**
    * The peers that were unresponsive on all paths, perhaps only because they were starting. Each has a deadline, before
    * which a second outage that ends quickly is blamed on the MAC.
@@ -65,7 +69,7 @@ export class PeerMacs {
    */
   get confirmed(): ReadonlyMap<Ip, Mac | null> {
     const resolved = [...this.#macs].filter(([, mac]) => mac !== null);
-    return new Map(resolved.map(([ip, mac]) => [ip, this.#varying.has(ip) ? null : mac]));
+    return new Map(resolved.map(([ip, mac]) => [ip, this.#surelyVarying.has(ip) ? null : mac]));
   }
 
   /**
@@ -74,21 +78,26 @@ export class PeerMacs {
    */
   setUnresponsive(directDead: ReadonlySet<Ip>, allDead: ReadonlySet<Ip> = new Set()): boolean {
     const nowMs = performance.now();
-    const wasVarying = new Set(this.#varying);
+    const surelyBefore = this.#surelyVarying.size;
     const changed = new Set([...directDead].filter((ip) => !this.#directDead.has(ip)));
     for (const ip of changed) {
       const isExcused = allDead.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
       if (isExcused) this.#excused.set(ip, nowMs + REPEAT_MS);
       this.#directDead.set(ip, isExcused ? null : nowMs);
+      if (allDead.has(ip)) this.#allDead.add(ip);
     }
     for (const [ip, sinceMs] of this.#directDead) {
       if (directDead.has(ip)) continue;
       this.#directDead.delete(ip);
-      if (sinceMs !== null && nowMs - sinceMs < RECOVERY_MS) this.#varying.add(ip);
+      const wasAllDead = this.#allDead.delete(ip);
+      if (sinceMs !== null && nowMs - sinceMs < RECOVERY_MS) {
+        this.#varying.add(ip);
+        if (!wasAllDead) this.#surelyVarying.add(ip);
+      }
       changed.add(ip);
     }
-    const isNew = (ip: Ip): boolean => !this.#varying.has(ip) || !wasVarying.has(ip);
-    return [...changed].some((ip) => isNew(ip) && this.#macs.get(ip) != null);
+    if (this.#surelyVarying.size > surelyBefore) return true;
+    return [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
   }
 
   /**
@@ -97,7 +106,7 @@ export class PeerMacs {
    */
   async learn(iface: string, peers: readonly Ip[], onLink: readonly Ip[]): Promise<void> {
     this.#peers = new Set(peers);
-    for (const known of [this.#varying, this.#excused])
+    for (const known of [this.#varying, this.#surelyVarying, this.#excused])
       for (const ip of known.keys()) if (!this.#peers.has(ip)) known.delete(ip);
     const asked = onLink.filter((peer) => !this.#macs.has(peer)).slice(0, RESOLVED_AT_ONCE);
     this.#kernel.watchMacsOn(iface);

@@ -1,5 +1,6 @@
 /** The isolation tables on a real kernel, without Docker: the cases that the matrix with real engines does not have. */
-import { beforeEach, expect, test } from 'vitest';
+
+import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import type {
   FirewallConfig,
@@ -8,6 +9,8 @@ import type {
 } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
+import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
 import type { Container, Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import {
@@ -18,6 +21,7 @@ import {
   labConfig,
   MEMBERS,
   macOf,
+  plainContainer,
   twoHosts,
   vxlanHeader,
 } from './lab-firewall.ts';
@@ -50,10 +54,12 @@ interface Side {
 
 let [a, b] = [] as unknown as [Side, Side];
 let external: Host;
+let onDefault: Container;
 
 useLab(async (lab) => {
   const hosts = await twoHosts(lab);
   external = hosts.externalHost;
+  onDefault = await plainContainer(lab, hosts.a, 1);
   await external.ip('route add 10.6.0.0/15 via 10.99.1.11');
   const make = async (host: Host, slot: number): Promise<Side> => {
     const container = async (name: keyof typeof NETWORKS): Promise<Container> => {
@@ -97,7 +103,9 @@ function configOf(
     slice: toCidr(`${at(slot, 0)}/${length}`),
     internal: false,
   }));
-  const holders = [{ slot: 3 - slot, iface: 'eth0', mac: (slot === 1 ? b : a).mac }];
+  const holders = [
+    { slot: 3 - slot, subnet: toCidr(`10.5.${3 - slot}.0/24`), iface: 'eth0', mac: (slot === 1 ? b : a).mac },
+  ];
   const families = config.families.map((family) => ({
     ...family,
     ...more,
@@ -147,9 +155,11 @@ test("proxy ARP answers for other hosts' slices, but not for the local slice or 
 test("a container cannot send the cluster's VXLAN packets through its host's masquerade", async () => {
   const rules = ['-I FORWARD -p udp -j ACCEPT', '-t nat -I POSTROUTING -p udp -d 10.99.1.12 -j MASQUERADE'];
   await iptables(a.host, 'nft', ...rules);
-  const datagram = { from: a.small, to: b.host, destination: b.host.address, port: 8472 };
-  expect(await arrives({ ...datagram, payload: vxlanHeader(2) }, true)).toBe(true);
-  expect(await arrives({ ...datagram, payload: vxlanHeader(1) }, false)).toBe(false);
+  for (const from of [a.small, onDefault]) {
+    const datagram = { from, to: b.host, destination: b.host.address, port: 8472 };
+    expect(await arrives({ ...datagram, payload: vxlanHeader(2) }, true)).toBe(true);
+    expect(await arrives({ ...datagram, payload: vxlanHeader(1) }, false)).toBe(false);
+  }
   await iptables(a.host, 'nft', ...rules.map((rule) => rule.replace('-I', '-D')));
 });
 
@@ -162,6 +172,17 @@ test("the segment size is clamped to the MTU of a peer's path", async () => {
   await a.firewall.apply(configOf(a, { clamps: [{ slot: 2, mtu: 1300 }] }));
   const script = `const s = net.connect(${PORT}, '${b.small.address}', () => console.log(child_process.execSync('ss -tin').toString())).resume()`;
   expect(await a.small.run([process.execPath, '-e', script])).toMatch(/ mss:1248 /);
+});
+
+test("packets to a peer's slices count as traffic to that peer", async () => {
+  const counters = inNamespace(a.host.netns, () => NftablesCounters.open());
+  onTestFinished(() => counters.close());
+  const { firewall } = firewallOn(a.host, 'nft', null, counters);
+  const subnet = toCidr('10.5.2.0/24');
+  await firewall.apply({ ...configOf(a), counted: [subnet] });
+  for (const network of ['large', 'small'] as const)
+    await arrives({ from: a[network], to: b[network], destination: b[network].address }, true);
+  expect(firewall.carried()?.get(subnet)).toBe(2n);
 });
 
 test("a peer's ICMP errors reach the sender", async () => {

@@ -1,15 +1,18 @@
 /** Reads how many packets were sent to each peer, from the counters of the traffic table and of the fast path. */
+
 import { type Cidr, cidrFamily, cidrOf } from '../../../lib/net/cidr.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import { prefixLengths } from '../../../linux/firewall/nft-text.ts';
 import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
+import type { FirewallConfig } from '../rules/config.ts';
 import { FAST_PATH_TABLE } from '../rules/fast-path-tables.ts';
+import { slotCounters } from '../rules/isolation-sets.ts';
 import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
 
 /** Reads the packet counts of all subnets. Returns null if a set does not exist yet, or somebody has flushed it. */
 export function readCarried(
   counters: NftablesCounters,
-  counted: readonly Cidr[],
+  { counted, families }: FirewallConfig,
 ): ReadonlyMap<Cidr, bigint> | null {
   const carried = new Map<Cidr, bigint>();
   for (const family of FAMILIES) {
@@ -19,6 +22,14 @@ export function readCarried(
       const fast = counters.read('netdev', FAST_PATH_TABLE[family], trafficSet(length));
       for (const [base, count] of packets) carried.set(cidrOf(base, length), count + (fast?.get(base) ?? 0n));
     }
+  }
+  for (const { name, subnets } of families.flatMap(({ named }) =>
+    named ? slotCounters(named, counted) : [],
+  )) {
+    const packets = counters.read(4, TRAFFIC_TABLE, name);
+    if (packets === null) return null;
+    for (const [key, subnet] of subnets)
+      carried.set(subnet, (carried.get(subnet) ?? 0n) + (packets.get(key) ?? 0n));
   }
   return carried;
 }

@@ -31,8 +31,8 @@ export interface FirewallFamily {
 export interface FirewallNetworks {
   /** The networks that this host takes part in. */
   readonly local: readonly FirewallNetwork[];
-  /** Where packets from each peer's slices may come from. */
-  readonly holders: readonly (Omit<PeerSource, 'subnet'> & { readonly slot: number })[];
+  /** Where packets from each peer's slices may come from. `subnet` is the peer's subnet of the default network. */
+  readonly holders: readonly (PeerSource & { readonly slot: number })[];
   readonly clamps: readonly (Omit<Clamp, 'subnet'> & { readonly slot: number })[];
 }
 

@@ -5,8 +5,10 @@
  * Sets about peers are keyed by the address bits that hold the slot. Those are the same in every network, so no set grows
  * with networks times hosts.
  */
+
 import { hostCapacity, sliceLength } from '../../../cluster/state/named-network.ts';
 import { type Cidr, cidrBase, cidrLength, netmask } from '../../../lib/net/cidr.ts';
+import { commonPrefix } from '../../../lib/net/cidr-set.ts';
 import { type Ip, ipFromBigInt } from '../../../lib/net/ip.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
 import { hashSet, prefixLengths, type SetLookup } from '../../../linux/firewall/nft-text.ts';
@@ -109,6 +111,34 @@ export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetL
       }));
     }),
   );
+}
+
+/** A set that counts the packets sent to each peer's slices. */
+export interface SlotCounter {
+  readonly name: string;
+  /** The nft expression that gives a packet's key. */
+  readonly key: string;
+  /** The subnet of the peer that each element counts for. */
+  readonly subnets: ReadonlyMap<Ip, Cidr>;
+}
+
+/** The counters for the peers with these subnets. A packet may count for a wrong peer, which is then only probed more often. */
+export function slotCounters(
+  { local, holders }: FirewallNetworks,
+  counted: readonly Cidr[],
+): readonly SlotCounter[] {
+  const isCounted = new Set(counted);
+  return sizeClasses(local).flatMap((size) => {
+    const peers = holders.filter(
+      ({ slot, subnet }) => slot <= hostCapacity(size.sample) && isCounted.has(subnet),
+    );
+    if (peers.length === 0) return [];
+    return {
+      name: `slots-${size.length}`,
+      key: `ip daddr ${commonPrefix(size.networks.map(({ range }) => range))} ip daddr & ${slotMask(size)}`,
+      subnets: new Map(peers.map(({ slot, subnet }) => [slotBits(size, slot), subnet])),
+    };
+  });
 }
 
 /** An address that has nothing but the slot in it: `0.0.7.0` for slot 7 in a /16. */

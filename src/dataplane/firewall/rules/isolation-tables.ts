@@ -91,27 +91,38 @@ function ipTable(context: Context): Table {
 
 const NOTHING: Part = { sets: [], chains: [] };
 
-/** Drops packets with a forged source. */
-function sources({ family, named, all, strays }: Context): Part {
-  const lookups = [...onOwnBridge(named.local, 'ip saddr', 'slice'), ...fromHolder(named)];
-  const vxlan = family.tunnel?.membersOnly;
+/** Drops packets with a forged source. A packet of a named network costs one lookup, any other packet none. */
+function sources(context: Context): Part {
+  const { named, all, strays } = context;
+  const [own, held] = [onOwnBridge(named.local, 'ip saddr', 'slice'), fromHolder(named)];
+  const injection = vxlanPacket(context).map((match) => `${match} jump vxlan`);
   const rules = [
-    ...(vxlan ? [`udp dport ${vxlan.port} @th,96,24 0x${vxlan.vni.toString(16)} jump vxlan`] : []),
     ...(strays === null ? [] : [...closedBridgeRules(strays), `iifname ${strays} accept`]),
-    `ip saddr != ${all} iifname != ${ANY_BRIDGE} accept`,
-    ...lookups.map(({ rule }) => `${rule} accept`),
+    `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${injection.length > 0 ? 'goto unrelated' : 'accept'}`,
+    ...own.map(({ rule }) => `iifname ${ANY_BRIDGE} ${rule} accept`),
+    ...held.map(({ rule }) => `${rule} accept`),
     `iifname ${ANY_BRIDGE} drop`,
     'ip saddr @ranges iifname != "lo" drop',
+    ...injection,
   ];
   return {
-    sets: lookups.map(({ set }) => set),
-    chains: [filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, rules)],
+    sets: [...own, ...held].map(({ set }) => set),
+    chains: [
+      ...(injection.length > 0 ? [{ name: 'unrelated', rules: injection }] : []),
+      filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, rules),
+    ],
   };
+}
+
+/** The match for the cluster's VXLAN packets; none if it has no VXLAN. */
+function vxlanPacket({ family }: Context): readonly string[] {
+  const vxlan = family.tunnel?.membersOnly;
+  return vxlan === undefined ? [] : [`udp dport ${vxlan.port} @th,96,24 0x${vxlan.vni.toString(16)}`];
 }
 
 /**
  * Drops the cluster's VXLAN packets if a container sends them. Masqueraded to this host's address they would count as a
- * member's, and could carry any source into any network.
+ * member's, and could carry any source into any network. `forward` does the same for containers of named networks.
  */
 function tunnelInjection({ config, family }: Context): Part {
   if (family.tunnel?.membersOnly === undefined) return NOTHING;
@@ -137,7 +148,8 @@ function clamp({ named }: Context): Part {
 }
 
 /** Decides who reaches whom. A packet within a network leaves at the first lookup. */
-function forward({ config, family, named, all, strays }: Context): Part {
+function forward(context: Context): Part {
+  const { config, family, named, all, strays } = context;
   const same = sameNetwork(named.local);
   const internal = mergeCidrs(named.local.filter((network) => network.internal).map(({ range }) => range));
   const shared = mergeCidrs([family.network, ...formerSubnets(config, family)]);
@@ -147,6 +159,7 @@ function forward({ config, family, named, all, strays }: Context): Part {
     ...same.map(({ rule }) => `${rule} ${MARK_AND_ACCEPT}`),
     `ip daddr ${NOT_ROUTED} iifname ${ANY_BRIDGE} oifname ${ANY_BRIDGE} accept`,
     ...(internal.length > 0 ? ['ip saddr @internal drop'] : []),
+    ...vxlanPacket(context).map((match) => `iifname ${ANY_BRIDGE} ${match} drop`),
     // Published ports, in both directions.
     'ct status dnat accept',
     'ip saddr @ranges ip daddr @ranges drop',

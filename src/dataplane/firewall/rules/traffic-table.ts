@@ -7,6 +7,7 @@
  * Forwarding a small packet takes 3.4 µs (one core, 500 peers in turn). These counters add 0.03 µs to that; a dynamic
  * set that packets fill would add 0.07 to 0.10 µs, and counters in an interval set 0.4 µs.
  */
+
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import {
@@ -17,6 +18,7 @@ import {
   sortedCidrs,
 } from '../../../linux/firewall/nft-text.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts';
+import { slotCounters } from './isolation-sets.ts';
 
 /**
  * The counters have a table of their own, in family ip or ip6: our main table is replaced whole when a rule changes, and
@@ -34,7 +36,7 @@ export function trafficSet(length: number): string {
 
 /** The table that counts packets for each peer; none if there is no peer to count for. */
 export function trafficTables(config: FirewallConfig, family: FirewallFamily): readonly Table[] {
-  const counters = trafficCounters(config, family);
+  const counters = [...trafficCounters(config, family), ...sliceCounters(config, family)];
   if (counters.length === 0) return [];
   const rules = counters.map(({ rule }) => rule);
   const chains = [filterChain('postrouting', 'postrouting', PRIORITY, rules)];
@@ -42,15 +44,11 @@ export function trafficTables(config: FirewallConfig, family: FirewallFamily): r
 }
 
 /** The sets with a counter for each peer, and the rules that count in them. */
-export function trafficCounters(
-  { counted, probes }: FirewallConfig,
-  { network }: FirewallFamily,
-): readonly SetLookup[] {
+export function trafficCounters(config: FirewallConfig, { network }: FirewallFamily): readonly SetLookup[] {
   const family = cidrFamily(network);
   const { ip, type } = FAMILY_WORDS[family];
-  // Probes and their replies carry a mark and are not counted.
-  const unmarked = probes === null ? '' : `meta mark & ${hex(probes.mask)} == ${hex(0)} `;
-  const subnets = sortedCidrs(counted.filter((subnet) => cidrFamily(subnet) === family));
+  const unmarked = withoutProbes(config);
+  const subnets = sortedCidrs(config.counted.filter((subnet) => cidrFamily(subnet) === family));
   return prefixLengths(subnets).map((length) => {
     const elements = subnets
       .filter((subnet) => cidrLength(subnet) === length)
@@ -60,4 +58,21 @@ export function trafficCounters(
       rule: `${ip} daddr ${network} ${unmarked}${ip} daddr & ${netmask(family, length)} == @${trafficSet(length)}`,
     };
   });
+}
+
+/** The same for packets to peers' slices of named networks. */
+function sliceCounters(config: FirewallConfig, { named }: FirewallFamily): readonly SetLookup[] {
+  return (named === undefined ? [] : slotCounters(named, config.counted)).map(({ name, key, subnets }) => ({
+    set: {
+      name,
+      declaration: ['type ipv4_addr', 'counter'],
+      elements: [...subnets.keys()].map((bits) => `${bits} counter`),
+    },
+    rule: `${withoutProbes(config)}${key} == @${name}`,
+  }));
+}
+
+/** Probes and their answers carry a mark and are not counted. */
+function withoutProbes({ probes }: FirewallConfig): string {
+  return probes === null ? '' : `meta mark & ${hex(probes.mask)} == ${hex(0)} `;
 }

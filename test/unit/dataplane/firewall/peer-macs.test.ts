@@ -46,4 +46,6 @@ test('a peer whose tunnel was also down must show twice that it has several MACs
     macs.setUnresponsive(none);
     expect(macs.known.get(peer)).toBe(expected);
   }
+  // Two restarts of the host look the same, so named networks stay closed to other MACs.
+  expect(macs.confirmed.get(peer)).toBe(mac);
 });

@@ -1,0 +1,330 @@
+/**
+ * Who reaches whom in a cluster with named networks, on real Docker engines. Hosts a and b share an L2, and d is behind
+ * VXLAN. Every party sends one UDP datagram to every other, so a packet that gets in counts even if no reply could return.
+ */
+import { createSocket, type Socket } from 'node:dgram';
+import { once } from 'node:events';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { describe, expect, test } from 'vitest';
+import { NetworksBootFilter } from '../../src/dataplane/firewall/drivers/boot-filter.ts';
+import type { Agent } from '../lab/agent.ts';
+import { directPaths, fourHosts, startCluster } from '../lab/cluster.ts';
+import { passes, until } from '../lab/eventually.ts';
+import { isBlocked, listen, PORT, seenAs } from '../lab/firewall/sockets.ts';
+import type { Host } from '../lab/lab.ts';
+import type { Namespace } from '../lab/namespace.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { type DebianEngine, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { inNamespace } from '../support/in-namespace.ts';
+import { execArguments, parseUnit } from '../support/unit-file.ts';
+
+const NAMED = { shop: '10.6', blog: '10.7', back: '10.8' } as const;
+const NETWORKS = [...Object.keys(NAMED), 'bridge', 'other'];
+/** The host port at which each container of `shop` is published. */
+const PUBLISHED = 8081;
+const UDP_PORT = 9000;
+/** The wait for datagrams that must be dropped, after all others have arrived. */
+const DROPPED_MS = 200;
+
+/** A container, a host, or a forged address of either. */
+interface Party {
+  readonly name: string;
+  /** The Docker network, or `host`, `external` or `forged`. */
+  readonly network: string;
+  readonly host: string;
+  readonly address: string;
+  readonly namespace: Namespace;
+}
+
+class Site {
+  readonly agent: Agent;
+  readonly #which: DebianEngine | undefined;
+  /** The third byte of this host's slices. */
+  readonly slot: number;
+  engine!: Engine;
+  containers: Party[] = [];
+
+  constructor(agent: Agent, slot: number, which: DebianEngine | undefined) {
+    this.agent = agent;
+    this.slot = slot;
+    this.#which = which;
+  }
+
+  get host(): Host {
+    return this.agent.host;
+  }
+
+  async startEngine(): Promise<void> {
+    const flags = [`--bip=${this.agent.gateway}`, '--mtu=1450'];
+    this.engine = await startEngine(this.host.netns, this.host.directory, flags, this.#which);
+  }
+
+  async startContainers(): Promise<void> {
+    const start = async (network: string): Promise<Party> => {
+      const ports = network === 'shop' ? ['--publish', `${PUBLISHED}:${PORT}`] : [];
+      const { address, namespace } = await this.engine.runContainer(network, [
+        '--network',
+        network,
+        ...ports,
+      ]);
+      await listen(namespace);
+      return { name: `${network}@${this.host.name}`, network, host: this.host.name, address, namespace };
+    };
+    this.containers = await Promise.all(NETWORKS.map(start));
+  }
+
+  container(network: string): Party {
+    const found = this.containers.find((one) => one.network === network);
+    if (found === undefined) throw new Error(`no container on ${network}`);
+    return found;
+  }
+}
+
+let [a, b, d] = [] as unknown as [Site, Site, Site];
+let sites: readonly Site[];
+let external: Host;
+
+useLab(async (lab) => {
+  const hosts = await fourHosts(lab);
+  external = hosts.c;
+  await listen(external);
+  // Docker sets no policy of DROP on a host that forwards already, which leaves most to tsflannel's rules.
+  await hosts.a.sysctl('net.ipv4.ip_forward', 1);
+  const cluster = await startCluster([hosts.a, hosts.b, hosts.d]);
+  a = new Site(cluster.agent('a'), 1, ENGINES[0]);
+  b = new Site(cluster.agent('b'), 2, ENGINES[2]);
+  d = new Site(cluster.agent('d'), 3, ENGINES[process.env['TSFLANNEL_TEST_LONG'] === '1' ? 1 : 2]);
+  sites = [a, b, d];
+  await Promise.all(sites.map((site) => site.startEngine()));
+  for (const [name, prefix] of Object.entries(NAMED)) {
+    const options = ['--subnet', `${prefix}.0.0/16`, ...(name === 'back' ? ['--internal'] : [])];
+    await a.agent.json(['network', 'create', name, ...options]);
+  }
+  await Promise.all(
+    sites.map(async (site) => {
+      await site.engine.docker(['network', 'create', 'other']);
+      for (const name of Object.keys(NAMED))
+        await passes(`network ${name}`, () => site.engine.docker(['network', 'inspect', name]));
+      await site.startContainers();
+    }),
+  );
+  await directPaths(cluster.agents);
+});
+
+async function bind(on: Namespace, address: string, port: number): Promise<Socket> {
+  const socket = createSocket({
+    type: 'udp4',
+    lookup: (name, _, done) => setImmediate(() => inNamespace(on.netns, () => done(null, name, 4))),
+  });
+  await once(socket.bind(port, address), 'listening');
+  return socket;
+}
+
+/** Senders that claim an unused address in each host's slice of `shop`, from everywhere but that slice's own bridge. */
+async function forgers(): Promise<readonly Party[]> {
+  const outsider = { name: 'external', host: external.name, namespace: external };
+  const senders = [
+    outsider,
+    ...sites.flatMap(({ containers }) => containers.filter(({ network }) => network !== 'shop')),
+  ];
+  const addresses = sites.map(({ slot }) => `${NAMED.shop}.${slot}.200`);
+  await Promise.all(
+    senders.map(({ namespace }) =>
+      namespace.run(['ip', '-batch', '-'], {
+        input: addresses.map((ip) => `address replace ${ip}/32 dev lo\n`).join(''),
+      }),
+    ),
+  );
+  return senders.flatMap((sender) =>
+    addresses.map((address) => ({
+      ...sender,
+      name: `${sender.name} as ${address}`,
+      network: 'forged',
+      address,
+    })),
+  );
+}
+
+/** The rule of named networks. `connected` names the hosts that have routes to each other. */
+function mayReach(from: Party, to: Party, connected: readonly string[]): boolean {
+  if (from.host === to.host) return from.network === 'host' || from.network === to.network;
+  return from.network === to.network && connected.includes(from.host) && connected.includes(to.host);
+}
+
+/**
+ * Sends from everybody to every container of a named network, and from those to the default network. Exactly the allowed
+ * datagrams must arrive, with their source unchanged. The external host sends through `gateway`.
+ */
+async function checkMatrix(connected: readonly Site[], gateway: Site): Promise<void> {
+  await external.ip(`route replace 10.4.0.0/14 via ${gateway.host.address}`);
+  await external.ip(`route replace 10.8.0.0/16 via ${gateway.host.address}`);
+  const containers = sites.flatMap((site) => site.containers);
+  const hosts = [...sites.map(({ host }) => host), external].map((host) => ({
+    name: host.name,
+    network: host === external ? 'external' : 'host',
+    host: host.name,
+    address: '0.0.0.0',
+    namespace: host,
+  }));
+  const gateways = sites.map(({ host, slot }) => {
+    const address = `${NAMED.shop}.${slot}.1`;
+    return {
+      name: `${host.name} as ${address}`,
+      network: 'gateway',
+      host: host.name,
+      address,
+      namespace: host,
+    };
+  });
+  const senders = [...containers, ...hosts, ...gateways, ...(await forgers())];
+  const isTested = (from: Party, to: Party): boolean =>
+    from.namespace !== to.namespace &&
+    !(from.network === 'gateway' && from.host === to.host) &&
+    (to.network in NAMED || (to.network === 'bridge' && from.network in NAMED));
+  const names = connected.map(({ host }) => host.name);
+  const arrived = new Set<string>();
+  const expected: string[] = [];
+  const sockets = await Promise.all(
+    containers.map(async (to) =>
+      (await bind(to.namespace, '0.0.0.0', UDP_PORT)).on('message', (message, { address }) => {
+        const [name, source] = message.toString().split('|');
+        arrived.add(
+          `${name} > ${to.name}${[address, '0.0.0.0'].includes(source ?? '') ? '' : ` from ${address}`}`,
+        );
+      }),
+    ),
+  );
+  try {
+    for (const from of senders) {
+      const socket = await bind(from.namespace, from.address, 0);
+      sockets.push(socket);
+      for (const to of containers.filter((one) => isTested(from, one))) {
+        if (mayReach(from, to, names)) expected.push(`${from.name} > ${to.name}`);
+        // A drop on the sender's own host makes the call fail.
+        await new Promise((sent) => socket.send(`${from.name}|${from.address}`, UDP_PORT, to.address, sent));
+      }
+    }
+    // On a timeout the comparison below names the missing datagrams.
+    await until('the allowed datagrams', () => expected.every((pair) => arrived.has(pair)), 20_000).catch(
+      () => undefined,
+    );
+    await delay(DROPPED_MS);
+    expect([...arrived].sort()).toEqual(expected.sort());
+  } finally {
+    for (const socket of sockets) socket.close();
+  }
+}
+
+/** Checks what Docker defines: outbound traffic except from the internal network, and published ports. */
+async function checkDockerPaths(site: Site): Promise<void> {
+  const { host } = site;
+  expect(await seenAs(site.container('shop').namespace, external.address)).toBe(host.address);
+  expect(await isBlocked(site.container('back').namespace, external.address)).toBe(true);
+  expect(await seenAs(external, host.address, PUBLISHED)).toBe(external.address);
+  const clients = sites.flatMap(({ containers }) => containers.filter(({ network }) => network !== 'back'));
+  for (const { namespace } of clients) expect(await seenAs(namespace, host.address, PUBLISHED)).not.toBe('');
+  // The gateways of an internal network are addresses of hosts, at which the published port would be a way out.
+  for (const other of sites)
+    expect(
+      await isBlocked(other.container('back').namespace, `${NAMED.back}.${site.slot}.1`, PUBLISHED),
+    ).toBe(true);
+}
+
+// Each test leaves the hosts in a state from which the later ones can start.
+describe('named networks on Docker 20.10 and 28', () => {
+  test('containers reach their own network on all hosts from the first packet, and nothing else reaches them', async () => {
+    await checkMatrix(sites, a);
+    await checkMatrix(sites, b);
+  });
+
+  test('outbound traffic and published ports work, and an internal network has no way out', async () => {
+    await Promise.all(sites.map(checkDockerPaths));
+  });
+
+  test('a container on two networks is reached on both from another host', async () => {
+    const proxy = await d.engine.runContainer('proxy', ['--network', 'shop']);
+    await d.engine.docker(['network', 'connect', 'blog', 'proxy']);
+    await listen(proxy.namespace);
+    const [onBlog = ''] = /10\.7\.3\.\d+/.exec(await proxy.namespace.run(['ip', '-4', 'address'])) ?? [];
+    const [shop, blog] = [b.container('shop'), b.container('blog')];
+    expect(await seenAs(shop.namespace, proxy.address)).toBe(shop.address);
+    expect(await seenAs(blog.namespace, onBlog)).toBe(blog.address);
+    expect(await seenAs(proxy.namespace, blog.address)).toBe(onBlog);
+    expect(await isBlocked(shop.namespace, onBlog)).toBe(true);
+    await d.engine.docker(['rm', '--force', 'proxy']);
+  });
+
+  test('why explains a drop between networks', async () => {
+    const codeOf = async (from: string | null, to: string): Promise<string> => {
+      const source = from === null ? [] : ['--from', a.container(from).address];
+      return JSON.parse((await a.agent.cli(['why', to, ...source, '--json'])).stdout).conclusion.code;
+    };
+    const codes = await Promise.all([
+      codeOf('blog', d.container('shop').address),
+      codeOf('bridge', d.container('shop').address),
+      codeOf('shop', d.container('bridge').address),
+      codeOf('back', external.address),
+      codeOf('shop', d.container('shop').address),
+      codeOf(null, `${a.container('shop').address}:${PORT}`),
+      codeOf(null, `${NAMED.shop}.77.2`),
+    ]);
+    expect(codes).toEqual([
+      ...Array(3).fill('networks-isolated'),
+      'network-internal',
+      'unknown',
+      'local',
+      'no-lease',
+    ]);
+  });
+
+  test('doctor expects the routes of named networks', async () => {
+    const { problems } = await d.agent.doctor();
+    expect(problems.filter((problem) => /^D(01|04|17) /.test(problem))).toEqual([]);
+  });
+
+  test('isolation and traffic continue while the agents are killed', async () => {
+    await Promise.all(sites.map(({ agent }) => agent.kill()));
+    await checkMatrix(sites, b);
+    await Promise.all(sites.map(({ agent }) => agent.agent()));
+  });
+
+  test('after down the networks of a host stay closed, and its addresses cannot be forged elsewhere', async () => {
+    await a.agent.stop();
+    expect((await a.agent.cli(['down'])).stdout).toContain('tsflannel-networks');
+    await passes('b has lost the path to a', async () => {
+      expect((await b.agent.status()).peers.find(({ name }) => name === 'a')?.path).toBe('down');
+    });
+    await checkMatrix([b, d], a);
+    await checkMatrix([b, d], b);
+    await checkDockerPaths(a);
+  });
+
+  test('after a boot without the agent the networks of a host stay closed', async () => {
+    await a.agent.stop();
+    await a.agent.cli(['down']);
+    await a.engine.stop();
+    await a.host.run(['nft', 'flush', 'ruleset']);
+    const units = join(a.host.directory, 'etc/systemd/system');
+    mkdirSync(units, { recursive: true });
+    writeFileSync(join(units, 'docker.service'), '[Service]\nExecStart=/usr/sbin/dockerd\n');
+    const bootFilter = new NetworksBootFilter(a.host.directory);
+    await bootFilter.write();
+    for (const { key, value } of parseUnit(readFileSync(bootFilter.path, 'utf8')))
+      if (key === 'ExecStartPre') await a.host.run(execArguments(value.slice(1)));
+    await a.startEngine();
+    await a.startContainers();
+    await checkMatrix([b, d], a);
+    await a.agent.agent();
+    await directPaths(sites.map(({ agent }) => agent));
+  });
+
+  test("isolation and traffic are back after a flush, without Docker's own rules", async () => {
+    for (const { host } of sites) await host.run(['nft', 'flush', 'ruleset']);
+    for (const { host } of sites)
+      await until('the repair', async () => (await host.run(['iptables-save'])).includes('-o tsfl-+'));
+    await checkMatrix(sites, a);
+    await checkMatrix(sites, b);
+  });
+});
