@@ -70,6 +70,14 @@ need_debian_firewalls() {
 # Docker Compose 2, which Debian has from release 13 on.
 need_debian_compose() { releases=trixie need_unpacked /var/cache/tsflannel-compose docker-compose; }
 
+# Podman 4.3 and 5.4, with the libraries that a machine without Podman, or of the older release, lacks.
+need_debian_podman() {
+  local common=(podman netavark aardvark-dns conmon crun golang-github-containers-common libyajl2)
+  releases=bookworm need_unpacked /var/cache/tsflannel-podman "${common[@]}" libsubid4 libgpgme11 libassuan0 &&
+    releases=trixie need_unpacked /var/cache/tsflannel-podman "${common[@]}" libsubid5 libgpgme11t64 libassuan9 \
+      libgpg-error0 libc6 libseccomp2 libsqlite3-0 libglib2.0-0t64 libpcre2-8-0 libatomic1
+}
+
 # need_unpacked FOLDER PACKAGE...: unpacks the packages of each of $releases into FOLDER/RELEASE, unless that exists.
 need_unpacked() {
   local folder=$1 release mirror missing=() jobs=() status=0

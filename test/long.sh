@@ -13,8 +13,9 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  'docker --project docker --exclude test/docker/compose.test.ts'
+  'docker --project docker --exclude test/docker/compose.test.ts --exclude test/docker/podman.test.ts'
   'compose --project docker test/docker/compose.test.ts'
+  'podman --project docker test/docker/podman.test.ts'
   'packages --project packages'
   'operations --project scenarios test/scenarios/operations.test.ts'
   'first-contact --project scenarios test/scenarios/first-contact.test.ts'
@@ -55,6 +56,7 @@ for piece in "${pieces[@]}"; do
   echo "==> $name"
   # The test says what is missing if this fails.
   if [ "$name" = distributions ]; then (. deploy/prepare.sh && need_debian_firewalls) || true; fi
+  if [ "$name" = podman ]; then (. deploy/prepare.sh && need_debian_podman) || true; fi
   # shellcheck disable=SC2086 # words, each an argument
   if TSFLANNEL_TEST_LONG=1 node_modules/.bin/vitest run $arguments; then touch "$passed/$name"; else failed+=("$name"); fi
 done

@@ -32,6 +32,7 @@ import { defaultRouteProblems } from '../runtime/default-route.ts';
 import { engineSocket, isStartedBySystemd } from '../runtime/engine-socket.ts';
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
+import { inTermsOf } from '../runtime/runtimes.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { keepClock } from './clock-keeper.ts';
@@ -149,7 +150,7 @@ export class Agent implements RunningAgent {
     this.dataPlane = this.#cleanup.add(dataPlane);
     this.#hostChecks = this.#cleanup.add(new HostChecks({ dataPlane, port: options.port, log }));
     const engine = new EngineWatcher({
-      socket: engineSocket(process.env),
+      socket: () => engineSocket(process.env),
       log,
       onChange: () => {
         dataPlane.setEngine(engine.state);
@@ -188,6 +189,7 @@ export class Agent implements RunningAgent {
 
   get problems(): readonly Problem[] {
     const refusal = this.#holder?.refusal;
+    const { runtime } = this.#engine;
     return [
       this.#membershipProblem(),
       refusal && problemFromError(refusal),
@@ -199,7 +201,7 @@ export class Agent implements RunningAgent {
       ...this.#engineProblems(),
       ...this.networks.problems,
       ...(this.names?.problems ?? []),
-    ].filter((problem) => problem != null);
+    ].flatMap((problem) => (problem == null ? [] : inTermsOf(runtime, problem)));
   }
 
   /** Stops the agent within 5 s. Routes and firewall rules stay in the kernel. Idempotent. */

@@ -3,7 +3,7 @@
  * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
  */
 import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
-import { EXIT, systemReason, TsflannelError, userError } from '../lib/errors.ts';
+import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { parseCidr } from '../lib/net/cidr.ts';
 import type { DockerUnit } from '../runtime/docker-unit.ts';
 import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../runtime/drop-in.ts';
@@ -13,6 +13,7 @@ import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../runtime/engine
 import { type NetworkPlan, type NetworkSpec, planNetwork } from '../runtime/managed-network.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../runtime/names.ts';
 import { type DockerOptions, routesDirectly, setInDaemonJson } from '../runtime/options.ts';
+import { inTermsOf, runtimeOf } from '../runtime/runtimes.ts';
 import type { Environment } from './options.ts';
 
 export interface Applied {
@@ -50,30 +51,35 @@ export async function applyNetwork(
   unit: DockerUnit,
   environment: Environment,
 ): Promise<Applied> {
-  const socket = engineSocket(environment).path;
+  const found = engineSocket(environment);
+  const socket = found.path;
+  let runtime = runtimeOf(found);
   try {
     using client = await EngineClient.connect(socket);
+    runtime = runtimeOf(client);
     const plan = planNetwork(await readNetworks(client, 'all'), client.apiMinor, networkSettings(options));
     // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
     if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
     const applied = await applyPlan(plan, client, options);
     if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)
       await filterAtBoot(unit, [NETWORK_DEVICE]);
-    return applied;
+    return { ...applied, text: runtime.reword(applied.text) };
   } catch (error) {
-    if (!(error instanceof EngineError)) throw error;
-    throw new TsflannelError(
-      userError(
-        'docker-engine',
-        EXIT.failed,
-        isAbsent(error)
-          ? `Docker does not run on this host: nothing listens at ${socket}.`
-          : `Docker at ${socket} has refused: ${error.message}.`,
-        'Check that "docker info" works, then run the command again. --format dropin --apply works without a running Docker.',
-      ),
-      { cause: error },
-    );
+    if (!(error instanceof EngineError || error instanceof TsflannelError)) throw error;
+    const refusal = error instanceof EngineError ? engineFailure(error, socket) : error.refusal;
+    throw new TsflannelError(inTermsOf(runtime, refusal), { cause: error });
   }
+}
+
+function engineFailure(error: EngineError, socket: string): UserError {
+  return userError(
+    'docker-engine',
+    EXIT.failed,
+    isAbsent(error)
+      ? `Docker does not run on this host: nothing listens at ${socket}.`
+      : `Docker at ${socket} has refused: ${error.message}.`,
+    'Check that "docker info" works, then run the command again. --format dropin --apply works without a running Docker.',
+  );
 }
 
 /**
@@ -107,7 +113,7 @@ async function applyPlan(plan: NetworkPlan, client: EngineClient, options: Docke
       };
     case 'create':
       if (plan.remove !== null) await client.delete(`/networks/${plan.remove}`);
-      await client.post('/networks/create', plan.request);
+      await runtimeOf(client).createNetwork(client, plan.request);
       return {
         applied: 'network',
         changed: true,

@@ -1,13 +1,15 @@
 /**
- * A client for the Docker engine's API on a unix socket, in the newest version that both sides know. It never reconnects:
- * systemd listens at the socket of a stopped engine, and starts the engine again for anybody who connects. engine.ts parses
- * the answers.
+ * A client for the Docker engine's API on a unix socket, in the newest version that both sides know. It never reconnects
+ * to Docker: systemd listens at the socket of a stopped engine, and starts the engine again for anybody who connects.
+ * engine.ts parses the answers.
  */
 import { Agent, type IncomingMessage, request } from 'node:http';
-import { connect, type Socket } from 'node:net';
+import { connect, Socket } from 'node:net';
 import { deadline } from '../lib/deadline.ts';
-import { DecodeError, Fields, parseJsonBytes, text } from '../lib/strict-json.ts';
+import { array, DecodeError, Fields, parseJsonBytes, text } from '../lib/strict-json.ts';
+import { optional, word } from './engine-fields.ts';
 import { type JsonItem, jsonItems } from './json-items.ts';
+import type { RuntimeName } from './names.ts';
 
 /** The engine does not answer, refuses a request, or gives an answer that is not understood. */
 export class EngineError extends Error {
@@ -41,13 +43,15 @@ const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
 
 export class EngineClient implements Disposable {
   /**
-   * Resolves when the engine has closed either of the two connections; we then close the other. An engine that is stopping
-   * may keep sending events while its containers end.
+   * Resolves when Docker has closed either of the two connections; we then close the other. An engine that is stopping
+   * may keep sending events while its containers end. With Podman only the connection for events counts.
    */
   readonly ended: Promise<void>;
   readonly #signal: AbortSignal;
-  readonly #calls: Connection;
+  readonly #socketPath: string;
+  #calls: Agent;
   readonly #events: Connection;
+  #runtime: RuntimeName = 'Docker';
   #version = '';
   #apiMinor = 0;
 
@@ -68,15 +72,22 @@ export class EngineClient implements Disposable {
 
   private constructor(socketPath: string, signal: AbortSignal) {
     this.#signal = signal;
+    this.#socketPath = socketPath;
     // Opens both connections now: connecting later, after Docker was stopped, would make systemd start it again.
-    this.#calls = new Connection(socketPath, signal, { keepAlive: true });
+    const calls = new Connection(socketPath, signal, { keepAlive: true });
+    this.#calls = calls;
     this.#events = new Connection(socketPath, signal, { keepAlive: false });
-    this.ended = Promise.race([this.#calls.ended, this.#events.ended]).then(() => this[Symbol.dispose]());
+    const callsEnded = calls.ended.then(() => (this.#calls === calls ? undefined : this.#events.ended));
+    this.ended = Promise.race([callsEnded, this.#events.ended]).then(() => this[Symbol.dispose]());
   }
 
   [Symbol.dispose](): void {
     this.#calls.destroy();
     this.#events.destroy();
+  }
+
+  get runtime(): RuntimeName {
+    return this.#runtime;
   }
 
   /** The engine's version: `20.10.24+dfsg1`. */
@@ -153,11 +164,19 @@ export class EngineClient implements Disposable {
         );
       this.#version = fields.get('Version', text(VERSION));
       this.#apiMinor = Math.min(theirs, API_MINOR_MAX);
+      const components = optional(fields, 'Components', array(componentName)) ?? [];
+      if (components.includes('Podman Engine')) this.#runtime = 'Podman';
     });
+    if (this.#runtime === 'Docker') return;
+    // Podman closes a connection after ten idle seconds.
+    const first = this.#calls;
+    this.#calls = new ConnectionPerCall(this.#socketPath);
+    first.destroy();
   }
 
+  /** Podman's own API has versions of its own, so its paths begin with one. */
   #versioned(path: string): string {
-    return `/v${this.apiVersion}${path}`;
+    return /^\/v\d/.test(path) ? path : `/v${this.apiVersion}${path}`;
   }
 
   #call(method: string, path: string, body?: unknown): Promise<unknown> {
@@ -228,8 +247,7 @@ class Connection extends Agent {
       this.#isTaken = true;
       return this.#socket;
     }
-    const error = Object.assign(new Error('the connection has ended'), { code: 'ECONNRESET' });
-    done?.(error, this.#socket);
+    done?.(endedError(), this.#socket);
     return undefined;
   }
 
@@ -237,6 +255,32 @@ class Connection extends Agent {
     this.#socket.destroy();
     super.destroy();
   }
+}
+
+/** An HTTP agent that opens a connection for each request, until it is destroyed. */
+class ConnectionPerCall extends Agent {
+  readonly #path: string;
+  #isDestroyed = false;
+
+  constructor(path: string) {
+    super({ keepAlive: false });
+    this.#path = path;
+  }
+
+  override createConnection(...[, done]: Parameters<Agent['createConnection']>): Socket | undefined {
+    if (!this.#isDestroyed) return connect({ path: this.#path });
+    done?.(endedError(), new Socket());
+    return undefined;
+  }
+
+  override destroy(): void {
+    this.#isDestroyed = true;
+    super.destroy();
+  }
+}
+
+function endedError(): Error {
+  return Object.assign(new Error('the connection has ended'), { code: 'ECONNRESET' });
 }
 
 async function* boundedChunks(response: IncomingMessage): AsyncGenerator<Buffer, void> {
@@ -280,6 +324,10 @@ function parseAnswer<T>(path: string, read: () => T): T {
     if (!(cause instanceof DecodeError)) throw cause;
     throw new EngineError(`its answer to ${path} is not understood: ${cause.message}`, { cause });
   }
+}
+
+function componentName(value: unknown): string | undefined {
+  return optional(new Fields(value), 'Name', word);
 }
 
 function apiMinor(value: unknown): number {

@@ -1,20 +1,27 @@
 /**
- * Finds the socket of this host's Docker engine, and tells without connecting whether the engine runs. A connection could
- * start a stopped engine, because systemd keeps listening at its socket. A living process is not proof enough either: an
+ * Finds the socket of this host's Docker or Podman, and tells without connecting whether it runs. A connection could
+ * start a stopped Docker, because systemd keeps listening at its socket. A living process is not proof enough either: an
  * engine that is stopping closes its API first, and then waits for its containers.
  */
 import { execFile } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { once } from 'node:events';
+import { existsSync, realpathSync } from 'node:fs';
 import { stat } from 'node:fs/promises';
+import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { readFileBounded } from '../lib/atomic-file.ts';
 import { DockerUnit } from './docker-unit.ts';
+import type { RuntimeName } from './names.ts';
+import type { Runtime } from './runtime.ts';
+import { runtimeOf } from './runtimes.ts';
 
 export interface EngineSocket {
   readonly path: string;
-  /** Whether DOCKER_HOST names the socket. Such an engine may keep its pid file elsewhere, so none is required. */
+  /** Whether it is another socket than that of docker.service by default. No pid file is required then. */
   readonly isNamed: boolean;
+  /** Set for the socket of podman.socket. Only a connection tells the runtime of other sockets. */
+  readonly runtime?: RuntimeName;
 }
 
 /** Identifies one start of an engine. */
@@ -27,18 +34,53 @@ export interface EngineStart {
 
 /** The socket of the engine that the unit docker.service starts. */
 export const DEFAULT_SOCKET = '/run/docker.sock';
+const PODMAN_SOCKET = '/run/podman/podman.sock';
+/** The files that show a runtime to be installed while it has no socket. */
+const DOCKER_PROGRAMS = [
+  '/usr/bin/dockerd',
+  '/usr/sbin/dockerd',
+  '/usr/local/bin/dockerd',
+  '/snap/bin/docker',
+];
+const PODMAN_PROGRAM = '/usr/bin/podman';
 const PID_BYTES_MAX = 16;
 const SYSTEMCTL_TIMEOUT_MS = 5_000;
 
-/** The socket that Docker's own clients would use. If `DOCKER_HOST` names a remote host, the default local socket. */
-export function engineSocket(environment: Readonly<Record<string, string | undefined>>): EngineSocket {
+/**
+ * The local socket that `DOCKER_HOST` names, or else Docker's default socket, or Podman's on a host that has Podman and no
+ * Docker. `root` replaces the file system's root in tests.
+ */
+export function engineSocket(
+  environment: Readonly<Record<string, string | undefined>>,
+  root = '/',
+): EngineSocket {
   const [, path] = /^unix:\/\/(?:\/var(?=\/run\/))?(\/.+)$/.exec(environment['DOCKER_HOST'] ?? '') ?? [];
+  if (path === undefined ? hasOnlyPodman(root) : path === PODMAN_SOCKET)
+    return { path: PODMAN_SOCKET, isNamed: true, runtime: 'Podman' };
   return { path: path ?? DEFAULT_SOCKET, isNamed: path !== undefined };
+}
+
+function hasOnlyPodman(root: string): boolean {
+  const exists = (path: string): boolean => existsSync(join(root, path));
+  if (![PODMAN_PROGRAM, PODMAN_SOCKET].some(exists) || DOCKER_PROGRAMS.some(exists)) return false;
+  try {
+    // The package podman-docker makes Docker's socket a link to Podman's.
+    return realpathSync(join(root, DEFAULT_SOCKET)).endsWith(PODMAN_SOCKET);
+  } catch {
+    return true;
+  }
 }
 
 /** Whether systemd runs this host, and the environment names the engine of docker.service. */
 export function isStartedBySystemd(environment: Readonly<Record<string, string | undefined>>): boolean {
   return engineSocket(environment).path === DEFAULT_SOCKET && existsSync('/run/systemd/system');
+}
+
+/** The runtime that the environment names, if systemd runs this host and starts it by its usual unit; otherwise null. */
+export function serviceRuntime(environment: Readonly<Record<string, string | undefined>>): Runtime | null {
+  const socket = engineSocket(environment);
+  const isUsual = [DEFAULT_SOCKET, PODMAN_SOCKET].includes(socket.path);
+  return isUsual && existsSync('/run/systemd/system') ? runtimeOf(socket) : null;
 }
 
 /** Identifies the most recent start of the Docker engine, which may have exited since. Null if there was none. */
@@ -70,6 +112,7 @@ export async function engineCondition(
   environment: Readonly<Record<string, string | undefined>>,
 ): Promise<EngineCondition> {
   const socket = engineSocket(environment);
+  if (runtimeOf(socket).startsOnDemand) return (await isListening(socket.path)) ? 'running' : 'stopped';
   const start = await lastStart(socket);
   const hasProcess = (await livingPid(await pidFileOf(socket.path))) !== null;
   if (start !== null && (hasProcess || socket.isNamed) && (await accepts(start)) === 'yes') return 'running';
@@ -105,6 +148,17 @@ export async function accepts({ socket }: EngineStart): Promise<'yes' | 'not yet
     /=active$/m.test(listener) && (await Promise.all(paths.map(socketIdentity))).includes(socket);
   if (!isHeldBySystemd || /=(active|reloading)$/m.test(service)) return 'yes';
   return /=activating$/m.test(service) ? 'not yet' : 'no';
+}
+
+/** Connects, and so may start a service. The file of a stopped socket unit stays, so it proves nothing. */
+function isListening(path: string): Promise<boolean> {
+  const socket = connect({ path });
+  return once(socket, 'connect')
+    .then(
+      () => true,
+      () => false,
+    )
+    .finally(() => socket.destroy());
 }
 
 /** The path of docker.pid: beside the socket, unless daemon.json names another place. */

@@ -1,8 +1,10 @@
 /**
  * Tracks this host's Docker engine and its containers: follows its events, and notices when it stops and starts. Connects
- * once for each start of the engine, and not again after the engine closes a connection, because it is stopping then.
+ * once for each start of Docker, and not again after Docker closes a connection, because it is stopping then. An API that
+ * starts on demand is connected to again.
  * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `state` and `failure`.
  */
+import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
@@ -17,9 +19,12 @@ import {
 } from './engine.ts';
 import { EngineClient, EngineError, isAbsent } from './engine-client.ts';
 import { accepts, type EngineSocket, type EngineStart, isAnotherStart, lastStart } from './engine-socket.ts';
+import type { Runtime } from './runtime.ts';
+import { runtimeOf } from './runtimes.ts';
 
 interface EngineWatcherOptions {
-  readonly socket: EngineSocket;
+  /** Called again while the agent runs, because a runtime may be installed later. */
+  readonly socket: () => EngineSocket;
   readonly log: Log;
   /** Called after each start and end of an engine, when its networks or containers have changed, and when `isCurrent` becomes true. */
   readonly onChange: () => void;
@@ -27,6 +32,8 @@ interface EngineWatcherOptions {
 
 /** The pause between two checks for an engine while none runs. */
 const POLL_MS = 500;
+/** The pause before an API that starts on demand is connected to again. */
+const RECONNECT_MS = 3_000;
 /** How long a starting engine may take to answer. It starts its containers first, hundreds on some hosts. */
 const START_LIMIT_MS = 300_000;
 /** How long a running engine may take to answer. */
@@ -70,6 +77,8 @@ export class EngineWatcher implements AsyncDisposable {
   readonly #watching: Worker;
   /** The most recent start of the Docker engine that was detected, whether or not we connected to it. */
   #known: EngineStart | null = null;
+  #reconnectAtMs = Number.POSITIVE_INFINITY;
+  #connectedRuntime: Runtime | null = null;
   #state: EngineState | null = null;
   #containers: readonly EngineContainer[] = [];
   #failure: string | null = null;
@@ -84,6 +93,11 @@ export class EngineWatcher implements AsyncDisposable {
       onError: rethrow,
     });
     this.#watching.wake();
+  }
+
+  /** The runtime that was last connected to, or else the one that is expected at the socket. */
+  get runtime(): Runtime {
+    return this.#connectedRuntime ?? runtimeOf(this.#options.socket());
   }
 
   /** The engine's version and networks; null while no engine answers. */
@@ -122,22 +136,28 @@ export class EngineWatcher implements AsyncDisposable {
 
   /** Looks for a newly started engine, and follows it until it ends. */
   async #poll(signal: AbortSignal): Promise<void> {
-    const found = await lastStart(this.#options.socket);
+    const socket = this.#options.socket();
+    const found = await lastStart(socket);
     // Clears the failure of an engine process that has ended.
     if (found?.process !== this.#known?.process) this.#fail(null);
-    if (found === null || !isAnotherStart(found, this.#known)) return this.#set(null, [], true);
+    const isDue = performance.now() >= this.#reconnectAtMs;
+    if (found === null || !(isDue || isAnotherStart(found, this.#known))) return this.#set(null, [], true);
     this.#isCurrent = false;
     const answer = await accepts(found);
     if (answer === 'not yet') return;
     this.#known = found;
-    if (answer !== 'no') await this.#try(this.#follow(signal), signal);
+    if (answer !== 'no') await this.#try(this.#follow(socket, signal), signal);
+    this.#reconnectAtMs =
+      performance.now() + (this.runtime.startsOnDemand ? RECONNECT_MS : Number.POSITIVE_INFINITY);
     this.#set(null, [], true);
   }
 
   /** Follows one run of an engine, from the connection to its end. Throws EngineError. */
-  async #follow(signal: AbortSignal): Promise<void> {
-    const { socket, log } = this.#options;
+  async #follow(socket: EngineSocket, signal: AbortSignal): Promise<void> {
+    const { log } = this.#options;
     using client = await this.#reportIfLate(EngineClient.connect(socket.path, signal), START_LIMIT_MS);
+    const runtime = runtimeOf(client);
+    this.#connectedRuntime = runtime;
     const tracker = new ContainerTracker(client);
     let info: EngineInfo | undefined;
     let notBeforeMs = 0;
@@ -147,7 +167,7 @@ export class EngineWatcher implements AsyncDisposable {
       notBeforeMs = beganMs + READ_GAP_MS_MIN;
       if (info === undefined) {
         info = await readEngineInfo(client);
-        log.info('engine-found', `Docker ${info.version} answers at ${socket.path}.`, { ...info });
+        log.info('engine-found', `${runtime.name} ${info.version} answers at ${socket.path}.`, { ...info });
       }
       tracker.beginRead();
       const listed = await readNetworksAndContainers(client);
@@ -174,11 +194,24 @@ export class EngineWatcher implements AsyncDisposable {
       onError: rethrow,
     });
     // Subscribes to events before the first read, so that no change between the two is missed.
-    await client.follow(EVENTS, (event) => {
+    await client.follow({ ...EVENTS, event: [...EVENTS.event, ...runtime.eventNames] }, (event) => {
       tracker.noteEvent(event);
       this.#set(this.#state, tracker.containers, this.#isCurrent && tracker.isCurrent);
       reader.wake(SETTLE_MS);
     });
+    let modifiedMs: number | undefined;
+    const { networksDirectory } = runtime;
+    const checkFiles = async (directory: string): Promise<void> => {
+      // Docker was installed meanwhile.
+      if (this.#options.socket().path !== socket.path) return client[Symbol.dispose]();
+      const before = modifiedMs;
+      modifiedMs = (await stat(directory).catch(() => null))?.mtimeMs;
+      if (modifiedMs !== before) reader.wake();
+    };
+    await using _files =
+      networksDirectory === null
+        ? null
+        : new Worker({ run: () => checkFiles(networksDirectory), intervalMs: POLL_MS, onError: rethrow });
     reader.wake();
     const refresh = (): Promise<void> => {
       isUrgent = true;
@@ -187,7 +220,7 @@ export class EngineWatcher implements AsyncDisposable {
     this.#session = { client, refresh };
     await client.ended;
     this.#session = null;
-    if (!signal.aborted) log.info('engine-ended', `Docker ${client.version} has ended.`);
+    if (!signal.aborted) log.info('engine-ended', `${runtime.name} ${client.version} has ended.`);
   }
 
   /** Awaits `answer` without a timeout, but sets `failure` once it has taken longer than `limitMs`. */
@@ -217,7 +250,8 @@ export class EngineWatcher implements AsyncDisposable {
   #fail(failure: string | null): void {
     if (failure === this.#failure) return;
     this.#failure = failure;
-    if (failure !== null) this.#options.log.warn('engine-unreadable', `Docker cannot be asked: ${failure}.`);
+    if (failure !== null)
+      this.#options.log.warn('engine-unreadable', `${this.runtime.name} cannot be asked: ${failure}.`);
   }
 }
 

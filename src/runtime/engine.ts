@@ -10,10 +10,13 @@ import { type ListedContainer, parseContainer } from './containers.ts';
 import { type EngineClient, OBJECT_BYTES_MAX } from './engine-client.ts';
 import { dictionary, ID, optional, word } from './engine-fields.ts';
 import type { JsonItem } from './json-items.ts';
-import { NETWORK_NAME } from './names.ts';
+import { NETWORK_NAME, type RuntimeName } from './names.ts';
+import { runtimeOf } from './runtimes.ts';
 
 /** The properties of an engine that stay the same while it runs. */
 export interface EngineInfo {
+  /** Left out for Docker. */
+  readonly runtime?: RuntimeName;
   /** The engine's version, such as `20.10.24+dfsg1`: for display, and for behaviour that no probe can detect. */
   readonly version: string;
   /** The version of the API that both sides speak: `1.41`. */
@@ -61,8 +64,13 @@ const CONTAINERS_MAX = 65_536;
 const BRIDGE_NAME = 'com.docker.network.bridge.name';
 
 export async function readEngineInfo(client: EngineClient): Promise<EngineInfo> {
-  const { version, apiVersion } = client;
-  return { version, apiVersion, ...(await client.get('/info', parseInfo)) };
+  const { runtime, version, apiVersion } = client;
+  return {
+    ...(runtime !== 'Docker' && { runtime }),
+    version,
+    apiVersion,
+    ...(await client.get('/info', parseInfo)),
+  };
 }
 
 export async function readNetworks(
@@ -84,6 +92,7 @@ export async function readNetworksAndContainers(
   const networks = await readObjects(client, '/networks', 'network', parseNetwork, NETWORKS_MAX);
   return {
     networks: networks.objects
+      .map(runtimeOf(client).describeNetwork)
       .map((network) => ({ ...network, containers: namesOn(network, listed) }))
       .sort((a, b) => (a.id < b.id ? -1 : 1)),
     containers: containers.objects,

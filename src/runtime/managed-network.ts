@@ -8,6 +8,7 @@ import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../lib/net/cidr.t
 import { FAMILIES, ipAdd } from '../lib/net/ip.ts';
 import type { EngineNetwork } from './engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_DEVICE, NETWORK_NAME } from './names.ts';
+import type { NetworkRequest } from './runtime.ts';
 
 export interface NetworkSpec {
   /** The subnets of the lease, one for each address family. */
@@ -22,7 +23,7 @@ export type NetworkPlan =
   | {
       readonly kind: 'create';
       readonly remove: string | null;
-      readonly request: object;
+      readonly request: NetworkRequest;
       readonly isOpen: boolean;
     }
   /** The network is as wanted. */
@@ -66,7 +67,7 @@ export function planNetwork(
 }
 
 /** The body of the call by which Docker makes the network. */
-function requestFor(spec: NetworkSpec, apiMinor: number): object {
+function requestFor(spec: NetworkSpec, apiMinor: number): NetworkRequest {
   const families = spec.subnets.map(cidrFamily);
   return {
     Name: NETWORK_NAME,

@@ -1,4 +1,6 @@
-/** The names of Docker's networks and bridges, its own and ours. */
+/** The names of container runtimes, and of Docker's networks and bridges, its own and ours. */
+
+export type RuntimeName = 'Docker' | 'Podman';
 
 /** Docker's default bridge; no other network can have this name. */
 export const DEFAULT_BRIDGE = 'bridge';

@@ -3,6 +3,8 @@ import { bridgeOf, gatewayOf, type NamedNetwork } from '../cluster/state/named-n
 import { type Cidr, cidrBase } from '../lib/net/cidr.ts';
 import type { EngineInfo, EngineNetwork } from './engine.ts';
 import type { EngineClient } from './engine-client.ts';
+import type { NetworkRequest } from './runtime.ts';
+import { runtimeOf } from './runtimes.ts';
 
 /** A named network with the settings that it has on this host. */
 export interface BridgeNetwork {
@@ -50,7 +52,7 @@ export function mustBeOpen({ internal }: NamedNetwork, backend: EngineInfo['fire
 /** The driver for the runtime that `client` is connected to. */
 export function networkDriver(client: EngineClient, engine: EngineInfo): NetworkDriver {
   return {
-    create: (spec) => client.post('/networks/create', dockerRequest(spec, engine)),
+    create: (spec) => runtimeOf(engine).createNetwork(client, dockerRequest(spec, engine)),
     remove: ({ id }) => client.delete(`/networks/${encodeURIComponent(id)}`),
   };
 }
@@ -59,7 +61,7 @@ export function networkDriver(client: EngineClient, engine: EngineInfo): Network
  * The subnet is the whole range, so that a container on several networks replies to other hosts through the right one.
  * Docker assigns addresses from this host's slice only.
  */
-function dockerRequest(spec: BridgeNetwork, { firewallBackend }: EngineInfo): object {
+function dockerRequest(spec: BridgeNetwork, { firewallBackend }: EngineInfo): NetworkRequest {
   const { network, slice, mtu } = spec;
   return {
     Name: network.name,

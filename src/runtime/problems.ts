@@ -7,11 +7,13 @@ import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../cluster/state/lease.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
-import { type Cidr, cidrCovers, cidrsOverlap, toCidr } from '../lib/net/cidr.ts';
+import { type Cidr, cidrCovers, cidrsOverlap } from '../lib/net/cidr.ts';
 import type { EngineNetwork, EngineState, UnreadableObject } from './engine.ts';
 import { isOpen } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 import { LABELS } from './network-driver.ts';
+import type { Runtime } from './runtime.ts';
+import { inTermsOf, runtimeOf } from './runtimes.ts';
 
 interface ContainerNetwork {
   /** The container network of the cluster: one range for each address family. */
@@ -30,19 +32,6 @@ export function containerNetwork(snapshot: LeaseSnapshot<NetworkConfig> | null):
   return { networks, leases: subnetsOf(own), draining: draining.flatMap(subnetsOf) };
 }
 
-/** The oldest engine that is tested. */
-const OLDEST = [20, 10] as const;
-/** The ranges from which an engine without `default-address-pools` takes the subnets of new networks. */
-const BUILT_IN_POOLS: readonly Cidr[] = [
-  '172.17.0.0/16',
-  '172.18.0.0/16',
-  '172.19.0.0/16',
-  '172.20.0.0/14',
-  '172.24.0.0/14',
-  '172.28.0.0/14',
-  '192.168.0.0/16',
-].map(toCidr);
-
 /** The engine's problems. `isFilteredAtBoot` is true if the boot guard is installed, or if systemd does not start Docker. */
 export function engineProblems(
   engine: EngineState,
@@ -50,19 +39,22 @@ export function engineProblems(
   isFilteredAtBoot = true,
 ): readonly Problem[] {
   const { networks, version, stranded, unreadable } = engine;
+  const runtime = runtimeOf(engine);
   const hasOpenNetwork = networks.some((network) => network.name === NETWORK_NAME && isOpen(network));
   return [
     ...(hasOpenNetwork && !isFilteredAtBoot
       ? [problem('docker-network-open-at-boot', { network: NETWORK_NAME })]
       : []),
-    ...(isTooOld(version) ? [problem('docker-too-old', { version, oldest: OLDEST.join('.') })] : []),
+    ...(isTooOld(version, runtime)
+      ? [problem('docker-too-old', { version, oldest: runtime.oldest.join('.') })]
+      : []),
     ...(stranded.length > 0
       ? [problem('docker-network-gone', { network: NETWORK_NAME, containers: stranded })]
       : []),
     ...(unreadable.length > 0 ? [unreadableObjects(unreadable)] : []),
     ...outsideProblems(networks, wanted),
     ...overlapProblems(engine, wanted),
-  ];
+  ].map((found) => inTermsOf(runtime, found));
 }
 
 /** The problem of an engine that runs but cannot be queried. */
@@ -75,10 +67,10 @@ export function isOnLease({ subnets }: EngineNetwork, leases: readonly Cidr[]): 
   return subnets.some((subnet) => leases.some((lease) => cidrCovers(lease, subnet)));
 }
 
-/** Whether Docker is older than the oldest tested version. A version without numbers (a private build) is not. */
-function isTooOld(version: string): boolean {
+/** Whether a runtime is older than the oldest tested version. A version without numbers (a private build) is not. */
+function isTooOld(version: string, { oldest }: Runtime): boolean {
   const [, major, minor] = /^(\d+)\.(\d+)/.exec(version) ?? [];
-  return major !== undefined && (Number(major) - OLDEST[0] || Number(minor) - OLDEST[1]) < 0;
+  return major !== undefined && (Number(major) - oldest[0] || Number(minor) - oldest[1]) < 0;
 }
 
 function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
@@ -126,10 +118,8 @@ function outsideProblems(
   ];
 }
 
-function overlapProblems(
-  { networks, addressPools }: EngineState,
-  wanted: ContainerNetwork,
-): readonly Problem[] {
+function overlapProblems(engine: EngineState, wanted: ContainerNetwork): readonly Problem[] {
+  const { networks, addressPools } = engine;
   const overlaps = (subnet: Cidr): boolean =>
     wanted.networks.some((network) => cidrsOverlap(network, subnet));
   const own = [...wanted.leases, ...(wanted.draining ?? [])];
@@ -143,7 +133,7 @@ function overlapProblems(
         isDefault: name === DEFAULT_BRIDGE,
       }),
     );
-  const pools = (addressPools ?? BUILT_IN_POOLS).filter(overlaps);
+  const pools = (addressPools ?? runtimeOf(engine).addressPools).filter(overlaps);
   if (pools.length === 0) return problems;
   return [...problems, problem('docker-pool-overlap', { pools, networks: wanted.networks })];
 }

@@ -26,6 +26,12 @@ export interface FakeContainer {
   readonly Labels?: Readonly<Record<string, string>>;
 }
 
+export const PODMAN_VERSION = {
+  Components: [{ Name: 'Podman Engine', Version: '5.4.2' }],
+  Version: '5.4.2',
+  ApiVersion: '1.41',
+};
+
 export class FakeEngine implements AsyncDisposable {
   readonly directory: string = mkdtempSync(join(tmpdir(), 'fake-engine-'));
   readonly socket: string = join(this.directory, 'docker.sock');
@@ -112,7 +118,7 @@ export class FakeEngine implements AsyncDisposable {
     const { method = '', url = '' } = request;
     this.requests.push({ method, path: url, body: Buffer.concat(chunks).toString() });
     const { pathname, searchParams } = new URL(url, 'http://docker');
-    const path = pathname.replace(/^\/v1\.\d+/, '');
+    const path = pathname.replace(/^\/v[\d.]+(?=\/)/, '');
     const instead = this.answers.get(path);
     if (instead !== undefined) instead(response);
     else this.#route(method, path, searchParams, response);

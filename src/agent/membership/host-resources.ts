@@ -27,7 +27,7 @@ import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { NftablesCounters } from '../../linux/netlink/nftables.ts';
-import { isStartedBySystemd } from '../../runtime/engine-socket.ts';
+import { serviceRuntime } from '../../runtime/engine-socket.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
@@ -108,6 +108,7 @@ function openFirewall(
 ): HostFirewall {
   const onFailure = (reason: string): void =>
     log.warn('nft-session-failed', `Running a separate process for each firewall command: ${reason}.`);
+  const runtime = serviceRuntime(process.env);
   const firewall = new HostFirewall({
     foundFile: foundFile(runDir),
     watch: cleanup.add(RulesetWatch.open()),
@@ -115,7 +116,7 @@ function openFirewall(
     exec: cleanup.add(new NftSession(exec, ['nft'], onFailure)).exec,
     interfaces: () => kernel.interfaces(),
     adoptsFlannel: options.adoptFlannel,
-    ...(isStartedBySystemd(process.env) && { bootFilter: new NetworksBootFilter() }),
+    ...(runtime !== null && { bootFilter: new NetworksBootFilter('/', runtime) }),
   });
   cleanup.add(firewall.tables.keepRepaired());
   const checked = firewall.check().catch(() => undefined);

@@ -13,7 +13,8 @@ import { readAgentOptions, resolveAgentOptions } from '../../config/agent-option
 import { BootFilter, NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
-import { ISOLATION_TABLE } from '../../dataplane/firewall/rules/bridge-filter.ts';
+import type { HostInterfaces } from '../../dataplane/firewall/inspection/routing-zones.ts';
+import { ISOLATION_TABLE, isNetworkBridge } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { POLICY_NAME } from '../../dataplane/firewall/rules/firewalld-policy.ts';
 import { NFT_TABLE } from '../../dataplane/firewall/rules/ingress-filter.ts';
 import { Reconciler } from '../../dataplane/kernel/reconciler.ts';
@@ -27,6 +28,8 @@ import { isOurDevice, isOurRoute } from '../../linux/ownership.ts';
 import { DockerUnit } from '../../runtime/docker-unit.ts';
 import { DEFAULT_SOCKET, engineSocket } from '../../runtime/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
+import type { Runtime } from '../../runtime/runtime.ts';
+import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
 import { readSubnetFile } from '../../runtime/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
 import type { TeardownOptions, TeardownResult } from '../control/local-api.ts';
@@ -49,6 +52,8 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
   const removed = [...networks.removed];
   const stays = [...networks.stays];
   const hadRules = existsSync(foundFile(runDir));
+  const runtime = runtimeOf(engineSocket(process.env));
+  const transient = (await runtime.transientBridges()).filter(isNetworkBridge);
   const kernel = NetlinkKernel.open();
   try {
     if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
@@ -56,7 +61,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       foundFile: foundFile(runDir),
       watch: null,
       counters: null,
-      interfaces: () => kernel.interfaces(),
+      interfaces: async () => withBridges(await kernel.interfaces(), transient),
     });
     const remains = await firewall.remove();
     if (
@@ -65,7 +70,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
     )
       stays.push(NETWORK_STAYS);
     stays.push(...remains.forwards.map(forwardingText), ...(await keepIngressFilter(kernel, remains)));
-    stays.push(...(await keepBridgeFilter(kernel, remains)));
+    stays.push(...(await keepBridgeFilter(kernel, remains, runtime)));
   } finally {
     kernel.close();
   }
@@ -81,7 +86,14 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
     removed.push(...purged.removed);
     stays.push(...purged.stays);
   }
-  return { removed, stays };
+  return { removed: removed.map(runtime.reword), stays: stays.map(runtime.reword) };
+}
+
+/** Adds bridges that have no device now, but get one with the next container, and so must stay closed. */
+function withBridges(interfaces: HostInterfaces, bridges: readonly string[]): HostInterfaces {
+  const missing = bridges.filter((bridge) => !interfaces.links.some(({ name }) => name === bridge));
+  const links = missing.map((name) => ({ index: 0, name, kind: 'bridge', master: null, loopback: false }));
+  return { ...interfaces, links: [...interfaces.links, ...links] };
 }
 
 /** Removes tsflannel's routes and devices from the kernel. Throws TsflannelError if the kernel refuses. */
@@ -186,9 +198,11 @@ async function keepIngressFilter(
 async function keepBridgeFilter(
   kernel: NetlinkKernel,
   { networkBridges }: FirewallRemains,
+  runtime: Runtime,
 ): Promise<readonly string[]> {
-  const bootFilter = new NetworksBootFilter();
-  const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
+  const bootFilter = new NetworksBootFilter('/', runtime);
+  const socket = engineSocket(process.env);
+  const isService = socket.path === DEFAULT_SOCKET || socket.runtime !== undefined;
   if (networkBridges !== undefined) {
     if (isService) await bootFilter.write();
     return [
@@ -196,7 +210,7 @@ async function keepBridgeFilter(
     ];
   }
   if (!isService || !bootFilter.exists()) return [];
-  if (!(await kernel.read()).links.some(({ name }) => name === 'docker0'))
+  if (runtime === DOCKER && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
     return [
       `${bootFilter.path} stays, because Docker has not started since the last boot and may still have named networks. Start Docker and run "tsflannel down" again.`,
     ];

@@ -2,8 +2,14 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { DockerUnit } from '../../runtime/docker-unit.ts';
-import { type EngineCondition, engineCondition, engineSocket } from '../../runtime/engine-socket.ts';
+import {
+  type EngineCondition,
+  type EngineSocket,
+  engineCondition,
+  engineSocket,
+} from '../../runtime/engine-socket.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
+import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
 import type { Context } from '../context.ts';
 import { type Applied, applyNetwork } from '../docker-apply.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
@@ -22,14 +28,15 @@ export async function requireDocker(context: Context): Promise<void> {
     await sleep(POLL_MS);
     condition = await engineCondition(environment);
   }
-  if (condition !== 'running') throw unavailable(condition, engineSocket(environment).path, timeoutMs);
+  if (condition !== 'running') throw unavailable(condition, engineSocket(environment), timeoutMs);
 }
 
 function unavailable(
   condition: Exclude<EngineCondition, 'running'>,
-  socket: string,
+  found: EngineSocket,
   timeoutMs: number,
 ): TsflannelError {
+  const socket = found.path;
   const error = {
     missing: userError(
       'docker-missing',
@@ -50,23 +57,26 @@ function unavailable(
       'See "systemctl status docker", or wait longer with --timeout.',
     ),
   }[condition];
-  return new TsflannelError({ ...error, text: `${error.text} Nothing was changed.` });
+  return new TsflannelError(
+    inTermsOf(runtimeOf(found), { ...error, text: `${error.text} Nothing was changed.` }),
+  );
 }
 
 /** Creates the Docker network in this host's subnet. An error says that the rest of the command has succeeded. */
 export async function setUpDocker(context: Context): Promise<Applied> {
+  const runtime = runtimeOf(engineSocket(context.terminal.environment));
   try {
     const options = dockerOptionsOf(await readLastSubnetEnv(context));
     const applied = await applyNetwork(options, new DockerUnit(), context.terminal.environment);
     if (applied.applied !== 'network') return applied;
     return {
       ...applied,
-      text: `Docker is ready. Start containers with "docker run --network ${NETWORK_NAME}".`,
+      text: runtime.reword(`Docker is ready. Start containers with "docker run --network ${NETWORK_NAME}".`),
     };
   } catch (cause) {
     if (!(cause instanceof TsflannelError)) throw cause;
     const { refusal } = cause;
-    const text = `This host is a member and its agent is running, but Docker could not be set up. ${refusal.text}`;
+    const text = `This host is a member and its agent is running, but ${runtime.name} could not be set up. ${refusal.text}`;
     const fix = `${refusal.fix}\nTo retry, run "tsflannel docker-opts --apply". For a join command, run "tsflannel token create".`;
     throw new TsflannelError({ ...refusal, text, fix }, { cause });
   }

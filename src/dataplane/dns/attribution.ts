@@ -27,6 +27,8 @@ export interface AttributionOptions {
   /** Whether Docker forwards queries to resolvers on other machines from the host's network namespace. */
   readonly forwardsRemotely: () => boolean;
   readonly networks: () => readonly HostNetwork[];
+  /** Whether the runtime's DNS server listens on the bridges, and forwards as any program of the host would. */
+  readonly hasDnsOnBridges: () => boolean;
   /** Called when a container turns out to be a DNS server. */
   readonly onDnsServer: () => void;
 }
@@ -81,7 +83,9 @@ export class Attribution implements Disposable {
     this.#containers = containers.filter(({ isRunning }) => isRunning);
     this.#byId = new Map(containers.map((container) => [container.id, container]));
     this.#byAddress = new Map(
-      this.#containers.flatMap((each) => each.addresses.map((ip) => [ip, each] as const)),
+      this.#containers.flatMap((each) =>
+        [...each.addresses, ...(each.foreign?.addresses ?? [])].map((ip) => [ip, each] as const),
+      ),
     );
     for (const id of this.#servers) if (!this.#byId.get(id)?.isRunning) this.#servers.delete(id);
   }
@@ -93,6 +97,13 @@ export class Attribution implements Disposable {
       if (container === undefined && !isCurrent) return { kind: 'pending' };
       const client = container ? this.#client(container) : unlistedClient(this.#options.networks(), from);
       return { kind: 'container', clients: [client] };
+    }
+    if (this.#options.hasDnsOnBridges()) {
+      if (!isCurrent) return { kind: 'pending' };
+      // Other containers' queries were seen under their own address. Stopped ones count: they may be starting right now.
+      const unseen = [...this.#byId.values()].filter(({ foreign }) => foreign !== undefined);
+      if (unseen.length === 0) return { kind: 'host', isUnsure: false };
+      return { kind: 'unknown', clients: [OUTSIDE_CLIENT, ...unseen] };
     }
     const mayBeDocker = origin === 'host-local' || this.#options.forwardsRemotely();
     if (this.#error !== null) {

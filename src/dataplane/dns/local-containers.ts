@@ -48,6 +48,13 @@ export interface LocalContainer extends Client {
   /** Its first process; 0 if that is unknown. */
   readonly pid: number;
   readonly dnsOptions: readonly string[];
+  /** Set as foreign-networks.ts describes. */
+  readonly foreign?: {
+    /** Its addresses on foreign networks; none unless it is also on a network of the cluster. */
+    readonly addresses: readonly Ip[];
+    /** For each of those networks, the addresses of its containers by name. */
+    readonly neighbours: readonly ReadonlyMap<string, readonly Ip[]>[];
+  };
 }
 
 export function localContainers(

@@ -26,7 +26,7 @@ export interface Client {
   readonly links: ReadonlyMap<string, string>;
 }
 
-/** A container in this host's subnet that Docker does not know, such as one of Podman. */
+/** A container in this host's subnet that the runtime does not know, such as one of a CNI plugin. */
 export const UNLISTED_CLIENT: Client = {
   project: null,
   isOnNetwork: true,

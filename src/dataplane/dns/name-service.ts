@@ -9,14 +9,17 @@ import type { NodeId } from '../../cluster/state/lease.ts';
 import { bridgeOf } from '../../cluster/state/named-network.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { Log } from '../../lib/log.ts';
-import type { Cidr } from '../../lib/net/cidr.ts';
+import { type Cidr, hostCidr } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { EngineState } from '../../runtime/engine.ts';
 import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
 import { leaseContainers } from '../../runtime/lease-containers.ts';
+import { NETWORK_DEVICE } from '../../runtime/names.ts';
 import { Announcer } from './announcer.ts';
 import { Attribution } from './attribution.ts';
 import { Directory, type HostNames, hostsOf, projectOf } from './directory.ts';
+import { withForeignNetworks } from './foreign-networks.ts';
 import type { HostNetworks } from './host-networks.ts';
 import { hasTooManyNames, interceptedNames } from './interception.ts';
 import { Interceptor } from './interceptor.ts';
@@ -28,14 +31,14 @@ import { isLoopback, type ResolverSettings, readResolverSettings } from './resol
 import { Responder } from './responder.ts';
 import type { Interception } from './ruleset.ts';
 import { LocalServices, servicesOf } from './services.ts';
-import { Upstream } from './upstream.ts';
+import { type Resolver, Upstream } from './upstream.ts';
 import { Usage } from './usage.ts';
 
 export interface NameServiceOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
-  readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'isCurrent' | 'failure'>;
+  readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'isCurrent' | 'failure' | 'runtime'>;
   readonly tables: Pick<NftTables, 'claim'>;
   /** The hosts whose containers cannot be reached from here. */
   readonly downPeers: () => ReadonlySet<NodeId>;
@@ -89,6 +92,7 @@ export class NameService implements AsyncDisposable {
       isCurrent: () => engine.isCurrent,
       forwardsRemotely: () => this.#forwardsRemotely(),
       networks: () => this.#networks.named,
+      hasDnsOnBridges: () => engine.runtime.hasDnsOnBridges,
       onDnsServer: onUsage,
     });
     this.#responder = new Responder({
@@ -101,7 +105,7 @@ export class NameService implements AsyncDisposable {
       usage: this.#usage,
       respond: (query, response) => this.#interceptor.respond(query, response),
       onUsage,
-      onShortName: (query, name) => void this.#lanNames.checkName(query, name, this.#settings.searchDomains),
+      onShortName: (query, name) => this.#checkLanName(query, name),
     });
     this.#interceptor = new Interceptor({
       tables,
@@ -147,6 +151,7 @@ export class NameService implements AsyncDisposable {
     const containers = this.#containers ?? [];
     const running = new Set(containers.filter(({ isRunning }) => isRunning).map(({ name }) => name));
     const needsSenders =
+      !this.#options.engine.runtime.hasDnsOnBridges &&
       containers.some(
         (each) => each.isRunning && each.usesDockerDns && (each.isOnNetwork || each.networks.length > 0),
       ) &&
@@ -197,12 +202,10 @@ export class NameService implements AsyncDisposable {
 
   /** To be called when the containers, the subnets or the networks of this host may have changed. */
   wake(): void {
-    const { engine, subnets, networks } = this.#options;
-    this.#networks = networks();
-    if (engine.state !== null)
-      this.#setContainers(
-        localContainers(engine.containers, engine.state.networks, subnets(), this.#named()),
-      );
+    const { engine, networks } = this.#options;
+    // A DNS server on another network's gateway would respond to a query that we pass on with that network's names.
+    this.#networks = { ...networks(), ...(engine.runtime.hasDnsOnBridges && { gateways: [] }) };
+    if (engine.state !== null) this.#setContainers(this.#localContainers(engine.state));
     else this.#departures.wake();
     this.#update();
   }
@@ -247,6 +250,17 @@ export class NameService implements AsyncDisposable {
     if (left !== null) return this.#departures.wake(DEPARTURE_MS);
     this.#setContainers([]);
     this.#update();
+  }
+
+  #localContainers({ networks }: EngineState): readonly LocalContainer[] {
+    const { containers, runtime } = this.#options.engine;
+    const local = localContainers(containers, networks, this.#options.subnets(), this.#named());
+    if (!runtime.hasDnsOnBridges) return local;
+    const bridges = [NETWORK_DEVICE, ...this.#named().map(bridgeOf)];
+    const foreign = networks.filter(
+      ({ name, device }) => name !== runtime.defaultNetwork && !bridges.includes(device ?? ''),
+    );
+    return withForeignNetworks(local, containers, foreign);
   }
 
   #setContainers(containers: readonly LocalContainer[]): void {
@@ -321,13 +335,21 @@ export class NameService implements AsyncDisposable {
     const subnets = this.#options.subnets();
     if (subnets.length === 0) return null;
     const names = interceptedNames(this.#scope.directory, this.#containers ?? [], this.#usage);
+    const foreign = (this.#containers ?? []).flatMap((each) => each.foreign?.addresses ?? []);
     return {
-      subnets,
+      subnets: [...subnets, ...foreign.map(hostCidr)],
       networks: this.#networks.named,
       names,
       takesAll: hasTooManyNames(this.#scope.directory),
       dnsServers: this.#attribution.dnsServers,
     };
+  }
+
+  #checkLanName(asked: Resolver, name: string): void {
+    const { resolvers, searchDomains } = this.#settings;
+    // The runtime's own DNS server knows the containers, so it would be taken for a resolver that knows such a machine.
+    const [to] = this.#options.engine.runtime.hasDnsOnBridges ? resolvers : [];
+    void this.#lanNames.checkName(to === undefined ? asked : { to, interfaceIndex: 0 }, name, searchDomains);
   }
 
   #forwardsRemotely(): boolean {

@@ -4,6 +4,7 @@ import { agreedMeaning } from './agreed-meaning.ts';
 import { type Attribution, type Sender, unlistedClient } from './attribution.ts';
 import { addressesOf, fullName, type Holder } from './directory.ts';
 import { ExpiringMap } from './expiring-map.ts';
+import { neighbourAddresses } from './foreign-networks.ts';
 import { type HostNetworks, mayPassOn, networkAt } from './host-networks.ts';
 import type { Query } from './interceptor.ts';
 import type { LocalContainer } from './local-containers.ts';
@@ -177,6 +178,12 @@ export class Responder {
   #shortName(query: Request, question: Question): void {
     const { sender } = query;
     const { name, type } = question;
+    const [asker] = sender.kind === 'container' ? sender.clients : [];
+    const addresses = asker !== undefined && 'id' in asker ? neighbourAddresses(asker, name) : [];
+    if (addresses.length > 0) {
+      this.#answer(query, question, { kind: 'addresses', addresses });
+      return;
+    }
     const scope = this.#options.scope();
     const containers = (): readonly LocalContainer[] =>
       this.#options.containers().filter(({ isRunning }) => isRunning);

@@ -3,7 +3,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { EngineWatcher } from '../../../src/runtime/engine-watcher.ts';
-import { FakeEngine } from '../../support/fake-engine.ts';
+import { FakeEngine, PODMAN_VERSION } from '../../support/fake-engine.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 
 const SHOP = { Id: 'id-of-shop', Name: 'shop', Driver: 'bridge' };
@@ -27,7 +27,7 @@ function startWatcher(isNamed = true): void {
   const { log, events } = recordingLog();
   [changes, logged] = [0, () => events.map(({ event }) => event)];
   watcher = new EngineWatcher({
-    socket: { path: engine.socket, isNamed },
+    socket: () => ({ path: engine.socket, isNamed }),
     log,
     onChange: () => void changes++,
   });
@@ -257,4 +257,15 @@ describe('a slow Docker daemon', () => {
     await until(() => watcher.failure === null);
     expect(engine.connections).toBe(2);
   });
+});
+
+test('connects to Podman again after its API service has stopped, and asks for its own event names', async () => {
+  engine.version = PODMAN_VERSION;
+  startWatcher();
+  await found();
+  engine.hangUp();
+  await lost();
+  await found();
+  expect(watcher.runtime.name).toBe('Podman');
+  expect(engine.requests.filter(({ path }) => /events.*died/.test(path))).toHaveLength(2);
 });

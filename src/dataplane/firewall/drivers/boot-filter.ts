@@ -11,6 +11,8 @@ import { writeFileAtomic } from '../../../lib/atomic-file.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import { tableText } from '../../../linux/firewall/nft-text.ts';
 import { DockerUnit } from '../../../runtime/docker-unit.ts';
+import type { Runtime } from '../../../runtime/runtime.ts';
+import { DOCKER } from '../../../runtime/runtimes.ts';
 import { BRIDGE_FILTER, ISOLATION_TABLE } from '../rules/bridge-filter.ts';
 import { ingressFilterRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';
 
@@ -19,9 +21,11 @@ abstract class RulesetDropIn {
   /** The path of the drop-in. */
   readonly path: string;
   readonly #rulesetPath: string;
+  readonly #section: string;
 
-  protected constructor(root: string, name: string) {
-    const directory = join(root, 'etc/systemd/system/docker.service.d');
+  protected constructor(root: string, name: string, unit: Runtime['bootUnit']) {
+    const directory = join(root, `etc/systemd/system/${unit}.d`);
+    this.#section = unit.endsWith('.socket') ? 'Socket' : 'Service';
     this.path = join(directory, `${name}.conf`);
     this.#rulesetPath = join(directory, `${name}.nft`);
   }
@@ -44,7 +48,7 @@ abstract class RulesetDropIn {
     await writeFileAtomic(this.#rulesetPath, ruleset, options);
     await writeFileAtomic(
       this.path,
-      `${comment}\n\n[Service]\nExecStartPre=-/bin/sh -c '${command}'\n`,
+      `${comment}\n\n[${this.#section}]\nExecStartPre=-/bin/sh -c '${command}'\n`,
       options,
     );
   }
@@ -54,7 +58,7 @@ abstract class RulesetDropIn {
 export class BootFilter extends RulesetDropIn {
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
-    super(root, 'tsflannel-guard');
+    super(root, 'tsflannel-guard', DOCKER.bootUnit);
   }
 
   /** Writes the drop-in and its rules. Idempotent. */
@@ -69,18 +73,24 @@ export class BootFilter extends RulesetDropIn {
 /** Loads the bridge filter, for the bridges of all named networks. */
 export class NetworksBootFilter extends RulesetDropIn {
   readonly #unit: DockerUnit;
+  readonly #runtime: Runtime;
 
   /** `root` replaces the file system's root in tests. */
-  constructor(root = '/') {
-    super(root, ISOLATION_TABLE);
+  constructor(root = '/', runtime: Runtime = DOCKER) {
+    super(root, ISOLATION_TABLE, runtime.bootUnit);
+    this.#runtime = runtime;
     this.#unit = new DockerUnit(root);
   }
 
   /** Writes the drop-in and its rules, unless Docker has no unit. Idempotent. */
   async write(): Promise<void> {
-    if ((await this.#unit.texts()).length === 0) return;
+    if (this.#runtime === DOCKER && (await this.#unit.texts()).length === 0) return;
     const comment = `# Created by tsflannel: keeps the networks of "tsflannel network create" closed while no agent runs.
 # To remove it: "docker network rm" for each of them, then "tsflannel down" or remove ${ISOLATION_TABLE}.* here.`;
-    await this.install(comment, ISOLATION_TABLE, tableText(ISOLATION_TABLE, BRIDGE_FILTER));
+    await this.install(
+      this.#runtime.reword(comment),
+      ISOLATION_TABLE,
+      tableText(ISOLATION_TABLE, BRIDGE_FILTER),
+    );
   }
 }

@@ -1,0 +1,68 @@
+/**
+ * The differences between container runtimes. Everything else is written for Docker's API and in Docker's terms, and asks a
+ * `Runtime` where another one departs from them.
+ */
+import type { Cidr } from '../lib/net/cidr.ts';
+import type { Ip } from '../lib/net/ip.ts';
+import type { EngineClient } from './engine-client.ts';
+import type { RuntimeName } from './names.ts';
+
+/** The body of Docker's call that creates a bridge network. */
+export interface NetworkRequest {
+  readonly Name: string;
+  readonly Driver: 'bridge';
+  readonly CheckDuplicate: true;
+  readonly Internal?: boolean;
+  readonly EnableIPv4?: boolean;
+  readonly EnableIPv6: boolean;
+  readonly IPAM: {
+    readonly Driver: 'default';
+    readonly Config: readonly {
+      readonly Subnet: Cidr;
+      readonly Gateway: Ip;
+      readonly IPRange?: Cidr;
+      readonly AuxiliaryAddresses?: Readonly<Record<string, Ip>>;
+    }[];
+  };
+  readonly Options: Readonly<Record<string, string>>;
+  readonly Labels: Readonly<Record<string, string>>;
+}
+
+/** The fields of a network in which runtimes differ. */
+export interface NetworkDescription {
+  readonly name: string;
+  readonly device: string | null;
+  readonly options: Readonly<Record<string, string>>;
+  readonly labels: Readonly<Record<string, string>>;
+}
+
+export interface Runtime {
+  readonly name: RuntimeName;
+  /** The oldest version that is tested. */
+  readonly oldest: readonly [major: number, minor: number];
+  /** The ranges from which it takes the subnets of new networks, unless it reports others. */
+  readonly addressPools: readonly Cidr[];
+  /**
+   * Whether its API is a service that starts on demand and has no bearing on containers. Then it is harmless to connect
+   * again, whereas a connection would restart a Docker that the administrator has stopped.
+   */
+  readonly startsOnDemand: boolean;
+  /** The systemd unit that starts before its containers do. */
+  readonly bootUnit: `${string}.${'service' | 'socket'}`;
+  /** Its names for events, where they are not Docker's. */
+  readonly eventNames: readonly string[];
+  /** A directory that changes with its networks, if not every change has an event. */
+  readonly networksDirectory: string | null;
+  /** The name of its default network, which has no DNS server. */
+  readonly defaultNetwork: string;
+  /** Whether its DNS server listens on each network's gateway address, rather than inside each container. */
+  readonly hasDnsOnBridges: boolean;
+  /** The bridges of tsflannel's networks, if it creates a bridge only while a container runs on it. Needs no connection. */
+  transientBridges(): Promise<readonly string[]>;
+  /** Creates a network. Throws EngineError. */
+  createNetwork(client: EngineClient, request: NetworkRequest): Promise<void>;
+  /** Corrects its description of a network to what Docker would say of the same network. */
+  describeNetwork<T extends NetworkDescription>(network: T): T;
+  /** Puts a message about Docker into this runtime's terms and commands. */
+  reword(text: string): string;
+}

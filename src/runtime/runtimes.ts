@@ -1,0 +1,42 @@
+/** The supported container runtimes. */
+import { toCidr } from '../lib/net/cidr.ts';
+import { DEFAULT_BRIDGE, type RuntimeName } from './names.ts';
+import { PODMAN } from './podman.ts';
+import type { Runtime } from './runtime.ts';
+
+export const DOCKER: Runtime = {
+  name: 'Docker',
+  oldest: [20, 10],
+  addressPools: [
+    '172.17.0.0/16',
+    '172.18.0.0/16',
+    '172.19.0.0/16',
+    '172.20.0.0/14',
+    '172.24.0.0/14',
+    '172.28.0.0/14',
+    '192.168.0.0/16',
+  ].map(toCidr),
+  startsOnDemand: false,
+  bootUnit: 'docker.service',
+  eventNames: [],
+  networksDirectory: null,
+  defaultNetwork: DEFAULT_BRIDGE,
+  hasDnsOnBridges: false,
+  transientBridges: async () => [],
+  createNetwork: (client, request) => client.post('/networks/create', request),
+  describeNetwork: (network) => network,
+  reword: (text) => text,
+};
+
+/** The runtime that a socket, a client or an engine's state belongs to. Docker is left unnamed. */
+export function runtimeOf(source: { readonly runtime?: RuntimeName } | null): Runtime {
+  return source?.runtime === 'Podman' ? PODMAN : DOCKER;
+}
+
+/** A problem or an error about Docker, in the terms of `runtime`. */
+export function inTermsOf<T extends { readonly text: string; readonly fix: string }>(
+  runtime: Runtime,
+  message: T,
+): T {
+  return { ...message, text: runtime.reword(message.text), fix: runtime.reword(message.fix) };
+}
