@@ -213,7 +213,10 @@ describe('IPv6-only hosts', () => {
     // The entry outlasts the test unless b corrects it.
     await a.ip('ntable change name ndisc_cache dev eth0 base_reachable 3600000');
     await a.ip(`neighbour replace ${address} lladdr ${formerMac} nud reachable dev eth0`);
+    // b sends no solicitation that would correct it, as when a probe has just resolved a's address.
+    const mac = /link\/ether (\S+)/.exec(await a.ip('link show eth0'))?.[1];
     await b.configure([
+      `neighbour replace ${a.address} lladdr ${mac} nud permanent dev eth0`,
       `address delete ${b.address}/64 dev eth0`,
       `address add ${address}/64 dev eth0 nodad`,
     ]);

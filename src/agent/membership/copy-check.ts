@@ -22,7 +22,8 @@ import { deadline } from '../../lib/deadline.ts';
 import { reportTo } from '../../lib/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
-import { flushIpv6Neighbours, refreshArp } from '../../linux/netlink/neighbour-refresh.ts';
+import { advertiseAddress } from '../../linux/icmp/neighbour-advertisement.ts';
+import { refreshArp } from '../../linux/netlink/neighbour-refresh.ts';
 import { markAsCopy, markedCopy, subnetInUse } from './copy-marker.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
@@ -149,7 +150,7 @@ export class CopyCheck implements AsyncDisposable {
     const isKnown = (id: NodeId): boolean => isVoter(id) || peers.some(({ nodeId }) => nodeId === id);
     const query = { identity: member.identity, pingsSubnet: this.#isSubnetAbsent(), isKnown };
     await this.#refreshArp();
-    await this.#flushIpv6Neighbours();
+    await this.#advertiseIpv6();
     const reports = await askAll(this.#endpoints(voters, peers), query, signal);
     await this.#refreshArp(); // for the neighbours that the kernel has learned meanwhile
     if (signal.aborted) return;
@@ -180,14 +181,16 @@ export class CopyCheck implements AsyncDisposable {
     if (selection !== null) await refreshArp(selection.host.index);
   }
 
-  /** The same for a new IPv6 address. Only in the first round, because all programs then wait for a solicitation. */
-  async #flushIpv6Neighbours(): Promise<void> {
+  /** The same for a new IPv6 address. Only in the first round, because every machine on the link receives it. */
+  async #advertiseIpv6(): Promise<void> {
     const { resources, leases } = this.#options;
     const { selection } = resources.watcher;
     if (this.#state !== 'checking' || selection?.publicIpv6 == null) return;
     const announced = leases()?.own?.attributes.publicIpv6 ?? null;
-    if (announced !== null && announced !== selection.publicIpv6)
-      await flushIpv6Neighbours(selection.host.index);
+    const { address6, index } = selection.host;
+    if (announced === null || announced === selection.publicIpv6 || address6 === null) return;
+    const mac = (await resources.kernel.read()).links.find((link) => link.index === index)?.mac ?? null;
+    if (mac !== null) advertiseAddress(address6, mac, index);
   }
 
   /**

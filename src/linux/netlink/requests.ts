@@ -236,11 +236,6 @@ export function confirmNeighbour(index: number, ip: Ip): Request {
   return { type: RTM.newNeighbour, flags: 0, write };
 }
 
-/** Deletes a neighbour entry, so that the next packet makes the kernel resolve it again. */
-export function forgetNeighbour(index: number, ip: Ip): Request {
-  return arpEntry(index, ip, null);
-}
-
 /** Writes the header of a neighbour message (struct ndmsg). */
 function neighbourHeader(
   writer: MessageWriter,
