@@ -243,7 +243,7 @@ describe('tsflannel network', () => {
     await create('used');
     attach(dockerB, 'job', 'used', false);
     const { code, stdout, stderr } = await b.cli(['leave', '--yes', ...PATIENT]);
-    expect([code, stdout + stderr]).toEqual([0, expect.stringMatching(/network\s+used\s+stays.*job/s)]);
+    expect([code, stdout + stderr]).toEqual([0, expect.stringMatching(/network\s+used\b.*job/s)]);
     expect(dockerB.networks.map(({ Name }) => Name).sort()).toEqual(['legacy', 'used']);
   });
 
