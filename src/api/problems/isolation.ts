@@ -10,6 +10,7 @@ export const ISOLATION_PROBLEMS = {
     title: "Named network's range is in use",
     severity: 'error',
     check: 'D01',
+    explainedBy: ['network-overlaps-docker'],
     examples: [
       { ...CONFLICT, isActive: false },
       { ...CONFLICT, isActive: true },
