@@ -301,11 +301,7 @@ export class Responder {
     const resolvers = this.#underWay.get(key) ?? [];
     this.#underWay.set(key, resolvers);
     resolvers.push(query.to);
-    // A resolver in a named network accepts only that network's addresses.
-    const network =
-      query.origin === 'container' ? networkAt(this.#options.networks().named, query.to) : undefined;
-    const resolver = network === undefined ? query : { ...query, source: network.gateway };
-    const response = await this.#options.upstream.ask(resolver, query.payload, timeoutMs);
+    const response = await this.#options.upstream.ask(query, query.payload, timeoutMs);
     resolvers.splice(resolvers.indexOf(query.to), 1);
     if (resolvers.length === 0) this.#underWay.delete(key);
     return response;
