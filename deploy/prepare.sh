@@ -9,9 +9,9 @@ say() { printf '\n==> %s\n' "$*"; }
 fail() { printf '%s\n' "$*" >&2; return 1; }
 
 need_root() {
-  [ "$(id -u)" = 0 ] || fail "This makes network namespaces and needs root: run it as root." || return
+  [ "$(id -u)" = 0 ] || fail "This script creates network namespaces. Run it as root." || return
   unshare --net --mount true 2>/dev/null ||
-    fail "This machine lets root make no network or mount namespaces (a container without CAP_SYS_ADMIN?): run it on a machine or a virtual machine of its own."
+    fail "Cannot create network or mount namespaces (is this a container without CAP_SYS_ADMIN?). Use a physical or virtual machine."
 }
 
 # Installs packages without starting their services: a temporary policy-rc.d forbids that while apt runs. Docker would
@@ -89,7 +89,7 @@ need_unpacked() {
   say "$1 of Debian ${missing[*]}, unpacked in $folder"
   mirror=$(debian_mirror)
   [ -n "$mirror" ] || { apt-get update -qq >&2; mirror=$(debian_mirror); }
-  [ -n "$mirror" ] || fail "apt-get knows no mirror of Debian on this machine." || return
+  [ -n "$mirror" ] || fail "No Debian mirror is configured for apt-get." || return
   for release in "${missing[@]}"; do
     unpack_release "$folder" "$release" "$mirror" "$@" &
     jobs+=($!)
@@ -132,7 +132,7 @@ END
     apt-get update -qq && apt-get download -qq "$@" &&
       printf '%s\n' ./*.deb | xargs -I{} dpkg-deb -x {} root &&
       dpkg-deb -f "$1"_*.deb Version >root/version
-  } >&2 || fail "$1 of Debian $release is not to be had from $mirror; the tests that start it will fail." || exit
+  } >&2 || fail "Cannot download $1 for Debian $release from $mirror; the tests that need it will fail." || exit
   # A concurrent run may have put them there first.
   mv -T root "$folder/$release" 2>/dev/null || [ -d "$folder/$release" ]
 )

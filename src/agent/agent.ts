@@ -98,7 +98,11 @@ export class Agent implements RunningAgent {
     await storeOptions(resources);
     // The CA key of an epoch that this host has left must not stay on its disk. A failure need not stop the agent.
     await removeOtherEpochs(dataDir, member.membership.epoch).catch((error: unknown) => {
-      log.error('old-epoch-not-removed', 'The files of an earlier epoch cannot be removed.', { err: error });
+      log.error(
+        'old-epoch-not-removed',
+        'Cannot remove the files left from before the cluster was recovered.',
+        { err: error },
+      );
     });
     const agent = new Agent(resources, member, await loadKeys(dataDir, member.identity));
     try {
@@ -367,7 +371,7 @@ async function storeOptions({ watcher, saveOptions, start }: HostResources): Pro
     stored = watcher.preferred ?? '';
     // A full disk must not keep the data plane down: this agent uses the given options, stored or not.
     await saveOptions().catch((error: unknown) => {
-      start.log.error('options-not-saved', 'The options of this agent cannot be stored.', { err: error });
+      start.log.error('options-not-saved', 'Cannot save the agent options.', { err: error });
     });
   };
   watcher.onChange(() => void store());

@@ -24,7 +24,7 @@ export interface Applied {
 }
 
 /**
- * Throws TsflannelError (exit 7) where daemon.json sets an option of ours, because dockerd does not start with an option
+ * Throws TsflannelError (exit 7) where daemon.json sets a tsflannel option, because dockerd does not start with an option
  * that is also on its command line.
  */
 export async function requireFreeOptions(unit: DockerUnit): Promise<void> {
@@ -34,7 +34,7 @@ export async function requireFreeOptions(unit: DockerUnit): Promise<void> {
   if (set === undefined)
     throw conflict(
       'daemon-json',
-      `${path} is not JSON, so Docker does not start.`,
+      `${path} is not valid JSON, so Docker cannot start.`,
       'Correct the file, then run the command again.',
     );
   if (set.length === 0) return;
@@ -76,15 +76,15 @@ function engineFailure(error: EngineError, socket: string): UserError {
     'docker-engine',
     EXIT.failed,
     isAbsent(error)
-      ? `Docker does not run on this host: nothing listens at ${socket}.`
-      : `Docker at ${socket} has refused: ${error.message}.`,
+      ? `Docker is not running on this host: nothing listens at ${socket}.`
+      : `Docker at ${socket} returned an error: ${error.message}.`,
     'Check that "docker info" works, then run the command again. --format dropin --apply works without a running Docker.',
   );
 }
 
 /**
- * Installs the boot guard (boot-guard.ts) for bridges that Docker opens to every host of the LAN. The agent's rules
- * protect those bridges while it runs; the boot guard protects them from a boot until the agent starts.
+ * Installs the boot filter (boot-filter.ts) for bridges that Docker opens to every host of the LAN. The agent's rules
+ * protect those bridges while it runs; the boot filter protects them from a boot until the agent starts.
  */
 async function filterAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
   if ((await unit.texts()).length === 0) return;
@@ -154,8 +154,9 @@ export async function applyDropIn(
     applied: 'dropin',
     changed,
     text: changed
-      ? `${path} is written. It takes effect with "systemctl daemon-reload && systemctl restart docker", which stops the containers.`
-      : `${path} was already written.`,
+      ? `Wrote ${path}. It takes effect with "systemctl daemon-reload && ` +
+        'systemctl restart docker", which stops the containers.'
+      : `${path} is up to date.`,
   };
 }
 
@@ -166,7 +167,7 @@ export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise
     userError(
       'no-docker-unit',
       EXIT.failed,
-      'This host has no docker.service with an ExecStart to make a drop-in from.',
+      'Cannot create the drop-in: this host has no docker.service with an ExecStart line.',
       'Install Docker first, or start dockerd with the options that "tsflannel docker-opts" prints.',
     ),
   );
@@ -206,7 +207,8 @@ function networkSettings({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkSpec
 function dropInConflict(unit: DockerUnit): TsflannelError {
   return conflict(
     'drop-in-waits',
-    `${unit.dropInPath} gives the subnet of this host to docker0 when Docker restarts, so no network can have it.`,
+    `${unit.dropInPath} assigns the subnet of this host to docker0 when ` +
+      'Docker restarts, so no other network can use it.',
     'Restart Docker to use docker0. To use a network, remove that file, run "systemctl daemon-reload" and this command again.',
   );
 }

@@ -93,7 +93,7 @@ export interface NamedState {
 
 export interface Rendered {
   readonly kernel: DesiredState;
-  /** The firewall's configuration; null with the alloc backend, which has no rules of ours. */
+  /** The firewall's configuration; null with the alloc backend, which has no tsflannel rules. */
   readonly firewall: FirewallConfig | null;
   readonly subnetFile: SubnetFile;
 }
@@ -235,7 +235,7 @@ function peerRoutes(
     // and a traceroute would not show the host's own address.
     const src = kind === 'direct' ? null : ownBase;
     routes.push(unicast(PATH_TRAITS[kind].probes.table, hostCidr(cidrBase(subnet)), hop, src, null));
-    // Without an MTU in the route, hosts with unequal jumbo frames on one L2 lose every large packet silently.
+    // Without an MTU in the route, hosts with unequal jumbo frames on one LAN lose every large packet silently.
     for (const dst of kind === selected.kind ? [subnet, ...slices] : [])
       routes.push(unicast(MAIN_TABLE, dst, hop, src, mtu < hop.deviceMtu ? mtu : null));
   }

@@ -11,7 +11,7 @@ import { optional, word } from './engine-fields.ts';
 import { type JsonItem, jsonItems } from './json-items.ts';
 import type { RuntimeName } from './names.ts';
 
-/** The engine does not answer, refuses a request, or gives an answer that is not understood. */
+/** The engine does not respond, refuses a request, or gives an answer that is not understood. */
 export class EngineError extends Error {
   override readonly name = 'EngineError';
   /** The HTTP status, where there was an answer. */
@@ -31,7 +31,7 @@ export function isAbsent({ cause }: EngineError): boolean {
 
 /** The newest API version 1.n that we request. 1.49 added `FirewallBackend`, the newest field that we read. */
 const API_MINOR_MAX = 49;
-/** The time that an engine has to answer all questions of one command. */
+/** The time that an engine has to answer all queries of one command. */
 const COMMAND_TIMEOUT_MS = 30_000;
 /** The size limit of one object, such as a container with its labels. A typical container takes 2 kB. */
 export const OBJECT_BYTES_MAX: number = 16 << 20;
@@ -140,7 +140,7 @@ export class EngineClient implements Disposable {
     const path = this.#versioned(`/events?filters=${filters}`);
     const response = await this.#head(this.#events, 'GET', path);
     if (response.statusCode !== 200)
-      throw new EngineError(`it refuses to tell its events (${response.statusCode})`);
+      throw new EngineError(`it rejected the request for events (${response.statusCode})`);
     // An engine that is killed ends the event stream with an error.
     response.on('error', () => undefined);
     let line = '';
@@ -160,7 +160,7 @@ export class EngineClient implements Disposable {
       const oldest = fields.has('MinAPIVersion') ? fields.get('MinAPIVersion', apiMinor) : 0;
       if (oldest > API_MINOR_MAX)
         throw new DecodeError(
-          `its API begins with 1.${oldest}, which this version of tsflannel does not know`,
+          `it requires API 1.${oldest} or later, which this version of tsflannel does not support`,
         );
       this.#version = fields.get('Version', text(VERSION));
       this.#apiMinor = Math.min(theirs, API_MINOR_MAX);
@@ -322,7 +322,7 @@ function parseAnswer<T>(path: string, read: () => T): T {
     return read();
   } catch (cause) {
     if (!(cause instanceof DecodeError)) throw cause;
-    throw new EngineError(`its answer to ${path} is not understood: ${cause.message}`, { cause });
+    throw new EngineError(`cannot parse its response to ${path}: ${cause.message}`, { cause });
   }
 }
 
@@ -338,5 +338,5 @@ function apiMinor(value: unknown): number {
 
 function messageOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  return error.name === 'TimeoutError' ? 'no answer in time' : error.message;
+  return error.name === 'TimeoutError' ? 'timed out' : error.message;
 }

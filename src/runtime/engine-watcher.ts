@@ -225,7 +225,7 @@ export class EngineWatcher implements AsyncDisposable {
 
   /** Awaits `answer` without a timeout, but sets `failure` once it has taken longer than `limitMs`. */
   async #reportIfLate<T>(answer: Promise<T>, limitMs: number): Promise<T> {
-    const late = setTimeout(() => this.#fail(`no answer within ${limitMs / 1000} s`), limitMs);
+    const late = setTimeout(() => this.#fail(`no response within ${limitMs / 1000} s`), limitMs);
     return await answer.finally(() => clearTimeout(late));
   }
 

@@ -14,7 +14,7 @@ export interface NetworkSpec {
   /** The subnets of the lease, one for each address family. */
   readonly subnets: readonly Cidr[];
   readonly mtu: number;
-  /** Whether Docker masquerades packets to the world. If not, the agent does. */
+  /** Whether Docker masquerades packets to external networks. If not, the agent does. */
   readonly masquerade: boolean;
 }
 
@@ -87,7 +87,7 @@ function requestFor(spec: NetworkSpec, apiMinor: number): NetworkRequest {
 
 /**
  * The network's driver options. With `nat-unprotected` Docker does not drop packets of other hosts to unpublished ports;
- * our own rules keep outsiders out.
+ * our own rules keep external hosts out.
  */
 function options(
   { mtu, masquerade, subnets }: NetworkSpec,
@@ -126,8 +126,8 @@ function foreign(): UserError {
   return userError(
     'network-not-ours',
     EXIT.conflict,
-    `There is a Docker network ${NETWORK_NAME} already that tsflannel did not make.`,
-    `Remove it with "docker network rm ${NETWORK_NAME}", or give it another name.`,
+    `A Docker network named ${NETWORK_NAME} already exists and was not created by tsflannel.`,
+    `Remove it with "docker network rm ${NETWORK_NAME}", or recreate it under another name.`,
   );
 }
 
@@ -137,9 +137,11 @@ function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec): UserError
   return userError(
     'subnet-in-docker',
     EXIT.conflict,
-    `Docker's ${which} (${subnets.join(', ')}) overlaps this host's subnet ${spec.subnets.join(', ')}, and Docker lets no two networks overlap.`,
+    `Docker's ${which} (${subnets.join(', ')}) overlaps this host's subnet ` +
+      `${spec.subnets.join(', ')}, and Docker does not allow overlapping networks.`,
     isDefault
-      ? 'Docker remembers it, so give docker0 another one: take --bip away, set "bip": "172.17.0.1/16" in /etc/docker/daemon.json, restart Docker, take "bip" out again, and run this command once more.'
+      ? 'Docker remembers the subnet of docker0, so change it explicitly: remove --bip, set "bip": "172.17.0.1/16" ' +
+          'in /etc/docker/daemon.json, restart Docker, remove "bip" again, and rerun this command.'
       : `Remove it with "docker network rm ${name}", then run this again.`,
   );
 }
@@ -148,7 +150,8 @@ function inUse({ containers, subnets }: EngineNetwork, spec: NetworkSpec): UserE
   return userError(
     'network-in-use',
     EXIT.conflict,
-    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) is not as this host's subnet ${spec.subnets.join(', ')} needs it, and has containers: ${shortList(containers, 5)}.`,
-    'Remove them ("docker compose down"), run this again, and start them anew.',
+    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) must be recreated for this host's subnet ` +
+      `${spec.subnets.join(', ')}, but still has containers: ${shortList(containers, 5)}.`,
+    'Remove them ("docker compose down"), run this command again, then recreate them.',
   );
 }

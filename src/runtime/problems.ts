@@ -32,7 +32,7 @@ export function containerNetwork(snapshot: LeaseSnapshot<NetworkConfig> | null):
   return { networks, leases: subnetsOf(own), draining: draining.flatMap(subnetsOf) };
 }
 
-/** The engine's problems. `isFilteredAtBoot` is true if the boot guard is installed, or if systemd does not start Docker. */
+/** The engine's problems. `isFilteredAtBoot` is true if the boot filter is installed, or if systemd does not start Docker. */
 export function engineProblems(
   engine: EngineState,
   wanted: ContainerNetwork,

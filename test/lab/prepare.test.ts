@@ -118,7 +118,7 @@ describe('machine preparation for the demo and tests', () => {
     const engines = join(machine.sbin, 'engines');
     machine.install('apt-get', '[ $1 != indextargets ] || exec echo http://mirror.example/debian/; exit 100');
     const { code, stderr } = await machine.run(`debian_engines=${engines} && need_debian_engines`);
-    expect([code, stderr]).toEqual([1, expect.stringContaining('docker.io of Debian sid is not to be had')]);
+    expect([code, stderr]).toEqual([1, expect.stringContaining('Cannot download docker.io for Debian sid')]);
     expect(readdirSync(engines)).toEqual([]);
   });
 
@@ -133,7 +133,7 @@ describe('machine preparation for the demo and tests', () => {
   test('gives a clear error without root or without permission to create namespaces', async () => {
     const source = ['bash', '--norc', '-c', `. ${prepare} && need_root`];
     const user = await tryRun(['setpriv', '--reuid', '65534', '--clear-groups', ...source]);
-    expect([user.code, user.stderr]).toEqual([1, expect.stringContaining('run it as root')]);
+    expect([user.code, user.stderr]).toEqual([1, expect.stringContaining('Run it as root')]);
     const caps = ['--bounding-set', '-sys_admin', '--inh-caps', '-sys_admin'];
     const contained = await tryRun(['setpriv', ...caps, ...source]);
     expect([contained.code, contained.stderr]).toEqual([1, expect.stringContaining('CAP_SYS_ADMIN')]);

@@ -171,8 +171,8 @@ function forwardingText(family: Family): string {
 }
 
 /**
- * Keeps or removes the boot guard, which restores after a reboot the firewall rules that keep outsiders off Docker's
- * open bridges (bridges on which Docker accepts packets from anybody). The guard stays as long as there are such
+ * Keeps or removes the boot filter, which restores after a reboot the firewall rules that keep external hosts off Docker's
+ * open bridges (bridges on which Docker accepts packets from any sender). The filter stays as long as there are such
  * bridges. Returns the texts that tell the user what stays.
  */
 async function keepIngressFilter(
@@ -206,13 +206,15 @@ async function keepBridgeFilter(
   if (networkBridges !== undefined) {
     if (isService) await bootFilter.write();
     return [
-      `The nftables table ${ISOLATION_TABLE} stays and keeps this host's named networks closed. To remove it, remove them with "docker network rm", then run "tsflannel down".`,
+      `Kept the nftables table ${ISOLATION_TABLE}, which isolates this host's named networks. To ` +
+        'remove it, delete them with "docker network rm", then run "tsflannel down".',
     ];
   }
   if (!isService || !bootFilter.exists()) return [];
   if (runtime === DOCKER && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
     return [
-      `${bootFilter.path} stays, because Docker has not started since the last boot and may still have named networks. Start Docker and run "tsflannel down" again.`,
+      `Kept ${bootFilter.path}: Docker has not started since the last boot and may still have ` +
+        'named networks. Start Docker and run "tsflannel down" again.',
     ];
   await bootFilter.remove();
   return [];

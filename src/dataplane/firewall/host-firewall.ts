@@ -374,7 +374,7 @@ export class HostFirewall implements Firewall {
 
   #enqueue<T>(work: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(work);
-    this.#queue = result.catch(() => undefined); // the queue goes on; the caller still gets the rejection
+    this.#queue = result.catch(() => undefined); // the queue continues; the caller still gets the rejection
     return result;
   }
 }

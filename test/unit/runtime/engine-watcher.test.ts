@@ -143,7 +143,7 @@ test('Docker counts as unavailable while its responses are invalid, and recovers
   engine.info = { FirewallBackend: 7 };
   startWatcher();
   await until(() => watcher.failure !== null);
-  expect(watcher.failure).toContain('/info is not understood');
+  expect(watcher.failure).toContain('cannot parse its response to /info');
   expect([watcher.state, logged()]).toEqual([null, ['engine-unreadable']]);
   engine.info = {};
   engine.emit({ Type: 'daemon', Action: 'reload' });
@@ -237,7 +237,7 @@ describe('a slow Docker daemon', () => {
       vi.advanceTimersByTime(240_000);
       expect([watcher.failure, logged()]).toEqual([null, []]);
       vi.advanceTimersByTime(60_000);
-      expect(watcher.failure).toBe('no answer within 300 s');
+      expect(watcher.failure).toBe('no response within 300 s');
       answer();
       await found();
       expect([watcher.failure, engine.connections]).toEqual([null, 2]);
@@ -252,7 +252,7 @@ describe('a slow Docker daemon', () => {
     // Without any event there is a reading each minute, which keeps the engine from closing the connection.
     await until(() => reads('/networks') > 1);
     vi.advanceTimersByTime(10_000);
-    expect([watcher.failure, names()]).toEqual(['no answer within 10 s', ['shop']]);
+    expect([watcher.failure, names()]).toEqual(['no response within 10 s', ['shop']]);
     answer();
     await until(() => watcher.failure === null);
     expect(engine.connections).toBe(2);

@@ -144,7 +144,7 @@ describe('the Docker API client', () => {
       (engine) => engine.answers.set('/networks', (response) => void response.destroy()),
     ],
   ])('rejects a response with %s', async (_, prepare) => {
-    expect(await failure(prepare)).toMatch(/understood|MiB|hang up|GET/);
+    expect(await failure(prepare)).toMatch(/cannot parse|MiB|hang up|GET/);
   });
 
   test("quotes Docker's error message", async () => {
@@ -209,7 +209,7 @@ describe('an unusual container or network', () => {
 test('a command times out if Docker does not respond', async () => {
   await using engine = await FakeEngine.start();
   engine.hold('/version');
-  await expect(EngineClient.connect(engine.socket, deadline(100))).rejects.toThrow('no answer in time');
+  await expect(EngineClient.connect(engine.socket, deadline(100))).rejects.toThrow('timed out');
 });
 
 test('a Docker client does not reconnect after its connection has closed', async () => {

@@ -41,7 +41,7 @@ abstract class RulesetDropIn {
     return existed;
   }
 
-  /** Writes both files. A failure to load the rules does not keep Docker from starting: the "-" makes systemd go on. */
+  /** Writes both files. A failure to load the rules does not keep Docker from starting: the "-" makes systemd continue. */
   protected async install(comment: string, table: string, ruleset: string): Promise<void> {
     const command = `nft list table ip ${table} >/dev/null 2>&1 || exec nft -f ${this.#rulesetPath}`;
     const options = { mode: 0o644, parentMode: 0o755 };

@@ -9,7 +9,7 @@ import { FAST_PATH_TABLE } from '../rules/fast-path-tables.ts';
 import { slotCounters } from '../rules/isolation-sets.ts';
 import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
 
-/** Reads the packet counts of all subnets. Returns null if a set does not exist yet, or somebody has flushed it. */
+/** Reads the packet counts of all subnets. Returns null if a set does not exist yet, or another program has flushed it. */
 export function readCarried(
   counters: NftablesCounters,
   { counted, families }: FirewallConfig,
