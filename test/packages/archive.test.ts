@@ -141,17 +141,12 @@ describe('install.sh', () => {
     expect(await agentPid()).toBe('0\n');
   });
 
-  test("init runs the service on the archive's Node, and installing again does not restart it", async () => {
+  test("init runs the service on the archive's Node", async () => {
     const init: InitResult = JSON.parse(await root.shell('tsflannel init --iface eth0 --detach --json'));
     await peer.join(init.token, [root.host.address]);
     gateway = (await root.shell('. /run/flannel/subnet.env; echo $FLANNEL_SUBNET')).replace(/1\/24\n/, '0');
     const pid = await agentPid();
     expect(await root.shell(`readlink /proc/${pid.trim()}/exe`)).toContain(`${BASE}/${version}-`);
-    expect(await install(archive)).toMatchObject({
-      code: 0,
-      stdout: expect.stringContaining('already installed'),
-    });
-    expect(await agentPid()).toBe(pid);
   });
 
   test('the Debian package neither installs over this installation nor purges its keys', async () => {
@@ -188,6 +183,15 @@ describe('install.sh', () => {
     expect(await agentPid()).not.toBe(restoredPid);
     expect(await root.shell('systemctl show --property ExecStart tsflannel')).toContain(release);
     expect(await root.shell('tail -n 1 /etc/default/tsflannel')).toBe('TSFLANNEL_LOG_LEVEL=info\n');
+  });
+
+  test('installing the same release again does not restart the agent', async () => {
+    const pid = await agentPid();
+    expect(await install('/srv/good/next.tar.gz')).toMatchObject({
+      code: 0,
+      stdout: expect.stringContaining('already installed'),
+    });
+    expect(await agentPid()).toBe(pid);
   });
 
   if (process.env['TSFLANNEL_TEST_LONG'] === '1')
