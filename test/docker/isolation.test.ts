@@ -279,8 +279,17 @@ describe('named networks on Docker 20.10 and 28', () => {
     ]);
   });
 
-  test('doctor expects the routes of named networks', async () => {
-    const { problems } = await d.agent.doctor();
+  test("why refers to the container's host with the port that was given", async () => {
+    const target = `${d.container('shop').address}:${PORT}`;
+    const { conclusion } = JSON.parse((await a.agent.cli(['why', target, '--json'])).stdout);
+    expect(conclusion.fix).toContain(`"tsflannel why ${target}"`);
+  });
+
+  test('doctor finds no fault with the routes and containers of named networks', async () => {
+    const { problems, results } = await d.agent.doctor();
+    expect(results.flatMap(({ findings }) => findings).filter(({ text }) => text.includes('shop'))).toEqual(
+      [],
+    );
     expect(problems.filter((problem) => /^D(01|04|17) /.test(problem))).toEqual([]);
   });
 

@@ -65,7 +65,7 @@ export async function examineNamed(
 ): Promise<Finding> {
   if (owner.kind === 'own')
     return await examineLocal(agent.options.name, network, owner.subnet, params, signal);
-  if (owner.kind === 'peer') return await examineRemote(agent, network, owner, params.ip, signal);
+  if (owner.kind === 'peer') return await examineRemote(agent, network, owner, params, signal);
   return { observed: {}, conclusion: NETWORK_CAUSES.noSlice(params.ip, network) };
 }
 
@@ -100,7 +100,7 @@ async function examineRemote(
   { dataPlane, outages, options: { name: host } }: RunningAgent,
   network: string,
   owner: Extract<Owner, { kind: 'peer' }>,
-  ip: Ip,
+  { ip, port }: Params<'why'>,
   signal: AbortSignal,
 ): Promise<Finding> {
   const lease = dataPlane.snapshot?.peers.findLast(({ nodeId }) => nodeId === owner.id);
@@ -133,7 +133,7 @@ async function examineRemote(
   return {
     observed,
     conclusion: reconciler.isInstalled(owner.subnet)
-      ? NETWORK_DOUBTS.untested(ip, network, owner.name)
+      ? NETWORK_DOUBTS.untested(ip, port, network, owner.name)
       : noRoute,
   };
 }

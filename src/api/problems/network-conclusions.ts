@@ -35,10 +35,10 @@ export const NETWORK_CAUSES = {
 };
 
 export const NETWORK_DOUBTS = {
-  untested: (ip: string, network: string, peer: string): Conclusion =>
+  untested: (ip: string, port: number | undefined, network: string, peer: string): Conclusion =>
     unknown(
       `${ip} is on network ${network} on ${peer}. This host routes that network to ${peer}, and the path has not failed. The container itself was not tested, because only containers of ${network} and its own host may reach it.`,
-      `Run "tsflannel why ${ip}" on ${peer}. To check a particular sender, add --from with its address.`,
+      `Run "tsflannel why ${port === undefined ? ip : `${ip}:${port}`}" on ${peer}. To check a particular sender, add --from with its address.`,
     ),
   noReply: (host: string, ip: string, network: string): Conclusion =>
     unknown(

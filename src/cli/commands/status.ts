@@ -114,8 +114,8 @@ function explanations({ raft, peers }: Status): readonly string[] {
     ...(raft.failureTolerance === 0 ? [toleranceNote(raft)] : []),
     ...(isProbing
       ? [
-          'An unproven path has not received a probe reply yet. That is normal ' +
-            'for a few seconds after a join or restart.',
+          'An unverified path has not received a probe reply yet. That is normal ' +
+            'for a few seconds after a join or restart; if it lasts, run "tsflannel why HOST".',
         ]
       : []),
   ];

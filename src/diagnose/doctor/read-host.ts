@@ -134,7 +134,8 @@ function withoutReplica(error: unknown): null {
 /** Removes labels and options that other programs have set, because they may hold secrets. */
 function withoutForeignLabels(network: EngineNetwork): EngineNetwork {
   const options = Object.entries(network.options).filter(([name]) => name.startsWith('com.docker.network.'));
-  return { ...network, labels: {}, options: Object.fromEntries(options) };
+  const labels = Object.entries(network.labels).filter(([name]) => name.startsWith('io.tsflannel.'));
+  return { ...network, labels: Object.fromEntries(labels), options: Object.fromEntries(options) };
 }
 
 async function readEngine(environment: ReadOptions['environment']): Promise<Part<EngineState | null>> {
