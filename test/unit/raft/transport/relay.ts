@@ -36,7 +36,8 @@ export class Relay implements AsyncDisposable {
     });
     back.on('message', (frame) => {
       this.answers.push(frame);
-      if (this.passesAnswers) front.send(frame, client, '127.0.0.1');
+      // Like a NAT router, the relay has nowhere to send a datagram until the client has sent one.
+      if (this.passesAnswers && client !== 0) front.send(frame, client, '127.0.0.1');
     });
     server.on('connection', (socket) => this.#carry(socket, targetPort));
   }
