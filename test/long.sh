@@ -26,6 +26,7 @@ pieces=(
   'soak --project soak'
   'vm-encryption --project vm test/vm/encryption.test.ts'
   'vm-fast-path --project vm test/vm/fast-path.test.ts'
+  'vm-named-networks --project vm test/vm/named-networks.test.ts'
   'vm-two-hosts --project vm test/vm/two-hosts.test.ts'
   'vm-service --project vm test/vm/service.test.ts'
 )
