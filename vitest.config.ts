@@ -6,6 +6,7 @@ import { ProjectOrder } from './test/support/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
+const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
 const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
@@ -66,7 +67,7 @@ export default defineConfig({
         }),
       ),
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
-      project('docker', 180_000, THEN),
+      project('docker', 180_000, { ...THEN, exclude: IS_LONG ? [] : ['test/docker/podman.test.ts'] }),
       project('scenarios', 180_000, {
         ...THEN,
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
@@ -76,9 +77,7 @@ export default defineConfig({
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),
       project('lab', 60_000, THEN),
-      ...(process.env['TSFLANNEL_TEST_LONG'] === '1'
-        ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })]
-        : []),
+      ...(IS_LONG ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })] : []),
     ],
   },
 });

@@ -169,7 +169,7 @@ export class SimulatedDatabase {
     return result;
   }
 
-  /** Syncs the fence as FenceFile does: at once for a new term or vote, otherwise from time to time. */
+  /** Syncs the fence record to disk as FenceFile does: at once for a new term or vote, otherwise periodically. */
   #recordFence(change: Partial<Fence>): void {
     const before = this.#fence;
     this.#fence = { ...before, ...change };

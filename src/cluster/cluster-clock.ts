@@ -104,7 +104,7 @@ export class ClusterClock {
   async #consultVoters(): Promise<void> {
     const { id, raft, state } = this.#replica;
     const others = raft.configuration.voters.filter((voter) => voter !== id);
-    // Each reading is anchored when it arrives, because a voter that is not responding delays the decision.
+    // Note when each reading arrives: it would be stale by the time an unresponsive voter has timed out.
     const received = await Promise.all(
       others.map(async (voter) => {
         const answer = await this.#replica.ask(voter, { method: 'clock' }, deadline(REQUEST_MS));

@@ -167,7 +167,9 @@ export class EngineWatcher implements AsyncDisposable {
       notBeforeMs = beganMs + READ_GAP_MS_MIN;
       if (info === undefined) {
         info = await readEngineInfo(client);
-        log.info('engine-found', `${runtime.name} ${info.version} answers at ${socket.path}.`, { ...info });
+        log.info('engine-found', `Connected to ${runtime.name} ${info.version} at ${socket.path}.`, {
+          ...info,
+        });
       }
       tracker.beginRead();
       const listed = await readNetworksAndContainers(client);

@@ -119,7 +119,7 @@ function pathAfterSecret(request: IncomingMessage, secret: string): string | nul
   return isLocalGet(request) && timingSafeEqual(digest(claimed), digest(secret)) ? path : null;
 }
 
-/** Whether a request is a GET for loopback that no other site has caused. */
+/** Whether this is a GET request that has a loopback Host header and is not a cross-site request. */
 function isLocalGet({ method, headers }: IncomingMessage): boolean {
   const { host = '', origin } = headers;
   const isLocal = /^(127\.0\.0\.1|localhost|\[::1\])(:\d{1,5})?$/.test(host);

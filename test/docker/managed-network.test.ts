@@ -215,7 +215,8 @@ describe('a managed network for docker compose on real Docker daemons', () => {
   });
 
   test('everything still works after a Docker restart, and the agent detects the restart', async () => {
-    const seen = (): number => b.program.stderr.match(/answers at .*docker\.sock/g)?.length ?? 0;
+    const seen = (): number =>
+      b.program.stderr.match(/Connected to Docker \S+ at .*docker\.sock/g)?.length ?? 0;
     const before = seen();
     await engineB.stop();
     await b.host.run(['iptables', '-D', 'FORWARD', '-j', 'DOCKER-USER']);

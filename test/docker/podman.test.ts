@@ -20,7 +20,7 @@ const EXTERNAL = '10.99.1.1';
 const serve = (name: string): string =>
   `nc -ll -p 7 -e echo ${name} & nc -ll -p 8 -e cat /proc/net/tcp /proc/net/tcp6`;
 
-describe.skipIf(process.env['TSFLANNEL_TEST_LONG'] !== '1').each([
+describe.each([
   { release: 'bookworm', version: '4.3' },
   { release: 'trixie', version: '5.4' },
 ])('Podman $version', ({ release }) => {

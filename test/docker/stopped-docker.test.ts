@@ -24,7 +24,8 @@ useLab(async (lab) => {
 
 /** Runs a command that starts Docker, and waits until the agent has found that engine. */
 async function start(line = 'systemctl start docker'): Promise<void> {
-  const finds = (): number => journal.stdout.match(/answers at \/run\/docker\.sock/g)?.length ?? 0;
+  const finds = (): number =>
+    journal.stdout.match(/Connected to Docker \S+ at \/run\/docker\.sock/g)?.length ?? 0;
   const before = finds();
   await root.shell(line);
   await journal.until(() => finds() > before || undefined, 'the agent finds Docker');

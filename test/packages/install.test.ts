@@ -315,7 +315,7 @@ if (isLong)
       expect(first).toMatchObject({ health: 'healthy', problems: [], version });
       const logs = ['docker', '--host', engine.socket, 'logs', 'tsflannel'];
       await eventually('the agent sees the engine', async () =>
-        /answers at \/run\/docker\.sock/.test((await tryRun(logs)).stderr) ? true : undefined,
+        /Connected to Docker \S+ at \/run\/docker\.sock/.test((await tryRun(logs)).stderr) ? true : undefined,
       );
       expect(await host.run(['nft', 'list', 'tables'])).toContain('table ip tsflannel');
       expect(await host.sysctl('net.ipv4.ip_forward')).toBe('1');

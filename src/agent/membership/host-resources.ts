@@ -1,5 +1,5 @@
 /**
- * The resources that every start of an agent opens before it contacts other hosts: the directory lock, the options, the
+ * What an agent acquires or reads at every start, before it contacts other hosts: the directory lock, the options, the
  * kernel, the interface, the firewall, and this host's earlier subnets. Opening and closing them leaves the host as it
  * was.
  */

@@ -59,7 +59,7 @@ export const DNS_PROBLEMS = {
     check: 'D24',
     examples: [{ uses: ['"web" for proxy'] as readonly string[] }],
     text: ({ uses }) =>
-      `Containers got no address for a name that several of their networks have, running or stopped: ${sorted(uses)}.`,
+      `DNS lookups returned no address, because running or stopped containers use the name on several of the client's networks: ${sorted(uses)}.`,
     fix: () => `Use NAME.NETWORK.${DOMAIN}.`,
   }),
   'names-ambiguous': define({
@@ -105,9 +105,9 @@ export const DNS_PROBLEMS = {
     check: 'D24',
     examples: [{ reason: 'The BPF program cannot be loaded.', advice: null as string | null }],
     text: ({ reason }) =>
-      `${reason} A short name of a container on another host resolves only if it means the same to all containers on this host's user-defined networks, so not at all while one of them is outside the container network.`,
+      `${reason} The short name of a container on another host resolves only if all containers on this host's user-defined networks would get the same response. If one of those containers is not on a tsflannel network, no such name resolves.`,
     fix: ({ advice }) =>
-      `${advice ?? ''} Until then, use NAME.PROJECT.${DOMAIN}; on a host with named networks, give the containers a "dns" setting with a resolver that is not on loopback.`.trim(),
+      `${advice ?? ''} Until then, use NAME.PROJECT.${DOMAIN}. If this host has named networks, set the containers' "dns" option to a resolver that is not on loopback.`.trim(),
   }),
   'names-ndots': define({
     title: 'ndots prevents short names',

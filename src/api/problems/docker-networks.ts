@@ -43,7 +43,7 @@ export const DOCKER_NETWORK_PROBLEMS = {
     check: 'D15',
     examples: [{ ...IN_USE, slice: '10.6.3.0/24' }],
     text: ({ name, slice, containers }) =>
-      `This host's addresses in network ${name} have changed to ${slice}. Other hosts cannot reach the containers that still use the old Docker network: ${list(containers)}.`,
+      `This host's address range in network ${name} has changed to ${slice}. Other hosts cannot reach the containers that still use the old Docker network: ${list(containers)}.`,
     fix: recreateContainers,
   }),
   'network-backend-changed': define({

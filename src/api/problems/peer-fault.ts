@@ -145,7 +145,7 @@ function wrongAddress({
   const advice = {
     local: `${restart} ${withInterface}. If other hosts depend on ${announced}, give ${other} an --iface in that network instead.`,
     nat: `${restart} ${withNat}, because NAT translates its address.`,
-    either: `${restart} ${withInterface} if it has that address, or with ${withNat} if it is behind NAT.`,
+    either: `${restart} ${withInterface} if one of its interfaces has that address, or with ${withNat} if the host is behind NAT.`,
   };
   return {
     text: `Host ${host} announces the address ${announced}, but is seen at ${seenAt}, so its container traffic is lost.`,

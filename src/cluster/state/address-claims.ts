@@ -12,7 +12,7 @@ import type { Proposal } from './command.ts';
 import type { Member } from './member.ts';
 import { type ClusterState, ownLease } from './state.ts';
 
-/** A part of the IPv4 loopback network, and of the IPv6 discard prefix (RFC 6666). */
+/** The ranges of placeholder addresses, taken from IPv4 loopback and the IPv6 discard prefix (RFC 6666). */
 const PLACEHOLDERS: Readonly<Record<Family, Cidr>> = { 4: toCidr('127.128.0.0/9'), 6: toCidr('100::/104') };
 /** Replica ids make the placeholders unique, and wrap at the size of the IPv4 range. */
 const PLACEHOLDER_COUNT = 2 ** 23;

@@ -85,7 +85,7 @@ function jsonEntries(text: string): readonly Entry[] {
   if (!accepts(etcdAnswer, document))
     throw notADump('The etcd dump is JSON, but has no list "kvs" of keys and values.');
   if (document.more === true)
-    throw notADump('The etcd dump is truncated: etcd reported more keys than it contains.');
+    throw notADump('The etcd dump is truncated: it contains fewer keys than etcd reported.');
   return document.kvs.map(({ key, value = '' }) => ({ key: base64(key), value: base64(value) }));
 }
 

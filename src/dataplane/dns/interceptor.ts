@@ -25,7 +25,7 @@ import {
   namesTables,
 } from './ruleset.ts';
 
-/** A datagram that the table has taken. */
+/** A datagram that our nftables rules have intercepted. */
 export interface Query extends Datagram {
   /**
    * `container`: it came from an address in this host's subnet. Otherwise it was sent in the host's own network namespace,

@@ -142,7 +142,7 @@ export class Responder {
     };
     const meaning = agreedMeaning(sender, () => this.#forwardedContainers(), meaningFor);
     if (meaning === 'retry') return;
-    // A resolver of this host would cache the shared network's response, and give it to containers of named networks.
+    // If we responded, a resolver on this host would cache the response and serve it to containers of other networks.
     const isForwarded =
       sender.kind !== 'container' && !isInDomain(name) && this.#isForwarded(request, question);
     if (meaning === 'disputed' && isInDomain(name)) this.#answer(request, question, { kind: 'failure' });

@@ -116,7 +116,7 @@ function mayMoveUp(
   possible: readonly KnownPath[],
   nowMs: number,
 ): boolean {
-  // If no path has ever replied, a packet filter may drop the probes: then the order of the list decides.
+  // If no path has ever replied, a packet filter may be dropping the probes, so the order of the list decides.
   if (!evidence.everAnswered) return !hasFailed && possible.every(isDeadFromStart);
   if (evidence.state !== 'up' || evidence.lossesInRow > 0) return false;
   if (!wasUsed) return true;

@@ -177,7 +177,7 @@ describe('daemon.json', () => {
       expect(await userErrorOf(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
   });
 
-  test('sets no options if it does not exist', async () => {
+  test('a missing file is treated as having no options', async () => {
     await requireFreeOptions(unitOf());
   });
 });

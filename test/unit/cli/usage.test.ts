@@ -141,7 +141,7 @@ describe('help and version', () => {
     expect((await cli(`${command} --help`)).stdout).toContain(`\n  tsflannel ${command}`);
   });
 
-  test('every help fits 80 columns', async () => {
+  test('all help text fits in 80 columns', async () => {
     for (const { words } of flattenTree(await loadCommands())) {
       const { stdout } = await cli([...words, '--help']);
       expect(stdout.split('\n').filter((line) => line.length > 80)).toEqual([]);

@@ -43,7 +43,7 @@ describe('the history of configurations', () => {
 });
 
 describe("the history of a subnet's holders", () => {
-  it('gives the holder at any time, under the name that the host had then', () => {
+  it('returns the host that held the subnet at a given time, under the name it had then', () => {
     const replica = cluster(3);
     const subnet = leaseKey(replica.expect('acquired', acquireCommand(2, { time: at(10) })).lease);
     release(replica, 2, 20);

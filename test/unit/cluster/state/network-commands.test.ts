@@ -85,7 +85,7 @@ describe('host slots in named networks', () => {
 });
 
 describe('removing a network', () => {
-  test('the name is free at once, and the range after every host has confirmed or left', () => {
+  test('frees the name at once, and frees the range once every host has confirmed the removal or left', () => {
     const replica = clusterWithShop(3);
     replica.expect('network-removed', remove(1));
     replica.expect('network-created', create(2, 'shop', '10.7.0.0/16'));

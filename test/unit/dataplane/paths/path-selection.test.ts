@@ -213,7 +213,7 @@ describe('path selection among three paths', () => {
   });
 });
 
-test('a peer whose tunnel changes its protocol moves to the new tunnel, and not to a dead direct path', () => {
+test('when the tunnel protocol changes, traffic moves to the new tunnel and not to a dead direct path', () => {
   const peer = new Peer();
   peer.pass(60, BOTH);
   peer.pass(5, ['vxlan']);

@@ -135,7 +135,7 @@ test('the offload test is skipped if the device does not exist', async () => {
   expect(host.asked).toEqual([]);
 });
 
-test('offload counts as broken only if SYNs twice get no reply with it and a reply without it', async () => {
+test('offload counts as broken only after two rounds in which a SYN gets a reply with offload off but not with it on', async () => {
   for (let answered = 0; answered < 16; answered++) {
     await using host = new Host();
     host.answers = () => ((answered >> (host.asked.length - 1)) & 1) === 1;

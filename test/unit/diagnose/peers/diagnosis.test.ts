@@ -88,7 +88,7 @@ test.each<[string, Outage, string, string]>([
     'wrong-address',
     '"--iface 203.0.113.2 --public-ip 10.0.0.2"',
   ],
-  ['an older peer seen elsewhere', onPeer({}, OTHER), 'wrong-address', 'if it is behind NAT'],
+  ['an older peer seen elsewhere', onPeer({}, OTHER), 'wrong-address', 'if the host is behind NAT'],
   [
     'a peer seen at a second address of its interface',
     onPeer({ seenOn: 'uplink' }, OTHER),

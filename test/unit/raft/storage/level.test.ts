@@ -147,7 +147,7 @@ describe('the database directory check', () => {
     await expectDamage(one.directory, 'fence file belongs to replica 8');
   });
 
-  it('accepts one torn slot in the fence file, and reports two as corruption', async () => {
+  it('accepts a torn write in one of the two copies of term and vote, and reports both torn as corruption', async () => {
     const { directory, state } = await history();
     const fence = join(directory, 'fence');
     const whole = await readFile(fence);

@@ -174,7 +174,7 @@ describe('the teardown of the iptables filter table', () => {
     });
   });
 
-  test('keeps DOCKER-USER if it has foreign rules or jumps to it', () => {
+  test('keeps DOCKER-USER if it contains foreign rules or another chain jumps to it', () => {
     const { table, found } = applied(empty(), ACCEPTS);
     const used = restore(table, ['-A DOCKER-USER -j DROP']);
     expect(restoreFound(parse(used), found, null)).not.toContain('-X DOCKER-USER');
