@@ -9,7 +9,7 @@ import { subnetsOf } from '../cluster/state/lease.ts';
 import { memberByReplica, ownLease } from '../cluster/state/state.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
-import type { DetailedPath } from '../dataplane/peer-paths.ts';
+import type { DetailedPath } from '../dataplane/paths/peer-paths.ts';
 import { deadline } from '../lib/deadline.ts';
 import { type Log, reportTo } from '../lib/log.ts';
 import { type Ip, parseIp } from '../lib/net/ip.ts';

@@ -25,8 +25,8 @@ import {
   unlessMalformed,
   type Variant,
 } from '../lib/strict-json.ts';
-import { nodeId } from './state/lease.ts';
 import { port, replicaId } from './state/member.ts';
+import { nodeId } from './state/node-id.ts';
 
 /** The maximum length of the `known` list in cluster.json or in a join answer. No cluster has that many members. */
 const KNOWN_MEMBERS_MAX = 10_000;

@@ -29,7 +29,8 @@ import {
   type Proposal,
   UnknownCommandError,
 } from './state/command.ts';
-import { type ClusterTime, expiredLeases, leaseKey, type NodeId } from './state/lease.ts';
+import { type ClusterTime, expiredLeases, leaseKey } from './state/lease.ts';
+import type { NodeId } from './state/node-id.ts';
 import { type ClusterState, memberByReplica } from './state/state.ts';
 import { checkToken } from './state/token.ts';
 import { desiredConfiguration } from './state/voters.ts';

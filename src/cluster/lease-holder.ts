@@ -19,11 +19,11 @@ import {
   type LeaseAttributes,
   leaseFits,
   leaseKey,
-  type NodeId,
   subnetsOf,
 } from './state/lease.ts';
 import { displacement } from './state/lease-commands.ts';
 import type { Member, MemberProfile } from './state/member.ts';
+import type { NodeId } from './state/node-id.ts';
 import { type ClusterState, drainingLeases, ownLease } from './state/state.ts';
 
 /** The profile and lease attributes that this host announces, under the network configuration in force. */

@@ -29,8 +29,9 @@ import {
   type RpcAnswer,
   type RpcRequest,
 } from './rpc.ts';
-import { leaseKey, type NodeId, subnetOf } from './state/lease.ts';
+import { leaseKey, subnetOf } from './state/lease.ts';
 import { type Member, nodeIdOf } from './state/member.ts';
+import type { NodeId } from './state/node-id.ts';
 import { type ClusterState, ownLease } from './state/state.ts';
 
 /** How long the original has to respond. Every host that has really moved waits this long. */

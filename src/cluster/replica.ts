@@ -29,7 +29,8 @@ import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcReque
 import { type HostViewer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
 import { isPlaceholder } from './state/address-claims.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
-import type { ClusterTime, NodeId } from './state/lease.ts';
+import type { ClusterTime } from './state/lease.ts';
+import type { NodeId } from './state/node-id.ts';
 import { type ClusterState, isRetired, memberByReplica } from './state/state.ts';
 import { ClusterStateMachine } from './state/state-machine.ts';
 

@@ -13,10 +13,10 @@ import {
   type Lease,
   type LeaseSnapshot,
   leaseSide,
-  type NodeId,
   subnetsOf,
   type WireguardData,
 } from '../cluster/state/lease.ts';
+import type { NodeId } from '../cluster/state/node-id.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../lib/cpu-budget.ts';
@@ -38,8 +38,8 @@ import { Reconciler } from './kernel/reconciler.ts';
 import { type ListedRoute, routeList } from './kernel/route-list.ts';
 import { containerMtu } from './mtu.ts';
 import { HostNetworks } from './networks/host-networks.ts';
+import { PeerPaths } from './paths/peer-paths.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
-import { PeerPaths } from './peer-paths.ts';
 import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
 import { SubnetFileWriter } from './subnet-file-writer.ts';
 

@@ -3,7 +3,7 @@ import type { Identity } from '../../cluster/certificates/identity.ts';
 import { readKeyFile, WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import { acquireFirstLease, type LeaseHolderOptions, type LeaseRequest } from '../../cluster/lease-holder.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import { type ClusterState, notAMember } from '../../cluster/state/state.ts';
 import { networkFamilies } from '../../config/network-config.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';

@@ -4,8 +4,9 @@
 
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { SelfDescription } from '../../cluster/lease-holder.ts';
-import type { Lease, LeaseAttributes, NodeId, WireguardData } from '../../cluster/state/lease.ts';
+import type { Lease, LeaseAttributes, WireguardData } from '../../cluster/state/lease.ts';
 import { leftAt } from '../../cluster/state/lease-commands.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import { type ClusterState, drainingLeases, ownLease } from '../../cluster/state/state.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { networkFamilies } from '../../config/network-config.ts';

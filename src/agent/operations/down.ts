@@ -8,7 +8,7 @@ import { rm } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { loadIdentity } from '../../cluster/certificates/identity.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import { readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
 import { BootFilter, NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import type { FirewallRemains } from '../../dataplane/firewall/firewall.ts';

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { WIREGUARD_OBSTACLES } from '../../api/problems/kernel.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { deadline } from '../../lib/deadline.ts';

@@ -7,8 +7,9 @@
 import type { Left } from '../../api/answers.ts';
 import { returnLeases } from '../../cluster/admission/admission-request.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { leaseKey, type NodeId, subnetsOf } from '../../cluster/state/lease.ts';
+import { leaseKey, subnetsOf } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';

@@ -4,7 +4,7 @@ import type { NameEntry } from '../../api/answers.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { ADDRESS_LOOKUPS_MAX } from '../../cluster/rpc.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import { addressesOf, type Directory, fullName, type Holder } from '../../dataplane/dns/directory.ts';
 import { holdersOf } from '../../dataplane/dns/network-lookup.ts';
 import { deadline } from '../../lib/deadline.ts';

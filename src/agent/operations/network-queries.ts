@@ -4,8 +4,8 @@
  */
 import { LOCAL_NETWORK_STATES, type NetworkHost, type NetworkStatus } from '../../api/networks.ts';
 import type { RequestOf } from '../../cluster/rpc.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
 import { gatewayOf, isRemoved, type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';

@@ -16,7 +16,7 @@ import { memberByReplica } from '../../cluster/state/state.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
-import { type DetailedPath, hasNeverResponded, isDirectPossible } from '../../dataplane/peer-paths.ts';
+import { type DetailedPath, hasNeverResponded, isDirectPossible } from '../../dataplane/paths/peer-paths.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { isTrafficExposed } from '../../diagnose/peers/exposure.ts';
 import type { AgentPeerState, AgentRaftState, AgentState } from '../../diagnose/status/agent-state.ts';

@@ -10,8 +10,8 @@ import { keyOf } from '../certificates/credentials.ts';
 import { probe } from '../probe.ts';
 import { type Claim, claimsOf, withdrawal } from '../state/address-claims.ts';
 import type { Proposal } from '../state/command.ts';
-import type { NodeId } from '../state/lease.ts';
 import { nodeIdOf } from '../state/member.ts';
+import type { NodeId } from '../state/node-id.ts';
 import type { ClusterState } from '../state/state.ts';
 
 const CONNECT_MS = 1_000;

@@ -23,7 +23,8 @@ import {
   cidrsOverlap,
 } from '../../lib/net/cidr.ts';
 import { compareIp, type Family, ipFromBigInt, ipToBigInt } from '../../lib/net/ip.ts';
-import { type ClusterTime, type Lease, type NodeId, subnetOf } from './lease.ts';
+import { type ClusterTime, type Lease, subnetOf } from './lease.ts';
+import type { NodeId } from './node-id.ts';
 
 /** How long after its expiry the lease of an absent host is protected from being given to another host. */
 export const ABSENT_REUSE_MS = 7 * 24 * 3_600_000;

@@ -32,17 +32,11 @@ import {
 } from '../../lib/strict-json.ts';
 import { CA_RECORD } from './ca.ts';
 import { flannelHost } from './flannel-host.ts';
-import {
-  type ClusterTime,
-  clusterTime,
-  type LeaseAttributes,
-  lease,
-  leaseAttributes,
-  nodeId,
-} from './lease.ts';
+import { type ClusterTime, clusterTime, type LeaseAttributes, lease, leaseAttributes } from './lease.ts';
 import { member, memberProfile, PROFILE, port, replicaId } from './member.ts';
 import { NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
 import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
+import { nodeId } from './node-id.ts';
 import { token, tokenGrant, tokenId } from './token.ts';
 
 /**

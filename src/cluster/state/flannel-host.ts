@@ -30,12 +30,11 @@ import {
   type LeaseAttributes,
   leaseFits,
   leaseKey,
-  type NodeId,
   subnetsOf,
-  toNodeId,
   vxlanData,
   wireguardData,
 } from './lease.ts';
+import { type NodeId, toNodeId } from './node-id.ts';
 
 export const flannelHost = object({
   subnet: nullable(cidr),

@@ -9,8 +9,9 @@ import { type NetworkConfig, networkConfig } from '../../config/network-config.t
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { cidr, list, nullable, object, type Parsed } from '../../lib/strict-json.ts';
 import { revision } from './command.ts';
-import { type ClusterTime, clusterTime, type Lease, type NodeId, nodeId, subnetsOf } from './lease.ts';
+import { type ClusterTime, clusterTime, type Lease, subnetsOf } from './lease.ts';
 import { PROFILE } from './member.ts';
+import { type NodeId, nodeId } from './node-id.ts';
 
 const configChange = object({
   revision,

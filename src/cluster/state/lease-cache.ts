@@ -22,8 +22,9 @@ import {
   unlessMalformed,
 } from '../../lib/strict-json.ts';
 import { clusterId, epoch } from './command.ts';
-import { lease, nodeId } from './lease.ts';
+import { lease } from './lease.ts';
 import { networksView } from './named-network.ts';
+import { nodeId } from './node-id.ts';
 
 /** The name of the file in the data directory. */
 export const LEASE_CACHE_FILE = 'dataplane.json';

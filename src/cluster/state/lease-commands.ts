@@ -18,9 +18,9 @@ import {
   type Lease,
   type LeaseAttributes,
   leaseKey,
-  type NodeId,
   subnetsOf,
 } from './lease.ts';
+import type { NodeId } from './node-id.ts';
 import {
   answerTo,
   type ClusterState,

@@ -29,9 +29,6 @@ import {
 import type { NetworksView } from './named-network.ts';
 import { nodeId } from './node-id.ts';
 
-// biome-ignore lint/performance/noBarrelFile: most users of a lease also need the id of its host
-export { type NodeId, nodeId, toNodeId } from './node-id.ts';
-
 /**
  * The cluster's own time in milliseconds. It advances with the leader's monotonic clock, and the leader stamps it into
  * every command. Wall clocks serve only to estimate how long all voters were switched off (src/cluster/downtime.ts).

@@ -6,11 +6,12 @@ import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { CommandOf, CommandResult } from './command.ts';
 import { flannelHostsError, leasesOf } from './flannel-host.ts';
 import { beginHistory } from './history.ts';
-import { type NodeId, subnetsOf } from './lease.ts';
+import { subnetsOf } from './lease.ts';
 import { abandon, releaseLeases } from './lease-commands.ts';
 import { type Member, type MemberProfile, nodeIdOf } from './member.ts';
 import { sliceOf } from './named-network.ts';
 import { applyDifference, exceedsLimits, type NamedContainer, withHost } from './names.ts';
+import type { NodeId } from './node-id.ts';
 import {
   answerTo,
   type ClusterState,

@@ -15,7 +15,8 @@ import {
   type Parser,
   text,
 } from '../../lib/strict-json.ts';
-import { clusterTime, type NodeId, nodeId, toNodeId } from './lease.ts';
+import { clusterTime } from './lease.ts';
+import { type NodeId, nodeId, toNodeId } from './node-id.ts';
 
 export const replicaId = integer(1) as Parser<ReplicaId>;
 export const port = integer(1, PORT_MAX);

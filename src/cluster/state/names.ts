@@ -21,8 +21,8 @@ import {
   type Parser,
   text,
 } from '../../lib/strict-json.ts';
-import type { NodeId } from './lease.ts';
 import { networkId } from './named-network.ts';
+import type { NodeId } from './node-id.ts';
 
 /** A DNS label. It may also have underscores, which are common in container names. */
 export const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;

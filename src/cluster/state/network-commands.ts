@@ -4,8 +4,9 @@ import { type NetworkConfig, subnetRange } from '../../config/network-config.ts'
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import type { CommandOf } from './command.ts';
-import { type NodeId, subnetsOf } from './lease.ts';
+import { subnetsOf } from './lease.ts';
 import { hostCapacity, isRemoved, type NamedNetwork } from './named-network.ts';
+import type { NodeId } from './node-id.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 export function createNetwork(state: ClusterState, command: CommandOf<'network-create'>): Outcome {

@@ -20,8 +20,8 @@ import {
   parseJsonBytes,
   text,
 } from '../../lib/strict-json.ts';
-import { nodeId } from './lease.ts';
 import { replicaId } from './member.ts';
+import { nodeId } from './node-id.ts';
 import { type ClusterState, decodeState, encodeState } from './state.ts';
 
 const snapshotHeader = object({

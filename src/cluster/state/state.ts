@@ -36,20 +36,11 @@ import {
 import { caRecord } from './ca.ts';
 import { type CommandResult, clusterId, epoch, featureLevel, requestId, revision } from './command.ts';
 import { history } from './history.ts';
-import {
-  addTime,
-  clusterTime,
-  type Lease,
-  type LeaseSnapshot,
-  lease,
-  leaseKey,
-  type NodeId,
-  nodeId,
-  subnetsOf,
-} from './lease.ts';
+import { addTime, clusterTime, type Lease, type LeaseSnapshot, lease, leaseKey, subnetsOf } from './lease.ts';
 import { type Member, member, replicaId } from './member.ts';
 import { type HostSlot, hostSlot, namedNetworks } from './named-network.ts';
 import { namedContainers, serviceKeys } from './names.ts';
+import { type NodeId, nodeId } from './node-id.ts';
 import { token } from './token.ts';
 
 /** The result of a `join`, `rejoin` or `acquire`, remembered in case the request is repeated. */

@@ -8,8 +8,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Replica } from '../../cluster/replica.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
 import { differenceBetween, LEVEL_6_NAMES_MAX, type NamesDifference } from '../../cluster/state/names.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { CONTAINER_NAMES_MAX } from '../../config/limits.ts';
 import { deadline } from '../../lib/deadline.ts';

@@ -1,7 +1,6 @@
 /** Who holds which DNS name in the cluster, as this host knows it at one moment. Immutable, and without I/O. */
 
 import { isPlaceholder } from '../../cluster/state/address-claims.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import {
@@ -12,6 +11,7 @@ import {
   type ServiceKey,
   serviceKey,
 } from '../../cluster/state/names.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { groupBy } from '../../lib/group-by.ts';

@@ -5,8 +5,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import type { NodeId } from '../../cluster/state/lease.ts';
 import { bridgeOf } from '../../cluster/state/named-network.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { Log } from '../../lib/log.ts';
 import { type Cidr, hostCidr } from '../../lib/net/cidr.ts';

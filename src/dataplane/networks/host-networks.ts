@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import type { LeaseSnapshot, NodeId } from '../../cluster/state/lease.ts';
+import type { LeaseSnapshot } from '../../cluster/state/lease.ts';
 import {
   bridgeOf,
   hostCapacity,
@@ -13,6 +13,7 @@ import {
   type NamedNetwork,
   type NetworksView,
 } from '../../cluster/state/named-network.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { toNodeId } from '../../../src/cluster/state/lease.ts';
 import type { NamedNetwork } from '../../../src/cluster/state/named-network.ts';
+import { toNodeId } from '../../../src/cluster/state/node-id.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { type ListedContainer, parseContainer } from '../../../src/runtime/containers.ts';

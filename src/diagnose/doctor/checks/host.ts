@@ -3,7 +3,8 @@
 import { join } from 'node:path';
 import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { type NodeId, subnetsOf } from '../../../cluster/state/lease.ts';
+import { subnetsOf } from '../../../cluster/state/lease.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';

@@ -3,7 +3,7 @@ import { toReplicaId } from '../../../../raft/index.ts';
 import { handOverAddresses } from '../../../../src/cluster/admission/address-handover.ts';
 import { isPlaceholder } from '../../../../src/cluster/state/address-claims.ts';
 import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from '../../../../src/cluster/state/command.ts';
-import type { NodeId } from '../../../../src/cluster/state/lease.ts';
+import type { NodeId } from '../../../../src/cluster/state/node-id.ts';
 import { ownLease } from '../../../../src/cluster/state/state.ts';
 import type { Log } from '../../../../src/lib/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';

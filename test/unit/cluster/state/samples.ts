@@ -10,8 +10,9 @@ import {
   FEATURE_LEVEL_MIN,
   type Proposal,
 } from '../../../../src/cluster/state/command.ts';
-import { type LeaseAttributes, type NodeId, toClusterTime } from '../../../../src/cluster/state/lease.ts';
+import { type LeaseAttributes, toClusterTime } from '../../../../src/cluster/state/lease.ts';
 import { type Member, type MemberProfile, nodeIdOf } from '../../../../src/cluster/state/member.ts';
+import type { NodeId } from '../../../../src/cluster/state/node-id.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { ClusterStateMachine } from '../../../../src/cluster/state/state-machine.ts';
 import { hashSecret, type TokenGrant } from '../../../../src/cluster/state/token.ts';

@@ -1,7 +1,7 @@
 /** Hosts and containers for the tests of DNS. */
 
-import type { NodeId } from '../../../../src/cluster/state/lease.ts';
 import type { NamedContainer } from '../../../../src/cluster/state/names.ts';
+import type { NodeId } from '../../../../src/cluster/state/node-id.ts';
 import { hostNames, type NamedHost } from '../../../../src/dataplane/dns/directory.ts';
 import { type LocalContainer, localContainers } from '../../../../src/dataplane/dns/local-containers.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';

@@ -6,24 +6,24 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
-import { type ByKind, type PathKind, pathStateText } from '../api/path-kinds.ts';
-import type { PathState, PathStatus } from '../api/status.ts';
-import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../cluster/state/lease.ts';
-import type { NetworkConfig } from '../config/network-config.ts';
-import type { Log } from '../lib/log.ts';
-import { type Cidr, cidrBase } from '../lib/net/cidr.ts';
-import { FAMILIES, type Ip } from '../lib/net/ip.ts';
-import { Worker } from '../lib/worker.ts';
-import type { Kernel } from '../linux/kernel.ts';
-import { isOurRoute, MAIN_TABLE } from '../linux/ownership.ts';
-import type { HostInterface } from './interface/interface-selection.ts';
-import { isProvisional, type PathSelection } from './paths/path-selection.ts';
-import { type InheritedPath, kindOfRoute, pathTarget, type SelectedPath } from './paths/path-setup.ts';
-import { type ProbedPath, pathOf } from './paths/path-table.ts';
-import { Activity, ALL_BUSY_SUBNETS_MAX } from './paths/probe-rate.ts';
-import { type OpenProbeSocket, type ProbeCounters, Prober } from './paths/prober.ts';
-import { RouteLookup } from './paths/route-lookup.ts';
-import { tunnelOf } from './tunnels/tunnel-of.ts';
+import { type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.ts';
+import type { PathState, PathStatus } from '../../api/status.ts';
+import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../../cluster/state/lease.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import type { Log } from '../../lib/log.ts';
+import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { Kernel } from '../../linux/kernel.ts';
+import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
+import type { HostInterface } from '../interface/interface-selection.ts';
+import { tunnelOf } from '../tunnels/tunnel-of.ts';
+import { isProvisional, type PathSelection } from './path-selection.ts';
+import { type InheritedPath, kindOfRoute, pathTarget, type SelectedPath } from './path-setup.ts';
+import { type ProbedPath, pathOf } from './path-table.ts';
+import { Activity, ALL_BUSY_SUBNETS_MAX } from './probe-rate.ts';
+import { type OpenProbeSocket, type ProbeCounters, Prober } from './prober.ts';
+import { RouteLookup } from './route-lookup.ts';
 
 /** The interval at which the packet counters are read. */
 const ACTIVITY_MS = 1_000;
