@@ -47,16 +47,23 @@ function list(affected: readonly Disconnected[]): string {
   return [...shown, ...(others > 0 ? [count(others, 'other subnet')] : [])].join(', ');
 }
 
-/** The containers on the lease of this host. Needs no agent. */
+/** The containers on the lease of this host and on its named networks. Needs no agent. */
 export async function ownContainers(context: Context): Promise<readonly Disconnected[]> {
-  const [{ leaseContainers }, { parseSubnetFile }, { text = '' }] = await Promise.all([
-    import('../runtime/lease-containers.ts'),
-    import('../runtime/subnet-file.ts'),
-    readLastSubnetEnv(context),
-  ]);
+  const [{ leaseContainers, namedNetworkContainers }, { parseSubnetFile }, { text = '' }] = await Promise.all(
+    [
+      import('../runtime/lease-containers.ts'),
+      import('../runtime/subnet-file.ts'),
+      readLastSubnetEnv(context),
+    ],
+  );
   const { network, ipv6Network } = parseSubnetFile(text);
   const found = await leaseContainers([network, ipv6Network].filter((one) => one !== null));
-  return found === null ? [] : [{ subnet: found.subnet, containers: found.count }];
+  // A host that has left has no subnet.env, and the networks that it kept are disconnected already.
+  const named = network === null ? [] : await namedNetworkContainers();
+  return [...(found === null ? [] : [found]), ...named].map(({ subnet, count }) => ({
+    subnet,
+    containers: count,
+  }));
 }
 
 /** Other hosts that answer on the container network, and so may run containers, whatever state their agents are in. */

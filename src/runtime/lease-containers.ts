@@ -1,6 +1,7 @@
-/** Counts this host's containers in the container network by the ports of Docker's bridges. Needs no engine or agent. */
+/** Counts this host's containers in the cluster's networks by the ports of Docker's bridges. Needs no engine or agent. */
 import { readdir } from 'node:fs/promises';
 import { networkInterfaces } from 'node:os';
+import { BRIDGE_PREFIX } from '../cluster/state/named-network.ts';
 import { type Cidr, cidrCovers, parseCidr } from '../lib/net/cidr.ts';
 import { LEASE_BRIDGES } from './names.ts';
 
@@ -21,10 +22,27 @@ export async function leaseContainers(
     const subnets = (interfaces[bridge] ?? []).map(({ cidr }) => parseCidr(cidr ?? ''));
     const subnet = subnets.find((one) => one !== undefined && networks.some((all) => cidrCovers(all, one)));
     if (subnet === undefined) continue;
-    const ports = await readdir(`/sys/class/net/${bridge}/brif`).catch(() => []); // the bridge has just gone
-    if (ports.length > 0) return { bridge, subnet, count: ports.length };
+    const count = await countPorts(bridge);
+    if (count > 0) return { bridge, subnet, count };
   }
   return null;
+}
+
+/** Counts the containers on each bridge of a named network that has any. Its subnet is the network's whole range. */
+export async function namedNetworkContainers(): Promise<readonly LeaseContainers[]> {
+  const found: LeaseContainers[] = [];
+  for (const [bridge, addresses = []] of Object.entries(networkInterfaces())) {
+    const subnet = parseCidr(addresses.find(({ family }) => family === 'IPv4')?.cidr ?? '');
+    if (!bridge.startsWith(BRIDGE_PREFIX) || subnet === undefined) continue;
+    const count = await countPorts(bridge);
+    if (count > 0) found.push({ bridge, subnet, count });
+  }
+  return found;
+}
+
+async function countPorts(bridge: string): Promise<number> {
+  const ports = await readdir(`/sys/class/net/${bridge}/brif`).catch(() => []); // the bridge has just gone
+  return ports.length;
 }
 
 /** The count as the beginning of a sentence, such as `3 containers use the subnet of this host on docker0`. */

@@ -9,17 +9,23 @@ import { returnLeases } from '../../cluster/admission/admission-request.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { leaseKey, subnetsOf } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
+import { bridgeOf } from '../../cluster/state/named-network.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
-import { leaseContainers, leaseContainersText } from '../../runtime/lease-containers.ts';
+import {
+  leaseContainers,
+  leaseContainersText,
+  namedNetworkContainers,
+} from '../../runtime/lease-containers.ts';
 import { nodeRef, type Operation, type RunningAgent } from './operation.ts';
 
 /** The timeout for a removed host to release its lease. */
 const RETURN_MS = 5_000;
+const NAMED_MAX = 5;
 
 export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
   const { nodeId, dataPlane } = agent;
@@ -131,11 +137,22 @@ async function containersError({ dataPlane }: RunningAgent, yes: boolean): Promi
   if (yes || own === null || config === undefined) return null;
   const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
   const containers = await leaseContainers([...networks, ...draining.flatMap(subnetsOf)]);
-  if (containers === null) return null;
+  const users = containers === null ? await namedNetworkUsers(dataPlane) : leaseContainersText(containers);
+  if (users === null) return null;
   return userError(
     'containers-on-lease',
     EXIT.unsafe,
-    `${leaseContainersText(containers)} and would be disconnected.`,
+    `${users} and would be disconnected.`,
     'Stop them first, or run "tsflannel leave --yes".',
   );
+}
+
+/** The named networks that have containers on this host, as the beginning of a sentence; null if there are none. */
+async function namedNetworkUsers({ snapshot }: RunningAgent['dataPlane']): Promise<string | null> {
+  const used = new Set((await namedNetworkContainers()).map(({ bridge }) => bridge));
+  const names = (snapshot?.networks?.list ?? [])
+    .filter((one) => used.has(bridgeOf(one)))
+    .map(({ name }) => name);
+  if (names.length === 0) return null;
+  return `Containers on this host use the ${names.length === 1 ? 'network' : 'networks'} ${shortList(names, NAMED_MAX)}`;
 }

@@ -1,0 +1,54 @@
+/** `leave` and `down` notice containers that are on named networks only. */
+import { describe, expect, it, vi } from 'vitest';
+import { leaveCluster } from '../../../src/agent/operations/leave.ts';
+import type { Operation } from '../../../src/agent/operations/operation.ts';
+import type { Context } from '../../../src/cli/context.ts';
+import { ownContainers } from '../../../src/cli/disconnected-containers.ts';
+import { readLastSubnetEnv } from '../../../src/cli/subnet-env.ts';
+
+const BRIDGES = vi.hoisted<Record<string, { cidr: string; ports: string[] }>>(() => ({
+  tsfl0: { cidr: '10.5.3.1/24', ports: [] },
+  'tsfl-00000000aa': { cidr: '10.6.3.1/16', ports: ['veth1', 'veth2'] },
+  'tsfl-00000000bb': { cidr: '10.7.3.1/16', ports: [] },
+  'br-0123456789ab': { cidr: '172.18.0.1/16', ports: ['veth3'] },
+}));
+
+vi.mock('node:os', async (load) => ({
+  ...(await load<object>()),
+  networkInterfaces: () =>
+    Object.fromEntries(Object.entries(BRIDGES).map(([name, { cidr }]) => [name, [{ family: 'IPv4', cidr }]])),
+}));
+vi.mock('node:fs/promises', async (load) => ({
+  ...(await load<object>()),
+  readdir: async (path: string) => BRIDGES[path.split('/').at(-2) ?? '']?.ports ?? [],
+}));
+vi.mock('../../../src/cli/subnet-env.ts');
+
+describe('containers on named networks', () => {
+  it('make leave refuse without --yes', async () => {
+    const list = [
+      { id: '00000000aa', name: 'shop' },
+      { id: '00000000bb', name: 'empty' },
+    ];
+    const snapshot = { own: {}, config: { Network: '10.5.0.0/16' }, networks: { list } };
+    const operation = { agent: { dataPlane: { snapshot } } } as unknown as Operation;
+    await expect(leaveCluster(operation, false)).rejects.toMatchObject({
+      refusal: {
+        code: 'containers-on-lease',
+        text: 'Containers on this host use the network shop and would be disconnected.',
+      },
+    });
+  });
+
+  it.each([
+    [
+      'are counted for the warning of down',
+      'FLANNEL_NETWORK=10.5.0.0/16\n',
+      [{ subnet: '10.6.0.0/16', containers: 2 }],
+    ],
+    ['are not counted on a host that has left', '', []],
+  ])('%s', async (_title, text, expected) => {
+    vi.mocked(readLastSubnetEnv, { partial: true }).mockResolvedValue({ text });
+    expect(await ownContainers({} as Context)).toEqual(expected);
+  });
+});
