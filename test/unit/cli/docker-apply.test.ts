@@ -167,7 +167,7 @@ describe('daemon.json', () => {
   test.each([
     ['{"bip": "10.0.0.1/24", "mtu": 1400}', '"bip", "mtu"'],
     ['{"ip-masq": false}', '"ip-masq"'],
-    ['{"bip"', 'not JSON'],
+    ['{"bip"', 'not valid JSON'],
     ['[]', undefined],
     ['{"log-driver": "local"}', undefined],
   ])('%s', async (text, said) => {
