@@ -25,7 +25,9 @@ const FILE_BYTES_MAX: number = 64 << 10;
 export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promise<readonly RangeInUse[]> {
   const { kernel, networks } = agent;
   const existing = await networks.readExisting();
-  const [{ addresses }, foreign] = await Promise.all([kernel.read(), kernel.foreignRoutes(within)]);
+  const { addresses } = await kernel.read();
+  // Our routing rule for a network's range would override the routes that a VPN keeps in a table of its own.
+  const foreign = [...(await kernel.foreignRoutes(within)), ...(await kernel.policyRoutes(within))];
   const all = [
     ...existing.flatMap(({ name, subnets }) =>
       subnets.map((range) => ({ range, by: `the Docker network ${name}` })),

@@ -138,6 +138,15 @@ export class NetlinkHandle {
     );
   }
 
+  /** The unicast routes of all tables that may overlap `network`, whoever made them. */
+  unicastRoutes(network: Cidr): Promise<readonly RouteMessage[]> {
+    const span = coarseNetwork(network);
+    return this.#routes(cidrFamily(network), { type: RTN.unicast }, (data) => {
+      const route = mayOverlap(span, data) ? decodeRoute(data) : null;
+      return route?.type === RTN.unicast ? route : null;
+    });
+  }
+
   /** The default routes of the main table. */
   defaultRoutes(family: Family): Promise<readonly RouteMessage[]> {
     return this.#routes(family, { table: RT_TABLE.main }, (data) =>

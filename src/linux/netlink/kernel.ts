@@ -174,7 +174,16 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
   }
 
   async foreignRoutes(network: Cidr): Promise<readonly ActualRoute[]> {
-    const routes = await this.#handle.mainRoutes(network);
+    return await this.#foreignAmong(await this.#handle.mainRoutes(network), network);
+  }
+
+  /** Foreign unicast routes outside the main table that overlap `network`, such as a VPN's. Rejects with a KernelError. */
+  async policyRoutes(network: Cidr): Promise<readonly ActualRoute[]> {
+    const routes = (await this.#handle.unicastRoutes(network)).filter(({ table }) => table !== RT_TABLE.main);
+    return await this.#foreignAmong(routes, network);
+  }
+
+  async #foreignAmong(routes: readonly RouteMessage[], network: Cidr): Promise<readonly ActualRoute[]> {
     await this.#learnNames(routes);
     return routes
       .map((route) => this.#routeOf(route))
