@@ -9,6 +9,7 @@ import type {
 } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import type { Container, Host } from '../lab.ts';
@@ -22,6 +23,7 @@ import {
   MEMBERS,
   macOf,
   plainContainer,
+  toolsOf,
   twoHosts,
   vxlanHeader,
 } from './lab-firewall.ts';
@@ -120,6 +122,16 @@ test('networks of different sizes are connected within, and apart from each othe
   await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
   expect(await arrives({ from: a.large, to: a.small, destination: a.small.address }, false)).toBe(false);
   await iptables(a.host, 'nft', '-D FORWARD -j ACCEPT');
+});
+
+test("networks are isolated on a kernel without nftables' arp family", async () => {
+  const tools = toolsOf(a.host, 'nft');
+  const withoutArp: Exec = (argv, input) => tools(argv, input?.replaceAll('table arp', 'table unsupported'));
+  await a.host.run(['nft', 'flush', 'ruleset']);
+  await firewallOn(a.host, 'nft', null, null, withoutArp).firewall.apply(configOf(a));
+  expect(await a.host.run(['nft', 'list', 'tables'])).not.toContain('table arp');
+  expect(await seenAs(b.large, a.large.address)).toBe(b.large.address);
+  expect(await isBlocked(a.small, a.large.address)).toBe(true);
 });
 
 test("a peer cannot send from a third host's slice, even one that has the peer's slot bits of another size", async () => {

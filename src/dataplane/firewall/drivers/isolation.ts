@@ -2,27 +2,30 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { systemReason } from '../../../lib/errors.ts';
+import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import type { Sysctls } from '../../../linux/sysctl.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
 import { BRIDGE_FILTER, ISOLATION_TABLE, isNetworkBridge } from '../rules/bridge-filter.ts';
 import { type FirewallConfig, localNetworks } from '../rules/config.ts';
-import { bridgePortTables, isolationTables } from '../rules/isolation-tables.ts';
+import { arpTables, bridgePortTables, isolationTables } from '../rules/isolation-tables.ts';
 import type { NetworksBootFilter } from './boot-filter.ts';
 
 export class Isolation {
   readonly #tables: TableClaim;
-  readonly #ports: TableClaim;
+  /** Needs the kernel module nft_meta_bridge. */
+  readonly #ports: OptionalTable;
+  /** Needs nftables' `arp` family. Without it proxy ARP answers for more addresses, whose packets are still filtered. */
+  readonly #arp: OptionalTable;
   readonly #sysctls: Sysctls;
   readonly #bootFilter: NetworksBootFilter | null;
-  /** The networks for which the kernel has refused the table of bridge ports; it is not asked again for the same. */
-  #refusedPorts: string | null = null;
   #problems: readonly Problem[] = [];
 
   /** `bootFilter` is null on a host where systemd does not start Docker. */
   constructor(tables: NftTables, sysctls: Sysctls, bootFilter: NetworksBootFilter | null) {
-    this.#tables = tables.claim(ISOLATION_TABLE, ['ip', 'arp']);
-    this.#ports = tables.claim(ISOLATION_TABLE, ['bridge']);
+    this.#tables = tables.claim(ISOLATION_TABLE, ['ip']);
+    this.#ports = new OptionalTable(tables.claim(ISOLATION_TABLE, ['bridge']));
+    this.#arp = new OptionalTable(tables.claim(ISOLATION_TABLE, ['arp']));
     this.#sysctls = sysctls;
     this.#bootFilter = bootFilter;
   }
@@ -34,7 +37,12 @@ export class Isolation {
   /** Resolves to whether rules were written. Throws TsflannelError if nft fails. */
   async apply(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
     const tables = isolationTables(config, networkBridges(interfaces));
-    const wrote = [await setOrThrow(this.#tables, tables), await this.#applyPorts(config)];
+    const networks = localNetworks(config);
+    const wrote = [
+      await setOrThrow(this.#tables, tables),
+      await this.#arp.set(arpTables(networks)),
+      await this.#ports.set(bridgePortTables(networks)),
+    ];
     this.#problems = [
       ...(await this.#uncheckedPorts()),
       ...(await this.#keepBootFilter(config, tables.length > 0)),
@@ -64,25 +72,13 @@ export class Isolation {
     this.#problems = [];
     await this.setProxyArp(null, interfaces);
     await setOrThrow(this.#tables, bridges.length > 0 ? [BRIDGE_FILTER] : []);
-    await setOrThrow(this.#ports, []);
+    for (const { claim } of [this.#arp, this.#ports]) await setOrThrow(claim, []);
     return bridges;
-  }
-
-  /** Applies the table of bridge ports, which needs the kernel module nft_meta_bridge. */
-  async #applyPorts(config: FirewallConfig): Promise<boolean> {
-    const networks = localNetworks(config);
-    const key = JSON.stringify(networks);
-    if (key === this.#refusedPorts) return false;
-    const wrote = await this.#ports.set(bridgePortTables(networks));
-    this.#refusedPorts = this.#ports.error === null || networks.length === 0 ? null : key;
-    // Without this the owner of the tables would retry for ever, and an outdated table would drop valid frames.
-    if (this.#refusedPorts !== null) await this.#ports.set([]);
-    return wrote;
   }
 
   /** With br_netfilter, packets between containers of one bridge pass the `ip` table, which checks their sources too. */
   async #uncheckedPorts(): Promise<readonly Problem[]> {
-    if (this.#refusedPorts === null) return [];
+    if (!this.#ports.isRefused) return [];
     const isFiltered = (await this.#sysctls.read('net/bridge/bridge-nf-call-iptables')) === '1';
     return isFiltered ? [] : [problem('named-network-bridges-unchecked', {})];
   }
@@ -101,6 +97,32 @@ export class Isolation {
         ? [problem('named-networks-open-at-boot', { path: filter.path, reason: systemReason(error) })]
         : [];
     }
+  }
+}
+
+/** A table that some kernels cannot load. A refusal must not keep the other rules of the host from being applied. */
+class OptionalTable {
+  readonly claim: TableClaim;
+  /** The description that the kernel has refused, as JSON. It is not tried again. */
+  #refused: string | null = null;
+
+  constructor(claim: TableClaim) {
+    this.claim = claim;
+  }
+
+  get isRefused(): boolean {
+    return this.#refused !== null;
+  }
+
+  /** Resolves to whether rules were written. */
+  async set(tables: readonly Table[]): Promise<boolean> {
+    const key = JSON.stringify(tables);
+    if (key === this.#refused) return false;
+    const wrote = await this.claim.set(tables);
+    this.#refused = this.claim.error === null || tables.length === 0 ? null : key;
+    // Without this the owner of the tables would retry for ever, and an outdated table would drop valid frames.
+    if (this.isRefused) await this.claim.set([]);
+    return wrote;
   }
 }
 

@@ -64,7 +64,7 @@ export function isolationTables(config: FirewallConfig, links: readonly string[]
   const known = new Set(named.local.map(({ bridge }) => bridge));
   const strays = links.filter((name) => isNetworkBridge(name) && !known.has(name) && isMatchable(name));
   const context: Context = { config, family, named, all, strays: strays.length === 0 ? null : anyOf(strays) };
-  return [ipTable(context), arpTable(named)];
+  return [ipTable(context)];
 }
 
 /** A part of a table. */
@@ -213,17 +213,15 @@ function clearText({ family: { tunnel, clearTextPeers }, all }: Context): Part {
 }
 
 /** Limits proxy ARP to a bridge's own range. The kernel would answer for every address that it routes elsewhere. */
-function arpTable({ local }: FirewallNetworks): Table {
+export function arpTables(local: readonly FirewallNetwork[]): readonly Table[] {
+  if (local.length === 0) return [];
   const lookups = onOwnBridge(local, 'arp daddr ip', 'range');
   const rules = [
     ...lookups.map(({ rule }) => `${rule} accept`),
     `iifname ${anyOf(local.map(({ bridge }) => bridge))} arp operation request drop`,
   ];
-  return {
-    family: 'arp',
-    sets: lookups.map(({ set }) => set),
-    chains: [filterChain('input', 'input', 'filter', rules)],
-  };
+  const chains = [filterChain('input', 'input', 'filter', rules)];
+  return [{ family: 'arp', sets: lookups.map(({ set }) => set), chains }];
 }
 
 /**
