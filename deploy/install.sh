@@ -182,7 +182,8 @@ unpack() {
 
   release=$BASE/$version-$(say "$checksum" | cut -c -12)
   if [ ! -d "$release" ]; then
-    sync -f "$work"
+    # Only these files: syncing the whole file system can take minutes while other programs write to it.
+    find "$work/tsflannel" ! -type l -exec sync -- {} +
     mv -T "$work/tsflannel" "$release"
     created=$release
   fi

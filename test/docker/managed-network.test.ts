@@ -50,7 +50,10 @@ describe('a managed network for docker compose on real Docker daemons', () => {
       startEngine(netns, directory, flags);
     [engineA] = await Promise.all([engineOf(hosts.a), addIpv6(hosts)]);
     const config = join(hosts.a.directory, 'network.json');
-    writeFileSync(config, '{"Network": "10.5.0.0/16", "EnableIPv6": true, "IPv6Network": "fd05::/48"}');
+    writeFileSync(
+      config,
+      '{"Network": "10.5.0.0/16", "EnableIPv6": true, "IPv6Network": "fd05::/48", "AllowUnencrypted": true}',
+    );
     const { agent } = await startCluster([hosts.a, hosts.b, hosts.d], ['--config', config, '--ip-masq']);
     [a, b, d] = [agent('a'), agent('b'), agent('d')];
     const options = (await d.cli(['docker-opts'])).stdout.trim().split(' ');

@@ -7,7 +7,7 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Program, RunResult } from '../lab/command.ts';
-import { run, tryRun } from '../lab/command.ts';
+import { type RunOptions, run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import { cgroupOf } from '../lab/leftovers.ts';
@@ -77,6 +77,9 @@ const RESET_NETWORK = `
   for priority in $(ip rule | cut -d: -f1 | grep -vxE '0|3276[67]'); do ip rule delete priority "$priority"; done
   nft flush ruleset
   sysctl --quiet net.ipv4.ip_forward=0`;
+
+/** Shell lines install packages, which takes long while other tests use the cores and the disk. */
+const SHELL_TIMEOUT_MS = 180_000;
 
 export class DebianRoot {
   readonly host: Host;
@@ -155,8 +158,8 @@ export class DebianRoot {
     return this.host.start(this.#inside(argv));
   }
 
-  run(argv: readonly string[]): Promise<string> {
-    return run(this.#inside(argv));
+  run(argv: readonly string[], options: RunOptions = {}): Promise<string> {
+    return run(this.#inside(argv), options);
   }
 
   tryRun(argv: readonly string[]): Promise<RunResult> {
@@ -164,7 +167,7 @@ export class DebianRoot {
   }
 
   shell(line: string): Promise<string> {
-    return this.run(['sh', '-ec', line]);
+    return this.run(['sh', '-ec', line], { timeoutMs: SHELL_TIMEOUT_MS });
   }
 
   /** Copies a file of the machine into a directory of this root. */
