@@ -110,15 +110,10 @@ lock() {
 fetch() {
   case $1 in
     https://* | http://*)
-      if has curl; then
-        curl --fail --silent --show-error --location --globoff --proto-redir "=https,${1%%:*}" --connect-timeout 30 \
-          --speed-limit 1 --speed-time 60 --max-filesize "$DOWNLOAD_BYTES_MAX" --output "$2" "$1"
-      elif has wget; then
-        # The unit of the limit is 512 bytes.
-        (ulimit -f $((DOWNLOAD_BYTES_MAX / 512)) && wget --no-verbose --timeout=60 --tries=2 -O "$2" "$1")
-      else
-        require curl
-      fi ;;
+      # Not wget: it cannot refuse a redirect from HTTPS to HTTP, which would expose the archive and its checksum alike.
+      has curl || require curl
+      curl --fail --silent --show-error --location --globoff --proto-redir "=https,${1%%:*}" --connect-timeout 30 \
+        --speed-limit 1 --speed-time 60 --max-filesize "$DOWNLOAD_BYTES_MAX" --output "$2" "$1" ;;
     *) [ -f "$1" ] && cat <"$1" >"$2" ;;
   esac
 }
