@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader."
-          description: "Containers stay connected, but the cluster accepts no changes. Start the unreachable voters, or follow \"The quorum is lost for good\" in docs/guides/operations.md."
+          description: "Containers stay connected, but the cluster accepts no changes. Start the unreachable voters, or follow \"The quorum is lost permanently\" in docs/guides/operations.md."
       - alert: TsflannelVoterMissing
         expr: max by (job) (tsflannel_raft_missing_voters) > 0
         for: 5m

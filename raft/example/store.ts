@@ -81,7 +81,7 @@ const node = await RaftNode.start({
   storage,
   transport,
   stateMachine: store,
-  // The replica has stopped for good: end the process.
+  // The replica has stopped permanently: end the process.
   onFatal: (error) => {
     throw error;
   },

@@ -4,7 +4,7 @@
  * together are answered together. There is one write at a time; all batches that queue up meanwhile form the next write
  * (group commit). Votes and acknowledgements are sent only after the write that they depend on.
  *
- * A failed write or a broken invariant stops the replica for good and is reported to `onFatal`. Writes are never
+ * A failed write or a broken invariant stops the replica permanently and is reported to `onFatal`. Writes are never
  * retried, because after a failed sync nobody knows what is on the disk.
  */
 import { type Effects, needsWrite, type Persist, type Transition } from '../core/effects.ts';
@@ -41,7 +41,7 @@ export interface RaftNodeOptions<Result> {
   readonly transport: Transport;
   /** The application's state machine, which must be empty. It is rebuilt from the snapshot and the log. */
   readonly stateMachine: StateMachine<Result>;
-  /** Called once when an error has stopped the replica for good. The process should exit. */
+  /** Called once when an error has stopped the replica permanently. The process should exit. */
   readonly onFatal: (error: Error) => void;
   /** Returns a number in [0, 1), uniformly distributed. */
   readonly random?: () => number;

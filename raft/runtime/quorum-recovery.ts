@@ -1,5 +1,5 @@
 /**
- * Disaster recovery after a quorum was lost for good: examines the storage of one survivor and makes the initial state
+ * Disaster recovery after a quorum was lost permanently: examines the storage of one survivor and makes the initial state
  * of a new cluster from it. Works offline, while no replica uses the storage, and writes nothing itself. The caller
  * must make sure that the old replicas cannot reach the new cluster, or two clusters would act under one name.
  *

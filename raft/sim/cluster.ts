@@ -123,7 +123,7 @@ export class SimulatedCluster {
     if (this.members.delete(replica.id)) this.members.add(fresh.id);
   }
 
-  /** Stops a replica for good after its peers have refused it because its disk is an older copy. */
+  /** Stops a replica permanently after its peers have refused it because its disk is an older copy. */
   #rolledBack(replica: SimulatedReplica): void {
     check(replica.disk.isRolledBack, 'a peer that lost nothing is believed', () => {
       return `replica ${replica.id} is refused, but its disk was never put back`;

@@ -71,7 +71,7 @@ export class SimulatedDisk {
     this.#parts = parts;
   }
 
-  /** True if the disk is lost for good. The checker still uses its content, because the replica had acknowledged it. */
+  /** True if the disk is lost permanently. The checker still uses its content, because the replica had acknowledged it. */
   get lost(): boolean {
     return this.#lost;
   }

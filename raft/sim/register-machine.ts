@@ -1,6 +1,6 @@
 /**
  * The default state machine of a simulation: some registers and a digest of all commands, so that a missing, additional
- * or misplaced command changes the state for good.
+ * or misplaced command changes the state permanently.
  */
 
 import type { CommandEntry } from '../core/types.ts';

@@ -135,7 +135,6 @@ export const wireguardStatus = looseObject({
   endpoint: nullable(string),
   allowedIps: array(cidr),
 });
-export type WireguardStatus = ReturnType<typeof wireguardStatus>;
 
 /** The status of each path to a peer, under the name of its kind. */
 const pathsFields = {

@@ -178,7 +178,7 @@ describe('a cluster of five', () => {
     const dead = machine('host-f');
     const { subnet } = dead;
     await dead.cut();
-    const printed = await typed('A host dies for good');
+    const printed = await typed('A host dies permanently');
     expect(printed.at(-1)).toContain(`host-f is removed, and ${subnet} is free`);
     expect(await memberNames(machine('host-a'))).toHaveLength(5);
     expect(await leasedSubnets(machine('host-a'))).not.toContain(subnet);
@@ -196,7 +196,7 @@ describe('a cluster of five', () => {
       (await leasedSubnets(c)).some((one) => one === subnet),
     );
     for (const letter of ['a', 'b', 'e']) await machine(`host-${letter}`).cut();
-    const printed = await typed('The quorum is lost for good');
+    const printed = await typed('The quorum is lost permanently');
     const [ofC = 0, ofD = 0] = printed.map((text) => Number(/, index (\d+)$/m.exec(text)?.[1]));
     expect(ofC).toBeGreaterThan(ofD);
     expect(await leasedSubnets(c)).toContain(subnet);

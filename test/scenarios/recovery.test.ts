@@ -1,4 +1,4 @@
-/** A quorum is lost for good: recovery on one survivor, the others come over, and what is left of the old epoch. */
+/** A quorum is lost permanently: recovery on one survivor, the others come over, and what is left of the old epoch. */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';

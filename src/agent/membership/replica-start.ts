@@ -1,5 +1,5 @@
 /**
- * Starts the replica of this host on its database, and decides what follows when the replica stops for good. After a
+ * Starts the replica of this host on its database, and decides what follows when the replica stops permanently. After a
  * disk error the process ends, and the service manager restarts it. If other hosts have seen this replica acknowledge
  * writes that its disk no longer has, the data directory was rolled back or copied, and no agent may run from it.
  */

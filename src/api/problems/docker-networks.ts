@@ -81,7 +81,8 @@ export const DOCKER_NETWORK_PROBLEMS = {
     examples: [{ name: 'shop', marker: '/var/lib/tsflannel/docker-networks' }],
     text: ({ name }) =>
       `Network ${name} cannot be removed from this host while Docker is not running. Its range stays reserved.`,
-    fix: ({ marker }) => `Start Docker. If Docker and its data have been removed for good, delete ${marker}.`,
+    fix: ({ marker }) =>
+      `Start Docker. If Docker and its data have been removed permanently, delete ${marker}.`,
   }),
   'network-containers-stranded': define({
     title: 'Stopped containers refer to a deleted Docker network',

@@ -190,7 +190,7 @@ export class InterfaceWatcher {
 
   /**
    * Appends the chosen addresses to the remembered ones, of which the older stay preferred. An address often disappears
-   * only briefly, and a secondary address that was chosen meanwhile should not replace it for good.
+   * only briefly, and a secondary address that was chosen meanwhile should not replace it permanently.
    */
   #remember({ iface, address, address6 }: HostInterface): void {
     const { addresses, hasPeers = false } = this.#last;

@@ -161,7 +161,7 @@ interface DeviceComparison {
   readonly kept: ReadonlySet<string>;
   /** The names of devices that are deleted first, because a new device needs their name or VNI. */
   readonly recreated: ReadonlySet<string>;
-  /** All tsflannel devices that are deleted, for good or to be recreated. */
+  /** All tsflannel devices that are deleted, permanently or to be recreated. */
   readonly deleted: ReadonlySet<string>;
 }
 
