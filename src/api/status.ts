@@ -127,12 +127,21 @@ const pathFields = {
 export const pathStatus = looseObject(pathFields);
 export type PathStatus = ReturnType<typeof pathStatus>;
 
+/** The kinds of WireGuard endpoint, the best first: the peer's local address, its public address, or another host. */
+export const ENDPOINT_KINDS = ['local', 'public', 'relay'] as const;
+export type EndpointKind = (typeof ENDPOINT_KINDS)[number];
+
 /** The WireGuard tunnel to a peer, with the settings that `wg set` takes for that peer. */
 export const wireguardStatus = looseObject({
   ...pathFields,
   /** The peer's public key. It and `endpoint` are null until the peer has announced its key. */
   publicKey: nullable(string),
+  /** Where the kernel sends the peer's packets now. For a relayed peer this is a port on the relay's base address. */
   endpoint: nullable(string),
+  /** The kind of `endpoint`; left out until the peer has announced its key. */
+  via: optional(oneOf(...ENDPOINT_KINDS)),
+  /** The name of the host that relays the packets; null unless `via` is `relay`. */
+  relay: optional(nullable(string)),
   allowedIps: array(cidr),
 });
 
@@ -150,6 +159,8 @@ const peerStatus = looseObject({
   ...nodeRefFields,
   publicIp: nullable(ip),
   publicIpv6: optional(nullable(ip)),
+  /** True if the peer's public address is that of a NAT router; left out otherwise. */
+  behindNat: optional(boolean),
   subnet: nullable(cidr),
   ipv6Subnet: optional(nullable(cidr)),
   path: oneOf(...PATH_STATES),
