@@ -228,6 +228,12 @@ export function optional<T>(parse: Parser<T>): Parser<T | undefined> {
   return (value) => (value === undefined ? undefined : parse(value));
 }
 
+/** A parser for a field that is either `true` or left out, so that each state has only one encoding. */
+export function flag(value: unknown): true | undefined {
+  if (value !== true && value !== undefined) throw new DecodeError('not true');
+  return value;
+}
+
 /** A parser that uses the first of `parsers` that accepts the value. */
 export function either<T>(...parsers: readonly Parser<T>[]): Parser<T> {
   return (value) => {

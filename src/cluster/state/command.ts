@@ -33,7 +33,7 @@ import {
 import { CA_RECORD } from './ca.ts';
 import { flannelHost } from './flannel-host.ts';
 import { type ClusterTime, clusterTime, type LeaseAttributes, lease, leaseAttributes } from './lease.ts';
-import { member, memberProfile, PROFILE, port, replicaId } from './member.ts';
+import { LOCATION, type Location, member, memberProfile, PROFILE, replicaId } from './member.ts';
 import { NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
 import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
 import { nodeId } from './node-id.ts';
@@ -76,7 +76,7 @@ const COMMANDS = {
   join: { requestId, tokenId, ...PROFILE },
   /** Gives a member whose database is lost a new replica id in place of `retired`. Node id, lease and role stay. */
   rejoin: { requestId, nodeId, retired: replicaId },
-  'member-update': { nodeId, name: PROFILE.name, address: ip, port },
+  'member-update': { nodeId, name: PROFILE.name, ...LOCATION },
   /** Records whether a member should be a voter. voters.ts decides when the role actually changes. */
   'member-role': { nodeId, wantsVoter: boolean },
   /** Removes a member. With `keepsLease` its leases are kept, marked absent; otherwise they are released. */
@@ -180,13 +180,16 @@ export class UnknownCommandError extends Error {
 
 /**
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
- * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects and named networks; 4 is not used. Any change that an older program would
- * misread needs a new version and a new feature level.
+ * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT;
+ * 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
   switch (command.kind) {
     case 'bootstrap':
-      return levelFor(command.config);
+      return hasNatFields(command.member) ? 7 : levelFor(command.config);
+    case 'join':
+    case 'member-update':
+      return hasNatFields(command) ? 7 : 1;
     case 'raise-level':
     case 'set-ca':
       return 5;
@@ -201,11 +204,9 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
       if (command.by !== undefined) return 3;
       return command.config.EnableIPv6 ? 2 : 1;
     case 'acquire':
-      if (command.attributes.wireguard !== undefined) return 6;
-      return command.wantedIpv6 !== undefined || needsIpv6(command.attributes) ? 2 : 1;
+      return versionOfAttributes(command.attributes, command.wantedIpv6 !== undefined);
     case 'update-attributes':
-      if (command.attributes.wireguard !== undefined) return 6;
-      return needsIpv6(command.attributes) ? 2 : 1;
+      return versionOfAttributes(command.attributes, false);
     default:
       return 1;
   }
@@ -222,6 +223,16 @@ export function levelFor(config: NetworkConfig): 5 | 6 | 7 {
   if (LEVEL_7_KEYS.some((key) => key in config)) return 7;
   if (config.NetworkPool !== undefined) return 7;
   return config.Names === undefined && config.Encryption === undefined ? 5 : 6;
+}
+
+function hasNatFields({ localAddress, behindNat }: Location): boolean {
+  return localAddress !== undefined || behindNat !== undefined;
+}
+
+function versionOfAttributes(attributes: LeaseAttributes, wantsIpv6: boolean): 1 | 2 | 6 | 7 {
+  if (attributes.behindNat || attributes.noRelay) return 7;
+  if (attributes.wireguard !== undefined) return 6;
+  return wantsIpv6 || needsIpv6(attributes) ? 2 : 1;
 }
 
 function needsIpv6({ publicIp, interfaceIp, backendV6Data }: LeaseAttributes): boolean {

@@ -16,6 +16,7 @@ import {
   canonical,
   cidr,
   DecodeError,
+  flag,
   integer,
   ip,
   nullable,
@@ -102,6 +103,10 @@ export const leaseAttributes = object({
   backendV6Data: optional(vxlanData),
   /** The host's WireGuard key; left out in a network without encryption. */
   wireguard: optional(wireguardData),
+  /** Set if the public address was observed, not configured: other hosts may share it, and it may change. */
+  behindNat: flag,
+  /** Set by `--no-relay`: the host does not relay packets between other hosts. */
+  noRelay: flag,
 });
 export type LeaseAttributes = Parsed<typeof leaseAttributes>;
 

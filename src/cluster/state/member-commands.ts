@@ -8,7 +8,7 @@ import { flannelHostsError, leasesOf } from './flannel-host.ts';
 import { beginHistory } from './history.ts';
 import { subnetsOf } from './lease.ts';
 import { abandon, releaseLeases } from './lease-commands.ts';
-import { type Member, type MemberProfile, nodeIdOf } from './member.ts';
+import { locationOf, type Member, type MemberProfile, nodeIdOf } from './member.ts';
 import { sliceOf } from './named-network.ts';
 import { applyDifference, exceedsLimits, type NamedContainer, withHost } from './names.ts';
 import type { NodeId } from './node-id.ts';
@@ -121,10 +121,11 @@ export function join(state: ClusterState, command: CommandOf<'join'>): Outcome {
   const { token } = check;
   const conflict = profileConflict(state, command);
   if (conflict !== null) return conflict;
-  const { publicKey, name, address, port } = command;
+  const { publicKey, name } = command;
   const wantsVoter = roleAtJoin(state, command, token);
   const tokens = new Map(state.tokens).set(token.id, { ...token, uses: token.uses + 1 });
-  return addReplica({ ...state, tokens }, { nodeId, publicKey, name, address, port, wantsVoter }, requestId);
+  const profile = { nodeId, publicKey, name, ...locationOf(command), wantsVoter };
+  return addReplica({ ...state, tokens }, profile, requestId);
 }
 
 /** Gives a member a new replica id. The old one is retired, because its database cannot be trusted any more. */
@@ -166,10 +167,11 @@ export function setRole(state: ClusterState, { nodeId, wantsVoter }: CommandOf<'
 }
 
 export function updateMember(state: ClusterState, command: CommandOf<'member-update'>): Outcome {
-  const { nodeId, name, address, port } = command;
+  const { nodeId, name } = command;
   const old = state.members.get(nodeId);
   if (old === undefined) return notAMember(state, nodeId);
-  const member: Member = { ...old, name, address, port };
+  const { publicKey, wantsVoter, replicaId, joinedAt } = old;
+  const member: Member = { nodeId, publicKey, name, ...locationOf(command), wantsVoter, replicaId, joinedAt };
   return nameOrAddressConflict(state, member) ?? replaceMember(state, member);
 }
 

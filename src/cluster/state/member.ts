@@ -7,10 +7,13 @@ import type { ReplicaId } from '../../../raft/index.ts';
 import { NAME_PATTERN, PORT_MAX } from '../../config/limits.ts';
 import {
   boolean,
+  flag,
   integer,
   ip,
   nullable,
+  type ObjectOf,
   object,
+  optional,
   type Parsed,
   type Parser,
   text,
@@ -21,15 +24,30 @@ import { type NodeId, nodeId, toNodeId } from './node-id.ts';
 export const replicaId = integer(1) as Parser<ReplicaId>;
 export const port = integer(1, PORT_MAX);
 
+/** Where a host is. */
+export const LOCATION = {
+  /** The address from which other members see the host connect, and by which `--peers` names it. */
+  address: ip,
+  port,
+  /** The address on the host's interface, if it is not `address`. Hosts in different networks may have the same one. */
+  localAddress: optional(ip),
+  /** Set if `address` was observed, not configured: other hosts may share it, and it may change. */
+  behindNat: flag,
+};
+export type Location = ObjectOf<typeof LOCATION>;
+
+/** The location in a record or command, without its other fields. */
+export function locationOf({ address, port, localAddress, behindNat }: Location): Location {
+  return { address, port, ...(localAddress && { localAddress }), ...(behindNat && { behindNat }) };
+}
+
 /** The properties that a host announces when it joins. */
 export const PROFILE = {
   nodeId,
   /** The public identity key; SPKI DER in base64. The node id is its digest. */
   publicKey: text(/^[A-Za-z0-9+/]{40,1024}={0,2}$/),
   name: text(NAME_PATTERN),
-  /** The address from which the host connects to other members, and by which `--peers` names it. */
-  address: ip,
-  port,
+  ...LOCATION,
   /** Whether the host is to vote: true for `--voter`, false for `--learner`, null if the cluster decides. */
   wantsVoter: nullable(boolean),
 };

@@ -1,7 +1,14 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { decodeCommand, encodeCommand, UnknownCommandError } from '../../../../src/cluster/state/command.ts';
+import {
+  type Command,
+  commandVersion,
+  decodeCommand,
+  encodeCommand,
+  UnknownCommandError,
+} from '../../../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../../../src/cluster/state/lease.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
 import { command } from './arbitraries.ts';
 import { acquireCommand, bootstrapCommand, joinCommand, node } from './samples.ts';
 
@@ -26,6 +33,29 @@ it('a command is encoded as canonical JSON with a version field', () => {
       encodeCommand({ kind: 'member-remove', time: toClusterTime(7), nodeId: node(1), keepsLease: false }),
     ),
   ).toBe(`{"keepsLease":false,"kind":"member-remove","nodeId":"${node(1)}","time":7,"version":1}`);
+});
+
+it('every command with a field for NAT needs feature level 7', () => {
+  const [join, acquire, bootstrap] = [joinCommand(2), acquireCommand(1), bootstrapCommand()];
+  const { nodeId, name, address, port, time } = join;
+  const located = [{ localAddress: toIp('192.168.1.50') }, { behindNat: true as const }].flatMap(
+    (field): Command[] => [
+      { ...join, ...field },
+      { kind: 'member-update', nodeId, name, address, port, time, ...field },
+      { ...bootstrap, member: { ...bootstrap.member, ...field } },
+    ],
+  );
+  const leased = [{ behindNat: true as const }, { noRelay: true as const }].flatMap((field): Command[] => {
+    const attributes = { ...acquire.attributes, ...field };
+    return [
+      { ...acquire, attributes },
+      { kind: 'update-attributes', nodeId, time, attributes },
+    ];
+  });
+  for (const one of [...located, ...leased]) {
+    expect(commandVersion(one)).toBe(7);
+    expect(decodeCommand(encodeCommand(one))).toEqual(one);
+  }
 });
 
 describe('command decoding fails fatally on', () => {
