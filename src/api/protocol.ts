@@ -21,6 +21,8 @@ import {
   string,
 } from '../lib/strict-json.ts';
 import * as answers from './answers.ts';
+import { applications } from './applications.ts';
+import { reportedCheck } from './checks.ts';
 import { networkDetails, networkEntry } from './networks.ts';
 import { status, WAIT_TARGETS } from './status.ts';
 import { tcpPort } from './why.ts';
@@ -60,6 +62,15 @@ export const METHODS = {
     params: looseObject({ ip, from: nullable(ip), port: optional(tcpPort) }),
     answer: answers.whyAnswer,
   },
+  /** Runs `why` on the host `node`. Only a voter may name another host. */
+  hostWhy: {
+    params: looseObject({ node: string, ip, from: nullable(ip), port: optional(tcpPort) }),
+    answer: answers.whyAnswer,
+  },
+  /** Runs the checks of `doctor` on the host `node`, and repairs nothing. Only a voter may name another host. */
+  hostChecks: { params: looseObject({ node: string }), answer: array(reportedCheck) },
+  /** The containers of all hosts, and on request their connections. Made to be polled once a second. */
+  applications: { params: looseObject({ withConnections: boolean }), answer: applications },
   /** Pings `target`, which is an address or a node. `size` is the length of the ICMP payload. */
   ping: { params: looseObject({ target: string, size: nullable(number) }), answer: answers.pingAnswer },
   configGet: { params: none, answer: localRead(answers.configRevision) },

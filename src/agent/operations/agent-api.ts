@@ -54,6 +54,9 @@ export function agentApi(agent: RunningAgent): AgentApi {
     routes: () => listRoutes(agent),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
+    hostWhy: unsupported,
+    hostChecks: unsupported,
+    applications: unsupported,
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),
     configSet: async (params, call) => setConfig(await afterBackup(call), params),
@@ -93,6 +96,11 @@ export function agentApi(agent: RunningAgent): AgentApi {
       return {};
     },
   };
+}
+
+async function unsupported(): Promise<never> {
+  const text = 'This agent does not support the request.';
+  throw new TsflannelError(userError('not-understood', EXIT.failed, text, 'Upgrade it.'));
 }
 
 function stopAfterAnswer(agent: RunningAgent): void {

@@ -1,0 +1,122 @@
+/**
+ * The applications of the cluster: the containers of all hosts and the connections between them. `ps`, `connections` and the
+ * web UI show this document. Each type is derived from the parser that reads it.
+ */
+import {
+  array,
+  boolean,
+  ip,
+  looseObject,
+  nullable,
+  number,
+  oneOf,
+  type Parsed,
+  string,
+} from '../lib/strict-json.ts';
+import { nodeRef, nodeRefFields } from './status.ts';
+
+/** How long a failed connection attempt stays visible. */
+export const FAILURE_SECONDS = 60;
+
+export const CONTAINER_STATES = ['running', 'paused', 'restarting', 'stopped'] as const;
+export const CONTAINER_HEALTHS = ['healthy', 'unhealthy', 'starting'] as const;
+export const PROTOCOLS = ['tcp', 'udp', 'sctp', 'icmp'] as const;
+export type Protocol = (typeof PROTOCOLS)[number];
+/** `established` includes connections that were closed recently. `dropped`: by the isolation between networks. */
+export const OUTCOMES = ['dropped', 'no-reply', 'refused', 'established'] as const;
+export type Outcome = (typeof OUTCOMES)[number];
+
+const containerNetwork = looseObject({
+  name: string,
+  /** `shared`: the cluster's default network. `named`: from `network create`. `local`: it exists on this host only. */
+  kind: oneOf('shared', 'named', 'local'),
+  /** None while the container is stopped. */
+  addresses: array(ip),
+  /** The container's names in the cluster's DNS on this network. */
+  names: array(string),
+});
+export type ContainerNetwork = Parsed<typeof containerNetwork>;
+
+const publishedPort = looseObject({ protocol: string, port: number, hostPort: number });
+export type PublishedPort = Parsed<typeof publishedPort>;
+
+/** A container is identified by its host and its name. */
+const container = looseObject({
+  node: nodeRef,
+  name: string,
+  /** The short id; null if it is not known. */
+  id: nullable(string),
+  /** Null if it is not known, as on a learner for the containers of other hosts. */
+  image: nullable(string),
+  project: nullable(string),
+  service: nullable(string),
+  state: oneOf(...CONTAINER_STATES),
+  /** Null without a health check. */
+  health: nullable(oneOf(...CONTAINER_HEALTHS)),
+  /** The exit code of a container that has ended; otherwise null. */
+  exitCode: nullable(number),
+  networks: array(containerNetwork),
+  ports: array(publishedPort),
+  /** True if its host gave no current list, so that this is the last known state. */
+  stale: boolean,
+});
+export type Container = Parsed<typeof container>;
+
+const connectionEnd = looseObject({
+  kind: oneOf('container', 'host', 'external'),
+  /** The host, or the container's host; null for an external address, and for an address that no host holds. */
+  node: nullable(nodeRef),
+  /** The name of the container or host; null for an external address, and for a container that is not known. */
+  name: nullable(string),
+  /** Null for the external addresses that a host has combined because they were too many. */
+  address: nullable(ip),
+});
+export type ConnectionEnd = Parsed<typeof connectionEnd>;
+
+/** All connections with the same client, server, port and outcome. */
+const connection = looseObject({
+  client: connectionEnd,
+  server: connectionEnd,
+  protocol: oneOf(...PROTOCOLS),
+  /** The server's port; null for ICMP. */
+  port: nullable(number),
+  /** The port of the server's host to which the client connected; null unless the server's port is published. */
+  publishedPort: nullable(number),
+  outcome: oneOf(...OUTCOMES),
+  /** The number of connections; for `dropped`, of packets. */
+  count: number,
+  /** The seconds since the last failed attempt; null for `established`. */
+  ageSeconds: nullable(number),
+});
+export type Connection = Parsed<typeof connection>;
+
+const applicationHost = looseObject({
+  ...nodeRefFields,
+  /** `old`: the host's version does not report containers and connections. */
+  state: oneOf('ok', 'unreachable', 'old'),
+  /** When an unreachable host was last seen (ISO 8601); null for other hosts, or if it is not known. */
+  lastSeen: nullable(string),
+  /** Whether a limit has cut the host's containers or connections. */
+  truncated: boolean,
+  /** Sentences that say what the host cannot read, such as its container runtime or conntrack. */
+  warnings: array(string),
+});
+export type ApplicationHost = Parsed<typeof applicationHost>;
+
+export const applications = looseObject({
+  hosts: array(applicationHost),
+  /** Ordered by project, name and host. */
+  containers: array(container),
+  /** Failures first. Empty unless they were requested. */
+  connections: array(connection),
+  /** Whether a limit has cut a list, here or on any host. */
+  truncated: boolean,
+  /** True on a learner, which sees no images of other hosts, and only connections with an end on its own host. */
+  restricted: boolean,
+});
+export type Applications = Parsed<typeof applications>;
+
+/** A short name for an end of a connection. */
+export function endName({ name, address }: ConnectionEnd): string {
+  return name ?? address ?? 'other addresses';
+}
