@@ -76,6 +76,9 @@ describe('control socket calls', () => {
       memberRole: { node: 'b', role: 'voter' },
       memberRemove: { node: 'b', yes: true },
       transferLeader: { node: null },
+      hostWhy: { node: 'host-a', ip: '10.5.42.7', from: null },
+      hostChecks: { node: 'host-a' },
+      applications: { withConnections: true },
       leave: { yes: false },
       logLevel: { level: 'debug' },
     };

@@ -119,6 +119,15 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
         addresses: ['10.5.23.2'],
       },
     ],
+    hostWhy: (params, call) => fakeAgent().why(params, call),
+    hostChecks: async () => [],
+    applications: async () => ({
+      hosts: [{ ...hostA, state: 'ok', lastSeen: null, truncated: false, warnings: [] }],
+      containers: [],
+      connections: [],
+      truncated: false,
+      restricted: false,
+    }),
     ping: async ({ target }) => ({
       ip: target,
       node: hostB,

@@ -1,0 +1,144 @@
+/**
+ * The messages of ctnetlink, the netlink interface of the kernel's connection tracking. Pure. A table may have hundreds of
+ * thousands of entries, so the decoder reads in place and formats each address only once.
+ */
+import { type Ip, ipFamily, ipFromBytes, ipToBytes } from '../../lib/net/ip.ts';
+import { attributeEnd, attributeType, type MessageWriter, type Request } from './codec.ts';
+import { AF, NFGENMSG_BYTES } from './constants.ts';
+import { align } from './structs.ts';
+
+/** The message types (IPCTNL_MSG_CT_*). Their high byte is the number of the conntrack subsystem, 1. */
+export const CT_MSG = { new: 0x100, get: 0x101, delete: 0x102 } as const;
+/** The multicast group for entries that are deleted or expire. */
+export const NFNLGRP_CONNTRACK_DESTROY = 3;
+export const CTA = { original: 1, reply: 2, status: 3, protocolInfo: 4, timeout: 7 } as const;
+const CTA_TUPLE = { ip: 1, protocol: 2 } as const;
+const CTA_IP = { v4Src: 1, v4Dst: 2, v6Src: 3, v6Dst: 4 } as const;
+const CTA_PROTO = { number: 1, srcPort: 2, dstPort: 3 } as const;
+const CTA_PROTOINFO_TCP = 1;
+const CTA_PROTOINFO_TCP_STATE = 1;
+const HEADER_BYTES = 4;
+
+export const IP_PROTOCOL = { icmp: 1, tcp: 6, udp: 17, icmpv6: 58, sctp: 132 } as const;
+/** The bits of an entry's status (IPS_*). */
+export const CT_STATUS = { seenReply: 0x2, assured: 0x4, srcNat: 0x10, dstNat: 0x20 } as const;
+export const TCP_STATE = { synSent: 1, synReceived: 2, established: 3, timeWait: 7, close: 8 } as const;
+
+/** One direction of a connection. The ports are 0 for a protocol without ports. */
+export interface Tuple {
+  readonly protocol: number;
+  readonly src: Ip;
+  readonly dst: Ip;
+  readonly srcPort: number;
+  readonly dstPort: number;
+}
+
+export interface ConntrackEntry {
+  /** The client's packets, before NAT. */
+  readonly original: Tuple;
+  /** The server's packets, before NAT is undone. */
+  readonly reply: Tuple;
+  readonly status: number;
+  /** The seconds until the entry expires; null if the kernel leaves them out, as for an offloaded connection. */
+  readonly timeout: number | null;
+  /** Null for other protocols, for an offloaded connection, and in the events of kernels before 5.11. */
+  readonly tcpState: number | null;
+}
+
+/** Writes a tuple of a protocol with ports as the attribute `type`. */
+export function writeTuple(writer: MessageWriter, type: number, tuple: Tuple): void {
+  const isV4 = ipFamily(tuple.src) === 4;
+  writer.nested(type, () => {
+    writer.nested(CTA_TUPLE.ip, () => {
+      writer.attribute(isV4 ? CTA_IP.v4Src : CTA_IP.v6Src, ipToBytes(tuple.src));
+      writer.attribute(isV4 ? CTA_IP.v4Dst : CTA_IP.v6Dst, ipToBytes(tuple.dst));
+    });
+    writer.nested(CTA_TUPLE.protocol, () => {
+      writer.attributeU8(CTA_PROTO.number, tuple.protocol);
+      writer.attributeU16be(CTA_PROTO.srcPort, tuple.srcPort);
+      writer.attributeU16be(CTA_PROTO.dstPort, tuple.dstPort);
+    });
+  });
+}
+
+/** A request about the entry that has `tuple` in either direction. `more` may add attributes. */
+export function entryRequest(type: number, flags: number, tuple: Tuple, more?: Request['write']): Request {
+  const write: Request['write'] = (writer) => {
+    writer.u8x4(ipFamily(tuple.src) === 4 ? AF.inet : AF.inet6, 0, 0, 0);
+    writeTuple(writer, CTA.original, tuple);
+    more?.(writer);
+  };
+  return { type, flags, write };
+}
+
+const ADDRESSES_MAX = 65_536;
+
+/** Decodes entries. It remembers the addresses that it has formatted, so it should not outlive one read of the table. */
+export class EntryDecoder {
+  readonly #addresses = new Map<number | string, Ip>();
+
+  /** Decodes the payload of a message, which lies between `start` and `end`. Throws a RangeError if it is malformed. */
+  decode(data: Buffer, start = 0, end: number = data.length): ConntrackEntry {
+    let original: Tuple | null = null;
+    let reply: Tuple | null = null;
+    let status = 0;
+    let timeout: number | null = null;
+    let tcpState: number | null = null;
+    for (let at = start + NFGENMSG_BYTES; at < end; at = align(attributeEnd(data, at))) {
+      const type = attributeType(data, at);
+      if (type === CTA.original) original = this.#tuple(data, at);
+      else if (type === CTA.reply) reply = this.#tuple(data, at);
+      else if (type === CTA.status) status = data.readUInt32BE(at + HEADER_BYTES);
+      else if (type === CTA.timeout) timeout = data.readUInt32BE(at + HEADER_BYTES);
+      else if (type === CTA.protocolInfo) {
+        const tcp = child(data, at, CTA_PROTOINFO_TCP);
+        const state = tcp < 0 ? -1 : child(data, tcp, CTA_PROTOINFO_TCP_STATE);
+        if (state >= 0) tcpState = data.readUInt8(state + HEADER_BYTES);
+      }
+    }
+    if (original === null || reply === null) throw new RangeError('a conntrack entry lacks a tuple');
+    return { original, reply, status, timeout, tcpState };
+  }
+
+  #tuple(data: Buffer, at: number): Tuple {
+    const ips = required(child(data, at, CTA_TUPLE.ip));
+    const ports = required(child(data, at, CTA_TUPLE.protocol));
+    const v4Src = child(data, ips, CTA_IP.v4Src);
+    const src = v4Src < 0 ? child(data, ips, CTA_IP.v6Src) : v4Src;
+    const dst = child(data, ips, v4Src < 0 ? CTA_IP.v6Dst : CTA_IP.v4Dst);
+    return {
+      protocol: data.readUInt8(required(child(data, ports, CTA_PROTO.number)) + HEADER_BYTES),
+      src: this.#address(data, required(src) + HEADER_BYTES, v4Src < 0 ? 16 : 4),
+      dst: this.#address(data, required(dst) + HEADER_BYTES, v4Src < 0 ? 16 : 4),
+      srcPort: portAt(data, child(data, ports, CTA_PROTO.srcPort)),
+      dstPort: portAt(data, child(data, ports, CTA_PROTO.dstPort)),
+    };
+  }
+
+  #address(data: Buffer, at: number, bytes: 4 | 16): Ip {
+    const key = bytes === 4 ? data.readInt32BE(at) : data.toString('latin1', at, at + bytes);
+    const known = this.#addresses.get(key);
+    if (known !== undefined) return known;
+    const address = ipFromBytes(data, at, at + bytes);
+    if (this.#addresses.size >= ADDRESSES_MAX) this.#addresses.clear();
+    this.#addresses.set(key, address);
+    return address;
+  }
+}
+
+/** The offset of the attribute of this type within the nested attribute at `parent`; -1 if there is none. */
+function child(data: Buffer, parent: number, type: number): number {
+  const end = attributeEnd(data, parent);
+  for (let at = parent + HEADER_BYTES; at < end; at = align(attributeEnd(data, at)))
+    if (attributeType(data, at) === type) return at;
+  return -1;
+}
+
+function required(at: number): number {
+  if (at < 0) throw new RangeError('a conntrack tuple is incomplete');
+  return at;
+}
+
+function portAt(data: Buffer, at: number): number {
+  return at < 0 ? 0 : data.readUInt16BE(at + HEADER_BYTES);
+}
