@@ -13,12 +13,14 @@ import { proveLeadership } from './admission/join-proofs.ts';
 import type { Credentials } from './certificates/credentials.ts';
 import type { ClusterClock } from './cluster-clock.ts';
 import type { Membership } from './cluster-file.ts';
+import { Forwarder, type ForwardingReplica } from './forwarding.ts';
 import type { Leadership } from './leader.ts';
 import { addressesHeard } from './member-addresses.ts';
 import type { PresenceServer } from './presence.ts';
 import {
   type AnswerOf,
   encodeRpc,
+  type MemberQuery,
   parseRpcRequest,
   type RequestOf,
   type RpcAnswer,
@@ -31,12 +33,10 @@ import { authorize, type Sender } from './state/permissions.ts';
 import { memberByReplica } from './state/state.ts';
 
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
-export type HostViewer = (
-  question: RequestOf<'host-view' | 'status' | 'wireguard-check' | 'ranges-in-use' | 'network-state'>,
-) => Promise<object>;
+export type HostViewer = (query: MemberQuery) => Promise<object>;
 
 /** The part of a replica that the server uses. */
-interface ServingReplica extends AdmittingReplica {
+interface ServingReplica extends AdmittingReplica, ForwardingReplica {
   readonly raft: RaftStatus;
   readonly leadership: Leadership;
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
@@ -56,8 +56,8 @@ export interface RpcServerOptions {
   readonly log: Log;
 }
 
-/** Who may send each request. */
-const ALLOWED: Readonly<Record<RpcRequest['method'], 'anybody' | 'member' | 'voter'>> = {
+/** Who may send each request. A `forward` is allowed to those who may send the query in it. */
+const ALLOWED: Readonly<Record<Exclude<RpcRequest['method'], 'forward'>, 'anybody' | 'member' | 'voter'>> = {
   probe: 'anybody',
   join: 'anybody',
   rejoin: 'anybody',
@@ -85,11 +85,13 @@ export class RpcServer {
   readonly #replica: ServingReplica;
   readonly #options: RpcServerOptions;
   readonly #joinAttempts: JoinAttempts;
+  readonly #forwarder: Forwarder;
 
   constructor(replica: ServingReplica, options: RpcServerOptions) {
     this.#replica = replica;
     this.#options = options;
     this.#joinAttempts = new JoinAttempts(options.log);
+    this.#forwarder = new Forwarder(replica);
   }
 
   /** Answers one request. Never rejects for bad input: the answer says what was wrong. */
@@ -107,7 +109,7 @@ export class RpcServer {
   async #answer(caller: Caller, request: RpcRequest): Promise<RpcAnswer> {
     const replica = this.#replica;
     const sender = this.#senderOf(caller);
-    const allowed = ALLOWED[request.method];
+    const allowed = ALLOWED[request.method === 'forward' ? request.query.method : request.method];
     if (allowed !== 'anybody' && sender === undefined) return refused(notAMember());
     if (allowed === 'voter' && sender?.role !== 'voter') return refused(notAMember());
     switch (request.method) {
@@ -132,15 +134,13 @@ export class RpcServer {
         return this.#caKey(caller, request);
       case 'certificate':
         return this.#certificate(caller);
-      case 'host-view':
-      case 'status':
-      case 'wireguard-check':
-      case 'ranges-in-use':
-      case 'network-state':
-        if (this.hostViewer === null) return { kind: 'uncertain' };
-        return { kind: 'host-view', view: await this.hostViewer(request) };
       case 'whereabouts':
         return addressesHeard(replica, request.replicas);
+      case 'forward':
+        return await this.#forwarder.forward(caller.replica, request);
+      default:
+        if (this.hostViewer === null) return { kind: 'uncertain' };
+        return { kind: 'host-view', view: await this.hostViewer(request) };
     }
   }
 

@@ -63,6 +63,29 @@ const SIGNED = {
   proof: textUpTo(256),
 };
 
+/** Read-only requests about the host that receives them, which a voter forwards. The response is a `host-view`. */
+const QUERIES = {
+  /** Asks a host how it routes and filters packets between `src` and `dst`, one of which is in its lease. Read-only. */
+  'host-view': {
+    version: oneOf(HOST_VIEW_VERSION),
+    src: address,
+    dst: address,
+    /** The path by which the packets come in. `vxlan` stands for the tunnel, whatever its protocol. */
+    way: oneOf('direct', 'vxlan'),
+    /** These two are explained at `PacketQuery`. Older agents ignore them, which their response shows. */
+    port: optional(port),
+    seenAt: optional(address),
+  },
+  /** Asks for the status of the host that runs the replica `of`. A voter passes it on if that is a learner. */
+  status: { of: replicaId },
+  /** Asks whether a host could have a WireGuard device on this port. */
+  'wireguard-check': { port },
+  /** Asks which parts of a range a host uses, before a named network gets its addresses. */
+  'ranges-in-use': { within: cidr },
+  /** Asks for the state of a named network on a host, and for the containers on it. */
+  'network-state': { id: networkId },
+};
+
 const REQUESTS = {
   /** Asks a host which cluster it is in, and who leads. */
   probe: {},
@@ -102,25 +125,9 @@ const REQUESTS = {
   clock: {},
   /** Asks the leader to let `target` lead, or a voter of its choice if that is null. */
   'transfer-leadership': { target: nullable(replicaId) },
-  /** Asks a host how it routes and filters packets between `src` and `dst`, one of which is in its lease. Read-only. */
-  'host-view': {
-    version: oneOf(HOST_VIEW_VERSION),
-    src: address,
-    dst: address,
-    /** The path by which the packets come in. `vxlan` stands for the tunnel, whatever its protocol. */
-    way: oneOf('direct', 'vxlan'),
-    /** These two are explained at `PacketQuery`. Older agents ignore them, which their response shows. */
-    port: optional(port),
-    seenAt: optional(address),
-  },
-  /** Asks for the status of the host that runs the replica `of`. A voter forwards the request if that is a learner. */
-  status: { of: replicaId },
-  /** Asks whether a host could have a WireGuard device on this port. */
-  'wireguard-check': { port },
-  /** Asks which parts of a range a host uses, before a named network gets its addresses. */
-  'ranges-in-use': { within: cidr },
-  /** Asks for the state of a named network on a host, and for the containers on it. */
-  'network-state': { id: networkId },
+  ...QUERIES,
+  /** Asks a voter to send a query on to the member `to`, and to return that member's response. */
+  forward: { to: replicaId, query: memberQuery },
   /** Asks a member at which addresses it is connected to these replicas, because the sender cannot reach them. */
   whereabouts: { replicas: list(replicaId, ADDRESS_LOOKUPS_MAX) },
 };
@@ -160,7 +167,7 @@ const ANSWERS = {
   'read-index': { index: integer(0) },
   clock: CLOCK_READING,
   transferred: { leader: replicaId },
-  /** A host's report on itself, in answer to `host-view`, `status` and `wireguard-check`. The asker parses `view`. */
+  /** A host's report on itself, in response to a MemberQuery. The asker parses `view`. */
   'host-view': { view: anyObject },
   'not-leader': { leader: nullable(replicaId) },
   whereabouts: {
@@ -179,6 +186,7 @@ const ANSWERS = {
 };
 
 export type RpcRequest = Variant<'method', typeof REQUESTS>;
+export type MemberQuery = Variant<'method', typeof QUERIES>;
 export type RpcAnswer = Variant<'kind', typeof ANSWERS>;
 export type RequestOf<M extends RpcRequest['method']> = Extract<RpcRequest, { readonly method: M }>;
 export type AnswerOf<K extends RpcAnswer['kind']> = Extract<RpcAnswer, { readonly kind: K }>;
@@ -242,6 +250,10 @@ function ipEndpoint(value: unknown): Endpoint {
   const parsed = endpoint(value);
   address(parsed.host);
   return parsed;
+}
+
+function memberQuery(value: unknown): MemberQuery {
+  return new Fields(value).readVariant('method', QUERIES);
 }
 
 function proposal(value: unknown): Proposal {

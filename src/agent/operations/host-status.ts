@@ -8,10 +8,12 @@ import type { HostAnswer } from '../../api/answers.ts';
 import { PATH_KINDS } from '../../api/path-kinds.ts';
 import type { PeerStatus } from '../../api/status.ts';
 import { type Status, status } from '../../api/status.ts';
+import { notResponding } from '../../cluster/forwarding.ts';
 import type { StatusRequest } from '../../cluster/rpc.ts';
 import { deadline } from '../../lib/deadline.ts';
+import { TsflannelError } from '../../lib/errors.ts';
 import { accepts } from '../../lib/strict-json.ts';
-import { firstHop, mayPassOn, noAnswer, passOn } from './ask-member.ts';
+import { askMember, mayPassOn, passOn } from './ask-member.ts';
 import type { RunningAgent } from './operation.ts';
 import { examinedStatus } from './status.ts';
 
@@ -26,10 +28,8 @@ export async function hostStatus(agent: RunningAgent, id: string, signal: AbortS
   if (id === nodeId) return { status: await ownStatus(agent), reason: null };
   const member = [...(replica?.state?.members.values() ?? [])].find((one) => one.nodeId === id);
   if (replica === null || member === undefined) return { status: null, reason: 'silent' };
-  const asked = firstHop(replica, member.replicaId);
-  if (asked === null) return { status: null, reason: 'silent' };
   const request: StatusRequest = { method: 'status', of: member.replicaId };
-  const answer = await replica.ask(asked, request, deadline(ASK_MS, signal));
+  const answer = await askMember(replica, member.replicaId, request, deadline(ASK_MS, signal));
   const isOld = answer?.kind === 'refused' && answer.refusal.code === 'not-understood';
   const view = answer?.kind === 'host-view' ? withoutControls(answer.view) : null;
   return accepts(status, view)
@@ -44,7 +44,7 @@ export async function hostStatus(agent: RunningAgent, id: string, signal: AbortS
 export async function answerStatus(agent: RunningAgent, request: StatusRequest): Promise<object> {
   const { replica } = agent;
   if (replica === null || request.of === replica.id) return await ownStatus(agent);
-  if (!mayPassOn(replica, request.of)) throw noAnswer();
+  if (!mayPassOn(replica, request.of)) throw new TsflannelError(notResponding());
   return await passOn(replica, request.of, request, ASK_MS);
 }
 

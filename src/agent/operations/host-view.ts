@@ -16,7 +16,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { KernelError } from '../../linux/kernel.ts';
-import { firstHop, mayPassOn, passOn } from './ask-member.ts';
+import { askMember, firstHop, mayPassOn, passOn } from './ask-member.ts';
 import type { RunningAgent } from './operation.ts';
 
 export type Snapshot = LeaseSnapshot<NetworkConfig>;
@@ -95,16 +95,14 @@ export async function viewOfPeer(
 ): Promise<PeerAnswer> {
   const target = replica?.state?.members.get(peer.nodeId)?.replicaId;
   if (replica === null || target === undefined) return { kind: 'silent' };
-  const hop = firstHop(replica, target);
-  if (hop === null) return { kind: 'apart' };
   const way = isTunnelled ? 'vxlan' : 'direct';
   const request = { method: 'host-view', version: HOST_VIEW_VERSION, way, ...query } as const;
-  const response = await replica.ask(hop, request, deadline(REQUEST_MS, signal));
+  const response = await askMember(replica, target, request, deadline(REQUEST_MS, signal));
+  // Without a leader this host may be the one that is cut off from the voters.
+  if (response === undefined && firstHop(replica, target) === null) return { kind: 'apart' };
   if (response?.kind === 'refused') {
     const { code } = response.refusal;
     if (code === 'not-understood') return { kind: 'old' };
-    // The leader should have forwarded the request, but runs an earlier version that does not.
-    if (code === 'not-concerned' && hop !== target) return { kind: 'apart' };
     return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
   }
   const view = response?.kind === 'host-view' ? parseHostView(response.view) : undefined;

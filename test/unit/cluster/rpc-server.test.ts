@@ -30,7 +30,10 @@ async function ask(
   const { state } = cluster(2);
   const served: RpcAnswer = { kind: 'transferred', leader: toReplicaId(1) };
   const replica = {
+    id: toReplicaId(VOTER),
     state,
+    hears: () => true,
+    ask: async () => served,
     raft: { role: 'leader', configuration: { voters: [toReplicaId(VOTER)] } },
     leadership: { serve: async () => served },
     credentials,
@@ -67,6 +70,27 @@ test('the RPC server serves members, but leadership changes and the CA key only 
   expect(await refused({ method: 'network-state', id: '00000000aa' })).toEqual([false, true, true]);
   expect(await refused(removal(LEARNER)), 'a learner removes itself').toEqual([false, false, true]);
   expect(await refused(removal(VOTER)), 'and nobody else').toEqual([false, true, true]);
+});
+
+test('a query is forwarded only for those who may send it directly, and nothing else is forwarded', async () => {
+  const errors = async (query: RpcRequest): Promise<readonly (string | null)[]> => {
+    const request = Object({ method: 'forward', to: 3, query });
+    const responses = await Promise.all([VOTER, LEARNER, NON_MEMBER].map((from) => ask(from, request)));
+    return responses.map((response) => (response?.kind === 'refused' ? response.refusal.code : null));
+  };
+  expect(await errors(question)).toEqual([null, null, 'not-a-member']);
+  expect(await errors({ method: 'wireguard-check', port: 1 })).toEqual([
+    null,
+    'not-a-member',
+    'not-a-member',
+  ]);
+  const nested = {
+    method: 'forward',
+    to: toReplicaId(1),
+    query: { method: 'status', of: toReplicaId(1) },
+  } as const;
+  for (const query of [{ method: 'ca-key' }, { method: 'certificate' }, nested] as const)
+    expect(await errors(query)).toEqual(Array(3).fill('not-understood'));
 });
 
 test('the RPC server rejects a non-member before reading its request', async () => {

@@ -19,6 +19,7 @@ function agentOf(id: number, answer?: RpcAnswer): { readonly asked: number[]; re
     id,
     state: { members: new Map(members.map((member) => [member.nodeId, member])) },
     raft: { configuration: { voters: [VOTER], learners: [LEARNER, OTHER] }, leader: VOTER },
+    hears: (other: number) => other !== id && (id === VOTER || other === VOTER),
     ask: async (to: number) => {
       asked.push(to);
       return answer;
@@ -40,15 +41,12 @@ test('text from another host is validated, and cannot inject terminal control se
   expect(await ask({ kind: 'refused', refusal })).toEqual({ status: null, reason: 'old' });
 });
 
-test('status requests between learners are relayed, and only by the leader', async () => {
+test('the status request of an older learner is passed on, and only by a voter', async () => {
   const learner = agentOf(LEARNER);
-  await hostStatus(learner.agent, 'host-3', signal);
-  await hostStatus(learner.agent, 'host-1', signal);
-  expect(learner.asked).toEqual([VOTER, VOTER]);
   const leader = agentOf(VOTER, { kind: 'host-view', view: status });
   expect(await answerStatus(leader.agent, { method: 'status', of: OTHER })).toEqual(status);
   expect(leader.asked).toEqual([OTHER]);
   const refused = answerStatus(learner.agent, { method: 'status', of: OTHER });
   await expect(refused).rejects.toThrow(TsflannelError);
-  expect(learner.asked).toHaveLength(2);
+  expect(learner.asked).toEqual([]);
 });
