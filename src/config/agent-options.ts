@@ -54,6 +54,7 @@ export const AGENT_OPTION_NAMES = [
   'subnet-lease-renew-margin',
   'adopt-flannel',
   'fast-path',
+  'relay',
 ] as const;
 export type AgentOptionName = (typeof AGENT_OPTION_NAMES)[number];
 
@@ -135,6 +136,8 @@ function readOptions(raw: RawAgentOptions, hostName: string) {
     adoptFlannel: read.boolean('adopt-flannel', false),
     /** Whether established TCP connections between containers are offloaded to an nftables flowtable. */
     fastPath: read.boolean('fast-path', false),
+    /** Whether this host relays encrypted packets between hosts that cannot reach each other. */
+    relay: read.boolean('relay', true),
   };
 }
 

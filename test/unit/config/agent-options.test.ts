@@ -52,6 +52,7 @@ it('agent options have the documented defaults', () => {
     subnetLeaseRenewMarginMs: 3_600_000,
     adoptFlannel: false,
     fastPath: false,
+    relay: true,
   });
 });
 
