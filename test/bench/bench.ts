@@ -9,9 +9,9 @@ import { budgetTable } from './budgets.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
 import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
-import { countInstructions } from './instructions.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
+import { measurePackets, packetsPlan, packetTable } from './packets.ts';
 import { measureProfiles } from './profile.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
 import { measureStarts } from './start.ts';
@@ -23,6 +23,10 @@ const { positionals, values } = parseArgs({
     profile: { type: 'string' },
     etcd: { type: 'boolean' },
     hosts: { type: 'string' },
+    paths: { type: 'string' },
+    rows: { type: 'string' },
+    without: { type: 'string' },
+    against: { type: 'string' },
   },
 });
 
@@ -44,16 +48,13 @@ const agents = isAsked('agents') ? { agents: await measureAgents(progress) } : {
 const dataPlane = isAsked('dataplane')
   ? { dataPlane: await measureDataPlane(isShort ? SHORT_DATA_PLANE : WHOLE_DATA_PLANE, progress) }
   : {};
+const packets = isAsked('packets') ? await measurePackets(packetsPlan(values), progress) : [];
 const names = isAsked('names') ? { names: await measureNames(progress) } : {};
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
 };
 const fleet = isAsked('fleet') ? { fleet: await measureFleet(fleetPlan, progress) } : {};
-// This part runs only when it is named, because it builds and boots a virtual machine.
-const instructions = positionals.includes('instructions')
-  ? { instructions: await countInstructions(progress) }
-  : {};
 // This part runs only when it is named, because it needs perf.
 const profiles = positionals.includes('profile') ? { profiles: await measureProfiles(progress) } : {};
 const figures = {
@@ -64,10 +65,10 @@ const figures = {
   ...start,
   ...agents,
   ...dataPlane,
+  ...(packets.length > 0 && { packets }),
   ...names,
   ...fleet,
-  ...instructions,
   ...profiles,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
-process.stderr.write(budgetTable(figures));
+process.stderr.write(packetTable(packets) + budgetTable(figures));

@@ -1,12 +1,11 @@
 /**
- * Measures the data plane: programming and repair of routes, throughput, convergence of many agents, and the cost of
+ * Measures the data plane: programming and repair of routes, convergence of many agents, and the cost of
  * idling.
  */
 import { type Convergence, measureConvergence } from './convergence.ts';
 import { type IdleAgent, measureIdleAgent } from './idle-agent.ts';
 import { type FirewallRepair, measureFirewallRepair, measureRepair, type Repair } from './repair.ts';
 import { measureRouteProgramming, type RouteProgramming } from './route-programming.ts';
-import { measureThroughput, type PathKind, type Throughput } from './throughput.ts';
 
 /** The durations and repetitions of the data plane's measurements. */
 export interface DataPlanePlan {
@@ -14,9 +13,6 @@ export interface DataPlanePlan {
   /** How often each kind of damage is done and repaired; there are some fifty kinds. */
   readonly repairRounds: number;
   readonly flushes: number;
-  /** The number of rounds of the throughput measurement. Odd, so that the median is one of the samples. */
-  readonly throughputPairs: number;
-  readonly throughputSeconds: number;
   readonly agents: readonly number[];
   readonly joins: number;
   readonly settleMs: number;
@@ -27,8 +23,6 @@ export const WHOLE_DATA_PLANE: DataPlanePlan = {
   programmingRounds: 5,
   repairRounds: 3,
   flushes: 5,
-  throughputPairs: 7,
-  throughputSeconds: 1,
   agents: [10],
   joins: 3,
   settleMs: 15_000,
@@ -38,8 +32,6 @@ export const SHORT_DATA_PLANE: DataPlanePlan = {
   programmingRounds: 3,
   repairRounds: 1,
   flushes: 3,
-  throughputPairs: 3,
-  throughputSeconds: 1,
   agents: [3],
   joins: 3,
   settleMs: 5_000,
@@ -50,7 +42,6 @@ export interface DataPlaneFigures {
   readonly routeProgramming: Part<RouteProgramming>;
   readonly repair: Part<Repair>;
   readonly firewallRepair: Part<FirewallRepair>;
-  readonly throughput: { readonly direct: Part<Throughput | null>; readonly vxlan: Part<Throughput | null> };
   readonly idle: readonly Part<IdleAgent>[];
   readonly convergence: readonly Part<Convergence | null>[];
 }
@@ -74,17 +65,12 @@ export async function measureDataPlane(
     progress(JSON.stringify(part));
     return part;
   };
-  const throughput = (kind: PathKind): Promise<Part<Throughput | null>> =>
-    measure(`throughput, ${kind}`, () =>
-      measureThroughput(kind, plan.throughputPairs, plan.throughputSeconds),
-    );
   const idle = (peers: number): Promise<Part<IdleAgent>> =>
     measure(`an idle agent with ${peers} peers`, () => measureIdleAgent(peers, plan.settleMs, plan.idleMs));
   return {
     routeProgramming: await measure('10,000 routes', () => measureRouteProgramming(plan.programmingRounds)),
     repair: await measure('damages', () => measureRepair(plan.repairRounds)),
     firewallRepair: await measure('a flushed firewall', () => measureFirewallRepair(plan.flushes)),
-    throughput: { direct: await throughput('direct'), vxlan: await throughput('vxlan') },
     idle: [await idle(1_000)],
     convergence: await inTurn(plan.agents, (agents) =>
       measure(`convergence of ${agents} agents`, () => measureConvergence(agents, plan.joins)),

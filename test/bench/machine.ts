@@ -97,7 +97,7 @@ export async function serveIperf(on: Namespace): Promise<void> {
 }
 
 /** Gbit/s of one TCP stream, as the server received it. */
-export async function iperf(from: Namespace, to: string, seconds: number): Promise<number> {
+async function iperf(from: Namespace, to: string, seconds: number): Promise<number> {
   const result: { end: { sum_received: { bits_per_second: number } } } = JSON.parse(
     await from.run(['iperf3', '--client', to, '--time', `${seconds}`, '--json']),
   );

@@ -20,3 +20,33 @@ export function summary(values: readonly number[]): Summary | null {
 export function round(value: number): number {
   return Math.round(value * 100) / 100;
 }
+
+export interface Relative {
+  /** The median of the samples. */
+  readonly cost: number;
+  /** The first subject's cost divided by this one's in the same round; the median of all rounds. */
+  readonly speed: number;
+}
+
+/** Samples the cost of each subject once per round. Each round begins with another subject. */
+export async function inTurns<T>(
+  subjects: readonly T[],
+  rounds: number,
+  sample: (subject: T) => Promise<number>,
+): Promise<readonly Relative[]> {
+  const series = subjects.map((subject) => ({ subject, costs: [] as number[] }));
+  for (let done = 0; done < rounds; done++) {
+    const first = done % series.length;
+    for (const { subject, costs } of [...series.slice(first), ...series.slice(0, first)])
+      costs.push(await sample(subject));
+  }
+  const baseline = series[0]?.costs ?? [];
+  return series.map(({ costs }) => ({
+    cost: round(median(costs)),
+    speed: Number(median(costs.map((cost, index) => (baseline[index] ?? Number.NaN) / cost)).toFixed(3)),
+  }));
+}
+
+function median(values: readonly number[]): number {
+  return values.toSorted((a, b) => a - b)[values.length >> 1] ?? Number.NaN;
+}

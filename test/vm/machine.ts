@@ -42,11 +42,8 @@ export class Machine {
     this.#port = port;
   }
 
-  /**
-   * Boots a machine, and resolves when all its services have started. With the clock `instructions`, one nanosecond
-   * passes in the machine for each instruction, whatever the load on the real one.
-   */
-  static async start(cores = 2, clock: 'real' | 'instructions' = 'real', cable?: Cable): Promise<Machine> {
+  /** Boots a machine, and resolves when all its services have started. */
+  static async start(cores = 2, cable?: Cable): Promise<Machine> {
     await run([join(repository, 'test/vm/build-image.sh'), IMAGE], { timeoutMs: TIMEOUT_MS });
     const directory = mkdtempSync(join(tmpdir(), 'tsflannel-vm-'));
     const disk = join(directory, 'disk');
@@ -57,7 +54,7 @@ export class Machine {
       ...['setpriv', '--pdeathsig', 'KILL', 'qemu-system-x86_64'],
       // A processor without AVX is cheaper to emulate.
       ...['-cpu', 'Westmere', '-smp', String(cores), '-m', '2000'],
-      ...(clock === 'real' ? ['-accel', 'tcg,thread=multi'] : ['-accel', 'tcg', '-icount', 'shift=0']),
+      ...['-accel', 'tcg,thread=multi'],
       ...['-nodefaults', '-display', 'none', '-serial', `file:${join(directory, 'console')}`],
       ...['-kernel', join(IMAGE, 'vmlinuz'), '-initrd', join(IMAGE, 'initrd.img')],
       // AppArmor is off because loading its profiles takes minutes. Address randomisation is off because qemu would

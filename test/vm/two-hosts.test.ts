@@ -41,7 +41,7 @@ afterAll(async () => {
 
 /** Boots a Docker host that has an image and has downloaded the release. */
 async function startHost(name: string, cable: Cable): Promise<Machine> {
-  const machine = await Machine.start(1, 'real', cable);
+  const machine = await Machine.start(1, cable);
   machines.push(machine);
   for (const file of [archive, join(directory, 'SHA256SUMS'), join(repository, 'deploy/install.sh')])
     await machine.put(file, basename(file));

@@ -1,0 +1,143 @@
+/**
+ * Compares what packets between containers cost with tsflannel, with routes made by hand, and between the hosts
+ * themselves. packet-cost.ts has the method; iperf3 confirms its figure for a stream with ordinary processes.
+ */
+import { Lab } from '../lab/lab.ts';
+import { hasIperf, serveIperf } from './machine.ts';
+import { measurePacketCost, type PacketCost, type Pair } from './packet-cost.ts';
+import { type ClusterSettings, type HostSettings, PacketHosts, type PathKind } from './packet-hosts.ts';
+import { inTurns, type Relative } from './statistics.ts';
+
+const PATHS: readonly PathKind[] = ['direct', 'vxlan'];
+const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
+  ordinary: {},
+  'fast-path': { fastPath: true },
+  named: { named: true },
+  'named-fast-path': { named: true, fastPath: true },
+};
+
+export interface PacketsPlan {
+  readonly paths: readonly PathKind[];
+  readonly clusters: Readonly<Record<string, ClusterSettings>>;
+  readonly hosts: HostSettings;
+  readonly rounds: number;
+  readonly iperfRounds: number;
+}
+
+/** The command line's options for this part. Lists are separated by commas. */
+export interface PacketsOptions {
+  readonly short?: boolean | undefined;
+  readonly paths?: string | undefined;
+  readonly rows?: string | undefined;
+  readonly without?: string | undefined;
+  /** The executable of another build, which is measured in the same turns. */
+  readonly against?: string | undefined;
+}
+
+export interface PacketRow extends PacketCost {
+  readonly path: PathKind;
+  readonly setup: string;
+  /** Milliseconds of CPU time for a gigabyte, in client and server together. */
+  readonly iperf3?: Relative;
+}
+
+export function packetsPlan({ short, paths, rows, without, against }: PacketsOptions): PacketsPlan {
+  const names = choose('--rows', rows ?? 'ordinary,fast-path', Object.keys(CLUSTERS));
+  const omitted = without === undefined ? [] : choose('--without', without, ['docker', 'br_netfilter']);
+  const clusters = Object.entries(CLUSTERS).filter(([name]) => names.includes(name));
+  const others = clusters.flatMap(([name, settings]) =>
+    against === undefined ? [] : [[`${name}, other build`, { ...settings, executable: against }] as const],
+  );
+  return {
+    paths: paths === undefined ? PATHS : choose('--paths', paths, PATHS),
+    clusters: Object.fromEntries([...clusters, ...others]),
+    hosts: { docker: !omitted.includes('docker'), bridgeNetfilter: !omitted.includes('br_netfilter') },
+    rounds: short ? 61 : 101,
+    iperfRounds: short ? 0 : 5,
+  };
+}
+
+function choose<T extends string>(option: string, list: string, known: readonly T[]): readonly T[] {
+  return list.split(',').map((word) => {
+    const found = known.find((one) => one === word);
+    if (found === undefined) throw new Error(`${option} takes ${known.join(', ')}; not "${word}"`);
+    return found;
+  });
+}
+
+export async function measurePackets(
+  plan: PacketsPlan,
+  progress: (text: string) => void,
+): Promise<readonly PacketRow[]> {
+  const rows: PacketRow[] = [];
+  for (const path of plan.paths) rows.push(...(await measurePath(path, plan, progress)));
+  return rows;
+}
+
+async function measurePath(
+  path: PathKind,
+  plan: PacketsPlan,
+  progress: (text: string) => void,
+): Promise<readonly PacketRow[]> {
+  progress(`packets, ${path}`);
+  await using lab = await Lab.create();
+  await using hosts = new PacketHosts(lab, path, plan.hosts);
+  const [manual, clusters] = await Promise.all([
+    hosts.manual(),
+    Promise.all(Object.values(plan.clusters).map((settings) => hosts.cluster(settings))),
+  ]);
+  const setups = new Map([
+    ['manual', manual.containers],
+    ['host to host', manual.hosts],
+  ]);
+  for (const [index, name] of Object.keys(plan.clusters).entries()) {
+    const cluster = clusters[index];
+    if (!cluster) progress(`${name} is left out: this kernel cannot run the fast path`);
+    else if (cluster.named === undefined) setups.set(name, cluster.containers);
+    else setups.set(name, cluster.named).set(`default network beside ${name}`, cluster.containers);
+  }
+  const [names, pairs] = [[...setups.keys()], [...setups.values()]];
+  const costs = await measurePacketCost(pairs, plan.rounds);
+  const streams = plan.iperfRounds > 0 && (await hasIperf()) ? await iperfCosts(pairs, plan.iperfRounds) : [];
+  return costs.map((cost, index) => {
+    const iperf3 = streams[index];
+    return { path, setup: names[index] ?? '', ...cost, ...(iperf3 && { iperf3 }) };
+  });
+}
+
+interface IperfReport {
+  readonly end: {
+    readonly sum_received: { readonly bytes: number; readonly seconds: number };
+    readonly cpu_utilization_percent: { readonly host_total: number; readonly remote_total: number };
+  };
+}
+
+async function iperfCosts(pairs: readonly Pair[], rounds: number): Promise<readonly Relative[]> {
+  await Promise.all(pairs.map(({ server }) => serveIperf(server)));
+  return inTurns(pairs, rounds, async ({ client, server }) => {
+    // On one core, so that the cost does not depend on where the scheduler puts the two processes.
+    const options = ['--bytes', '100M', '--affinity', '0,0', '--json'];
+    const { end }: IperfReport = JSON.parse(
+      await client.run(['iperf3', '--client', server.address, ...options]),
+    );
+    const { host_total, remote_total } = end.cpu_utilization_percent;
+    const cpuMs = ((host_total + remote_total) / 100) * end.sum_received.seconds * 1_000;
+    return cpuMs / (end.sum_received.bytes / 1e9);
+  });
+}
+
+/** The rows as a table in Markdown. Brackets give the speed relative to routes made by hand. */
+export function packetTable(rows: readonly PacketRow[]): string {
+  if (rows.length === 0) return '';
+  const cell = (figure: Relative | undefined): string =>
+    figure === undefined ? '' : `${figure.cost.toFixed(1)} (${figure.speed.toFixed(3)})`;
+  const lines = [
+    ['path', 'setup', 'round trip, µs', '60 kB of a stream, µs', 'new connection, µs', 'iperf3, ms/GB'],
+    Array.from({ length: 6 }, () => '---'),
+    ...rows.map(({ path, setup, roundTrip, stream, connection, iperf3 }) => [
+      ...[path, setup],
+      ...[roundTrip, stream, connection, iperf3].map(cell),
+    ]),
+  ];
+  return `${lines.map((cells) => `| ${cells.join(' | ')} |\n`).join('')}\n`;
+}
