@@ -76,7 +76,7 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
     hint: null,
     help: 'let established TCP connections between containers skip the firewall',
   },
-  { name: 'relay', hint: null, help: 'relay between hosts behind NAT (default true; --no-relay refuses)' },
+  { name: 'relay', hint: null, help: 'relay traffic between hosts behind NAT (default true)' },
   { name: 'adopt-flannel', hint: null, help: "take over flannel's devices and routes on this host" },
 ];
 

@@ -15,6 +15,8 @@ const reference = ['commands.md', 'agent-options.md']
 const calls = flattenTree(COMMANDS);
 const optionsOf = (options: readonly { readonly name: string }[]): readonly string[] =>
   options.map(({ name }) => `--${name}`);
+/** Every switch has a negation, which the help does not list. */
+const withoutNegation = (option: string): string => option.replace(/^--no-/, '--');
 const everywhere = [...optionsOf(COMMANDS.options), '--help', '--version'];
 
 test('every command is in the command reference', () => {
@@ -28,7 +30,7 @@ test('every option is in the command reference, and no other', () => {
   const options = [...everywhere, ...calls.flatMap((call) => optionsOf(call.options))];
   const written = new Set([...reference.matchAll(/--[a-z][a-z0-9-]+/g)].map(([option]) => option));
   expect(options.filter((option) => option !== '--version' && !written.has(option))).toEqual([]);
-  expect([...written].filter((option) => !options.includes(option))).toEqual([]);
+  expect([...written].filter((option) => !options.includes(withoutNegation(option)))).toEqual([]);
 });
 
 /** Whether the command and the options of a line exist. Arguments and values are not checked. */
@@ -42,7 +44,7 @@ function canBeTyped(line: string): boolean {
   const known = [...everywhere, ...optionsOf(call.options)];
   return words
     .filter((word) => word.startsWith('--'))
-    .every((word) => known.includes(word.replace(/=.*|[^a-z0-9]+$/s, '')));
+    .every((word) => known.includes(withoutNegation(word.replace(/=.*|[^a-z0-9]+$/s, ''))));
 }
 
 function filesBelow(directory: string, ending: string): readonly string[] {

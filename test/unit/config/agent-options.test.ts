@@ -77,6 +77,7 @@ it('every agent option is parsed', () => {
     'subnet-lease-renew-margin': ['1439'],
     'adopt-flannel': ['true'],
     'fast-path': ['true'],
+    relay: ['false'],
   };
   expect(Object.keys(given).sort()).toEqual([...AGENT_OPTION_NAMES].sort());
   expect(options(given)).toEqual({
@@ -99,6 +100,7 @@ it('every agent option is parsed', () => {
     subnetLeaseRenewMarginMs: 86_340_000,
     adoptFlannel: true,
     fastPath: true,
+    relay: false,
   });
 });
 
