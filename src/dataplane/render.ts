@@ -49,6 +49,7 @@ import { containerMtu } from './mtu.ts';
 import { holdersOf, peerSlices } from './networks/peer-slices.ts';
 import type { PlacedNetwork } from './networks/placement.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
+import { firewallRelay } from './tunnels/relay-address.ts';
 import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
 import { tunnelOf } from './tunnels/tunnel-of.ts';
 
@@ -316,6 +317,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
   const bridge = bridges.get(subnet);
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
+  const relay = firewallRelay(leases, own, family);
   return {
     network: subnetRange(config, family)?.network ?? subnet,
     subnet,
@@ -331,6 +333,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
         : [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp),
     }),
     ...(family === 4 && named && leases.networks && { named: firewallNetworks(state, named, tunnel) }),
+    ...(relay !== null && { relay }),
   };
 }
 

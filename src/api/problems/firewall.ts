@@ -121,6 +121,16 @@ export const FIREWALL_PROBLEMS = {
     fix: ({ kernelMin }) =>
       `Use Linux ${kernelMin} or later with the module nft_flow_offload, or start the agent with --fast-path=false.`,
   }),
+  'relay-rules-failed': define({
+    title: 'Relay rules cannot be installed',
+    severity: 'warning',
+    check: 'D23',
+    explainedBy: ['no-nftables', 'firewall-tool-missing'],
+    examples: [{ reason: 'nft rejected the table.' }],
+    text: ({ reason }) => `This host cannot relay traffic between hosts behind NAT: ${reason}`,
+    fix: () =>
+      'Use a kernel with conntrack zones (CONFIG_NF_CONNTRACK_ZONES), or restart the agent with --no-relay.',
+  }),
   'traffic-not-counted': define({
     title: 'Traffic to other hosts is not counted',
     severity: 'warning',

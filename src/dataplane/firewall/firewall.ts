@@ -21,6 +21,8 @@ export interface Firewall {
    * restart from zero at any time, and with the fast path some packets count twice.
    */
   carried(): ReadonlyMap<Cidr, bigint> | null;
+  /** The bytes that this host has relayed since its relay rules were written; null if it has none. */
+  relayedBytes(): number | null;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
   /** Removes our rules and restores the settings that we changed, except those that containers still rely on. */

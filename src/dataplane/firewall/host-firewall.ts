@@ -40,7 +40,7 @@ import {
   writeObserved,
 } from './drivers/observed-file.ts';
 import { readRuleset } from './drivers/read-ruleset.ts';
-import { readCarried } from './drivers/traffic-counters.ts';
+import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
 import type { Firewall, FirewallRemains } from './firewall.ts';
 import { foreignDrop } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
@@ -162,6 +162,10 @@ export class HostFirewall implements Firewall {
   carried(): ReadonlyMap<Cidr, bigint> | null {
     if (this.#counters === null || !this.#config?.counted.length) return null;
     return readCarried(this.#counters, this.#config);
+  }
+
+  relayedBytes(): number | null {
+    return this.#counters && this.#config && readRelayedBytes(this.#counters, this.#config);
   }
 
   onChange(listener: () => void): () => void {

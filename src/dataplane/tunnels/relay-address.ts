@@ -5,8 +5,9 @@
 import { type Lease, type LeaseSnapshot, leaseKey } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrBase, cidrSize } from '../../lib/net/cidr.ts';
-import { compareIp, type Ip, ipFamily, ipToBigInt } from '../../lib/net/ip.ts';
+import { compareIp, type Family, type Ip, ipFamily, ipToBigInt } from '../../lib/net/ip.ts';
 import type { WireguardPeer } from '../../linux/desired-state.ts';
+import type { FirewallRelay } from '../firewall/rules/config.ts';
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
 type Endpoint = NonNullable<WireguardPeer['endpoint']>;
@@ -72,6 +73,18 @@ export function relayAddresses(snapshot: Snapshot): RelayAddresses {
     endpoint: (relay, target) => ({ ip: relayBase(relay), port: port(target) }),
     relayOf: ({ ip }) => byBase.get(ip) ?? null,
   };
+}
+
+/** What the firewall has to know of relays; null if the cluster uses none, or none in this address family. */
+export function firewallRelay(snapshot: Snapshot, own: Lease, family: Family): FirewallRelay | null {
+  const listenPort = snapshot.config.WireGuard?.ListenPort;
+  const isInFamily = (lease: Lease): boolean => ipFamily(relayBase(lease)) === family;
+  if (listenPort === undefined || !isInFamily(own) || !usesRelays(snapshot)) return null;
+  const { port } = relayAddresses(snapshot);
+  const peers = snapshot.peers
+    .filter(isInFamily)
+    .map((peer) => ({ base: relayBase(peer), port: port(peer) }));
+  return { listenPort, peers, isOffered: own.attributes.noRelay !== true };
 }
 
 /**

@@ -15,7 +15,7 @@ export interface Listing {
   readonly elements: ReadonlyMap<string, readonly string[]>;
 }
 
-const SET_WITH_ELEMENTS = /^(\tset (\S+) \{\n(?:\t\t.*\n)*?)\t\telements = \{ ([\s\S]*?) \}\n/gm;
+const SET_WITH_ELEMENTS = /^(\t(?:set|map) (\S+) \{\n(?:\t\t.*\n)*?)\t\telements = \{ ([\s\S]*?) \}\n/gm;
 
 /** Parses the listing of the table that `table` describes. */
 export function parseListing(text: string, table: Table): Listing {

@@ -6,6 +6,7 @@ export const TABLE_NAMES = [
   'tsflannel-traffic',
   'tsflannel-names',
   'tsflannel-networks',
+  'tsflannel-relay',
   'tsflannel-fast',
   'tsflannel-fast6',
 ] as const;
@@ -23,7 +24,10 @@ export interface Table {
 
 export interface NamedSet {
   readonly name: string;
-  /** The lines that declare the set, such as `type ipv4_addr` or `typeof @th,160,32`, `size 64`, `flags interval`. */
+  /**
+   * The lines that declare the set, such as `type ipv4_addr` or `typeof @th,160,32`, `size 64`, `flags interval`.
+   * A type such as `inet_service : ipv4_addr` makes it a map.
+   */
   readonly declaration: readonly string[];
   /**
    * One entry for each element. A set with the flag `dynamic` or `timeout` changes by itself: it starts with these elements

@@ -81,7 +81,8 @@ export function tableText(name: string, { family, flowtables = [], sets, chains 
     ),
     ...sets.map(({ name, declaration, elements }) => {
       const content = elements.length === 0 ? [] : [`elements = { ${[...new Set(elements)].join(', ')} }`];
-      return block(`set ${name}`, [...declaration, ...content]);
+      const keyword = declaration.some((line) => line.includes(' : ')) ? 'map' : 'set';
+      return block(`${keyword} ${name}`, [...declaration, ...content]);
     }),
     ...chains.map(({ name, base, rules }) =>
       base ? baseChain(name, base.type, base.hook, base.priority, rules) : block(`chain ${name}`, rules),

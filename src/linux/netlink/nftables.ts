@@ -28,7 +28,8 @@ const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
 const NFTA_SET_ELEM = { key: 1, expression: 7 } as const;
 const NFTA_DATA_VALUE = 1;
 const NFTA_EXPR_DATA = 2;
-const NFTA_COUNTER_PACKETS = 2;
+const NFTA_COUNTER = { bytes: 1, packets: 2 } as const;
+type CounterUnit = keyof typeof NFTA_COUNTER;
 const ATTRIBUTE_HEADER_BYTES = 4;
 const ASK_STATE = 'query the ruleset generation';
 const READ_COUNTERS = 'read the counters of a set';
@@ -98,8 +99,13 @@ export class NftablesCounters {
     return new NftablesCounters();
   }
 
-  /** The number of packets for each element; null if there is no such set, or the kernel gives no usable answer. */
-  read(family: Family | 'netdev', table: string, set: string): ReadonlyMap<Ip, bigint> | null {
+  /** The count of each element; null if there is no such set, or the kernel gives no usable answer. */
+  read(
+    family: Family | 'netdev',
+    table: string,
+    set: string,
+    unit: CounterUnit = 'packets',
+  ): ReadonlyMap<Ip, bigint> | null {
     const write = (writer: MessageWriter): void => {
       writer.u8x4(NFPROTO[family], 0, 0, 0);
       writer.attributeText(NFTA_SET_ELEM_LIST.table, table);
@@ -112,7 +118,7 @@ export class NftablesCounters {
         for (const { type, data } of messages) {
           if (type === NLMSG.error) return null;
           if (type === NLMSG.done) return found;
-          if (type === NFT_MSG.newSetElem) readElements(data, found);
+          if (type === NFT_MSG.newSetElem) readElements(data, unit, found);
         }
     } catch {
       this.#socket.discard();
@@ -125,14 +131,14 @@ export class NftablesCounters {
   }
 }
 
-function readElements(data: Buffer, found: Map<Ip, bigint>): void {
+function readElements(data: Buffer, unit: CounterUnit, found: Map<Ip, bigint>): void {
   const elements = attributes(data, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST.elements);
   if (elements === undefined) return;
   for (let at = 0; at < elements.length; at = align(attributeEnd(elements, at))) {
     const key = nested(elements, at, [NFTA_SET_ELEM.key, NFTA_DATA_VALUE]);
-    const packets = nested(elements, at, [NFTA_SET_ELEM.expression, NFTA_EXPR_DATA, NFTA_COUNTER_PACKETS]);
-    if ((key?.length === 4 || key?.length === 16) && packets?.length === 8)
-      found.set(ipFromBytes(key), packets.readBigUInt64BE());
+    const count = nested(elements, at, [NFTA_SET_ELEM.expression, NFTA_EXPR_DATA, NFTA_COUNTER[unit]]);
+    if ((key?.length === 4 || key?.length === 16) && count?.length === 8)
+      found.set(ipFromBytes(key), count.readBigUInt64BE());
   }
 }
 

@@ -27,6 +27,7 @@ const firewall: Firewall = {
   removeFastPath: async () => undefined,
   apply: async () => false,
   carried: () => null,
+  relayedBytes: () => null,
   remove: async () => NOTHING_REMAINS,
 };
 

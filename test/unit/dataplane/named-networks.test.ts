@@ -52,6 +52,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => false)
       check: async () => undefined,
       removeFastPath: async () => undefined,
       carried: () => null,
+      relayedBytes: () => null,
       remove: async () => ({ forwards: [], openBridges: [], hasPolicy: false }),
     },
     agent: resolved.options,

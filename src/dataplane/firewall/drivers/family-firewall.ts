@@ -41,6 +41,7 @@ import {
 import { rawChainRules } from '../rules/iptables-raw.ts';
 import type { KernelRules } from '../rules/kernel-rules.ts';
 import { mainTable } from '../rules/main-table.ts';
+import { RELAY_TABLE, relayTables } from '../rules/relay-table.ts';
 import { routingRules } from '../rules/routing-filter.ts';
 import { TRAFFIC_TABLE, trafficTables } from '../rules/traffic-table.ts';
 import { openedByPolicy } from './firewalld.ts';
@@ -79,6 +80,7 @@ export class FamilyFirewall {
   readonly #nftables: NftTables;
   readonly #main: TableClaim;
   readonly #traffic: TableClaim;
+  readonly #relay: TableClaim;
   readonly #iptables: Iptables;
 
   constructor(exec: Exec, tables: NftTables, family: Family, watch: RulesetWatch | null) {
@@ -87,6 +89,7 @@ export class FamilyFirewall {
     this.#nftables = tables;
     this.#main = tables.claim(NFT_TABLE, [FAMILY_WORDS[family].ip]);
     this.#traffic = tables.claim(TRAFFIC_TABLE, [FAMILY_WORDS[family].ip]);
+    this.#relay = tables.claim(RELAY_TABLE, [FAMILY_WORDS[family].ip]);
     this.#iptables = new Iptables(exec, family, watch);
   }
 
@@ -130,8 +133,12 @@ export class FamilyFirewall {
       observed.baseline &&
       routingRules(routingZones(host.interfaces, present.tables, observed.baseline, dockerBridges));
     const iptables = await this.#iptables.apply(present.tables, { rules, raw, routing }, memory);
-    const counters = await this.#count(trafficTables(config, family));
-    return { wrote: nft || iptables || counters.wrote, problems: [...problems, ...counters.problems] };
+    const relay = await setOrReport(this.#relay, relayTables(family), 'relay-rules-failed');
+    const counters = await setOrReport(this.#traffic, trafficTables(config, family), 'traffic-not-counted');
+    return {
+      wrote: nft || iptables || relay.wrote || counters.wrote,
+      problems: [...problems, ...relay.problems, ...counters.problems],
+    };
   }
 
   /**
@@ -147,6 +154,7 @@ export class FamilyFirewall {
     const openBridges = bridgesLeftOpen(present);
     const restriction = restrictionThatStays(interfaces, observed, present);
     const wrote = [
+      await setOrThrow(this.#relay, []),
       await this.#iptables.remove(present.tables, found, restriction),
       await setOrThrow(this.#main, ingressFilterTables(this.#family, openBridges)),
       await setOrThrow(this.#traffic, []),
@@ -157,14 +165,18 @@ export class FamilyFirewall {
       found: foundAfterRemoval(present.tables.filter, found, restriction),
     };
   }
+}
 
-  /** Applies the traffic table. A failure blocks nothing else: counters only affect how soon a dead path is noticed. */
-  async #count(wanted: readonly Table[]): Promise<FamilyApplied> {
-    const wrote = await this.#traffic.set(wanted);
-    const { error } = this.#traffic;
-    if (error !== null && !(error instanceof TsflannelError)) throw error;
-    return { wrote, problems: error === null ? [] : [notCounted(error)] };
-  }
+/** Applies a table that this host's containers can do without, so a failure is reported and blocks nothing else. */
+async function setOrReport(
+  claim: TableClaim,
+  wanted: readonly Table[],
+  code: 'relay-rules-failed' | 'traffic-not-counted',
+): Promise<FamilyApplied> {
+  const wrote = await claim.set(wanted);
+  const { error } = claim;
+  if (error !== null && !(error instanceof TsflannelError)) throw error;
+  return { wrote, problems: error === null ? [] : [problem(code, { reason: error.refusal.text })] };
 }
 
 /** Brings the observations of this host up to date. */
@@ -200,8 +212,4 @@ function restrictionThatStays(
   return jumpsToDocker(tables.filter) && servesDockerAlone(zones, tables, baseline)
     ? 'policy'
     : routingRules(zones);
-}
-
-function notCounted({ refusal }: TsflannelError): Problem {
-  return problem('traffic-not-counted', { reason: refusal.text });
 }

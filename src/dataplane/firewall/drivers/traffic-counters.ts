@@ -1,12 +1,13 @@
-/** Reads how many packets were sent to each peer, from the counters of the traffic table and of the fast path. */
+/** Reads the kernel's counters: the packets that were sent to each peer, and the bytes that were relayed. */
 
 import { type Cidr, cidrFamily, cidrOf } from '../../../lib/net/cidr.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import { prefixLengths } from '../../../linux/firewall/nft-text.ts';
 import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
-import type { FirewallConfig } from '../rules/config.ts';
+import { type FirewallConfig, familyOf } from '../rules/config.ts';
 import { FAST_PATH_TABLE } from '../rules/fast-path-tables.ts';
 import { slotCounters } from '../rules/isolation-sets.ts';
+import { RELAY_TABLE, RELAYED_SET } from '../rules/relay-table.ts';
 import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
 
 /** Reads the packet counts of all subnets. Returns null if a set does not exist yet, or another program has flushed it. */
@@ -32,4 +33,12 @@ export function readCarried(
       carried.set(subnet, (carried.get(subnet) ?? 0n) + (packets.get(key) ?? 0n));
   }
   return carried;
+}
+
+/** Reads how many bytes this host has relayed. Returns null if it does not relay. */
+export function readRelayedBytes(counters: NftablesCounters, { families }: FirewallConfig): number | null {
+  const family = families.find(({ relay }) => relay?.isOffered);
+  const bytes =
+    family && counters.read(familyOf(family), RELAY_TABLE, RELAYED_SET, 'bytes')?.get(family.base);
+  return bytes === undefined ? null : Number(bytes);
 }

@@ -26,6 +26,17 @@ export interface FirewallFamily {
   readonly clearTextPeers?: readonly Ip[];
   /** The named networks. Left out in IPv6, and in a cluster that has none. */
   readonly named?: FirewallNetworks;
+  /** Left out in a cluster that uses no relays, and in the family that relays do not use. */
+  readonly relay?: FirewallRelay;
+}
+
+export interface FirewallRelay {
+  /** WireGuard's UDP port. */
+  readonly listenPort: number;
+  /** The base address and the relay port of each peer. */
+  readonly peers: readonly { readonly base: Ip; readonly port: number }[];
+  /** Whether this host relays for others. If not, it still sends through relays. */
+  readonly isOffered: boolean;
 }
 
 export interface FirewallNetworks {

@@ -74,6 +74,7 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
       `-m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst ${subnet} -j ACCEPT`,
       `-d ${subnet} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
     ]),
+    ...relayedPackets(family),
     ...new Set(
       subnets.flatMap((subnet) =>
         former.flatMap((other) => [
@@ -94,6 +95,13 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
       memberAddresses(family).map((member) => `-s ${hostCidr(member)} -d ${subnet} -j ACCEPT`),
     ),
   ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
+}
+
+/** Accepts the WireGuard packets that the relay table has readdressed. */
+function relayedPackets({ relay, base }: FirewallFamily): readonly string[] {
+  if (relay?.isOffered !== true) return [];
+  const ports = `--sport ${relay.listenPort} --dport ${relay.listenPort}`;
+  return [`-p udp -m udp ${ports} -m conntrack --ctstate DNAT --ctorigdst ${base} -j ACCEPT`];
 }
 
 /** Whether Docker has its chains in this table, which means that it accepts its containers' outgoing packets here. */

@@ -22,6 +22,7 @@ const PASS = [
   'iptables-legacy-save',
   'nft --stateless',
   'nft --stateless',
+  'nft --stateless',
 ];
 
 let foundFile: string;
@@ -241,11 +242,11 @@ describe('removing the host firewall', () => {
     expect(host.takeLog()).toEqual([
       ...ISOLATION,
       ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save'],
-      ...[`${FORWARDING}=0`, 'iptables-restore --noflush'],
+      ...[`${FORWARDING}=0`, 'nft --stateless', 'iptables-restore --noflush'],
       // Our table goes; those for the fast path, counts and names were never there, and IPv6 has none of them.
       ...['nft --stateless', 'nft -f', 'nft --stateless'],
       ...['ip6tables-save', 'nft --stateless', 'ip6tables-legacy-save'],
-      ...['nft --stateless', 'nft --stateless'],
+      ...['nft --stateless', 'nft --stateless', 'nft --stateless'],
     ]);
     expect([host.filter, host.nft]).toEqual([before, null]);
     expect(() => readFileSync(foundFile)).toThrow('ENOENT');

@@ -1,0 +1,84 @@
+/**
+ * The nftables table that relays WireGuard packets between two other hosts, and lets this host send through relays.
+ * docs/internals/firewall.md explains it, and tunnels/relay-address.ts its addresses. Pure.
+ *
+ * It uses connection tracking, and no stateless rewriting, because firewalld and most hand-written firewalls forward
+ * what has destination NAT. An entry holds nothing that the rules do not say, so a packet of either side recreates it.
+ */
+import { type Chain, filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { type FirewallFamily, type FirewallRelay, familyOf } from './config.ts';
+
+export const RELAY_TABLE = 'tsflannel-relay';
+/** The set whose only element, this host's base address, counts the relayed packets. */
+export const RELAYED_SET = 'relayed';
+
+/**
+ * The conntrack zone of relayed packets. A packet that arrives before the rules exist leaves an entry without NAT, which
+ * WireGuard would keep alive for ever; and an entry with NAT would outlive the rules. Neither matches across zones.
+ */
+const ZONE = 6473;
+
+/** The table of a host; none in a cluster that uses no relays. */
+export function relayTables(family: FirewallFamily): readonly Table[] {
+  const { relay, base } = family;
+  if (relay === undefined) return [];
+  const { ip, type } = FAMILY_WORDS[familyOf(family)];
+  const { listenPort, peers, isOffered } = relay;
+  // The sets have no size, so that a host joins without replacing the table and resetting the counter.
+  const set = (name: string, declaration: string, element: (peer: Peer) => string) => ({
+    name,
+    declaration: [`type ${declaration}`],
+    elements: peers.map(element),
+  });
+  const toRelay = `udp sport ${listenPort} ${ip} daddr @peers udp dport @ports`;
+  const toThisRelay = `udp sport ${listenPort} ${ip} daddr ${base} udp dport @ports ${ip} saddr @peers`;
+  const sets = [
+    set('peers', type, (peer) => peer.base),
+    set('ports', 'inet_service', ({ port }) => `${port}`),
+  ];
+  const chains = [
+    // Runs after the main table has checked the source, and before connection tracking.
+    filterChain('prerouting', 'prerouting', 'raw', [
+      // A forwarded packet is not WireGuard's, whatever source it claims.
+      `${toRelay} drop`,
+      ...(isOffered ? [`${toThisRelay} ${ip} daddr @${RELAYED_SET} ct zone set ${ZONE}`] : []),
+    ]),
+    // A direct route has no preferred source, so WireGuard would send from the address of the interface.
+    filterChain('output', 'output', 'raw', [`${toRelay} ${ip} saddr set ${base}`]),
+    // Masquerading may give any packet the base address and WireGuard's port.
+    filterChain('masqueraded', 'postrouting', 'srcnat + 1', [`${toRelay} ct status snat drop`]),
+  ];
+  if (!isOffered) return [{ family: ip, sets, chains }];
+  const relaySets = [
+    { name: RELAYED_SET, declaration: [`type ${type}`, 'counter'], elements: [`${base} counter`] },
+    set('peer-by-port', `inet_service : ${type}`, (peer) => `${peer.port} : ${peer.base}`),
+    set('port-by-peer', `${type} : inet_service`, (peer) => `${peer.base} : ${peer.port}`),
+  ];
+  return [{ family: ip, sets: [...sets, ...relaySets], chains: [...chains, ...natChains(family, relay)] }];
+}
+
+type Peer = FirewallRelay['peers'][number];
+
+/**
+ * Turns `A:listenPort -> R:port(B)` into `R:port(A) -> B:listenPort`. The reverse of that is what the rules would do to
+ * B's packets, so both sides may start at once. The chains come before Docker's and the main table's, because the first
+ * NAT rule that matches decides.
+ */
+function natChains(family: FirewallFamily, { listenPort }: FirewallRelay): readonly Chain[] {
+  const { ip } = FAMILY_WORDS[familyOf(family)];
+  const base = ip === 'ip' ? family.base : `[${family.base}]`;
+  const relayed = `udp sport ${listenPort} ct zone ${ZONE} ${ip} saddr @peers`;
+  return [
+    {
+      name: 'destination',
+      base: { type: 'nat', hook: 'prerouting', priority: 'dstnat - 2' },
+      rules: [`${relayed} dnat to udp dport map @peer-by-port:${listenPort}`],
+    },
+    {
+      name: 'source',
+      base: { type: 'nat', hook: 'postrouting', priority: 'srcnat - 2' },
+      rules: [`${relayed} snat to ${base}:${ip} saddr map @port-by-peer`],
+    },
+  ];
+}
