@@ -77,8 +77,10 @@ const raftStatus = looseObject({
   leader: nullable(nodeRef),
   voters: nullable(number),
   learners: nullable(number),
-  /** How many voters may fail while a majority remains. */
+  /** How many more voters may fail while a majority remains whose voters are all connected to each other. */
   failureTolerance: nullable(number),
+  /** Learners that would be promoted if the voters could connect to them. Left out if there are none. */
+  ineligible: optional(array(nodeRef)),
 });
 export type RaftStatus = ReturnType<typeof raftStatus>;
 

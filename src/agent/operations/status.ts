@@ -27,6 +27,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import { programVersion } from '../../lib/version.ts';
 import { networkStatuses } from './network-queries.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from './operation.ts';
+import { votingState } from './voting.ts';
 
 /** The pause between two checks of the condition of `status --wait`. */
 const POLL_MS = 20;
@@ -43,11 +44,12 @@ export async function examinedStatus(agent: RunningAgent): Promise<Status> {
   const dead = (dataPlane.snapshot?.peers ?? []).flatMap(
     (lease) => deadSubnet(dataPlane, detailed, lease) ?? [],
   );
-  if (dead.length > 0) {
-    const signal = deadline(EXAMINATION_WAIT_MS);
-    await Promise.all(dead.slice(0, EXAMINED_MAX).map((each) => outages.examine(each, signal)));
-  }
-  return buildStatus(agentState(agent));
+  const signal = deadline(EXAMINATION_WAIT_MS);
+  const [voting] = await Promise.all([
+    votingState(agent.replica),
+    ...dead.slice(0, EXAMINED_MAX).map((each) => outages.examine(each, signal)),
+  ]);
+  return buildStatus({ ...agentState(agent), voting });
 }
 
 export function agentState(agent: RunningAgent): AgentState {
@@ -235,7 +237,8 @@ export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: A
     // Docker waits for the lease and then reads subnet.env, so that file has to be there.
     const hasFile = target !== 'lease' || agent.dataPlane.subnetFileWritten;
     const isProven = target !== 'quorum' || (await provesQuorum(agent, signal));
-    if (hasFile && isProven && isReached(target, current)) return buildStatus(current);
+    if (hasFile && isProven && isReached(target, current))
+      return buildStatus({ ...current, voting: await votingState(agent.replica) });
     if (signal.aborted) throw new TsflannelError(notReached(agent, target));
     await delay(POLL_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
   }

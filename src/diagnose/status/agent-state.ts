@@ -21,6 +21,23 @@ export interface AgentRaftState {
   readonly staleMs: number;
 }
 
+/** What the voters report about their connections. */
+export interface VotingState {
+  readonly failureTolerance: number;
+  /** The names of each pair of running voters without a session. */
+  readonly disconnected: readonly (readonly string[])[];
+  readonly blocked?: readonly BlockedHost[];
+}
+
+/** A host that is unfit to vote, because the hosts in `from` cannot connect to it. */
+export interface BlockedHost extends NodeRef {
+  readonly address: string;
+  readonly port: number;
+  /** `requested`: a learner that a user wants to vote. */
+  readonly role: 'voter' | 'requested' | 'learner';
+  readonly from: readonly string[];
+}
+
 export interface AgentPeerState extends PeerStatus {
   /** Whether the peer can be reached without a tunnel: it is on our L2, the configuration allows that, and probes pass. */
   readonly directPossible: boolean;
@@ -39,6 +56,8 @@ export interface AgentState
   readonly clusterId: string | null;
   /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
   readonly raft: AgentRaftState | null;
+  /** Left out if the voters were not asked. */
+  readonly voting?: VotingState | undefined;
   /** The MTU of this host's interface. */
   readonly linkMtu: number | null;
   /** Whether container traffic crosses public addresses without encryption, and the user has not accepted that. */

@@ -14,7 +14,7 @@ import {
 import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { DISPLACED } from '../../cluster/state/lease-commands.ts';
 import { peerProblems } from '../peers/problems.ts';
-import type { AgentRaftState, AgentState } from './agent-state.ts';
+import type { AgentRaftState, AgentState, VotingState } from './agent-state.ts';
 
 export type WaitTarget = (typeof WAIT_TARGETS)[number];
 
@@ -27,7 +27,7 @@ export function buildStatus(agent: AgentState): Status {
     problems,
     cluster: { id: agent.clusterId },
     node: agent.node,
-    raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft),
+    raft: agent.raft === null ? NO_REPLICA : raftStatus(agent.raft, agent.voting),
     lease: agent.lease,
     routes: agent.routes,
     ...(agent.networks && { networks: agent.networks }),
@@ -60,10 +60,20 @@ const NO_REPLICA: RaftStatus = {
   failureTolerance: null,
 };
 
-function raftStatus(raft: AgentRaftState): RaftStatus {
+function raftStatus(raft: AgentRaftState, voting: VotingState | undefined): RaftStatus {
   const { role, term, commitIndex, appliedIndex, leader, voters, learners } = raft;
-  const failureTolerance = Math.max(0, Math.ceil(voters / 2) - 1);
-  return { role, term, commitIndex, appliedIndex, leader, voters, learners, failureTolerance };
+  const ineligible = (voting?.blocked ?? []).filter((host) => host.role !== 'voter');
+  return {
+    role,
+    term,
+    commitIndex,
+    appliedIndex,
+    leader,
+    voters,
+    learners,
+    failureTolerance: voting?.failureTolerance ?? null,
+    ...(ineligible.length > 0 && { ineligible: ineligible.map(({ id, name }) => ({ id, name })) }),
+  };
 }
 
 /** The health of the agent and all its problems: those that its parts report, and those that follow from its state. */

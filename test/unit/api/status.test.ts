@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
-import { healthy, raft } from '../diagnose/status/samples.ts';
+import { healthy } from '../diagnose/status/samples.ts';
 
 test('the status document has the documented fields and values', () => {
   expect(buildStatus(healthy)).toEqual({
@@ -44,10 +44,4 @@ test('unknown values in the status document are null', () => {
   const { raft, lease, cluster } = buildStatus({ ...healthy, raft: null, lease: null, clusterId: null });
   expect(new Set(Object.values(raft))).toEqual(new Set([null]));
   expect({ lease, cluster }).toEqual({ lease: null, cluster: { id: null } });
-});
-
-test('failure tolerance is the number of voters that can fail while a majority remains', () => {
-  const tolerance = (voters: number) =>
-    buildStatus({ ...healthy, raft: { ...raft, voters } }).raft.failureTolerance;
-  expect([0, 1, 2, 3, 4, 5, 7].map(tolerance)).toEqual([0, 0, 0, 1, 1, 2, 3]);
 });

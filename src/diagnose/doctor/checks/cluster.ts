@@ -12,8 +12,10 @@ import { NO_AGENT, NO_CLUSTER, type Verdict } from './verdict.ts';
 const CLOCK_MS_MAX = 30_000;
 /** Warn if a certificate has no more than this share of its lifetime left. Renewal normally happens long before. */
 const CERTIFICATE_LEFT_MIN = 0.1;
-/** In a cluster with at least this many hosts, `doctor` warns if only one of them is a voter. */
+/** In a cluster with at least this many hosts that can vote, `doctor` warns if only one of them is a voter. */
 const MEMBERS_FOR_VOTERS = 3;
+/** Connected agents exchange a message at least this often. */
+const CONNECTED_MS = 10_000;
 
 export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   if (contacts.length === 0) return { skipped: 'no other host is known' };
@@ -21,8 +23,21 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   const isUp = ({ nodeId }: Contact): boolean =>
     peers.some(({ id, path }) => id === nodeId && isPathUp(path));
   return contacts
-    .filter(({ outcome }) => outcome !== 'answered')
+    .filter((contact) => contact.outcome !== 'answered' && !mayDialOutOnly(contact, agent))
     .map((contact) => unreached(contact, isUp(contact)));
+}
+
+/**
+ * True for a learner that need not accept this host's connections, as behind NAT: it has connected to this voter by
+ * itself, or this host is a learner too. A refused connection still counts, because it usually means a stopped agent.
+ */
+function mayDialOutOnly({ nodeId, outcome }: Contact, agent: HostRecord['agent']): boolean {
+  if (agent.state !== 'running' || outcome === 'refused') return false;
+  const member = agent.members?.find(({ id }) => id === nodeId);
+  if (member?.role !== 'learner') return false;
+  return (
+    agent.status.raft.role === 'learner' || (member.lastContactMs ?? Number.POSITIVE_INFINITY) < CONNECTED_MS
+  );
 }
 
 /** The problem for an agent that does not respond. `isUp`: its host answers probes, so only the port is closed. */
@@ -48,12 +63,13 @@ export function evaluateClock({ contacts, membership, takenAt }: HostRecord): Ve
 
 export function evaluateVoters({ agent }: HostRecord): Verdict {
   if (agent.state !== 'running') return NO_AGENT;
-  const { voters } = agent.status.raft;
+  const { voters, ineligible = [] } = agent.status.raft;
   if (voters === null || agent.members === null)
     return { skipped: 'the Raft replica of this host is not running' };
   const hosts = agent.members.length;
   if (voters % 2 === 0) return [problem('voters-even', { voters })];
-  if (voters === 1 && hosts >= MEMBERS_FOR_VOTERS) return [problem('voter-alone', { hosts })];
+  if (voters === 1 && hosts - ineligible.length >= MEMBERS_FOR_VOTERS)
+    return [problem('voter-alone', { hosts })];
   return [];
 }
 

@@ -50,6 +50,7 @@ export const healthy: AgentState = {
   clusterId: 'c1',
   node: { id: 'a'.repeat(32), name: 'host-a', publicIp: toIp('10.0.0.11'), publicIpv6: null, iface: 'eth0' },
   raft,
+  voting: { failureTolerance: 1, disconnected: [], blocked: [] },
   lease: {
     subnet: toCidr('10.5.42.0/24'),
     ipv6Subnet: null,
