@@ -193,6 +193,17 @@ describe.each<Family>([4, 6])('IPv%i', (family) => {
     expect(await send(socket, R, 'foreign').finally(() => socket.close())).toMatchObject({ code: 'EPERM' });
   });
 
+  test('a host does not relay to a peer that it reaches through a relay itself', async () => {
+    const wireguard = await bind(r, any, WIREGUARD);
+    const data = Uint8Array.of(4, 0, 0, 0);
+    await new Promise((resolve) => wireguard.send(data, portOf(B), inSubnet(A), resolve));
+    const received = next(socketB);
+    await send(socketA, B, 'looping');
+    await new Promise((resolve) => wireguard.send('later', WIREGUARD, inSubnet(B), resolve));
+    wireguard.close();
+    expect((await received).text).toBe('later');
+  });
+
   test('removing the rules ends relaying at once', async () => {
     await relay.apply(configOf(R, false));
     expect(await endsAtRelay(socketA)).toBe(true);

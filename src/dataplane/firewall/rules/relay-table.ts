@@ -5,7 +5,12 @@
  * It uses connection tracking, and no stateless rewriting, because firewalld and most hand-written firewalls forward
  * what has destination NAT. An entry holds nothing that the rules do not say, so a packet of either side recreates it.
  */
-import { type Chain, filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import {
+  type Chain,
+  filterChain,
+  type NamedSet,
+  type Table,
+} from '../../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { type FirewallFamily, type FirewallRelay, familyOf } from './config.ts';
 
@@ -18,6 +23,19 @@ export const RELAYED_SET = 'relayed';
  * WireGuard would keep alive for ever; and an entry with NAT would outlive the rules. Neither matches across zones.
  */
 const ZONE = 6473;
+
+/** Matches WireGuard's data packets by their type. */
+const WIREGUARD_DATA = '@th,64,32 0x4000000';
+
+/**
+ * The ports of the peers that this host itself reaches through a relay. It does not relay to those. Otherwise two hosts
+ * that have lost a third could pass its packets to each other for ever, because each encapsulation renews the TTL.
+ */
+const INDIRECT: NamedSet = {
+  name: 'indirect',
+  declaration: ['type inet_service', 'size 4096', 'flags dynamic,timeout', 'timeout 2s'],
+  elements: [],
+};
 
 /** The table of a host; none in a cluster that uses no relays. */
 export function relayTables(family: FirewallFamily): readonly Table[] {
@@ -37,21 +55,29 @@ export function relayTables(family: FirewallFamily): readonly Table[] {
     set('peers', type, (peer) => peer.base),
     set('ports', 'inet_service', ({ port }) => `${port}`),
   ];
+  const ifOffered = (...rules: readonly string[]): readonly string[] => (isOffered ? rules : []);
   const chains = [
     // Runs after the main table has checked the source, and before connection tracking.
     filterChain('prerouting', 'prerouting', 'raw', [
       // A forwarded packet is not WireGuard's, whatever source it claims.
       `${toRelay} drop`,
-      ...(isOffered ? [`${toThisRelay} ${ip} daddr @${RELAYED_SET} ct zone set ${ZONE}`] : []),
+      ...ifOffered(
+        `${toThisRelay} udp dport @indirect drop`,
+        `${toThisRelay} ${ip} daddr @${RELAYED_SET} ct zone set ${ZONE}`,
+      ),
     ]),
-    // A direct route has no preferred source, so WireGuard would send from the address of the interface.
-    filterChain('output', 'output', 'raw', [`${toRelay} ${ip} saddr set ${base}`]),
+    filterChain('output', 'output', 'raw', [
+      // A direct route has no preferred source, so WireGuard would send from the address of the interface.
+      `${toRelay} ${ip} saddr set ${base}`,
+      ...ifOffered(`${toRelay} ${WIREGUARD_DATA} update @indirect { udp dport }`),
+    ]),
     // Masquerading may give any packet the base address and WireGuard's port.
     filterChain('masqueraded', 'postrouting', 'srcnat + 1', [`${toRelay} ct status snat drop`]),
   ];
   if (!isOffered) return [{ family: ip, sets, chains }];
   const relaySets = [
     { name: RELAYED_SET, declaration: [`type ${type}`, 'counter'], elements: [`${base} counter`] },
+    INDIRECT,
     set('peer-by-port', `inet_service : ${type}`, (peer) => `${peer.port} : ${peer.base}`),
     set('port-by-peer', `${type} : inet_service`, (peer) => `${peer.base} : ${peer.port}`),
   ];
