@@ -66,7 +66,7 @@ export class HostChecks {
     const { host, snapshot, devices } = dataPlane;
     if (host === null || snapshot === null || snapshot.own === null) return null;
     const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
-    return hostNeeds(snapshot.config, host.iface, needed, port);
+    return hostNeeds(snapshot, host.iface, needed, port);
   }
 
   /**

@@ -245,6 +245,8 @@ export const pingAnswer = looseObject({
   rttMs: nullable(number),
   /** The path that was selected when the ping ended. */
   path: oneOf(...PATH_STATES, 'local'),
+  /** The host that relays that path; left out if none does. */
+  relay: optional(string),
   mtu: nullable(number),
 });
 export type PingAnswer = ReturnType<typeof pingAnswer>;

@@ -140,6 +140,8 @@ const OWNERS = [
     ...nodeRefFields,
     ...leaseFields,
     publicIp: nullable(ip),
+    /** True if `publicIp` is that of a NAT router; left out otherwise. */
+    behindNat: optional(boolean),
     reserved: boolean,
   }),
 ];

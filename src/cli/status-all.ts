@@ -8,6 +8,7 @@ import { PATH_KINDS, pathStateText } from '../api/path-kinds.ts';
 import { problem } from '../api/problems/catalogue.ts';
 import type { SharedProblem } from '../api/problems/explain.ts';
 import { sharedProblems } from '../api/problems/explain.ts';
+import { pathInUse, relayInUse } from '../api/relayed.ts';
 import type { Health, PeerStatus } from '../api/status.ts';
 import { isPathUp } from '../api/status.ts';
 import type { Context } from './context.ts';
@@ -115,9 +116,11 @@ function subnetOf({ id, status }: Host, hosts: readonly Host[]): string | null {
 
 /** The number of peers by path state, such as `3 direct, 1 down`. */
 function pathsText(peers: readonly PeerStatus[]): string {
-  const kinds = [...PATH_KINDS, 'unproven', 'down'] as const;
+  const relayed = new Set(peers.filter(relayInUse).map(pathInUse).sort());
+  const states = peers.map(pathInUse);
+  const kinds = [...PATH_KINDS, ...relayed, 'unproven', 'down'];
   const parts = kinds.flatMap((kind) => {
-    const found = peers.filter(({ path }) => path === kind).length;
+    const found = states.filter((state) => state === kind).length;
     return found === 0 ? [] : [`${found} ${pathStateText(kind)}`];
   });
   return parts.join(', ') || '-';

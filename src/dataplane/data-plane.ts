@@ -222,6 +222,11 @@ export class DataPlane implements AsyncDisposable {
     ];
   }
 
+  /** The bytes that this host has relayed between others; null if it does not relay. */
+  get relayedBytes(): number | null {
+    return this.#options.firewall.relayedBytes();
+  }
+
   /** The VXLAN devices that this host should have. */
   get devices(): readonly VxlanDevice[] {
     return this.#desired.devices;

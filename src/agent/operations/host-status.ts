@@ -6,6 +6,7 @@
 
 import type { HostAnswer } from '../../api/answers.ts';
 import { PATH_KINDS } from '../../api/path-kinds.ts';
+import { relayInUse } from '../../api/relayed.ts';
 import type { PeerStatus } from '../../api/status.ts';
 import { type Status, status } from '../../api/status.ts';
 import { notResponding } from '../../cluster/forwarding.ts';
@@ -55,7 +56,9 @@ async function ownStatus(agent: RunningAgent): Promise<Status> {
 }
 
 function withoutPaths({ ...peer }: PeerStatus): PeerStatus {
-  for (const kind of PATH_KINDS) Reflect.deleteProperty(peer, kind);
+  // The tunnel to a relayed peer stays, because it names the relay.
+  const kept = relayInUse(peer) === null ? null : peer.path;
+  for (const kind of PATH_KINDS) if (kind !== kept) Reflect.deleteProperty(peer, kind);
   return peer;
 }
 

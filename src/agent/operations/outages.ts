@@ -3,10 +3,11 @@
  * agents see each other, and what both firewalls do. This costs processes on both hosts, so it happens only when a user
  * runs `status`, `doctor` or `why`, and results are reused for a moment.
  */
+import type { RelayCandidate } from '../../api/problems/nat-fault.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import { isPathUp, tunnelStatus } from '../../api/status.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { type Lease, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
+import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { diagnoseOutage, type PathEnd, type PeerEvidence } from '../../diagnose/peers/diagnosis.ts';
 import { deadline, untilAborted } from '../../lib/deadline.ts';
@@ -56,14 +57,18 @@ export class Outages {
     const states = subnetsOf(lease).map((each) =>
       each === subnet ? 'down' : dataPlane.paths.current.get(each)?.state,
     );
+    const here = pathEnd(options.name, dataPlane.snapshot?.own ?? null, family);
+    const there = pathEnd(nodeRef(replica, lease.nodeId).name, lease, family);
+    const evidence = this.#evidence(subnet, USABLE_MS);
     return diagnoseOutage({
-      here: pathEnd(options.name, dataPlane.snapshot?.own ?? null, family),
-      there: pathEnd(nodeRef(replica, lease.nodeId).name, lease, family),
+      here,
+      there,
+      ...(evidence && here.behindNat && there.behindNat && { relays: relayCandidates(this.#agent, lease) }),
       paths,
       tunnel,
       family,
       isOtherFamilyUp: states.some((state) => state !== undefined && isPathUp(state)),
-      evidence: this.#evidence(subnet, USABLE_MS),
+      evidence,
     });
   }
 
@@ -87,10 +92,32 @@ export class Outages {
 }
 
 function pathEnd(host: string, lease: Lease | null, family: Family): PathEnd {
-  const { publicIp = null, publicIpv6 = null, interfaceIp = null } = lease?.attributes ?? {};
+  const {
+    publicIp = null,
+    publicIpv6 = null,
+    interfaceIp = null,
+    behindNat = false,
+  } = lease?.attributes ?? {};
   return family === 4
-    ? { host, announced: publicIp, local: interfaceIp ?? publicIp }
-    : { host, announced: publicIpv6, local: publicIpv6 };
+    ? { host, announced: publicIp, local: interfaceIp ?? publicIp, behindNat }
+    : { host, announced: publicIpv6, local: publicIpv6, behindNat };
+}
+
+/** The other hosts that accept connections. A voter does so even behind NAT, as on a cloud's floating address. */
+function relayCandidates({ dataPlane, replica }: RunningAgent, target: Lease): readonly RelayCandidate[] {
+  const voters = replica?.raft.configuration.voters ?? [];
+  return (dataPlane.snapshot?.peers ?? []).flatMap((lease): RelayCandidate | [] => {
+    const { nodeId, attributes, state } = lease;
+    const member = replica?.state?.members.get(nodeId);
+    const isVoter = member !== undefined && voters.includes(member.replicaId);
+    if (nodeId === target.nodeId || state !== 'active' || (attributes.behindNat && !isVoter)) return [];
+    const host = nodeRef(replica, nodeId).name;
+    if (attributes.noRelay) return { host, state: 'refuses' };
+    return {
+      host,
+      state: isPathUp(dataPlane.paths.current.get(leaseKey(lease))?.state ?? 'down') ? 'up' : 'down',
+    };
+  });
 }
 
 /** Traces a probe on both hosts. Null if there is nothing to trace, or the peer is rate-limiting such requests. */

@@ -4,6 +4,7 @@
  * packets of containers take, and the answer names that path.
  */
 import type { PingAnswer } from '../../api/answers.ts';
+import { relayInUse } from '../../api/relayed.ts';
 import type { NodeRef } from '../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import { matchMember } from '../../cluster/state/member-match.ts';
@@ -41,6 +42,7 @@ export async function ping(
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
   const to = subnetOf(lease, family);
   const path = lease === own || to === null ? null : pathOf(agent, to);
+  const relay = path && relayInUse(path);
   return {
     ip,
     source,
@@ -49,6 +51,7 @@ export async function ping(
     name: agent.names?.scope.directory.fullNameOf(ip) ?? null,
     rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
     path: lease === own ? 'local' : (path?.path ?? 'unproven'),
+    ...(relay !== null && { relay }),
     mtu: path?.mtu ?? null,
   };
 }

@@ -157,7 +157,8 @@ function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: 
   const { nodeId: id, attributes, state } = lease;
   const publicIp = shownAddress(family === 4 ? attributes.publicIp : attributes.publicIpv6);
   const reserved = awaitedAddress(lease) !== null || replica?.state?.reservations.get(subnet) === id;
-  return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, subnet, state, reserved };
+  const nat = attributes.behindNat && { behindNat: true };
+  return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, ...nat, subnet, state, reserved };
 }
 
 export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathsToPeer | null {

@@ -13,6 +13,7 @@ export const CAUSE_CODES = {
     'no path is possible: there is a router between the hosts but no tunnel, or the other host has not announced its address or key',
   'network-drops':
     "both hosts are up, but the tunnel's port or container addresses are blocked between them, or NAT does not forward the port",
+  'no-relay': 'both hosts are behind NAT and cannot connect directly, and no other host relays between them',
   'peer-silent': "neither the other host's subnet nor its agent responds",
   'firewall-here': 'a rule on this host drops the packets, the replies or the tunnel; the rule is shown',
   'firewall-there': 'the same on the other host',

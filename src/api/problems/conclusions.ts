@@ -161,7 +161,10 @@ export function peerConclusion(fault: Exclude<PeerFault, { kind: 'unexamined' }>
       return cause('wrong-address', text, fix);
     case 'tunnel-blocked':
     case 'direct-blocked':
+    case 'public-port-closed':
       return cause('network-drops', text, fix);
+    case 'no-relay':
+      return cause('no-relay', text, fix);
     case 'host-down':
       return cause('peer-silent', text, fix);
   }

@@ -5,6 +5,7 @@
  * Texts name hosts and never say "this host", so that a fault which several hosts see has one text and is shown once.
  */
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { type NatFaults, noRelay, publicPortClosed } from './nat-fault.ts';
 
 export interface TunnelPort {
   /** The name of the protocol, such as `VXLAN`. */
@@ -26,7 +27,7 @@ interface Blocked {
   only: Family | null;
 }
 
-interface Faults {
+interface Faults extends NatFaults {
   'link-down': { host: string; iface: string };
   /** The peer was switched off, and another member has its address now. */
   'address-taken': { host: string };
@@ -99,6 +100,10 @@ export function describePeerFault(fault: PeerFault): Description {
       return wrongAddress(fault);
     case 'tunnel-blocked':
       return tunnelBlocked(fault);
+    case 'public-port-closed':
+      return publicPortClosed(fault);
+    case 'no-relay':
+      return noRelay(fault);
     case 'direct-blocked':
       return {
         text: `The network between ${between(fault)} drops packets with container addresses, although the hosts are up.`,

@@ -30,6 +30,15 @@ const FAULTS: readonly PeerFault[] = [
   },
   { kind: 'direct-blocked', ...PAIR },
   { kind: 'address-taken', host: 'db-1' },
+  { kind: 'public-port-closed', host: 'home-1', peer: 'vps', port: 51_820, suspect: null },
+  {
+    kind: 'no-relay',
+    host: 'home-1',
+    peer: 'home-2',
+    port: 51_820,
+    suspect: null,
+    candidates: [{ host: 'vps', state: 'refuses' }],
+  },
 ];
 
 /** The tunnel to a peer fails its probes while the direct path is in use. */

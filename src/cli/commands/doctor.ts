@@ -131,12 +131,15 @@ function needsRoot(): TsflannelError {
   );
 }
 
-/** The output of `doctor`: checks with findings or repairs, worst first, then how many passed, then skipped checks. */
+/** The output of `doctor`: checks with findings or repairs, worst first, then how many passed, then notes and skipped checks. */
 export function doctorText(results: readonly CheckResult[], paint: Paint): string {
   const inState = (state: CheckResult['state']): readonly CheckResult[] =>
     results.filter((result) => result.state === state);
   const skipped = inState('skipped').map(({ code, title, reason }) => `${code} ${title} skipped: ${reason}`);
-  const rest = [`${inState('ok').length} ok`, ...skipped].join('\n');
+  const notes = results.flatMap(({ code, title, notes = [] }) =>
+    notes.map((note) => `${code} ${title}: ${note}`),
+  );
+  const rest = [`${inState('ok').length} ok`, ...notes, ...skipped].join('\n');
   return [...findingTexts(results, paint), rest].join('\n\n');
 }
 

@@ -48,17 +48,29 @@ function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
     const paths = listPaths(peer);
     const since = peer.since === null ? '-' : duration(Date.now() - Date.parse(peer.since));
     const head = [peer.name, paintState(peer.path, paint), since];
-    const reasons = new Set([peer.reason, ...paths.map(({ path }) => path?.reason)]);
+    const notes = new Set([endpointNote(peer), peer.reason, ...paths.map(({ path }) => path?.reason)]);
     return [
       ...paths.map(({ kind, path }, line) => [
         ...(line === 0 ? head : ['', '', '']),
         kind,
         ...pathCells(path, paint),
       ]),
-      ...[...reasons].flatMap((reason) => (reason == null ? [] : [`  ${wrap(reason, 2)}`])),
+      ...[...notes].flatMap((note) => (note == null ? [] : [`  ${wrap(note, 2)}`])),
     ];
   });
   return table(['PEER', 'USED', 'FOR', 'PATH', 'STATE', 'RTT', 'LOSS', 'MTU'], rows);
+}
+
+/** Where the tunnel to a peer ends; null if that is simply the peer's own public address. */
+function endpointNote({ name, behindNat, wireguard }: PeerStatus): string | null {
+  const { via = 'public', endpoint = null, relay } = wireguard ?? {};
+  const nat = behindNat ? [`${name} is behind NAT`] : [];
+  const tunnel = {
+    local: [`the tunnel uses its local address, ${endpoint}`],
+    public: behindNat && endpoint !== null ? [`the tunnel ends at ${endpoint}`] : [],
+    relay: [`the tunnel is relayed by ${relay}`],
+  }[via];
+  return [...nat, ...tunnel].join('; ') || null;
 }
 
 function pathCells(path: PathStatus | null, paint: Paint): readonly string[] {

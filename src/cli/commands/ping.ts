@@ -4,6 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PingAnswer } from '../../api/answers.ts';
+import { relayedBy } from '../../api/relayed.ts';
 import { EXIT } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { named, type Paint } from '../format.ts';
@@ -71,8 +72,8 @@ function answerText(answer: PingAnswer, earlier: readonly PingAnswer[], paint: P
   const { node, path, result, rttMs, mtu } = answer;
   const ip = named(answer);
   const sequence = earlier.length + 1;
-  const before = earlier.at(-1)?.path ?? path;
-  const by = path === 'local' ? 'on this host' : `path ${path}${before === path ? '' : `, was ${before}`}`;
+  const [now, before] = [answer, earlier.at(-1) ?? answer].map((each) => each.path + relayedBy(each.relay));
+  const by = path === 'local' ? 'on this host' : `path ${now}${before === now ? '' : `, was ${before}`}`;
   switch (result) {
     case 'answered':
       return `${ip} on ${node.name}: reply ${sequence} in ${rttMs} ms, ${by}`;

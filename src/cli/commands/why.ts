@@ -2,6 +2,7 @@
 import type { WhyAnswer } from '../../api/answers.ts';
 import { pathStateText } from '../../api/path-kinds.ts';
 import { NO_VIEW } from '../../api/problems/conclusions.ts';
+import { relayedBy, relayInUse } from '../../api/relayed.ts';
 import { listPaths, type PathStatus } from '../../api/status.ts';
 import type {
   Evaluation,
@@ -93,12 +94,12 @@ function ownerText(owner: Owner): string {
     case 'own':
       return `in ${owner.subnet} of this host, ${owner.state}`;
     case 'peer':
-      return `in ${owner.subnet} of ${owner.name} (${orDash(owner.publicIp)}), ${owner.state}${owner.reserved ? ', reserved' : ''}`;
+      return `in ${owner.subnet} of ${owner.name} (${orDash(owner.publicIp)}${owner.behindNat ? ', behind NAT' : ''}), ${owner.state}${owner.reserved ? ', reserved' : ''}`;
   }
 }
 
 function pathText(paths: PathsToPeer): string {
-  const used = `${pathStateText(paths.path)}${paths.reason === null ? '' : ` (${paths.reason})`}`;
+  const used = `${pathStateText(paths.path)}${relayedBy(relayInUse(paths))}${paths.reason === null ? '' : ` (${paths.reason})`}`;
   return [used, ...listPaths(paths).map(({ kind, path }) => `${kind} ${probeText(path)}`)].join('; ');
 }
 

@@ -29,6 +29,7 @@ import {
   evaluateMtu,
   evaluateRoutes,
   evaluateTunnels,
+  relayNotes,
 } from './checks/data-plane.ts';
 import { evaluateFirewall } from './checks/firewall.ts';
 import {
@@ -51,6 +52,8 @@ interface Check {
   readonly looksAt: string;
   /** Finds problems beyond those of `status`. A skip is reported only if `status` has no problem for this check. */
   readonly evaluate: (record: HostRecord) => Verdict;
+  /** Finds what is worth knowing, but no problem. */
+  readonly notes?: (record: HostRecord) => readonly string[];
 }
 
 export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
@@ -62,6 +65,8 @@ export interface CheckResult extends Pick<Check, 'title' | 'looksAt'> {
   readonly findings: readonly Problem[];
   /** What `--fix` did about the findings, one sentence for each fix. */
   readonly done: readonly string[];
+  /** What is worth knowing, but no problem. Left out if there are none. */
+  readonly notes?: readonly string[];
 }
 
 /** The check that shows problems which are not in the catalogue, such as those of a newer agent. */
@@ -105,6 +110,7 @@ export const CHECKS: readonly Check[] = [
     title: 'tunnels',
     looksAt: 'whether the tunnel to each host carries packets with intact checksums',
     evaluate: evaluateTunnels,
+    notes: relayNotes,
   },
   {
     code: 'D07',
@@ -219,7 +225,7 @@ export const CHECKS: readonly Check[] = [
 /** Runs all checks, and returns the list that `doctor` prints. */
 export function examine(record: HostRecord): readonly CheckResult[] {
   const all = statusProblems(record);
-  const results = CHECKS.map(({ code, title, looksAt, evaluate }): CheckResult => {
+  const results = CHECKS.map(({ code, title, looksAt, evaluate, notes: findNotes }): CheckResult => {
     const verdict = evaluate(record);
     const own = 'skipped' in verdict ? [] : verdict;
     const reported = all.filter((problem) => checkOf(problem) === code);
@@ -230,7 +236,8 @@ export function examine(record: HostRecord): readonly CheckResult[] {
     ];
     const reason = findings.length === 0 && 'skipped' in verdict ? verdict.skipped : null;
     const state = reason === null ? stateOf(findings) : 'skipped';
-    return { code, title, looksAt, done: [], state, reason, findings };
+    const notes = findNotes?.(record) ?? [];
+    return { code, title, looksAt, done: [], state, reason, findings, ...(notes.length > 0 && { notes }) };
   });
   const everything = results.flatMap(({ findings }) => findings);
   return results.map((result) => ({ ...result, findings: markExplained(result.findings, everything) }));

@@ -77,8 +77,9 @@ function checkAdvertisements({ sysctls }: HostSettings, { ipv6, iface }: HostNee
 
 function checkFirewall(
   { program, open }: FirewallSettings,
-  { port, tunnelPort }: HostNeeds,
+  { port, tunnelPort, dialsOut }: HostNeeds,
 ): readonly Problem[] {
+  if (dialsOut) return [];
   const needed = [
     { protocol: 'tcp', port },
     { protocol: 'udp', port },

@@ -6,6 +6,7 @@
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
+import type { LeaseSnapshot } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import type { Family } from '../../lib/net/ip.ts';
@@ -37,20 +38,24 @@ export interface HostNeeds {
   readonly port: number;
   /** The UDP port of the tunnel; null if the configuration has no tunnel. */
   readonly tunnelPort: number | null;
+  /** True if the host only connects outwards, and so needs no open port: it is behind NAT in an encrypted network. */
+  readonly dialsOut?: boolean;
   readonly ipv4: boolean;
   readonly ipv6: boolean;
 }
 
 /** What a network with this configuration needs; null with the alloc backend, which sets up nothing. */
 export function hostNeeds(
-  config: NetworkConfig,
+  { config, own }: LeaseSnapshot<NetworkConfig>,
   iface: string,
   devices: readonly NeededDevice[],
   port: number,
 ): HostNeeds | null {
   const { Backend: backend, EnableIPv4: ipv4, EnableIPv6: ipv6 } = config;
   if (backend.Type === 'alloc') return null;
-  return { iface, devices, port, tunnelPort: tunnelOf(config)?.port ?? null, ipv4, ipv6 };
+  const tunnel = tunnelOf(config);
+  const dialsOut = tunnel?.isEncrypted === true && own?.attributes.behindNat === true;
+  return { iface, devices, port, tunnelPort: tunnel?.port ?? null, dialsOut, ipv4, ipv6 };
 }
 
 interface NetworkdSettings {

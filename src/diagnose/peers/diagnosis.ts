@@ -2,6 +2,7 @@
  * Decides why no path to a peer works. Pure. `status`, `doctor` and `why` all report this one diagnosis. A fault is named
  * only if an observation supports it, and the network between the hosts is blamed last.
  */
+import type { RelayCandidate } from '../../api/problems/nat-fault.ts';
 import type { NatHost, PeerFault, TunnelPort } from '../../api/problems/peer-fault.ts';
 import { listPaths, tunnelStatus } from '../../api/status.ts';
 import type { HostView, PathsToPeer } from '../../api/why.ts';
@@ -14,6 +15,8 @@ export interface PathEnd {
   readonly announced: Ip | null;
   /** The address on its interface, which differs from `announced` behind NAT. */
   readonly local: Ip | null;
+  /** True if `announced` was observed and not configured, so that no port is known to be forwarded to the host. */
+  readonly behindNat?: boolean;
 }
 
 /** What an examination has found out about one of the two hosts. */
@@ -41,6 +44,8 @@ export interface Outage {
   readonly family: Family;
   /** True if the peer's subnet in the other address family is reachable, which proves that the host is up. */
   readonly isOtherFamilyUp: boolean;
+  /** The members that could relay between the hosts; left out unless both are behind NAT. */
+  readonly relays?: readonly RelayCandidate[];
   /** Null until the hosts have been examined. */
   readonly evidence: PeerEvidence | null;
 }
@@ -53,6 +58,7 @@ export function diagnoseOutage(outage: Outage): PeerFault {
   return (
     (evidence && hostFault(outage, evidence)) ??
     noPath(outage) ??
+    (evidence && natFault(outage, evidence)) ??
     (evidence && faultByElimination(outage, evidence)) ?? { kind: 'unexamined', host, reason: paths.reason }
   );
 }
@@ -89,9 +95,11 @@ function needsOpenPort({ paths, tunnel }: Outage): boolean {
   return paths.direct?.state === 'impossible' && tunnel?.isEncrypted === false;
 }
 
-function tunnelRule({ tunnel, family }: Outage, { host, view }: End): PeerFault | null {
+function tunnelRule({ tunnel, family }: Outage, { host, view, behindNat }: End): PeerFault | null {
   if (tunnel === null || view?.tunnel?.verdict !== 'drop' || view.tunnel.rule === null) return null;
   const direction = view.tunnelDirection ?? 'in';
+  // WireGuard connects outwards from behind NAT, and the replies pass a firewall that drops new packets.
+  if (behindNat && tunnel.isEncrypted && direction === 'in') return null;
   return { kind: 'tunnel-rule', host, tunnel, rule: view.tunnel.rule, direction, family };
 }
 
@@ -100,7 +108,12 @@ function probeRule({ host, view }: End): PeerFault | null {
   return verdict === 'drop' && rule !== null ? { kind: 'probe-rule', host, rule } : null;
 }
 
-function wrongAddress({ host, announced, local, seenAt, view }: End, other: End): PeerFault | null {
+function wrongAddress(
+  { host, announced, local, seenAt, view, behindNat }: End,
+  other: End,
+): PeerFault | null {
+  // The agent of a host behind NAT corrects its address by itself.
+  if (behindNat) return null;
   if (announced === null || local === null || seenAt === null) return null;
   if (seenAt === announced || ipFamily(seenAt) !== ipFamily(announced)) return null;
   // A connection may use any address of the right interface, and that does no harm.
@@ -116,6 +129,22 @@ function noPath({ there, paths, tunnel }: Outage): PeerFault | null {
   return { kind: 'no-path', host: there.host, reason, hasTunnel: tunnel !== null };
 }
 
+/** The fault between hosts of an encrypted cluster of which at least one is behind NAT; null for other hosts. */
+function natFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
+  const { here, there, tunnel, relays = [], isOtherFamilyUp } = outage;
+  // One tunnel carries both families, so NAT cannot cut off only one.
+  if (tunnel?.isEncrypted !== true || isOtherFamilyUp || evidence.agentResponds === false) return null;
+  if (!here.behindNat && !there.behindNat) return null;
+  const [inner, outer] = here.behindNat ? [here, there] : [there, here];
+  const suspect = suspectRule(here.host, evidence.here) ?? suspectRule(there.host, evidence.there);
+  const pair = { host: inner.host, peer: outer.host, port: tunnel.port, suspect };
+  const isPeerUp = evidence.there.view !== null;
+  if (!outer.behindNat) return isPeerUp ? { kind: 'public-port-closed', ...pair } : null;
+  // Without a relay there is often no way to ask the peer, and none is needed to tell that a relay is missing.
+  const hasRelay = relays.some(({ state }) => state === 'up');
+  return isPeerUp || !hasRelay ? { kind: 'no-relay', ...pair, candidates: relays } : null;
+}
+
 /** The fault that remains if nothing is wrong on the hosts; null if there is too little evidence for that. */
 function faultByElimination(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   const { here, there, paths, tunnel, family, isOtherFamilyUp } = outage;
@@ -125,7 +154,7 @@ function faultByElimination(outage: Outage, evidence: PeerEvidence): PeerFault |
   const pair = { host: here.host, peer: there.host, only: isOtherFamilyUp ? family : null } as const;
   const suspect = suspectRule(here.host, evidence.here) ?? suspectRule(there.host, evidence.there);
   return tunnel !== null && tunnelStatus(paths).path?.state !== 'impossible'
-    ? { kind: 'tunnel-blocked', ...pair, tunnel, nat: [here, there].flatMap(behindNat), suspect }
+    ? { kind: 'tunnel-blocked', ...pair, tunnel, nat: [here, there].flatMap(translated), suspect }
     : { kind: 'direct-blocked', ...pair };
 }
 
@@ -134,6 +163,6 @@ function suspectRule(host: string, { view }: EndEvidence): { host: string; rule:
   return rule == null ? null : { host, rule };
 }
 
-function behindNat({ host, local, announced }: PathEnd): readonly NatHost[] {
+function translated({ host, local, announced }: PathEnd): readonly NatHost[] {
   return local === null || announced === null || local === announced ? [] : [{ host, local, announced }];
 }

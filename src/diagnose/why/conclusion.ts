@@ -13,6 +13,7 @@ import {
   works,
 } from '../../api/problems/conclusions.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
+import { relayedBy, relayInUse } from '../../api/relayed.ts';
 import { isPathUp } from '../../api/status.ts';
 import type { Conclusion, HostView, PacketTrace, WhyObservations } from '../../api/why.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
@@ -169,7 +170,7 @@ function reached(
     port === undefined
       ? `replies in ${ping?.rttMs?.toFixed(2)} ms`
       : `accepts connections to TCP port ${port.number}`;
-  const used = path !== null && isPathUp(path.path) ? path.path : 'unverified';
+  const used = path !== null && isPathUp(path.path) ? path.path + relayedBy(relayInUse(path)) : 'unverified';
   const reason = path?.reason == null ? '' : ` (${path.reason})`;
   const mtu = path?.mtu != null && path.mtu < (uplink?.mtu ?? 0) ? ` Path MTU: ${path.mtu}.` : '';
   const agent = there?.kind === 'silent' ? ` The host is up, but ${NO_VIEW.silent}.` : '';

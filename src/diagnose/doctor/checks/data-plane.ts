@@ -3,6 +3,7 @@
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PathKind } from '../../../api/path-kinds.ts';
 import { problem } from '../../../api/problems/catalogue.ts';
+import { relayInUse } from '../../../api/relayed.ts';
 import type { PeerStatus, Problem } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/lease.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
@@ -77,6 +78,16 @@ export function evaluateTunnels({ agent, snapshot }: HostRecord): Verdict {
   return deadPaths(agent.status.peers, tunnel.kind).map((facts) =>
     problem(`${tunnel.kind}-dead`, { ...facts, port: tunnel.port }),
   );
+}
+
+/** Names the peers whose traffic is relayed. That is healthy, but slower than a user may expect. */
+export function relayNotes({ agent }: HostRecord): readonly string[] {
+  return (agent.state === 'running' ? agent.status.peers : []).flatMap((peer) => {
+    const relay = relayInUse(peer);
+    return relay === null
+      ? []
+      : `${relay} relays the traffic to ${peer.name}${peer.behindNat ? ', which is behind NAT' : ''}`;
+  });
 }
 
 /**

@@ -133,6 +133,10 @@ test.each<[what: string, change: Partial<HostSettings>, problem: string]>([
   expect(problems(change)).toEqual([expect.stringContaining(problem)]);
 });
 
+test('a host that only connects outwards is not told to open ports', () => {
+  expect(problems({ firewalls: [{ program: 'ufw', open: [] }] }, { dialsOut: true })).toEqual([]);
+});
+
 test('a loose rp_filter for all interfaces overrides a strict one on a single interface', () => {
   const both = { ...sysctls, 'net/ipv4/conf/all/rp_filter': '2', 'net/ipv4/conf/eth0.7/rp_filter': '1' };
   expect(problems({ sysctls: both })).toEqual([]);

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import type { RelayCandidate } from '../../../../src/api/problems/nat-fault.ts';
 import { describePeerFault } from '../../../../src/api/problems/peer-fault.ts';
 import type { HostView } from '../../../../src/api/why.ts';
 import { diagnoseOutage, type Outage, type PeerEvidence } from '../../../../src/diagnose/peers/diagnosis.ts';
@@ -113,4 +114,50 @@ test.each<[string, Outage, string, string]>([
   const fault = diagnoseOutage(outage);
   const { text, fix } = describePeerFault(fault);
   expect([fault.kind, `${text} ${fix}`]).toEqual([kind, expect.stringContaining(words)]);
+});
+
+const oneHome: Outage = { ...encrypted, here: { ...encrypted.here, local: OTHER, behindNat: true } };
+const twoHomes: Outage = { ...oneHome, there: { ...encrypted.there, local: OTHER, behindNat: true } };
+const unasked: PeerEvidence = { ...gone, agentResponds: null };
+
+function withRelay(state: RelayCandidate['state'], evidence = clean): Outage {
+  return { ...twoHomes, relays: [{ host: 'vps', state }], evidence };
+}
+
+test.each<[string, Outage, string, string]>([
+  ['a closed security group', oneHome, 'public-port-closed', 'security group of b'],
+  [
+    "a closed port in the public host's firewall",
+    onPeer({ tunnel: drops }, B, oneHome),
+    'tunnel-rule',
+    'On b, accept',
+  ],
+  [
+    'a firewall behind NAT that drops only new packets',
+    { ...oneHome, evidence: { ...clean, here: { seenAt: A, view: { ...view, tunnel: drops } } } },
+    'public-port-closed',
+    'Host a needs no open port',
+  ],
+  ['a public host that is down', { ...oneHome, evidence: gone }, 'host-down', 'b is up'],
+  [
+    'a changed public address',
+    onPeer({ seenOn: 'none' }, A, withRelay('up')),
+    'no-relay',
+    'through vps fails',
+  ],
+  ['a relay that refuses', withRelay('refuses'), 'no-relay', 'agent on vps with --relay'],
+  ['a dead relay that was the leader', withRelay('down', unasked), 'no-relay', 'tsflannel why vps'],
+  ['a working relay and no word from the peer', withRelay('up', unasked), 'unexamined', 'tsflannel why b'],
+  ['a working relay and a peer that is down', withRelay('up', gone), 'host-down', 'b is up'],
+])('an outage behind NAT with %s asks for no port forwarding', (_, outage, kind, words) => {
+  const fault = diagnoseOutage(outage);
+  const { text, fix } = describePeerFault(fault);
+  expect([fault.kind, `${text} ${fix}`]).toEqual([kind, expect.stringContaining(words)]);
+  expect(fix).not.toMatch(/forward UDP|port forwarding|both directions/);
+});
+
+test('two hosts behind NAT that are alone in a cluster are told how to connect', () => {
+  expect(describePeerFault(diagnoseOutage(twoHomes)).fix).toMatch(
+    /^Join such a host, or make UDP port 51820/,
+  );
 });

@@ -157,6 +157,7 @@ test.each(faults)('the why command diagnoses "%s" as %s', (_, code, facts) => {
 });
 
 const outages: readonly (readonly [code: string, fault: PeerFault])[] = [
+  ['no-relay', { kind: 'no-relay', host: 'a', peer: 'b', port: 51_820, suspect: null, candidates: [] }],
   ['no-way', { kind: 'no-key', host: 'b' }],
   ['network-drops', { kind: 'direct-blocked', host: 'a', peer: 'b', only: null }],
   ['peer-silent', { kind: 'host-down', host: 'b', address: null }],
