@@ -7,6 +7,8 @@ import { ProjectOrder } from './test/support/sequencer.ts';
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+/** Set by test/guest/run.sh. */
+const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
 const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
 const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
@@ -77,6 +79,7 @@ export default defineConfig({
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),
       project('lab', 60_000, THEN),
+      ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })] : []),
     ],
   },

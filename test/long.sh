@@ -24,6 +24,7 @@ pieces=(
   'distributions --project scenarios test/scenarios/distributions.test.ts'
   'vpn --project scenarios test/scenarios/vpn.test.ts'
   'soak --project soak'
+  'guest --project guest'
   'vm-encryption --project vm test/vm/encryption.test.ts'
   'vm-fast-path --project vm test/vm/fast-path.test.ts'
   'vm-named-networks --project vm test/vm/named-networks.test.ts'
@@ -58,7 +59,9 @@ for piece in "${pieces[@]}"; do
   # The test says what is missing if this fails.
   if [ "$name" = distributions ]; then (. deploy/prepare.sh && need_debian_firewalls) || true; fi
   if [ "$name" = podman ]; then (. deploy/prepare.sh && need_debian_podman) || true; fi
+  vitest=(node_modules/.bin/vitest)
+  if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi
   # shellcheck disable=SC2086 # words, each an argument
-  if TSFLANNEL_TEST_LONG=1 node_modules/.bin/vitest run $arguments; then touch "$passed/$name"; else failed+=("$name"); fi
+  if TSFLANNEL_TEST_LONG=1 "${vitest[@]}" run $arguments; then touch "$passed/$name"; else failed+=("$name"); fi
 done
 [ ${#failed[@]} = 0 ] || { echo "failed: ${failed[*]}" >&2; exit 1; }

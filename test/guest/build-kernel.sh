@@ -1,0 +1,21 @@
+#!/bin/bash
+# Builds Debian's Linux 6.1 as User-Mode Linux, in DIR/linux. Debian's own build of that lacks WireGuard and most of
+# nftables. The kernel is rebuilt when its options change, which takes about eight minutes on two cores.
+set -euo pipefail
+[ $# = 1 ] || { echo "usage: test/guest/build-kernel.sh DIR" >&2; exit 2; }
+. "$(dirname "$0")/../../deploy/prepare.sh"
+options=$(grep -v '^#' test/guest/kernel.config | xargs printf 'CONFIG_%s=y\n' | sort)
+[ "$options" != "$(cat "$1/options" 2>/dev/null)" ] || exit 0
+
+need_tools gcc:gcc make:make flex:flex bison:bison bc:bc xz:xz-utils
+mkdir -p "$1"
+work=$(mktemp -d "$1/build.XXXXXX")
+trap 'rm -rf "$work"' EXIT
+releases=bookworm need_unpacked "$work" linux-source-6.1
+say "a User-Mode Linux kernel in $1"
+tar -C "$work" -xf "$work/bookworm/usr/src/linux-source-6.1.tar.xz"
+echo "$options" >"$work/options"
+build=(make --silent -C "$work/linux-source-6.1" ARCH=um)
+"${build[@]}" allnoconfig KCONFIG_ALLCONFIG="$work/options"
+"${build[@]}" --jobs "$(nproc)" linux
+mv "$work/linux-source-6.1/linux" "$work/options" "$1"
