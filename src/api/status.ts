@@ -208,6 +208,8 @@ export const status = looseObject({
   routes: routeCounts,
   /** `Encryption` of the configuration: which traffic between hosts is encrypted. Null before a configuration is known. */
   encryption: optional(nullable(oneOf('none', 'wireguard', 'sites'))),
+  /** The bytes that this host has forwarded between other hosts; left out if it is not a relay. */
+  relayedBytes: optional(number),
   peers: array(peerStatus),
   /** The named networks on this host; left out if the cluster has none. */
   networks: optional(array(networkStatus)),

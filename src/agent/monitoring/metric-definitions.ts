@@ -114,6 +114,17 @@ export const METRICS = {
   ),
   pathRtt: gauge('tsflannel_path_rtt_seconds', 'Round-trip time of probes on the path in use.', ...PEER),
   pathLoss: gauge('tsflannel_path_loss_ratio', 'Probe loss ratio on the path in use, 0 to 1.', ...PEER),
+  pathRelay: gauge(
+    'tsflannel_path_relay',
+    '1 while that host relays the traffic to a peer.',
+    ...PEER,
+    'relay',
+  ),
+  peerBehindNat: gauge('tsflannel_peer_behind_nat', '1 for each peer that is behind NAT.', ...PEER),
+  relayedBytes: counter(
+    'tsflannel_relayed_bytes_total',
+    'Bytes that this host has forwarded between other hosts. Each was received once and sent once.',
+  ),
   pathSwitches: counter(
     'tsflannel_path_switches_total',
     'Times that traffic to a peer switched to another path.',

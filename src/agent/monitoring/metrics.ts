@@ -3,6 +3,7 @@
  * is not known now has no sample, rather than a zero.
  */
 import { LOCAL_NETWORK_STATES } from '../../api/networks.ts';
+import { relayInUse } from '../../api/relayed.ts';
 import { type NodeRef, PATH_STATES, RAFT_ROLES } from '../../api/status.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
 import { assess } from '../../diagnose/status/health.ts';
@@ -136,6 +137,12 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     ),
     pathRtt: peers.map(({ id, name, rttMs }) => [id, name, rttMs === null ? null : rttMs / 1000]),
     pathLoss: peers.map(({ id, name, loss }) => [id, name, loss]),
+    pathRelay: peers.flatMap((peer): Series[] => {
+      const relay = relayInUse(peer);
+      return relay === null ? [] : [[peer.id, peer.name, relay, 1]];
+    }),
+    peerBehindNat: peers.filter(({ behindNat }) => behindNat).map(({ id, name }) => [id, name, 1]),
+    relayedBytes: agent.relayedBytes,
     pathSwitches: inputs.pathSwitches,
     probesSent: Object.entries(probes).map(([path, { sent }]) => [path, sent]),
     probesAnswered: Object.entries(probes).map(([path, { answered }]) => [path, answered]),

@@ -6,6 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PATH_KINDS } from '../../api/path-kinds.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
+import { pathInUse, relayInUse } from '../../api/relayed.ts';
 import {
   type Health,
   type PathStatus,
@@ -20,6 +21,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import {
   both,
+  byteSize,
   count,
   fromNow,
   measurementCells,
@@ -149,7 +151,7 @@ const ENCRYPTION_TEXTS: Readonly<Record<NonNullable<Status['encryption']>, strin
 };
 
 function overview(status: Status, paint: Paint): string {
-  const { health, cluster, node, raft, lease, routes, version, encryption } = status;
+  const { health, cluster, node, raft, lease, routes, version, encryption, relayedBytes } = status;
   const { desired, installed, repaired, foreign } = routes;
   return pairs([
     ['health', paintState(health, paint)],
@@ -168,6 +170,9 @@ function overview(status: Status, paint: Paint): string {
     ],
     ['routes', `${installed} of ${desired} installed, ${repaired} repaired, ${foreign} foreign`],
     ...(encryption ? [['traffic', ENCRYPTION_TEXTS[encryption]] as const] : []),
+    ...(relayedBytes === undefined
+      ? []
+      : [['relay', `${byteSize(relayedBytes)} forwarded between other hosts`] as const]),
   ]);
 }
 
@@ -184,9 +189,9 @@ function votersText({ voters, learners, failureTolerance }: RaftStatus): string 
 function peerTable(peers: readonly PeerStatus[], paint: Paint): string {
   const rows = peers.map((peer) => [
     peer.name,
-    both(peer.publicIp, peer.publicIpv6, '\n'),
+    `${both(peer.publicIp, peer.publicIpv6, '\n')}${peer.behindNat ? ' (NAT)' : ''}`,
     both(peer.subnet, peer.ipv6Subnet, '\n'),
-    paintState(peer.path, paint),
+    relayInUse(peer) === null ? paintState(peer.path, paint) : paint.good(pathInUse(peer)),
     // Probes that were sent before the peer was up say nothing about loss.
     ...measurementCells(peer.path === 'unproven' ? { ...peer, loss: null } : peer),
   ]);
@@ -282,13 +287,14 @@ function failureView(error: unknown): Omit<View, 'health'> {
   return { document, text: `${text}\n${fix}`, steady: document };
 }
 
-/** The status without values that change all the time: round-trip times, loss, log indexes and lease expiry. */
+/** The status without values that change all the time: round-trip times, loss, counters, log indexes and lease expiry. */
 export function withoutFluctuation(status: Status): object {
   const { raft, lease, peers } = status;
   const steady = (path: PathStatus | null | undefined): object | null =>
     path == null ? null : { ...path, rttMs: null, loss: null };
   return {
     ...status,
+    relayedBytes: null,
     raft: { ...raft, commitIndex: null, appliedIndex: null },
     lease: lease === null ? null : { ...lease, expiresAt: null },
     peers: peers.map((peer) => ({

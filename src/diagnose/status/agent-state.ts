@@ -52,7 +52,10 @@ export interface AgentPeerState extends PeerStatus {
 }
 
 export interface AgentState
-  extends Pick<Status, 'version' | 'node' | 'lease' | 'ready' | 'routes' | 'networks' | 'encryption'> {
+  extends Pick<
+    Status,
+    'version' | 'node' | 'lease' | 'ready' | 'routes' | 'networks' | 'encryption' | 'relayedBytes'
+  > {
   readonly clusterId: string | null;
   /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */
   readonly raft: AgentRaftState | null;

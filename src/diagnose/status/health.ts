@@ -32,6 +32,7 @@ export function buildStatus(agent: AgentState): Status {
     routes: agent.routes,
     ...(agent.networks && { networks: agent.networks }),
     encryption: agent.encryption ?? null,
+    ...(agent.relayedBytes !== undefined && { relayedBytes: agent.relayedBytes }),
     peers: agent.peers.map(
       ({
         directPossible: _,

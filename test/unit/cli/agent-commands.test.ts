@@ -6,7 +6,7 @@ import { parseProblem } from '../../../src/api/status.ts';
 import type { AgentState } from '../../../src/diagnose/status/agent-state.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../agent/control/fake-agent.ts';
-import { downPeer, healthy, peer, raft } from '../diagnose/status/samples.ts';
+import { downPeer, healthy, peer, raft, relayedPeer } from '../diagnose/status/samples.ts';
 import { cli, useFakeHost } from './harness.ts';
 
 const { agent, json, path, refusal, run, text } = useFakeHost();
@@ -44,6 +44,15 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     const { stdout } = await run('status');
     expect(stdout).toContain('has not received a probe reply yet');
     expect(stdout).not.toContain('100 %');
+  });
+
+  test('shows a relayed path as healthy, with its relay, and what this host has relayed', async () => {
+    await agent(withFacts({ peers: [relayedPeer], relayedBytes: 1_530_000_000 }));
+    const { code, stdout } = await run('status');
+    expect(code).toBe(0);
+    expect(stdout).toContain('relay    1.5 GB forwarded between other hosts');
+    expect(stdout).toContain('host-b  10.0.0.12 (NAT)  10.5.23.0/24  relayed by vps  0.31 ms');
+    expect(await text('paths')).toContain('host-b is behind NAT; the tunnel is relayed by vps');
   });
 
   test("--json prints the agent's status document", async () => {

@@ -22,8 +22,13 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   const peers = agent.state === 'running' ? agent.status.peers : [];
   const isUp = ({ nodeId }: Contact): boolean =>
     peers.some(({ id, path }) => id === nodeId && isPathUp(path));
+  // At the address of a host behind NAT, it is the router that refuses a connection.
+  const isRouter = ({ nodeId, outcome }: Contact): boolean =>
+    outcome === 'refused' && peers.some(({ id, behindNat }) => id === nodeId && behindNat);
   return contacts
-    .filter((contact) => contact.outcome !== 'answered' && !mayDialOutOnly(contact, agent))
+    .filter(
+      (contact) => contact.outcome !== 'answered' && !isRouter(contact) && !mayDialOutOnly(contact, agent),
+    )
     .map((contact) => unreached(contact, isUp(contact)));
 }
 

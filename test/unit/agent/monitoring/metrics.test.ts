@@ -7,7 +7,7 @@ import { METRICS, type MetricDefinition } from '../../../../src/agent/monitoring
 import { type MetricInputs, metricsText } from '../../../../src/agent/monitoring/metrics.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { readExposition } from '../../../support/exposition.ts';
-import { downPeer, healthy, peer } from '../../diagnose/status/samples.ts';
+import { downPeer, healthy, peer, relayedPeer } from '../../diagnose/status/samples.ts';
 
 const root = fileURLToPath(new URL('../../../../', import.meta.url));
 const definitions: readonly MetricDefinition[] = Object.values(METRICS);
@@ -73,7 +73,8 @@ function sampleOf(
 
 describe('/metrics', () => {
   test('exposes every metric with its type, help text and labels', () => {
-    const found = readExposition(metricsText({ ...facts, agent: { ...healthy, ...degraded } }));
+    const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32) }];
+    const found = readExposition(metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0 } }));
     expect([...found.keys()].sort()).toEqual(definitions.map(({ name }) => name).sort());
     for (const { name, kind, help, labels } of definitions) {
       expect(found.get(name), name).toMatchObject({ type: kind, help });
@@ -110,6 +111,13 @@ describe('/metrics', () => {
       sampleOf(text, 'tsflannel_networks', { state }),
     );
     expect(counts).toEqual([2, 1, 0]);
+  });
+
+  test('names the relay of a relayed path only, and counts what this host relays', () => {
+    const text = metricsText({ ...facts, agent: { ...healthy, peers: [relayedPeer], relayedBytes: 1_234 } });
+    expect(sampleOf(text, 'tsflannel_path_relay', { peer: 'host-b', relay: 'vps' })).toBe(1);
+    expect(sampleOf(text, 'tsflannel_relayed_bytes_total')).toBe(1_234);
+    expect(metricsText(facts)).not.toMatch(/relay|behind_nat/);
   });
 
   test('counts problems by code, and omits unknown values', () => {

@@ -7,6 +7,7 @@ import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doct
 import type { HostRecord } from '../../../../src/diagnose/doctor/host-record.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { relayedPeer } from '../status/samples.ts';
 import {
   damages,
   stopped,
@@ -197,4 +198,19 @@ test('a VPN that carries only its own addresses is not taken for an L2 with a so
   );
   expect(findingsOf(record)).toMatchObject([{ code: 'direct-dead' }]);
   expect(findingsOf(withKernel({ links }, record))).toEqual([]);
+});
+
+describe('a peer behind NAT', () => {
+  test('is not reported if its router refuses connections', () => {
+    const { contacts } = withContact({ outcome: 'refused' });
+    expect(check('D11', { ...healthy, contacts }).findings).toHaveLength(1);
+    expect(check('D11', { ...withPeer({ behindNat: true }), contacts }).findings).toEqual([]);
+  });
+
+  test('is named with its relay, which is no problem', () => {
+    expect(check('D06', withPeer(relayedPeer))).toMatchObject({
+      state: 'ok',
+      notes: ['vps relays the traffic to host-b, which is behind NAT'],
+    });
+  });
 });

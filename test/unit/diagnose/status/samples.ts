@@ -45,6 +45,26 @@ export const downPeer: AgentPeerState = {
   fault: { kind: 'host-down', host: peer.name, address: peer.publicIp },
 };
 
+const measured = { rttMs: 0.31, loss: 0, mtu: 1380 };
+/** A peer behind NAT, whose traffic the host `vps` relays. */
+export const relayedPeer: AgentPeerState = {
+  ...peer,
+  ...measured,
+  behindNat: true,
+  path: 'wireguard',
+  directPossible: false,
+  wireguard: {
+    ...measured,
+    state: 'proven',
+    reason: null,
+    publicKey: 'key',
+    endpoint: '10.5.1.0:17687',
+    via: 'relay',
+    relay: 'vps',
+    allowedIps: [],
+  },
+};
+
 export const healthy: AgentState = {
   version: '1.0.0',
   clusterId: 'c1',
