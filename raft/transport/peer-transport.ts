@@ -78,6 +78,8 @@ export class PeerTransport implements Transport {
   position: () => DiskPosition = () => NO_POSITION;
   onSeen: (seen: PeerPositions) => void = () => undefined;
   onRolledBack: (error: RolledBackError) => void = () => undefined;
+  /** Replaces silent sessions sooner than SESSION_SILENCE_MS_MAX, for hosts whose NAT router drops connections silently. */
+  silenceMsMax: number | undefined;
   readonly #options: PeerTransportOptions;
   readonly #log: TransportLog;
   readonly #contextHash: Uint8Array;
@@ -236,6 +238,12 @@ export class PeerTransport implements Transport {
   /** Bytes sent and received, for members and anonymous callers together. */
   get traffic(): { readonly datagram: Readonly<Traffic>; readonly stream: Readonly<Traffic> } {
     return { datagram: this.#datagrams.traffic, stream: this.#streamTraffic };
+  }
+
+  /** When the current session with a replica opened (`performance.now`), and its local address; null if there is none. */
+  sessionWith(replica: ReplicaId): { readonly openedMs: number; readonly localAddress: string } | null {
+    const session = this.#links.get(replica)?.current?.session;
+    return session === undefined ? null : { openedMs: session.openedMs, localAddress: session.localAddress };
   }
 
   peers(): PeerStatus[] {
@@ -560,7 +568,7 @@ export class PeerTransport implements Transport {
     if (news !== null) this.onSeen(news);
     this.#anonymous.tick(nowMs);
     for (const link of this.#links.values()) {
-      link.current?.session.tick(nowMs);
+      link.current?.session.tick(nowMs, this.silenceMsMax);
       if (link.dialler !== null && this.#needsSession(link.replica))
         link.dialler.start(this.#dialDelayMs(link.replica));
     }

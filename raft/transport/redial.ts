@@ -9,7 +9,10 @@ import type { TokenBucket } from '../token-bucket.ts';
 export interface RedialerOptions {
   /** Whether a session is still needed when an attempt is due. The peer may have connected to us meanwhile. */
   readonly isNeeded: () => boolean;
-  /** Opens a session or rejects with a TransportError. `attempt` counts up, so that each address gets its turn. */
+  /**
+   * Opens a session or rejects with a TransportError. `attempt` counts the failures, so that each address gets its turn,
+   * and one that has worked is tried first next time.
+   */
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
   readonly onFailure: (error: unknown) => void;
   /** The rate limit that the attempts to all peers share. */
@@ -82,10 +85,11 @@ export class Redialer {
 
   async #dial(): Promise<void> {
     try {
-      await this.#options.dial(this.#attempts++, this.#stop.signal);
+      await this.#options.dial(this.#attempts, this.#stop.signal);
       this.#attempt = null;
     } catch (error) {
       this.#attempt = null;
+      this.#attempts += 1;
       this.#failures += 1;
       if (!this.#stop.signal.aborted) this.#options.onFailure(error);
       this.start(0);

@@ -185,14 +185,15 @@ export class Session {
   }
 
   /** Sends a ping if the other side has been quiet, and closes the session if it has been silent for too long. */
-  tick(nowMs: number): void {
+  tick(nowMs: number, silenceMsMax: number = SESSION_SILENCE_MS_MAX): void {
     const silentMs = nowMs - this.lastHeardMs;
     if (this.#doubtedSinceMs !== null && this.lastHeardMs > this.#doubtedSinceMs) this.#doubtedSinceMs = null;
     const isDoubted = this.#doubtedSinceMs !== null && nowMs - this.#doubtedSinceMs > DOUBT_MS;
-    if (isDoubted || silentMs > SESSION_SILENCE_MS_MAX)
+    if (isDoubted || silentMs > silenceMsMax)
       this.destroy(new Error(`no data received for ${Math.round(silentMs)} ms`));
     // One ping is enough on a reliable stream. More would add to the load of a peer that is slow because it is busy.
-    else if (silentMs > SESSION_PING_MS && this.#pingedMs < this.lastHeardMs) this.#ping();
+    else if (silentMs > Math.min(SESSION_PING_MS, silenceMsMax / 3) && this.#pingedMs < this.lastHeardMs)
+      this.#ping();
   }
 
   /** Pings the other side, and closes the session unless any bytes arrive within DOUBT_MS. */

@@ -49,6 +49,7 @@ import type { HostResources } from './membership/host-resources.ts';
 import { type LifeState, runningState } from './membership/life.ts';
 import { leaseHolderOptions, loadKeys } from './membership/own-lease.ts';
 import type { StartedMember } from './membership/replica-start.ts';
+import { Sightings } from './membership/sightings.ts';
 import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
 import { answerStatus } from './operations/host-status.ts';
@@ -284,8 +285,10 @@ export class Agent implements RunningAgent {
     cleanup.add(startLeaderDuties(replica, log));
     const { watcher, dataPlane } = this;
     if (watcher.isDetected) cleanup.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
+    const seen = new Sightings(replica, this.#resources, () => this.#holder?.wake());
+    const sightings = seen.update.bind(seen);
     this.#holder = cleanup.add(
-      new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys)),
+      new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),
     );
     this.#followInterface();
   }

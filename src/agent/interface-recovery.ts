@@ -39,7 +39,9 @@ export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Par
     if (watcher.selection !== null && !isDoubted) return;
     doubtedSinceMs = null;
     const asked = [...new Set([...cutOff, ...connected])].slice(0, ASKED_MAX);
-    const seen = await Promise.all(asked.map((member) => addressSeenBy(replica, member, signal)));
+    const seen = await Promise.all(
+      asked.map((member) => addressSeenBy({ replica, watcher }, member, signal)),
+    );
     // Members that disagree reach this host by different interfaces, and a change would help some at the cost of others.
     const [address, ...others] = new Set(seen.filter((ip) => ip !== undefined));
     if (address !== undefined && others.length === 0) watcher.useAddress(address);
@@ -80,12 +82,15 @@ function isDead(path: DetailedPath | undefined): boolean {
   return states.includes('dead') && !states.includes('proven');
 }
 
+/** The address of this host at which a member sees it. Behind NAT that is on no interface, and the session's own address counts. */
 async function addressSeenBy(
-  replica: Replica,
+  { replica, watcher }: Pick<Parts, 'replica' | 'watcher'>,
   member: ReplicaId,
   signal: AbortSignal,
 ): Promise<Ip | undefined> {
   const request = { method: 'whereabouts', replicas: [replica.id] } as const;
   const response = await replica.ask(member, request, deadline(ASK_MS, signal));
-  return response?.kind === 'whereabouts' ? parseIp(response.known[0]?.endpoint.host ?? '') : undefined;
+  const seen = response?.kind === 'whereabouts' ? parseIp(response.known[0]?.endpoint.host ?? '') : undefined;
+  if (seen === undefined || watcher.addresses.has(seen)) return seen;
+  return parseIp(replica.sessionWith(member)?.localAddress ?? '');
 }

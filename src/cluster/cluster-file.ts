@@ -14,10 +14,12 @@ import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import {
   boolean,
   Fields,
+  ip,
   list,
   number,
   oneOf,
   openObject,
+  optional,
   type Parsed,
   parseJsonBytes,
   string,
@@ -34,7 +36,7 @@ const KNOWN_MEMBERS_MAX = 10_000;
 export const endpoint = openObject({ host: text(/^.{0,64}$/), port });
 
 /** A voter as this host last knew it: enough to find and recognise it before the log has arrived. */
-const knownMember = openObject({ replicaId, nodeId, endpoint });
+const knownMember = openObject({ replicaId, nodeId, endpoint, localAddress: optional(ip) });
 export type KnownMember = Parsed<typeof knownMember>;
 export const knownMembers = list(knownMember, KNOWN_MEMBERS_MAX);
 

@@ -22,21 +22,24 @@ import {
   subnetsOf,
 } from './state/lease.ts';
 import { displacement } from './state/lease-commands.ts';
-import type { Member, MemberProfile } from './state/member.ts';
+import { type Location, locationOf, type Member } from './state/member.ts';
 import type { NodeId } from './state/node-id.ts';
 import { type ClusterState, drainingLeases, ownLease } from './state/state.ts';
 
 /** The profile and lease attributes that this host announces, under the network configuration in force. */
 export interface SelfDescription {
-  readonly profile: Pick<MemberProfile, 'name' | 'address' | 'port'>;
+  readonly profile: Location & Pick<Member, 'name'>;
   readonly attributes: LeaseAttributes;
 }
 
 export interface LeaseHolderOptions {
   readonly replica: Pick<Replica, 'state' | 'clusterTime' | 'propose' | 'readBarrier' | 'onChange'>;
   readonly nodeId: NodeId;
-  /** Describes this host to the cluster; null while its interface is missing. */
-  readonly describe: () => SelfDescription | null;
+  /**
+   * Describes this host to the cluster; null while its interface is missing. With `mayRaiseLevel` the description may have
+   * fields above the cluster's feature level.
+   */
+  readonly describe: (mayRaiseLevel: boolean) => SelfDescription | null;
   /** Subnets that this host had before, best first. */
   readonly previous: () => readonly Cidr[];
   /** The bridges of this host that have an address in one of these subnets. */
@@ -96,6 +99,9 @@ const ADDRESS_TAKEN_FIX =
   'that only one machine has the address, and upgrade the leader if it runs an older version. If the ' +
   'other host is permanently gone, run "tsflannel member remove" for it.';
 const ATTEMPT_MS = 10_000;
+/** The refusals of a command above the feature level, by a leader that knows the command and by one that does not. */
+const ABOVE_LEVEL: readonly string[] = ['feature-level', 'not-understood'];
+const RAISE_PAUSE_MS = 60_000;
 /** Polling interval, for changes that cause no event: a renewal is due, or a bridge has left the old subnet. */
 const INTERVAL_MS = 1_000;
 
@@ -120,13 +126,15 @@ export class LeaseHolder implements AsyncDisposable {
   #held: Lease | undefined;
   /** Subnets that the cluster took from this host. The next `acquire` does not ask for them again. */
   #lost: readonly Cidr[] = [];
+  /** Until this time (`performance.now`) the holder does without fields that older members cannot read. */
+  #raiseAgainAtMs = 0;
 
   constructor(options: LeaseHolderOptions) {
     this.#options = options;
     this.#worker = new Worker({
       intervalMs: INTERVAL_MS,
       run: (signal) => this.#proposeDue(signal),
-      onError: (error) => this.#report(error),
+      onError: (error) => this.#failed(error),
     });
     options.replica.onChange(() => this.wake());
     this.wake();
@@ -188,7 +196,7 @@ export class LeaseHolder implements AsyncDisposable {
     // Renew first, so that the lease does not expire while another command keeps being refused.
     if (lease !== undefined && isRenewalDue(lease, replica.clusterTime, renewMarginMs))
       return { kind: 'renew', nodeId, subnet: leaseKey(lease) };
-    const self = this.#options.describe();
+    const self = this.#options.describe(performance.now() >= this.#raiseAgainAtMs);
     if (self === null) return null;
     const { profile, attributes } = self;
     if (!sameProfile(member, profile)) return { kind: 'member-update', nodeId, ...profile };
@@ -223,13 +231,14 @@ export class LeaseHolder implements AsyncDisposable {
       log.info('lease-drained', `Released lease ${result.subnet}, which this host no longer uses.`);
   }
 
-  #report(error: unknown): void {
+  #failed(error: unknown): void {
     const { log } = this.#options;
     if (!(error instanceof TsflannelError)) {
       log.error('lease-failed', 'Cannot acquire or renew the lease of this host.', { err: error });
       return;
     }
-    const { exitCode, text, fix } = error.refusal;
+    const { code, exitCode, text, fix } = error.refusal;
+    if (ABOVE_LEVEL.includes(code)) this.#raiseAgainAtMs = performance.now() + RAISE_PAUSE_MS;
     const fields = { command: this.#command, fix };
     if (exitCode === EXIT.noQuorum) log.warn('lease-waiting', text, fields);
     else log.warn('lease-refused', text, fields);
@@ -241,5 +250,5 @@ function isRenewalDue(lease: Lease, now: ClusterTime, marginMs: number): boolean
 }
 
 function sameProfile(member: Member, profile: SelfDescription['profile']): boolean {
-  return member.name === profile.name && member.address === profile.address && member.port === profile.port;
+  return member.name === profile.name && isDeepStrictEqual(locationOf(member), locationOf(profile));
 }

@@ -92,12 +92,19 @@ interface Responder {
   ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
 }
 
+interface Copy {
+  readonly address: string;
+  /** True if the original had the same address, as it has behind one NAT router. */
+  readonly isShared: boolean;
+  readonly atMs: number;
+}
+
 /** Responds to `presence` requests, and remembers the copies that they have revealed. */
 export class PresenceServer {
   readonly #replica: Responder;
   readonly #log: Log;
   /** The last copy of each member. */
-  readonly #copies = new Map<NodeId, { readonly address: string; readonly atMs: number }>();
+  readonly #copies = new Map<NodeId, Copy>();
 
   constructor(replica: Responder, log: Log) {
     this.#replica = replica;
@@ -106,9 +113,9 @@ export class PresenceServer {
 
   /** A warning for each recent copy, unless the member has moved to the copy's address since. */
   get problems(): readonly Problem[] {
-    return [...this.#copies].flatMap(([nodeId, { address, atMs }]) => {
+    return [...this.#copies].flatMap(([nodeId, { address, isShared, atMs }]) => {
       const member = this.#replica.state?.members.get(nodeId);
-      const isCurrent = performance.now() - atMs < SHOWN_MS && member?.address !== address;
+      const isCurrent = performance.now() - atMs < SHOWN_MS && (isShared || member?.address !== address);
       return member !== undefined && isCurrent ? [copyRefused(member, address)] : [];
     });
   }
@@ -142,7 +149,7 @@ export class PresenceServer {
   #record(nodeId: NodeId, address: string): void {
     const member = this.#replica.state?.members.get(nodeId);
     const isNew = this.#copies.get(nodeId)?.address !== address;
-    this.#copies.set(nodeId, { address, atMs: performance.now() });
+    this.#copies.set(nodeId, { address, isShared: member?.address === address, atMs: performance.now() });
     if (isNew && member !== undefined) this.#log.warn('copy-refused', copyRefused(member, address).text);
   }
 }

@@ -24,12 +24,13 @@ import type { KnownMember } from './cluster-file.ts';
 import { type ClockReading, NO_READING } from './downtime.ts';
 import { askLeader, Leadership } from './leader.ts';
 import { AddressSearch } from './member-addresses.ts';
+import { endpointsFrom } from './member-endpoints.ts';
 import { PresenceServer } from './presence.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
 import { type HostViewer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
-import { isPlaceholder } from './state/address-claims.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
 import type { ClusterTime } from './state/lease.ts';
+import type { Location } from './state/member.ts';
 import type { NodeId } from './state/node-id.ts';
 import { type ClusterState, isRetired, memberByReplica } from './state/state.ts';
 import { ClusterStateMachine } from './state/state-machine.ts';
@@ -51,6 +52,8 @@ export interface ReplicaOptions extends RpcServerOptions {
 
 /** How long sessions with former peers stay open, so that a host that leaves gets the answer to its request. */
 const LINGER_MS = 500;
+/** How soon a host behind NAT replaces a silent session. A router that gets a new address ends all sessions without a word. */
+const NAT_SILENCE_MS = 6_000;
 /**
  * Raft's options for hundreds of hosts, nearly all of them learners. The log is kept short: applying a command takes time in
  * proportion to the number of hosts, so a host that starts reads a snapshot much faster than it replays the joins.
@@ -220,6 +223,10 @@ export class Replica implements AsyncDisposable {
     return this.#transport.peers();
   }
 
+  sessionWith(replica: ReplicaId): ReturnType<PeerTransport['sessionWith']> {
+    return this.#transport.sessionWith(replica);
+  }
+
   /** To be called when the addresses of this host have changed. Reconnects the sessions that used an old address. */
   readdress(addresses: ReadonlySet<Ip>): void {
     this.#transport.readdress(addresses);
@@ -304,14 +311,22 @@ export class Replica implements AsyncDisposable {
     this.#transport.setTls(this.credentials.tls);
   }
 
-  /** The addresses at which a replica may be reached, the address from its member record first. */
+  /** The addresses at which this host may reach a replica, those from its member record first. */
   endpointsOf(replica: ReplicaId): readonly Endpoint[] {
+    return this.#endpointsFrom(memberByReplica(this.state, this.id), replica);
+  }
+
+  /** The address at which hosts outside a replica's site may reach it. */
+  publicEndpointOf(replica: ReplicaId): Endpoint | undefined {
+    return this.#endpointsFrom(undefined, replica)[0];
+  }
+
+  #endpointsFrom(own: Location | undefined, replica: ReplicaId): readonly Endpoint[] {
     const { membership, contacts = [] } = this.#options;
     const member = memberByReplica(this.state, replica);
     const known = membership.known.filter((one) => one.replicaId === replica).map(({ endpoint }) => endpoint);
-    const recorded = member === undefined ? known : [{ host: member.address, port: member.port }];
-    const usable = member !== undefined && isPlaceholder(member.address) ? [] : recorded;
-    return [...usable, ...this.#addressSearch.of(replica), ...contacts];
+    const recorded = member === undefined ? known : endpointsFrom(own, member);
+    return [...recorded, ...this.#addressSearch.of(replica), ...contacts];
   }
 
   /**
@@ -387,6 +402,8 @@ export class Replica implements AsyncDisposable {
   #changed(): void {
     if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
     this.clock.observeLog();
+    const isTranslated = memberByReplica(this.state, this.id)?.localAddress !== undefined;
+    this.#transport.silenceMsMax = isTranslated ? NAT_SILENCE_MS : undefined;
     const wanted = this.#wantedPeers();
     this.#transport.setPeers([...new Set([...wanted, ...this.#lingering])]);
     this.#lingerTimer ??= setTimeout(() => this.#dropFormerPeers(), LINGER_MS);
@@ -443,8 +460,8 @@ export class Replica implements AsyncDisposable {
     return this.#voters().flatMap((voter) => {
       const member = memberByReplica(state, voter);
       if (member === undefined) return [];
-      const endpoint = { host: member.address, port: member.port };
-      return [{ replicaId: voter, nodeId: member.nodeId, endpoint }];
+      const { nodeId, address: host, port, localAddress } = member;
+      return [{ replicaId: voter, nodeId, endpoint: { host, port }, ...(localAddress && { localAddress }) }];
     });
   }
 }

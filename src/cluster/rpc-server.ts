@@ -5,10 +5,10 @@
 import type { Caller, Endpoint, PeerStatus, RaftStatus, ReplicaId } from '../../raft/index.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
-import type { Ip } from '../lib/net/ip.ts';
+import { type Ip, parseIp } from '../lib/net/ip.ts';
 import { type AdmittingReplica, answerSigned } from './admission/admission.ts';
 import type { FoundingRound } from './admission/founding.ts';
-import { JoinAttempts } from './admission/join-attempts.ts';
+import { JoinAttempts, knownSubject } from './admission/join-attempts.ts';
 import { proveLeadership } from './admission/join-proofs.ts';
 import type { Credentials } from './certificates/credentials.ts';
 import type { ClusterClock } from './cluster-clock.ts';
@@ -43,7 +43,7 @@ interface ServingReplica extends AdmittingReplica, ForwardingReplica {
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
   peers(): readonly PeerStatus[];
-  endpointsOf(replica: ReplicaId): readonly Endpoint[];
+  publicEndpointOf(replica: ReplicaId): Endpoint | undefined;
   missingVoters(): readonly { readonly name: string }[];
 }
 
@@ -160,6 +160,8 @@ export class RpcServer {
     // Only a caller that is not authenticated as a member needs the proof of leadership. Members recognise the leader
     // by the key in its member record.
     const authority = isLeader && caller.replica === null ? credentials.authority(state) : null;
+    const leader = replica.knownVoters().find(({ replicaId }) => replicaId === raft.leader);
+    const seenAt = parseIp(caller.remoteAddress);
     return {
       kind: 'probe',
       state: founding !== null && state === null ? this.foundingRound : 'member',
@@ -168,7 +170,9 @@ export class RpcServer {
       address,
       peers: founding ?? [],
       isLeader,
-      leader: raft.leader === null ? null : (replica.endpointsOf(raft.leader)[0] ?? null),
+      leader: raft.leader === null ? null : (replica.publicEndpointOf(raft.leader) ?? null),
+      ...(leader?.localAddress && { leaderLocalAddress: leader.localAddress }),
+      ...(seenAt && { seenAt }),
       missing: replica.missingVoters().map(({ name }) => name),
       timeMs: Date.now(),
       featureLevel: FEATURE_LEVEL,
@@ -181,12 +185,13 @@ export class RpcServer {
     const replica = this.#replica;
     const { state, raft } = replica;
     if (state === null || raft.role !== 'leader') return { kind: 'not-leader', leader: raft.leader };
-    const tooMany = this.#joinAttempts.refusal(caller.remoteAddress, performance.now());
+    const source = { address: caller.remoteAddress, subject: knownSubject(state, request) };
+    const tooMany = this.#joinAttempts.refusal(source, performance.now());
     if (tooMany !== null) return refused(tooMany);
     const answer = await answerSigned(replica, state, request, caller);
     // Conflicts (exit 7) do not count as failed attempts: a rejoining host retries until its old replica disconnects.
     if (answer.kind === 'refused' && answer.refusal.exitCode === EXIT.refused)
-      this.#joinAttempts.noteRefused(caller.remoteAddress, answer.refusal, performance.now());
+      this.#joinAttempts.noteRefused(source, answer.refusal, performance.now());
     return answer;
   }
 

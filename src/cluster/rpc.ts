@@ -13,6 +13,7 @@ import {
   cidr,
   DecodeError,
   Fields,
+  flag,
   integer,
   ip,
   list,
@@ -96,6 +97,11 @@ const REQUESTS = {
     name: textUpTo(255),
     address,
     port,
+    /** These two are explained at `LOCATION`. */
+    localAddress: optional(address),
+    behindNat: flag,
+    /** The address at which the joining host has called the leader. */
+    reachedAt: optional(address),
     /** The role from `--voter` or `--learner`; null leaves the choice to the cluster. */
     role: nullable(oneOf('voter', 'learner')),
     /** The highest feature level that the joining host supports. */
@@ -145,6 +151,10 @@ const ANSWERS = {
     peers: list(address, LIST_MAX),
     isLeader: boolean,
     leader: nullable(endpoint),
+    /** The leader's local address, if that is not the one in `leader`. */
+    leaderLocalAddress: optional(address),
+    /** The address from which the probe came. Older agents leave it out. */
+    seenAt: optional(address),
     /** The names of the voters that the host has no contact with. */
     missing: list(textUpTo(255), LIST_MAX),
     /** The host's wall clock time, used to warn users about clock skew. */

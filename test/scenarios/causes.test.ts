@@ -196,6 +196,8 @@ test("a learner's stopped agent is a problem of status --all, and why NAME says 
 });
 
 test('a host whose router translates its address is told the address to announce, then the port to forward', async () => {
+  // Without the option the host would follow by itself.
+  await b.restart(['--public-ip', b.host.address]);
   const chains = [
     `chain out { type nat hook postrouting priority 100; ip saddr ${b.host.address} snat to 192.0.2.77; }`,
     'chain in { type nat hook prerouting priority -100; }',

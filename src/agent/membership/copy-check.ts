@@ -13,6 +13,7 @@ import type { Endpoint } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { KnownMember } from '../../cluster/cluster-file.ts';
+import { knownEndpoints } from '../../cluster/member-endpoints.ts';
 import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/presence.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
@@ -43,11 +44,17 @@ export function hasMoved(
   lease: Lease | null,
   { addresses, selection }: Pick<InterfaceWatcher, 'addresses' | 'selection'>,
 ): boolean {
-  const { publicIp = null, publicIpv6 = null, interfaceIp = null } = lease?.attributes ?? {};
+  const { publicIp = null, publicIpv6 = null, interfaceIp = null, behindNat } = lease?.attributes ?? {};
+  if (behindNat && interfaceIp !== null) return !addresses.has(interfaceIp);
   const announced = publicIp ?? publicIpv6;
   if (announced === null || addresses.has(announced)) return false;
   const isAnnounced = announced === selection?.publicIp || announced === selection?.publicIpv6;
   return !isAnnounced || (interfaceIp !== null && !addresses.has(interfaceIp));
+}
+
+/** True if a starting host must be checked. Behind NAT it always must: a copy in another home may have the same local address. */
+export function mayBeCopy({ lastLease, watcher }: Pick<HostResources, 'lastLease' | 'watcher'>): boolean {
+  return lastLease?.attributes.behindNat === true || hasMoved(lastLease, watcher);
 }
 
 export interface CopyCheckOptions {
@@ -76,11 +83,14 @@ export class CopyCheck implements AsyncDisposable {
   #subject: string | null = null;
   /** Aborted when the subject changes. A round that began earlier may have met this host's own sessions. */
   #outdated = new AbortController();
+  /** True until a host behind NAT has passed its first check. */
+  #isStartingBehindNat: boolean;
   /** Rotates through the learners. */
   #turn = 0;
 
   constructor(options: CopyCheckOptions) {
     this.#options = options;
+    this.#isStartingBehindNat = options.resources.lastLease?.attributes.behindNat === true;
     const { log } = options.resources.start;
     this.#worker = new Worker({
       run: () => this.#check(this.#outdated.signal),
@@ -98,13 +108,13 @@ export class CopyCheck implements AsyncDisposable {
 
   get problem(): Problem | null {
     const { selection } = this.#options.resources.watcher;
-    if (this.#state !== 'unconfirmed' || selection === null) return null;
+    if (this.#state !== 'unconfirmed' || selection === null || !this.#hasMoved()) return null;
     return problem('address-unconfirmed', { address: `${selection.publicIp ?? selection.publicIpv6}` });
   }
 
   /** To be called at the start, and whenever the interface or the replica has changed. */
   update(): void {
-    const { resources, replica, leases } = this.#options;
+    const { resources, replica } = this.#options;
     const { selection } = resources.watcher;
     const subject = [
       selection?.publicIp,
@@ -117,7 +127,7 @@ export class CopyCheck implements AsyncDisposable {
     this.#outdated.abort();
     this.#outdated = new AbortController();
     this.#contacted.clear();
-    if (!hasMoved(leases()?.own ?? null, resources.watcher)) {
+    if (!this.#isStartingBehindNat && !this.#hasMoved()) {
       this.#pass();
       return;
     }
@@ -134,7 +144,13 @@ export class CopyCheck implements AsyncDisposable {
     return this.#worker.close();
   }
 
+  #hasMoved(): boolean {
+    const { resources, leases } = this.#options;
+    return hasMoved(leases()?.own ?? null, resources.watcher);
+  }
+
   #pass(): void {
+    this.#isStartingBehindNat = false;
     this.#state = 'passed';
     this.#options.replica()?.release(this.#options.resources.watcher.addresses);
   }
@@ -234,13 +250,16 @@ export class CopyCheck implements AsyncDisposable {
     const own = leases()?.own;
     const first = (this.#turn++ * ASKED_MAX) % Math.max(1, peers.length);
     const learners = voters.length > 0 ? [] : [...peers, ...peers].slice(first, first + ASKED_MAX);
-    const ofLeases = [...(own ? [own] : []), ...learners].flatMap(({ nodeId, attributes }) => {
-      const host = attributes.publicIp ?? attributes.publicIpv6;
-      return host === null ? [] : [{ host, port: replica()?.state?.members.get(nodeId)?.port ?? port }];
+    const asked = [...(own && this.#hasMoved() ? [own] : []), ...learners];
+    const ofLeases = asked.flatMap(({ nodeId, attributes: { publicIp, publicIpv6, interfaceIp } }) => {
+      const host = publicIp ?? publicIpv6;
+      if (host === null) return [];
+      const endpoint = { host, port: replica()?.state?.members.get(nodeId)?.port ?? port };
+      return [{ endpoint, localAddress: interfaceIp ?? undefined }];
     });
+    const { address, address6 } = resources.watcher.selection?.host ?? {};
     const all = [
-      ...ofLeases,
-      ...voters.map(({ endpoint }) => endpoint),
+      ...knownEndpoints([...ofLeases, ...voters], [address, address6]),
       ...(member.contacts ?? []),
       ...[...this.#contacted].map((host) => ({ host, port })),
     ];

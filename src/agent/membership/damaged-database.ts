@@ -15,7 +15,8 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
-import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import { knownEndpoints } from '../../cluster/member-endpoints.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
@@ -100,9 +101,10 @@ export class DamagedDatabase {
   async #attempt(signal: AbortSignal): Promise<Replica | null> {
     const { selection } = this.#resources.watcher;
     if (selection === null) return null;
+    const { address, address6 } = selection.host;
     const answer = await rejoinCluster(
       {
-        contacts: [...this.#otherVoters(), ...this.#contacts],
+        contacts: [...knownEndpoints(this.#otherVoters(), [address, address6]), ...this.#contacts],
         identity: this.#identity,
         own: (family) => ownAddress(selection, family),
         membership: this.#membership,
@@ -140,10 +142,10 @@ export class DamagedDatabase {
     });
   }
 
-  /** The addresses of the other voters, as this host last knew them. */
-  #otherVoters(): readonly Endpoint[] {
+  /** The other voters, as this host last knew them. */
+  #otherVoters(): readonly KnownMember[] {
     const { nodeId } = this.#identity;
-    return this.#membership.known.filter((voter) => voter.nodeId !== nodeId).map(({ endpoint }) => endpoint);
+    return this.#membership.known.filter((voter) => voter.nodeId !== nodeId);
   }
 
   #report(error: unknown): void {

@@ -163,8 +163,11 @@ async function askToJoin(
   accepts: JoinParameters['accepts'],
 ): Promise<JoinAnswer> {
   const selection = resources.watcher.require();
-  const { name, port } = resources.options;
-  const own: JoinParameters['own'] = (family) => ownAddress(selection, family);
+  const { name, port, publicIp, publicIpv6 } = resources.options;
+  const own: JoinParameters['own'] = (family) => {
+    const address = ownAddress(selection, family);
+    return address && { ...address, isConfigured: (family === 4 ? publicIp : publicIpv6) !== null };
+  };
   const host = { identity, name, port, own, role: options.role };
   return await joinCluster({ token, contacts, requestId, accepts, ...host }, signal);
 }

@@ -12,7 +12,7 @@ import { dataFiles } from './data-directory.ts';
 import { flannelKey } from './flannel-takeover.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import type { HostResources } from './host-resources.ts';
-import { describeSelf, type TakenDevices } from './self-description.ts';
+import { type Describing, describeSelf } from './self-description.ts';
 
 /**
  * Gets the lease that `init` or `join` asks for, once the log has arrived and nothing on this host conflicts with the
@@ -45,8 +45,8 @@ export async function takeFirstLease(
   const keys = await loadKeys(dataDir, identity);
   // The interface or the membership may have gone during the waits above.
   watcher.requireAll();
-  const host = leaseHolderOptions(resources, nodeId, replica, keys, taken);
-  const self = host.describe();
+  const host = leaseHolderOptions(resources, nodeId, replica, keys, { taken });
+  const self = host.describe(false);
   if (self === null) throw new TsflannelError(notAMember(state, nodeId));
   const index = await acquireFirstLease(host, self, request, signal);
   // Wait until the local state has the lease. Otherwise the agent would start as if this host had lost its lease.
@@ -74,20 +74,24 @@ async function stateWhere(
   return state;
 }
 
-/** Builds the options of this host's LeaseHolder. `taken` holds the MACs of the devices taken over from flannel. */
+/** Builds the options of this host's LeaseHolder. */
 export function leaseHolderOptions(
   { options, watcher, previous, start }: HostResources,
   nodeId: NodeId,
   replica: Replica,
   keys: WireguardKeys,
-  taken?: TakenDevices,
+  { taken = new Map(), sightings = () => [] }: Partial<Pick<Describing, 'taken' | 'sightings'>>,
 ): LeaseHolderOptions {
   return {
     replica,
     nodeId,
     // A host that may be a copy announces nothing, even if it is the only voter and could.
-    describe: () =>
-      replica.isHeld ? null : describeSelf(options, nodeId, watcher.selection, replica.state, keys, taken),
+    describe: (mayRaiseLevel) => {
+      const [{ selection }, { state, isHeld }] = [watcher, replica];
+      return isHeld
+        ? null
+        : describeSelf({ options, nodeId, selection, state, keys, taken, sightings, mayRaiseLevel });
+    },
     previous: () => (replica.state === null ? [] : previous.of(replica.state.config)),
     bridgesOn: (subnets) => watcher.bridgesOn(subnets),
     renewMarginMs: options.subnetLeaseRenewMarginMs,

@@ -27,7 +27,7 @@ import {
   saveClusterFile,
 } from '../../cluster/cluster-file.ts';
 import { afterDowntime, type Checkpoint, checkpointOf } from '../../cluster/downtime.ts';
-import type { Member, MemberProfile } from '../../cluster/state/member.ts';
+import { locationOf, type Member, type MemberProfile } from '../../cluster/state/member.ts';
 import { newEpoch } from '../../cluster/state/member-commands.ts';
 import { leaseOverview, memberOverview } from '../../cluster/state/overview.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
@@ -88,7 +88,7 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
   const { dataDir } = options;
   await using _lock = await lockDirectory(dataDir);
   const { membership, survivor, state, member } = await readSurvivingMember(options);
-  const { nodeId, publicKey, name, address, port, wantsVoter } = member;
+  const { nodeId, publicKey, name, wantsVoter } = member;
   return await beginEpoch({
     dataDir,
     currentEpoch: membership.epoch,
@@ -97,7 +97,7 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
     term: survivor.term,
     state,
     checkpoint: null,
-    profile: { nodeId, publicKey, name, address, port, wantsVoter },
+    profile: { nodeId, publicKey, name, ...locationOf(member), wantsVoter },
   });
 }
 

@@ -19,7 +19,7 @@ import { controlAddress } from '../../dataplane/interface/interface-selection.ts
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { loadClock } from './clock-file.ts';
-import { hasMoved } from './copy-check.ts';
+import { mayBeCopy } from './copy-check.ts';
 import { requireOriginal } from './copy-marker.ts';
 import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
@@ -47,7 +47,7 @@ export async function resumeMember(
   const { dataDir, log } = resources.start;
   const member = { identity, membership, contacts };
   await requireOriginal(dataDir, membership);
-  const isHeld = hasMoved(resources.lastLease, resources.watcher);
+  const isHeld = mayBeCopy(resources);
   const caKey = await loadCaKey(dataDir, membership.epoch);
   try {
     const storage = await openDatabase(dataDir, membership);

@@ -4,19 +4,40 @@
 
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { SelfDescription } from '../../cluster/lease-holder.ts';
+import {
+  hasNewLocalAddress,
+  isNeededAtLocalAddress,
+  natAddress,
+  type Sighting,
+} from '../../cluster/public-address.ts';
 import type { Lease, LeaseAttributes, WireguardData } from '../../cluster/state/lease.ts';
 import { leftAt } from '../../cluster/state/lease-commands.ts';
+import { type Location, locationOf } from '../../cluster/state/member.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import { type ClusterState, drainingLeases, ownLease } from '../../cluster/state/state.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { networkFamilies } from '../../config/network-config.ts';
-import { controlAddress, type InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
+import { hostAddress, type InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
 import { deviceMac, hasVxlan, vtepMac } from '../../dataplane/tunnels/vxlan.ts';
-import { type Family, ipFamily } from '../../lib/net/ip.ts';
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
+import { isPrivate } from '../../lib/net/private-ranges.ts';
 
 /** The MACs of flannel's devices on this host that are taken over, by family. */
 export type TakenDevices = ReadonlyMap<Family, Mac>;
+
+export interface Describing {
+  readonly options: AgentOptions;
+  readonly nodeId: NodeId;
+  readonly selection: InterfaceSelection | null;
+  readonly state: ClusterState | null;
+  readonly keys: WireguardKeys;
+  /** The MACs of the devices taken over from flannel, which are announced with the first lease. */
+  readonly taken: TakenDevices;
+  /** Where other members see a host with this local address; null while they have yet to say. */
+  readonly sightings: (local: Ip) => readonly Sighting[] | null;
+  readonly mayRaiseLevel: boolean;
+}
 
 /**
  * This host's description for its lease and member record. Null while the interface is not known, or if the network
@@ -24,32 +45,68 @@ export type TakenDevices = ReadonlyMap<Family, Mac>;
  * missing for now stays in the description, because a link that goes down loses its IPv6 addresses and later gets the
  * same ones back.
  */
-export function describeSelf(
-  options: AgentOptions,
-  nodeId: NodeId,
-  selection: InterfaceSelection | null,
-  state: ClusterState | null,
-  keys: WireguardKeys,
-  /** The MACs of the devices taken over from flannel, which are announced with the first lease. */
-  taken: TakenDevices = new Map(),
-): SelfDescription | null {
+export function describeSelf(self: Describing): SelfDescription | null {
+  const { options, nodeId, selection, state } = self;
   const member = state?.members.get(nodeId);
   if (selection === null || state === null || member === undefined) return null;
-  const attributes = attributesOf(nodeId, selection, state, keys, taken);
+  const location = currentLocation(self, selection, state, member);
+  const attributes = location && attributesOf(self, selection, state, location);
+  return attributes && { profile: { name: options.name, ...location }, attributes };
+}
+
+/** Null while a new private address may be behind NAT. Announced as public, it could be that of a host in another home. */
+function currentLocation(
+  { options, nodeId, sightings: sightingsOf, mayRaiseLevel }: Describing,
+  selection: InterfaceSelection,
+  state: ClusterState,
+  recorded: Location,
+): Location | null {
+  const { port } = options;
   // Keep the address family that this host joined with: the other hosts may not reach it over the other family.
-  const family = ipFamily(member.address);
-  const isThere = (family === 4 ? selection.publicIp : selection.publicIpv6) !== null;
-  const address = isThere ? controlAddress(selection, family) : member.address;
-  return attributes && { profile: { name: options.name, address, port: options.port }, attributes };
+  const family = ipFamily(recorded.address);
+  const configured = family === 4 ? options.publicIp : options.publicIpv6;
+  const local = hostAddress(selection.host, family);
+  if (local === null) return { ...locationOf(recorded), address: configured ?? recorded.address, port };
+  const sightings = sightingsOf(local);
+  const hasNatFields = state.featureLevel >= 7;
+  if (configured != null)
+    return {
+      address: configured,
+      port,
+      ...(hasNatFields && configured !== local && { localAddress: local }),
+    };
+  if (!hasNatFields && !mayRaiseLevel) return { address: local, port };
+  if (sightings === null && isPrivate(local) && hasNewLocalAddress(recorded, local)) return null;
+  const address = natAddress({
+    recorded,
+    local,
+    sightings: sightings ?? [],
+    isEncrypted: state.config.Encryption !== undefined,
+    isNeededLocally: isNeededAtLocalAddress(state, nodeId, local),
+  });
+  return address === null
+    ? { address: local, port }
+    : { address, port, localAddress: local, behindNat: true };
+}
+
+/** The addresses that this host announces: those of its interface or options, or the one that NAT gives it. */
+export function announcedAddresses(
+  { publicIp, publicIpv6 }: Pick<InterfaceSelection, 'publicIp' | 'publicIpv6'>,
+  location: Location | undefined,
+): Pick<InterfaceSelection, 'publicIp' | 'publicIpv6'> {
+  if (!location?.behindNat) return { publicIp, publicIpv6 };
+  const { address } = location;
+  return ipFamily(address) === 4 ? { publicIp: address, publicIpv6 } : { publicIp, publicIpv6: address };
 }
 
 function attributesOf(
-  nodeId: NodeId,
-  { host, publicIp, publicIpv6 }: InterfaceSelection,
+  { options, nodeId, keys, taken, mayRaiseLevel }: Describing,
+  selection: InterfaceSelection,
   state: ClusterState,
-  keys: WireguardKeys,
-  taken: TakenDevices,
+  location: Location,
 ): LeaseAttributes | null {
+  const { host } = selection;
+  const { publicIp, publicIpv6 } = announcedAddresses(selection, location);
   const { Backend: backend } = state.config;
   const lease = ownLease(state, nodeId);
   const known = lease?.attributes;
@@ -71,6 +128,8 @@ function attributesOf(
     backendType: backend.Type,
     backendData: device(4),
     ...(backendV6Data && { backendV6Data }),
+    ...(location.behindNat && families.includes(ipFamily(location.address)) && { behindNat: true as const }),
+    ...(options.relay === false && (state.featureLevel >= 7 || mayRaiseLevel) && { noRelay: true as const }),
   };
   if (state.config.Encryption === undefined) return attributes;
   return {

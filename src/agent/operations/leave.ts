@@ -6,6 +6,7 @@
 
 import type { Left } from '../../api/answers.ts';
 import { returnLeases } from '../../cluster/admission/admission-request.ts';
+import { knownEndpoints } from '../../cluster/member-endpoints.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { leaseKey, subnetsOf } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
@@ -78,7 +79,7 @@ async function returnKeptLease(
   const known = replica.knownVoters();
   const request = {
     identity,
-    contacts: known.map(({ endpoint }) => endpoint),
+    contacts: knownEndpoints(known, [selection.host.address, selection.host.address6]),
     membership: { known, caCert: credentials.caCert(state) },
     own: (family: Family) => ownAddress(selection, family),
   };

@@ -28,9 +28,9 @@ export async function revokeToken(operation: Operation, id: string): Promise<{ i
 
 /** The command by which another host joins through this one, whose record may still have an earlier address. */
 export function joinCommand({ replica, nodeId, options, watcher }: RunningAgent, token: string): string {
-  const recorded = replica?.state?.members.get(nodeId)?.address;
+  const { address: recorded, behindNat } = replica?.state?.members.get(nodeId) ?? {};
   const { selection } = watcher;
-  const ip = recorded && selection ? controlAddress(selection, ipFamily(recorded)) : recorded;
+  const ip = recorded && selection && !behindNat ? controlAddress(selection, ipFamily(recorded)) : recorded;
   return ip === undefined ? `tsflannel join ${token} ADDRESS` : joinLine(token, ip, options.port);
 }
 

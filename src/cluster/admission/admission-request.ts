@@ -16,10 +16,12 @@ import { formatAddress } from '../../config/user-input.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Family, Ip } from '../../lib/net/ip.ts';
-import { isOfCluster } from '../certificates/credentials.ts';
+import { type Family, type Ip, parseIp } from '../../lib/net/ip.ts';
+import { isPrivate } from '../../lib/net/private-ranges.ts';
+import { isOfCluster, keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Membership } from '../cluster-file.ts';
+import { knownEndpoints } from '../member-endpoints.ts';
 import {
   type AnswerOf,
   encodeRpc,
@@ -31,6 +33,9 @@ import {
   type SignedRequest,
 } from '../rpc.ts';
 import { FEATURE_LEVEL } from '../state/command.ts';
+import { type Location, nodeIdOf } from '../state/member.ts';
+import type { NodeId } from '../state/node-id.ts';
+import { announcePublicAddress } from './join-address.ts';
 import { proveIdentity, provesLeadership } from './join-proofs.ts';
 import { certificateDigest, type JoinToken } from './token.ts';
 
@@ -38,6 +43,17 @@ import { certificateDigest, type JoinToken } from './token.ts';
 interface OwnAddress {
   readonly local: Ip;
   readonly announced: Ip;
+  /** True if an option sets `announced`. Otherwise the address at which the leader sees this host replaces it. */
+  readonly isConfigured?: boolean;
+}
+
+/** A session with a host that has proved to be the leader. */
+interface LeaderContact {
+  readonly nodeId: NodeId;
+  readonly session: AnonymousSession;
+  readonly endpoint: Endpoint;
+  readonly probe: AnswerOf<'probe'>;
+  readonly own: OwnAddress;
 }
 
 /** The host that sends a signed request, and the members through which it looks for the leader. */
@@ -57,7 +73,7 @@ interface Call<K extends RpcAnswer['kind']> extends Requester {
   readonly trusts: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
   /** Checks a member's answer to `probe` before the request is sent. Returns a refusal, or null to continue. */
   readonly accepts?: (probe: AnswerOf<'probe'>) => UserError | null;
-  readonly request: (session: AnonymousSession, own: OwnAddress) => SignedRequest;
+  readonly request: (leader: LeaderContact) => SignedRequest;
   readonly answer: K;
   /** The timeout per host in the first pass over the contacts; ATTEMPT_MS_MIN by default. */
   readonly attemptMs?: number;
@@ -94,21 +110,41 @@ export async function joinCluster(parameters: JoinParameters, signal: AbortSigna
     ...parameters,
     // Search the whole chain: a token made before the CA was replaced names an earlier CA.
     trusts: (_leaf, issuers) => issuers.some((ca) => certificateDigest(ca.raw) === token.caDigest),
-    request: (session, own) => ({
+    request: (leader) => ({
       method: 'join',
       requestId,
       tokenId: token.id,
       secret: token.secret,
-      ...proveIdentity('join', identity, requestId, session),
+      ...proveIdentity('join', identity, requestId, leader.session),
       name,
-      address: own.announced,
-      port,
+      ...locationSeenBy(leader, port),
+      ...reachedAt(leader.endpoint),
       role,
       featureLevel: FEATURE_LEVEL,
     }),
     answer: 'joined',
   };
-  return await callLeader(call, signal);
+  const { answer, leader } = await callLeader(call, signal);
+  if (locationSeenBy(leader, port).localAddress === undefined) return answer;
+  // The leader cannot call a host behind NAT, which must therefore begin with the address that has just worked.
+  const { nodeId, endpoint } = leader;
+  return {
+    ...answer,
+    known: answer.known.map((one) => (one.nodeId === nodeId ? { ...one, endpoint } : one)),
+  };
+}
+
+function locationSeenBy({ own, probe }: LeaderContact, port: number): Location {
+  const { local, announced, isConfigured } = own;
+  if (announced !== local) return { address: announced, port, localAddress: local };
+  const { seenAt = local } = probe;
+  if (isConfigured || seenAt === local) return { address: local, port };
+  return { address: seenAt, port, localAddress: local, behindNat: true };
+}
+
+function reachedAt({ host }: Endpoint): { readonly reachedAt?: Ip } {
+  const ip = parseIp(host);
+  return ip === undefined ? {} : { reachedAt: ip };
 }
 
 /** Gets a new replica id for a member whose database is damaged. Throws as joinCluster does. */
@@ -122,7 +158,7 @@ export async function rejoinCluster(
   const call: Call<'joined'> = {
     ...requester,
     trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
-    request: (session) => ({
+    request: ({ session }) => ({
       method: 'rejoin',
       requestId,
       retired,
@@ -130,7 +166,7 @@ export async function rejoinCluster(
     }),
     answer: 'joined',
   };
-  return await callLeader(call, signal);
+  return (await callLeader(call, signal)).answer;
 }
 
 /**
@@ -144,14 +180,20 @@ export async function returnLeases(
   const call: Call<'leases-returned'> = {
     ...requester,
     trusts: (leaf, issuers) => isOfCluster(membership, leaf, issuers),
-    request: (session) => ({
+    request: ({ session }) => ({
       method: 'return-leases',
       requestId,
       ...proveIdentity('return-leases', requester.identity, requestId, session),
     }),
     answer: 'leases-returned',
   };
-  return (await callLeader(call, signal)).subnets;
+  return (await callLeader(call, signal)).answer.subnets;
+}
+
+interface Done<K extends RpcAnswer['kind']> {
+  readonly kind: 'done';
+  readonly answer: AnswerOf<K>;
+  readonly leader: LeaderContact;
 }
 
 /**
@@ -159,7 +201,7 @@ export async function returnLeases(
  * which names the leader if it knows one.
  */
 type Attempt<K extends RpcAnswer['kind']> =
-  | { readonly kind: 'done'; readonly answer: AnswerOf<K> }
+  | Done<K>
   | { readonly kind: 'again'; readonly refusal: UserError }
   | AnswerOf<'probe'>;
 
@@ -167,22 +209,25 @@ type Attempt<K extends RpcAnswer['kind']> =
  * Tries the contacts in turn, repeatedly, until the leader answers. When the signal aborts, throws the refusal that
  * caused the last retry.
  */
-async function callLeader<K extends RpcAnswer['kind']>(
-  call: Call<K>,
-  signal: AbortSignal,
-): Promise<AnswerOf<K>> {
+async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: AbortSignal): Promise<Done<K>> {
   let last = nobodyListens(call.contacts);
   for (let ms = call.attemptMs ?? ATTEMPT_MS_MIN; !signal.aborted; ms = Math.min(2 * ms, ATTEMPT_MS_MAX)) {
-    for (let endpoint of call.contacts) {
-      let attempt = await callHost(call, endpoint, ms, signal);
-      if (attempt.kind === 'probe' && attempt.leader !== null) {
-        endpoint = attempt.leader;
-        attempt = await callHost(call, endpoint, ms, signal);
+    for (const contact of call.contacts) {
+      // The contact comes first; if it is not the leader, the addresses at which the leader may be are appended.
+      const endpoints = [contact];
+      for (const endpoint of endpoints) {
+        const attempt = await callHost(call, endpoint, ms, signal);
+        if (attempt.kind === 'done') return attempt;
+        if (attempt.kind === 'probe' && attempt.leader !== null && endpoint === contact) {
+          const leader = { endpoint: attempt.leader, localAddress: attempt.leaderLocalAddress };
+          endpoints.push(...knownEndpoints([leader], [call.own(4)?.local, call.own(6)?.local]));
+          continue;
+        }
+        const refusal = attempt.kind === 'probe' ? noQuorum(attempt, endpoint) : attempt.refusal;
+        // Keep a member's refusal for the final error: it explains more than the fact that another host is unreachable.
+        if (refusal.code !== 'nobody-listens') last = refusal;
+        else if (endpoint === endpoints[1]) last = hiddenLeader(contact, endpoint) ?? last;
       }
-      if (attempt.kind === 'done') return attempt.answer;
-      const refusal = attempt.kind === 'probe' ? noQuorum(attempt, endpoint) : attempt.refusal;
-      // Keep a member's refusal for the final error: it explains more than the fact that another host is unreachable.
-      if (refusal.code !== 'nobody-listens') last = refusal;
     }
     await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
   }
@@ -204,8 +249,10 @@ async function callHost<K extends RpcAnswer['kind']>(
   if (own === null) return again(noAddress(endpoint));
   const attemptSignal = deadline(attemptMs, signal);
   let ca: X509Certificate | undefined;
+  let nodeId = call.identity.nodeId;
   const verify: Call<K>['trusts'] = (leaf, issuers) => {
     [ca] = issuers;
+    nodeId = nodeIdOf(keyOf(leaf));
     return call.trusts(leaf, issuers);
   };
   let session: AnonymousSession | undefined;
@@ -219,17 +266,20 @@ async function callHost<K extends RpcAnswer['kind']>(
     if (!probe.isLeader) return probe;
     if (!provesLeadership(probe, ca, session)) return again(unproven(endpoint));
     isSent = true;
-    const answer = await ask(session, call.request(session, own), signal);
+    const leader = { nodeId, session, endpoint, probe, own };
+    const answer = await ask(session, call.request(leader), signal);
     if (answer?.kind === 'refused') {
       if (answer.refusal.exitCode === EXIT.noQuorum) return again(answer.refusal);
-      throw new TsflannelError(answer.refusal);
+      throw new TsflannelError(withUpgradeAdvice(answer.refusal, probe));
     }
-    return isAnswer(answer, call.answer) ? { kind: 'done', answer } : again(noAnswer(endpoint));
+    return isAnswer(answer, call.answer) ? { kind: 'done', answer, leader } : again(noAnswer(endpoint));
   } catch (error) {
     if (!(error instanceof TransportError)) throw error;
     // A probe that the caller's timeout has cut short says nothing about the host, and must not hide its earlier answer.
     if (isSent || (session !== undefined && !signal.aborted)) return again(noAnswer(endpoint));
-    if (error.code === 'untrusted') throw new TsflannelError(otherCluster(endpoint));
+    // An address that the user has not given is a guess, and may lead to a foreign machine.
+    if (error.code === 'untrusted' && call.contacts.includes(endpoint))
+      throw new TsflannelError(otherCluster(endpoint));
     return again(nobodyListens([endpoint]));
   } finally {
     session?.close();
@@ -285,6 +335,24 @@ function nobodyListens(endpoints: readonly Endpoint[]): UserError {
     'Check that the address is correct, that the agent is running there, ' +
       'and that its port is open for TCP and UDP.',
   );
+}
+
+/** The refusal if a contact on the internet names a leader at a private address that does not respond; else null. */
+function hiddenLeader(contact: Endpoint, leader: Endpoint): UserError | null {
+  const [outer, inner] = [parseIp(contact.host), parseIp(leader.host)];
+  if (outer === undefined || inner === undefined || isPrivate(outer) || !isPrivate(inner)) return null;
+  return userError(
+    'nobody-listens',
+    EXIT.timeout,
+    `The host at ${formatEndpoint(contact)} responds, but its leader announces the private address ${inner}, which does not.`,
+    `${announcePublicAddress(inner)} Then join again.`,
+  );
+}
+
+/** A leader that does not say where it sees this host is too old to admit hosts behind NAT, and cannot know that others do. */
+function withUpgradeAdvice(refusal: UserError, { seenAt }: AnswerOf<'probe'>): UserError {
+  if (refusal.code !== 'other-address' || seenAt !== undefined) return refusal;
+  return { ...refusal, fix: `${refusal.fix} Once all hosts are upgraded, hosts behind NAT need no option.` };
 }
 
 function noAddress(endpoint: Endpoint): UserError {

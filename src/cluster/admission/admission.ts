@@ -5,8 +5,7 @@
  * may not propose commands any more. The state machine checks the token again when it applies the join.
  */
 import type { Caller, ReplicaId } from '../../../raft/index.ts';
-import { EXIT, type UserError, userError } from '../../lib/errors.ts';
-import { ipFamily } from '../../lib/net/ip.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import type { Leadership } from '../leader.ts';
@@ -17,6 +16,7 @@ import { type Member, nodeIdOf } from '../state/member.ts';
 import type { NodeId } from '../state/node-id.ts';
 import { type ClusterState, leasesHeldBy } from '../state/state.ts';
 import { checkToken, secretMatches } from '../state/token.ts';
+import { addressError, joinLocation, natNeedsUpgrade } from './join-address.ts';
 import { provesIdentity } from './join-proofs.ts';
 
 /** The part of the leader's replica that admission uses. */
@@ -37,22 +37,7 @@ export async function answerSigned(
 ): Promise<RpcAnswer> {
   const { requestId, publicKey } = request;
   const nodeId = nodeIdOf(publicKey);
-  if (request.method === 'join') {
-    // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
-    if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
-    const refusal = joinError(state, request, caller);
-    if (refusal !== null) return refused(refusal);
-    const { tokenId, name, address, port, role } = request;
-    const profile = {
-      nodeId,
-      publicKey,
-      name,
-      address,
-      port,
-      wantsVoter: role === null ? null : role === 'voter',
-    };
-    return await admit(replica, { kind: 'join', requestId, tokenId, ...profile });
-  }
+  if (request.method === 'join') return await answerJoin(replica, state, request, caller);
   if (!provesIdentity(request, caller)) return refused(noProof());
   const member = state.members.get(nodeId);
   if (request.method === 'return-leases')
@@ -62,6 +47,31 @@ export async function answerSigned(
   // If the member's replica is still connected, the request comes from a second host with a copy of its data directory.
   if (replica.hears(member.replicaId)) return refused(stillRuns(member));
   return await admit(replica, { kind: 'rejoin', requestId, nodeId, retired: request.retired });
+}
+
+async function answerJoin(
+  replica: AdmittingReplica,
+  state: ClusterState,
+  request: RequestOf<'join'>,
+  caller: Caller,
+): Promise<RpcAnswer> {
+  // The feature level is about to rise above the joiner's, so its admission cannot be decided yet.
+  if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
+  const seenAt = caller.remoteAddress;
+  const voters = replica.knownVoters().flatMap(({ nodeId }) => state.members.get(nodeId) ?? []);
+  const refusal = joinError(state, request, caller) ?? addressError(state, voters, request, seenAt);
+  if (refusal !== null) return refused(refusal);
+  const { requestId, tokenId, publicKey, name, role } = request;
+  const location = joinLocation(state, request, seenAt);
+  const wantsVoter = role === null ? null : role === 'voter';
+  const profile = { nodeId: nodeIdOf(publicKey), publicKey, name, ...location, wantsVoter };
+  try {
+    return await admit(replica, { kind: 'join', requestId, tokenId, ...profile });
+  } catch (error) {
+    const isAboveLevel = error instanceof TsflannelError && error.refusal.code === 'feature-level';
+    if (!isAboveLevel || !location.behindNat) throw error;
+    return refused(natNeedsUpgrade(location.localAddress ?? location.address, seenAt));
+  }
 }
 
 /** Releases the leases that are kept for a removed host. Only that host knows when no container uses them any more. */
@@ -97,7 +107,7 @@ async function admit(replica: AdmittingReplica, proposal: Proposal): Promise<Rpc
   return { kind: 'joined', clusterId, epoch, replicaId, ...certificates, known: replica.knownVoters() };
 }
 
-/** The reason to refuse a join; null if the join may be proposed. */
+/** The reason to refuse a join, apart from its address; else null. */
 function joinError(state: ClusterState, request: RequestOf<'join'>, caller: Caller): UserError | null {
   const token = state.tokens.get(request.tokenId);
   // A repeated join (its answer was lost) has used the token already, and must not be refused as "used up".
@@ -111,12 +121,6 @@ function joinError(state: ClusterState, request: RequestOf<'join'>, caller: Call
   if (!provesIdentity(request, caller)) return noProof();
   if (request.featureLevel < state.featureLevel) return tooOld(state);
   if (request.role === 'voter' && checked.token.role !== 'voter') return learnersOnly(request.tokenId);
-  const holder = [...state.members.values()].find((member) => member.address === request.address);
-  // Any other address is handed over if its holder has lost it (address-handover.ts). A host with the holder's name is
-  // probably that host reinstalled, and an address in `--peers` would make the joiner a voter.
-  const isKept = holder?.name === request.name || state.peers.includes(request.address);
-  if (holder !== undefined && holder.publicKey !== request.publicKey && isKept) return addressTaken(holder);
-  if (caller.remoteAddress !== request.address) return otherAddress(request, caller);
   return null;
 }
 
@@ -180,25 +184,5 @@ function learnersOnly(tokenId: string): UserError {
     EXIT.refused,
     `Token ${tokenId} admits learners only, but --voter was given.`,
     'Use a token from "tsflannel token create --role voter", or join without --voter.',
-  );
-}
-
-function addressTaken({ name, address }: Member): UserError {
-  return userError(
-    'address-taken',
-    EXIT.conflict,
-    `The address ${address} is already used by member ${name}.`,
-    `If this host is a reinstalled ${name}, run "tsflannel member remove ${name}" on a voter, then ` +
-      'join again. Otherwise select a unique address with --iface or --public-ip.',
-  );
-}
-
-function otherAddress(request: RequestOf<'join'>, caller: Caller): UserError {
-  return userError(
-    'other-address',
-    EXIT.refused,
-    `The host advertises ${request.address} but connected from ${caller.remoteAddress}.`,
-    `Behind 1:1 NAT, add "--iface ${request.address} --public-ip${ipFamily(request.address) === 6 ? 'v6' : ''} ` +
-      `${caller.remoteAddress}". Otherwise use --iface to select the interface that reaches the cluster.`,
   );
 }

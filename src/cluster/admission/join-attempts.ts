@@ -1,10 +1,14 @@
 /**
  * Limits the rate of refused joins for each source address. While an address has to wait, its requests are refused
- * without being checked; other addresses are not affected. Refusals are logged, also at a limited rate.
+ * without being checked; other addresses are not affected. Strangers may share an address through NAT, so requests that name a real token
+ * or member are counted apart. Refusals are logged, also at a limited rate.
  */
 import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
+import type { SignedRequest } from '../rpc.ts';
+import { nodeIdOf } from '../state/member.ts';
+import type { ClusterState } from '../state/state.ts';
 
 /**
  * The rate limit for refused joins from one address. It leaves room for a person who mistypes, or for a script that
@@ -12,6 +16,18 @@ import type { Log } from '../../lib/log.ts';
  */
 const PER_ADDRESS = { burst: 10, intervalMs: 3_000, keysMax: 4_096 };
 const LOGGED = { burst: 10, intervalMs: 10_000 };
+
+export interface JoinSource {
+  readonly address: string;
+  /** See `knownSubject`. */
+  readonly subject: string | null;
+}
+
+/** The id of the token or member that a request names; null if the cluster has no such thing. */
+export function knownSubject({ tokens, members }: ClusterState, request: SignedRequest): string | null {
+  if (request.method === 'join') return tokens.get(request.tokenId)?.id ?? null;
+  return members.get(nodeIdOf(request.publicKey))?.nodeId ?? null;
+}
 
 export class JoinAttempts {
   readonly #refused = new TokenBuckets(PER_ADDRESS);
@@ -25,13 +41,13 @@ export class JoinAttempts {
   }
 
   /** The refusal for an address that has to wait; null if this address may try to join now. */
-  refusal(address: string, nowMs: number): UserError | null {
-    const waitMs = this.#refused.waitMs(address, nowMs);
+  refusal({ address, subject }: JoinSource, nowMs: number): UserError | null {
+    const waitMs = this.#refused.waitMs(`${address} ${subject}`, nowMs);
     return waitMs === 0 ? null : tooMany(address, waitMs);
   }
 
-  noteRefused(address: string, { code, text }: UserError, nowMs: number): void {
-    this.#refused.tryTake(address, nowMs);
+  noteRefused({ address, subject }: JoinSource, { code, text }: UserError, nowMs: number): void {
+    this.#refused.tryTake(`${address} ${subject}`, nowMs);
     if (!this.#logged.tryTake(nowMs)) {
       this.#suppressed += 1;
       return;

@@ -34,17 +34,17 @@ export interface Claim {
   readonly holder: Member;
 }
 
-/** The addresses in a command that other members have on record. */
+/** The addresses in a command that other members have on record. A host behind NAT neither claims nor holds one. */
 export function claimsOf(state: ClusterState, command: Proposal): readonly Claim[] {
   switch (command.kind) {
     case 'join':
     case 'member-update':
-      return claims(state, command, [command.address]);
+      return command.behindNat ? [] : claims(state, command, [command.address]);
     case 'acquire':
     case 'update-attributes': {
-      const { publicIp, publicIpv6 } = command.attributes;
+      const { publicIp, publicIpv6, behindNat } = command.attributes;
       const claimant = state.members.get(command.nodeId);
-      return claimant === undefined ? [] : claims(state, claimant, [publicIp, publicIpv6]);
+      return claimant === undefined || behindNat ? [] : claims(state, claimant, [publicIp, publicIpv6]);
     }
     default:
       return [];
@@ -66,9 +66,9 @@ function claims(
     );
 }
 
-function addressesOf(state: ClusterState, { nodeId, address }: Member): readonly (Ip | null | undefined)[] {
-  const attributes = ownLease(state, nodeId)?.attributes;
-  return [address, attributes?.publicIp, attributes?.publicIpv6];
+function addressesOf(state: ClusterState, member: Member): readonly (Ip | null | undefined)[] {
+  const { publicIp, publicIpv6, behindNat } = ownLease(state, member.nodeId)?.attributes ?? {};
+  return [...(member.behindNat ? [] : [member.address]), ...(behindNat ? [] : [publicIp, publicIpv6])];
 }
 
 /** The commands that replace the claimed address in the holder's lease and record; none if it is no longer there. */
@@ -79,7 +79,7 @@ export function withdrawal(state: ClusterState, { address, holder: { nodeId } }:
     ipAdd(cidrBase(PLACEHOLDERS[family]), holder.replicaId % PLACEHOLDER_COUNT);
   const commands: Proposal[] = [];
   const old = ownLease(state, nodeId)?.attributes;
-  if (old !== undefined && [old.publicIp, old.publicIpv6].includes(address)) {
+  if (old !== undefined && !old.behindNat && [old.publicIp, old.publicIpv6].includes(address)) {
     // A family that was enabled while the holder was away needs an address too, or the command is refused.
     const replaced = (ip: Ip | null, family: Family, isEnabled: boolean): Ip | null =>
       ip === address || (ip === null && isEnabled) ? placeholder(family) : ip;
@@ -87,7 +87,7 @@ export function withdrawal(state: ClusterState, { address, holder: { nodeId } }:
     const publicIpv6 = replaced(old.publicIpv6, 6, state.config.EnableIPv6);
     commands.push({ kind: 'update-attributes', nodeId, attributes: { ...old, publicIp, publicIpv6 } });
   }
-  if (holder.address === address) {
+  if (holder.address === address && !holder.behindNat) {
     const { name, port } = holder;
     commands.push({ kind: 'member-update', nodeId, name, address: placeholder(ipFamily(address)), port });
   }

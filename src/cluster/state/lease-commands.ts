@@ -277,16 +277,15 @@ function attributesConflict(
 
 /**
  * The refusal for a WireGuard key that another host has: peers keep one endpoint per key, and would no longer reach
- * that host. A lease with the same public address is no conflict, because it is this host's own lease from flannel.
+ * that host. A lease that was left at this host's address is no conflict, because it is its own lease from flannel.
  */
 function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttributes): UserError | null {
   const key = attributes.wireguard?.publicKey;
   if (key === undefined) return null;
+  const left = leftAt(state, attributes);
   const other = [...state.leases.values()].find(
     (lease) =>
-      lease.nodeId !== nodeId &&
-      lease.attributes.wireguard?.publicKey === key &&
-      sharedAddress(lease.attributes, attributes) === null,
+      lease.nodeId !== nodeId && lease.attributes.wireguard?.publicKey === key && !left.includes(lease),
   );
   if (other === undefined) return null;
   return userError(
@@ -297,17 +296,23 @@ function keyConflict(state: ClusterState, nodeId: NodeId, attributes: LeaseAttri
   );
 }
 
+/** The public address that both hosts claim for themselves alone, as hosts behind NAT never do. */
 function sharedAddress(a: LeaseAttributes, b: LeaseAttributes): Ip | null {
+  if (a.behindNat || b.behindNat) return null;
   if (a.publicIp !== null && a.publicIp === b.publicIp) return a.publicIp;
   return a.publicIpv6 === b.publicIpv6 ? a.publicIpv6 : null;
 }
 
-/**
- * The leases that non-members (removed hosts, or hosts imported from flannel) hold at a public address in `attributes`.
- */
+/** True if the addresses say that both are one machine. Behind NAT that takes the local address as well. */
+function isSamePlace(a: LeaseAttributes, b: LeaseAttributes): boolean {
+  if (!a.behindNat && !b.behindNat) return sharedAddress(a, b) !== null;
+  return a.publicIp !== null && a.publicIp === b.publicIp && a.interfaceIp === b.interfaceIp;
+}
+
+/** The leases that non-members (removed hosts, or hosts imported from flannel) hold at the place of `attributes`. */
 export function leftAt(state: ClusterState, attributes: LeaseAttributes): readonly Lease[] {
   return [...state.leases.values()].filter(
-    (lease) => sharedAddress(lease.attributes, attributes) !== null && !state.members.has(lease.nodeId),
+    (lease) => isSamePlace(lease.attributes, attributes) && !state.members.has(lease.nodeId),
   );
 }
 

@@ -336,22 +336,23 @@ function identityError({ nodeId, publicKey }: MemberProfile, known?: Member): Us
 /**
  * Decides whether a joining host should be a voter; null leaves that to the cluster. The address is compared with
  * `--peers` only at the join, when the leader has verified it, so a member cannot become a voter by changing its
- * address. Hosts named by `--peers` vote whatever their token allows, unless they join with `--learner`.
+ * address. Hosts named by `--peers` vote whatever their token allows, unless they join with `--learner`. An
+ * address behind NAT names no host, because others may share it.
  */
 function roleAtJoin(
   state: ClusterState,
-  { wantsVoter, address }: CommandOf<'join'>,
+  { wantsVoter, address, behindNat }: CommandOf<'join'>,
   token: Token,
 ): boolean | null {
   if (wantsVoter === false) return false;
-  if (state.peers.includes(address)) return true;
+  if (state.peers.includes(address) && !behindNat) return true;
   return token.role === 'learner' ? null : wantsVoter;
 }
 
-/** Refuses a name or address that another member has. */
+/** Refuses a name or address that another member has. Hosts behind NAT may share an address with anybody. */
 function nameOrAddressConflict(
   state: ClusterState,
-  { nodeId, name, address }: MemberProfile,
+  { nodeId, name, address, behindNat }: MemberProfile,
 ): UserError | null {
   for (const other of state.members.values()) {
     if (other.nodeId === nodeId) continue;
@@ -362,7 +363,7 @@ function nameOrAddressConflict(
         `The name ${name} belongs to member ${other.nodeId} at ${other.address}.`,
         'Choose another name with --name, or remove the old member first.',
       );
-    if (other.address === address)
+    if (other.address === address && !behindNat && !other.behindNat)
       return userError(
         'address-taken',
         EXIT.conflict,

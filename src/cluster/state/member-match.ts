@@ -19,9 +19,14 @@ export type MatchedMember<M> =
   | { readonly ok: false; readonly refusal: UserError };
 
 export function matchMember<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
-  const exact = members.find((member) => [member.name, member.nodeId, member.address].includes(text));
+  const exact = members.find(({ name, nodeId }) => name === text || nodeId === text);
   if (exact !== undefined) return { ok: true, member: exact };
-  const matches = members.filter(({ name, nodeId }) => name.startsWith(text) || nodeId.startsWith(text));
+  // Hosts behind NAT may share an address.
+  const atAddress = members.filter(({ address }) => address === text);
+  const matches =
+    atAddress.length > 0
+      ? atAddress
+      : members.filter(({ name, nodeId }) => name.startsWith(text) || nodeId.startsWith(text));
   const [first, ...others] = text === '' ? [] : matches;
   if (first === undefined) return { ok: false, refusal: unknown(text) };
   if (others.length > 0) return { ok: false, refusal: ambiguous(text, matches) };
@@ -56,6 +61,6 @@ function ambiguous(text: string, matches: readonly Named[]): UserError {
     'ambiguous-member',
     EXIT.usage,
     `"${text}" is ambiguous: it matches ${shown.join(', ')}.`,
-    'Use a longer prefix of the name or id.',
+    'Use the name, or a longer prefix of the name or id.',
   );
 }

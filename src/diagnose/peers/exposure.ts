@@ -3,23 +3,9 @@
 import type { NodeStatus, PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import { cidrContains, toCidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
-
-/** Ranges that the internet does not route. Tailscale and similar VPNs use 100.64.0.0/10. */
-const PRIVATE = [
-  '10.0.0.0/8',
-  '100.64.0.0/10',
-  '127.0.0.0/8',
-  '169.254.0.0/16',
-  '172.16.0.0/12',
-  '192.168.0.0/16',
-  '198.18.0.0/15',
-  '240.0.0.0/4',
-  'fc00::/7',
-  'fe80::/10',
-].map(toCidr);
+import { isPrivate } from '../../lib/net/private-ranges.ts';
 
 const VPN_KINDS: readonly (string | null)[] = ['tun', 'wireguard', 'xfrm', 'vti', 'vti6', 'ovpn', 'ovpn-dco'];
 
@@ -43,5 +29,5 @@ export function isTrafficExposed(
 }
 
 function isPublic(ip: Ip | null): boolean {
-  return ip !== null && !PRIVATE.some((range) => cidrContains(range, ip));
+  return ip !== null && !isPrivate(ip);
 }

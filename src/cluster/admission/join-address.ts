@@ -1,0 +1,120 @@
+/** The leader's checks of the address with which a host wants to join, and the location that it records. Pure. */
+import { EXIT, type UserError, userError } from '../../lib/errors.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { isPrivate } from '../../lib/net/private-ranges.ts';
+import { isNeededAtLocalAddress } from '../public-address.ts';
+import type { RequestOf } from '../rpc.ts';
+import { type Location, locationOf, type Member } from '../state/member.ts';
+import { type ClusterState, ownLease } from '../state/state.ts';
+
+type Join = RequestOf<'join'>;
+
+/** The reason to refuse the address of a host that connects from `seenAt`; else null. */
+export function addressError(
+  state: ClusterState,
+  voters: readonly Member[],
+  request: Join,
+  seenAt: string,
+): UserError | null {
+  const { address, behindNat } = request;
+  if (behindNat)
+    return seenAt === address ? unreachableVoters(state, voters, request) : otherAddress(request, seenAt);
+  const holder = [...state.members.values()].find(
+    (member) => member.address === address && !member.behindNat && member.publicKey !== request.publicKey,
+  );
+  // Any other address is handed over if its holder has lost it (address-handover.ts). A host with the holder's name is
+  // probably that host reinstalled, and an address in `--peers` would make the joiner a voter.
+  const isPeer = state.peers.includes(address);
+  if (holder !== undefined && (holder.name === request.name || isPeer)) return addressTaken(holder);
+  if (seenAt === address) return null;
+  // Inside a site nobody sees the joiner's public address. Unverified, it must not take anything from another host.
+  const isInside = seenAt === request.localAddress && isInnerAddress(state, voters, request.reachedAt);
+  return isInside && !isPeer && !isAnnounced(state, request) ? null : otherAddress(request, seenAt);
+}
+
+/** The location for the member record. A local address that is not needed does not raise the feature level. */
+export function joinLocation(state: ClusterState, request: Join, seenAt: string): Location {
+  const { address, port, behindNat } = request;
+  const hasLocal = behindNat || seenAt !== address || state.featureLevel >= 7;
+  return hasLocal ? locationOf(request) : { address, port };
+}
+
+/** True if `ip` is the local address of a voter that announces another one. */
+function isInnerAddress(state: ClusterState, voters: readonly Member[], ip: Ip | undefined): boolean {
+  return voters.some(({ nodeId, address, localAddress }) => {
+    const local = localAddress ?? ownLease(state, nodeId)?.attributes.interfaceIp;
+    return ip !== undefined && local === ip && address !== ip;
+  });
+}
+
+function isAnnounced(state: ClusterState, { address, publicKey }: Join): boolean {
+  return [...state.members.values()].some((member) => {
+    const { publicIp, publicIpv6 } = ownLease(state, member.nodeId)?.attributes ?? {};
+    const isOther = member.publicKey !== publicKey && !member.behindNat;
+    return isOther && [member.address, publicIp, publicIpv6].includes(address);
+  });
+}
+
+/**
+ * The refusal for a host behind NAT that has come in by a public address which no voter announces: after its next start it
+ * would find none of them, and they cannot call it. An only voter learns its public address from the joiner.
+ */
+function unreachableVoters(
+  state: ClusterState,
+  voters: readonly Member[],
+  { reachedAt }: Join,
+): UserError | null {
+  const [first] = voters;
+  if (first === undefined || reachedAt === undefined || isPrivate(reachedAt)) return null;
+  if (!voters.every(({ address }) => isPrivate(address))) return null;
+  const isNeeded = isNeededAtLocalAddress(state, first.nodeId, first.address);
+  if (voters.length === 1 && !isNeeded) return null;
+  const encrypt = isNeeded ? ['Run "tsflannel config set Encryption=wireguard" on a voter.'] : [];
+  const restart = voters.length > 1 ? [announcePublicAddress(first.address)] : [];
+  return userError(
+    'private-voters',
+    EXIT.refused,
+    `The voters announce only private addresses (${voters.map(({ address }) => address).join(', ')}), ` +
+      `but this host reaches the cluster at ${reachedAt}.`,
+    [...encrypt, ...restart, 'Then join again.'].join(' '),
+  );
+}
+
+/** The advice for voters that announce private addresses, such as `example`, to hosts outside their network. */
+export function announcePublicAddress(example: string): string {
+  return `Restart the agent of each voter with its own public address, as in "--iface ${example} --public-ip ADDRESS".`;
+}
+
+function addressTaken({ name, address }: Member): UserError {
+  return userError(
+    'address-taken',
+    EXIT.conflict,
+    `The address ${address} is already used by member ${name}.`,
+    `If this host is a reinstalled ${name}, run "tsflannel member remove ${name}" on a voter, then ` +
+      'join again. If both are behind one NAT router, join without --public-ip. Otherwise select a ' +
+      'unique address with --iface or --public-ip.',
+  );
+}
+
+function otherAddress({ address, localAddress = address }: Join, seenAt: string): UserError {
+  return userError(
+    'other-address',
+    EXIT.refused,
+    `The host advertises ${address} but connected from ${seenAt}.`,
+    `Behind 1:1 NAT, add "${natOptions(localAddress, seenAt)}". Otherwise use --iface to select the interface that reaches the cluster.`,
+  );
+}
+
+/** The refusal for a host behind NAT while some member may be unable to read its record. */
+export function natNeedsUpgrade(local: Ip, seenAt: string): UserError {
+  return userError(
+    'other-address',
+    EXIT.refused,
+    `The host advertises ${local} but connected from ${seenAt}, and the cluster cannot admit hosts behind NAT yet.`,
+    `Upgrade tsflannel on all hosts and make sure that their agents run, then join again. Behind 1:1 NAT you can add "${natOptions(local, seenAt)}" instead.`,
+  );
+}
+
+function natOptions(local: Ip, seenAt: string): string {
+  return `--iface ${local} --public-ip${ipFamily(local) === 6 ? 'v6' : ''} ${seenAt}`;
+}
