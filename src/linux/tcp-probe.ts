@@ -10,14 +10,23 @@ export interface PortProbe {
   readonly port: number;
   /** The source address; by default the kernel chooses it. */
   readonly source?: Ip;
+  /** The source port, which is used if it is free. */
+  readonly sourcePort?: number;
 }
 
 /** Never rejects. The port counts as filtered if the signal aborts first. */
-export function probePort({ to, port, source }: PortProbe, signal: AbortSignal): Promise<PortState> {
+export function probePort(probe: PortProbe, signal: AbortSignal): Promise<PortState> {
+  const { sourcePort, ...anyPort } = probe;
+  const { to, port, source } = probe;
   if (signal.aborted) return Promise.resolve('filtered');
   return new Promise((resolve) => {
-    const socket = connect({ host: to, port, ...(source && { localAddress: source }) });
-    const end = (state: PortState): void => {
+    const socket = connect({
+      host: to,
+      port,
+      ...(source && { localAddress: source }),
+      ...(sourcePort && { localPort: sourcePort }),
+    });
+    const end = (state: PortState | Promise<PortState>): void => {
       signal.removeEventListener('abort', abort);
       socket.destroy();
       resolve(state);
@@ -25,8 +34,9 @@ export function probePort({ to, port, source }: PortProbe, signal: AbortSignal):
     const abort = (): void => end('filtered');
     signal.addEventListener('abort', abort);
     socket.once('connect', () => end('open'));
-    socket.once('error', ({ code }: NodeJS.ErrnoException) =>
-      end(code === 'ECONNREFUSED' ? 'closed' : 'filtered'),
-    );
+    socket.once('error', ({ code }: NodeJS.ErrnoException) => {
+      const isTaken = sourcePort !== undefined && (code === 'EADDRINUSE' || code === 'EADDRNOTAVAIL');
+      end(isTaken ? probePort(anyPort, signal) : code === 'ECONNREFUSED' ? 'closed' : 'filtered');
+    });
   });
 }

@@ -14,17 +14,18 @@ export const NFNLGRP_CONNTRACK_DESTROY = 3;
 export const CTA = { original: 1, reply: 2, status: 3, protocolInfo: 4, timeout: 7 } as const;
 const CTA_TUPLE = { ip: 1, protocol: 2 } as const;
 const CTA_IP = { v4Src: 1, v4Dst: 2, v6Src: 3, v6Dst: 4 } as const;
-const CTA_PROTO = { number: 1, srcPort: 2, dstPort: 3 } as const;
+const CTA_PROTO = { number: 1, srcPort: 2, dstPort: 3, icmpId: 4, icmpType: 5, icmpCode: 6 } as const;
 const CTA_PROTOINFO_TCP = 1;
 const CTA_PROTOINFO_TCP_STATE = 1;
 const HEADER_BYTES = 4;
+const ICMP_ECHO_REQUEST = 8;
 
 export const IP_PROTOCOL = { icmp: 1, tcp: 6, udp: 17, icmpv6: 58, sctp: 132 } as const;
 /** The bits of an entry's status (IPS_*). */
 export const CT_STATUS = { seenReply: 0x2, assured: 0x4, srcNat: 0x10, dstNat: 0x20 } as const;
 export const TCP_STATE = { synSent: 1, synReceived: 2, established: 3, timeWait: 7, close: 8 } as const;
 
-/** One direction of a connection. The ports are 0 for a protocol without ports. */
+/** One direction of a connection. Missing ports are 0, except that `srcPort` holds the identifier of ICMPv4. */
 export interface Tuple {
   readonly protocol: number;
   readonly src: Ip;
@@ -45,7 +46,7 @@ export interface ConntrackEntry {
   readonly tcpState: number | null;
 }
 
-/** Writes a tuple of a protocol with ports as the attribute `type`. */
+/** Writes a tuple as the attribute `type`. Its protocol has ports, or it is that of an ICMPv4 echo request. */
 export function writeTuple(writer: MessageWriter, type: number, tuple: Tuple): void {
   const isV4 = ipFamily(tuple.src) === 4;
   writer.nested(type, () => {
@@ -55,8 +56,14 @@ export function writeTuple(writer: MessageWriter, type: number, tuple: Tuple): v
     });
     writer.nested(CTA_TUPLE.protocol, () => {
       writer.attributeU8(CTA_PROTO.number, tuple.protocol);
-      writer.attributeU16be(CTA_PROTO.srcPort, tuple.srcPort);
-      writer.attributeU16be(CTA_PROTO.dstPort, tuple.dstPort);
+      if (tuple.protocol === IP_PROTOCOL.icmp) {
+        writer.attributeU16be(CTA_PROTO.icmpId, tuple.srcPort);
+        writer.attributeU8(CTA_PROTO.icmpType, ICMP_ECHO_REQUEST);
+        writer.attributeU8(CTA_PROTO.icmpCode, 0);
+      } else {
+        writer.attributeU16be(CTA_PROTO.srcPort, tuple.srcPort);
+        writer.attributeU16be(CTA_PROTO.dstPort, tuple.dstPort);
+      }
     });
   });
 }
@@ -106,11 +113,13 @@ export class EntryDecoder {
     const v4Src = child(data, ips, CTA_IP.v4Src);
     const src = v4Src < 0 ? child(data, ips, CTA_IP.v6Src) : v4Src;
     const dst = child(data, ips, v4Src < 0 ? CTA_IP.v6Dst : CTA_IP.v4Dst);
+    const protocol = data.readUInt8(required(child(data, ports, CTA_PROTO.number)) + HEADER_BYTES);
+    const srcPort = protocol === IP_PROTOCOL.icmp ? CTA_PROTO.icmpId : CTA_PROTO.srcPort;
     return {
-      protocol: data.readUInt8(required(child(data, ports, CTA_PROTO.number)) + HEADER_BYTES),
+      protocol,
       src: this.#address(data, required(src) + HEADER_BYTES, v4Src < 0 ? 16 : 4),
       dst: this.#address(data, required(dst) + HEADER_BYTES, v4Src < 0 ? 16 : 4),
-      srcPort: portAt(data, child(data, ports, CTA_PROTO.srcPort)),
+      srcPort: portAt(data, child(data, ports, srcPort)),
       dstPort: portAt(data, child(data, ports, CTA_PROTO.dstPort)),
     };
   }

@@ -5,7 +5,8 @@
  */
 import * as bpf from '../syscalls/bpf.ts';
 import type { CoarseNetwork } from './coarse-network.ts';
-import { AF, RT_TABLE, RTA, RTM } from './constants.ts';
+import { AF, NFGENMSG_BYTES, RT_TABLE, RTA, RTM } from './constants.ts';
+import { HEADER_LENGTH } from './structs.ts';
 
 export interface EventFilter {
   /** The netlink port id of our request socket. Events that this socket caused are dropped. */
@@ -59,6 +60,15 @@ export function eventProgram(filter: EventFilter): readonly bpf.Instruction[] {
 /** A program that passes only messages of one type. */
 export function onlyProgram(type: number): readonly bpf.Instruction[] {
   return [bpf.loadHalf(AT.type), bpf.onlyIf(host16(type)), bpf.pass, bpf.drop];
+}
+
+/** A program that drops the netfilter messages in which an attribute of 32 bits in network byte order has this flag. */
+export function withoutFlagProgram(attribute: number, flag: number): readonly bpf.Instruction[] {
+  return [
+    [bpf.loadX(attribute), bpf.loadConstant(HEADER_LENGTH + NFGENMSG_BYTES), bpf.loadWord(FIND_ATTRIBUTE)],
+    [bpf.onlyIf(0), bpf.pass],
+    [bpf.aToX, bpf.loadWordAfterX(4), bpf.onlyIfAnyBit(flag), bpf.drop, bpf.pass],
+  ].flat();
 }
 
 /** The part of the program for route events. Each inner list is one step. */

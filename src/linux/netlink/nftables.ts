@@ -25,8 +25,9 @@ const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, arp: 3, netdev: 5, bridge: 
 const NFTA_GEN_ID = 1;
 const NFTA_TABLE_NAME = 1;
 const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
-const NFTA_SET_ELEM = { key: 1, expression: 7 } as const;
+const NFTA_SET_ELEM = { key: 1, expiration: 5, expression: 7 } as const;
 const NFTA_DATA_VALUE = 1;
+const KEY: readonly number[] = [NFTA_SET_ELEM.key, NFTA_DATA_VALUE];
 const NFTA_EXPR_DATA = 2;
 const NFTA_COUNTER = { bytes: 1, packets: 2 } as const;
 type CounterUnit = keyof typeof NFTA_COUNTER;
@@ -106,20 +107,13 @@ export class NftablesCounters {
     set: string,
     unit: CounterUnit = 'packets',
   ): ReadonlyMap<Ip, bigint> | null {
-    const write = (writer: MessageWriter): void => {
-      writer.u8x4(NFPROTO[family], 0, 0, 0);
-      writer.attributeText(NFTA_SET_ELEM_LIST.table, table);
-      writer.attributeText(NFTA_SET_ELEM_LIST.set, set);
-    };
     const found = new Map<Ip, bigint>();
     try {
-      let messages = this.#socket.ask({ type: NFT_MSG.getSetElem, flags: NLM_F.dump, write }, READ_COUNTERS);
-      for (; ; messages = parseMessages(this.#socket.receiveAnswer(READ_COUNTERS)))
-        for (const { type, data } of messages) {
-          if (type === NLMSG.error) return null;
-          if (type === NLMSG.done) return found;
-          if (type === NFT_MSG.newSetElem) readElements(data, unit, found);
-        }
+      const exists = visitElements(this.#socket, { family, table, set }, (elements, at) => {
+        const [key, count] = [nested(elements, at, KEY), counterOf(elements, at, unit)];
+        if ((key?.length === 4 || key?.length === 16) && count !== null) found.set(ipFromBytes(key), count);
+      });
+      return exists ? found : null;
     } catch {
       this.#socket.discard();
       return null;
@@ -131,15 +125,58 @@ export class NftablesCounters {
   }
 }
 
-function readElements(data: Buffer, unit: CounterUnit, found: Map<Ip, bigint>): void {
-  const elements = attributes(data, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST.elements);
-  if (elements === undefined) return;
-  for (let at = 0; at < elements.length; at = align(attributeEnd(elements, at))) {
-    const key = nested(elements, at, [NFTA_SET_ELEM.key, NFTA_DATA_VALUE]);
-    const count = nested(elements, at, [NFTA_SET_ELEM.expression, NFTA_EXPR_DATA, NFTA_COUNTER[unit]]);
-    if ((key?.length === 4 || key?.length === 16) && count?.length === 8)
-      found.set(ipFromBytes(key), count.readBigUInt64BE());
+interface SetName {
+  readonly family: keyof typeof NFPROTO;
+  readonly table: string;
+  readonly set: string;
+}
+
+export interface ExpiringElement {
+  readonly key: Buffer;
+  readonly packets: number;
+  readonly expiresMs: number;
+}
+
+/** The elements of a set with counters and timeouts; null if there is no such set. Throws a NetlinkError. */
+export function readExpiringElements(name: SetName): readonly ExpiringElement[] | null {
+  const socket = new NetlinkSocket(NETLINK_NETFILTER);
+  try {
+    const found: ExpiringElement[] = [];
+    const exists = visitElements(socket, name, (elements, at) => {
+      const [key, expiry] = [nested(elements, at, KEY), nested(elements, at, [NFTA_SET_ELEM.expiration])];
+      if (key === undefined || expiry?.length !== 8) return;
+      const packets = Number(counterOf(elements, at, 'packets') ?? 1);
+      found.push({ key: Buffer.from(key), packets, expiresMs: Number(expiry.readBigUInt64BE()) });
+    });
+    return exists ? found : null;
+  } finally {
+    socket.close();
   }
+}
+
+/** Calls `visit` with the place of each element of a set. Returns false if the kernel has no such set. */
+function visitElements(
+  socket: NetlinkSocket,
+  { family, table, set }: SetName,
+  visit: (elements: Buffer, at: number) => void,
+): boolean {
+  const write = (writer: MessageWriter): void => {
+    writer.u8x4(NFPROTO[family], 0, 0, 0);
+    writer.attributeText(NFTA_SET_ELEM_LIST.table, table);
+    writer.attributeText(NFTA_SET_ELEM_LIST.set, set);
+  };
+  let messages = socket.ask({ type: NFT_MSG.getSetElem, flags: NLM_F.dump, write }, READ_COUNTERS);
+  for (; ; messages = parseMessages(socket.receiveAnswer(READ_COUNTERS)))
+    for (const { type, data } of messages) {
+      if (type !== NFT_MSG.newSetElem) return type === NLMSG.done;
+      const elements = attributes(data, NFGENMSG_BYTES).get(NFTA_SET_ELEM_LIST.elements) ?? Buffer.alloc(0);
+      for (let at = 0; at < elements.length; at = align(attributeEnd(elements, at))) visit(elements, at);
+    }
+}
+
+function counterOf(elements: Buffer, at: number, unit: CounterUnit): bigint | null {
+  const count = nested(elements, at, [NFTA_SET_ELEM.expression, NFTA_EXPR_DATA, NFTA_COUNTER[unit]]);
+  return count?.length === 8 ? count.readBigUInt64BE() : null;
 }
 
 /**

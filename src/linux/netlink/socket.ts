@@ -79,9 +79,14 @@ export class NetlinkSocket {
    * `receive` until it returns `again`.
    */
   listen(groups: readonly number[], onReadable: () => void): void {
+    this.join(groups);
+    check(this.#socket.listen(onReadable), 'ask for SIGIO');
+  }
+
+  /** Joins multicast groups, whose messages then wait until `receive` is called. */
+  join(groups: readonly number[]): void {
     for (const group of groups)
       check(this.#socket.setOption(SOL_NETLINK, NETLINK_ADD_MEMBERSHIP, group), 'listen to kernel events');
-    check(this.#socket.listen(onReadable), 'ask for SIGIO');
   }
 
   send(data: Buffer, op: string): void {

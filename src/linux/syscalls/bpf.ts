@@ -29,6 +29,7 @@ export const skipIf = (value: number, skip: number): Instruction => [0x15, skip,
 /** Runs the next instruction only if the accumulator A equals `value`. */
 export const onlyIf = (value: number): Instruction => [0x15, 0, 1, value];
 export const onlyIfAtLeast = (value: number): Instruction => [0x35, 0, 1, value];
+export const onlyIfAnyBit = (mask: number): Instruction => [0x45, 0, 1, mask];
 export const pass: Instruction = [0x06, 0, 0, 0xffff_ffff];
 export const drop: Instruction = [0x06, 0, 0, 0];
 
