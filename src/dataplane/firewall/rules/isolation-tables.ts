@@ -32,6 +32,7 @@ import {
   memberAddresses,
   uplinks,
 } from './config.ts';
+import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
 import { FILTER_PRIORITY } from './ingress-filter.ts';
 import { clampLookups, fromHolder, onOwnBridge, sameNetwork } from './isolation-sets.ts';
 
@@ -158,28 +159,29 @@ function forward(context: Context): Part {
     ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump clamp'] : []),
     ...same.map(({ rule }) => `${rule} ${MARK_AND_ACCEPT}`),
     `ip daddr ${NOT_ROUTED} iifname ${ANY_BRIDGE} oifname ${ANY_BRIDGE} accept`,
-    ...(internal.length > 0 ? ['ip saddr @internal drop'] : []),
+    ...(internal.length > 0 ? [`ip saddr @internal ${RECORD_AND_DROP}`] : []),
     ...vxlanPacket(context).map((match) => `iifname ${ANY_BRIDGE} ${match} drop`),
     // Published ports, in both directions.
     'ct status dnat accept',
-    'ip saddr @ranges ip daddr @ranges drop',
+    `ip saddr @ranges ip daddr @ranges ${RECORD_AND_DROP}`,
     // The errors of a peer on the way, such as "fragmentation needed", come from that peer's own address.
     `ip protocol icmp ct state related iifname ${anyOf(uplinks(config, family))} oifname ${ANY_BRIDGE} ${MARK_AND_ACCEPT}`,
     `oifname ${ANY_BRIDGE} ct direction reply accept`,
     ...(strays === null ? [] : [`oifname ${strays} accept`]),
-    `oifname ${ANY_BRIDGE} drop`,
-    'ip daddr @ranges drop',
+    `oifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
+    `ip daddr @ranges ${RECORD_AND_DROP}`,
     // Docker would masquerade these to this host's address, which containers of the default network accept.
-    `ip daddr @default-network iifname ${ANY_BRIDGE} drop`,
-    'ip daddr @default-network ip saddr @ranges drop',
+    `ip daddr @default-network iifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
+    `ip daddr @default-network ip saddr @ranges ${RECORD_AND_DROP}`,
   ];
   return {
     sets: [
       ...same.map(({ set }) => set),
       ...(internal.length > 0 ? [intervalSet('internal', 'ipv4_addr', internal)] : []),
       intervalSet('default-network', 'ipv4_addr', shared),
+      ...DROP_RECORD.sets,
     ],
-    chains: [filterChain('forward', 'forward', FILTER_PRIORITY, rules)],
+    chains: [...DROP_RECORD.chains, filterChain('forward', 'forward', FILTER_PRIORITY, rules)],
   };
 }
 

@@ -1,0 +1,36 @@
+/** Reads the record of the packets that were dropped between networks; see rules/drop-record.ts. */
+import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
+import { IP_PROTOCOL } from '../../../linux/netlink/conntrack.ts';
+import { readExpiringElements } from '../../../linux/netlink/nftables.ts';
+import { ISOLATION_TABLE } from '../rules/bridge-filter.ts';
+import { DROP_MINUTES, DROP_SETS, DROPS_MAX } from '../rules/drop-record.ts';
+
+export interface Drop {
+  readonly src: Ip;
+  readonly dst: Ip;
+  readonly protocol: number;
+  /** 0 for ICMP. */
+  readonly port: number;
+  readonly packets: number;
+  /** The time since the last packet. */
+  readonly ageSeconds: number;
+}
+
+/** Each part of a key is padded to four bytes. */
+const KEY_AT = { src: 0, dst: 4, protocol: 8, port: 12 } as const;
+
+/** No drops on a host without named networks. Throws a NetlinkError. */
+export function readDrops(): { readonly drops: readonly Drop[]; readonly isComplete: boolean } {
+  const sets = Object.values(DROP_SETS).map(
+    (set) => readExpiringElements({ family: 'ip', table: ISOLATION_TABLE, set }) ?? [],
+  );
+  const drops = sets.flat().map(({ key, packets, expiresMs }) => ({
+    src: ipFromBytes(key, KEY_AT.src, KEY_AT.dst),
+    dst: ipFromBytes(key, KEY_AT.dst, KEY_AT.protocol),
+    protocol: key[KEY_AT.protocol] ?? IP_PROTOCOL.icmp,
+    port: key.length > KEY_AT.port ? key.readUInt16BE(KEY_AT.port) : 0,
+    packets,
+    ageSeconds: Math.max(0, Math.floor(DROP_MINUTES * 60 - expiresMs / 1_000)),
+  }));
+  return { drops, isComplete: sets.every((set) => set.length < DROPS_MAX) };
+}

@@ -1,0 +1,42 @@
+/**
+ * The chain that drops packets between networks and records them, for `tsflannel connections`: a dropped packet never enters
+ * conntrack. Only dropped packets reach the chain, so it costs other traffic nothing. Pure.
+ */
+import type { Chain, NamedSet } from '../../../linux/firewall/nft-description.ts';
+
+/** The keys are source, destination, protocol and destination port. ICMP has only the first two. */
+export const DROP_SETS = { withPort: 'dropped', icmp: 'dropped-icmp' } as const;
+/** The size of each set. When it is full, packets with further keys are dropped without a record. */
+export const DROPS_MAX = 1_024;
+/** How long a key stays after its last packet. */
+export const DROP_MINUTES = 1;
+
+const CHAIN = 'record-and-drop';
+export const RECORD_AND_DROP: string = `goto ${CHAIN}`;
+
+function recordSet(name: string, type: string): NamedSet {
+  const lifetime = [`timeout ${DROP_MINUTES}m`, 'gc-interval 30s'];
+  return {
+    name,
+    declaration: [`type ${type}`, `size ${DROPS_MAX}`, 'flags dynamic,timeout', ...lifetime],
+    elements: [],
+  };
+}
+
+export const DROP_RECORD: { readonly sets: readonly NamedSet[]; readonly chains: readonly Chain[] } = {
+  sets: [
+    recordSet(DROP_SETS.withPort, 'ipv4_addr . ipv4_addr . inet_proto . inet_service'),
+    recordSet(DROP_SETS.icmp, 'ipv4_addr . ipv4_addr'),
+  ],
+  chains: [
+    {
+      name: CHAIN,
+      rules: [
+        `meta l4proto { tcp, udp, sctp } update @${DROP_SETS.withPort} { ip saddr . ip daddr . meta l4proto . th dport counter }`,
+        `icmp type echo-request update @${DROP_SETS.icmp} { ip saddr . ip daddr counter }`,
+        // A failed update ends its rule, so the verdict needs a rule of its own.
+        'drop',
+      ],
+    },
+  ],
+};
