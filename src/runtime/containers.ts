@@ -2,6 +2,7 @@
 
 import { type Ip, parseIp } from '../lib/net/ip.ts';
 import { array, Fields, integer, number } from '../lib/strict-json.ts';
+import { type ContainerSummary, inspectedSummary, listedSummary } from './container-summary.ts';
 import { dictionary, ID, object, optional, section, word } from './engine-fields.ts';
 
 export interface ListedContainer {
@@ -14,6 +15,7 @@ export interface ListedContainer {
   /** The id or name of the container whose network namespace this one shares; usually null. */
   readonly networkOwner: string | null;
   readonly endpoints: readonly EngineEndpoint[];
+  readonly summary?: ContainerSummary;
 }
 
 /** A container on one network. */
@@ -65,6 +67,7 @@ export function parseContainer(value: unknown): ListedContainer {
     labels: optional(fields, 'Labels', dictionary) ?? {},
     networkOwner: /^container:(.+)$/.exec(networkMode)?.[1] ?? null,
     endpoints: parseEndpoints(fields),
+    summary: listedSummary(value),
   };
 }
 
@@ -80,6 +83,7 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
     ...listed,
     state: optional(state, 'Status', parseState) ?? listed.state,
     endpoints: parseEndpoints(fields),
+    ...(listed.summary && { summary: inspectedSummary(listed.summary, value) }),
     details: {
       hostname: optional(config, 'Hostname', word) ?? '',
       isHealthy: health !== 'starting' && health !== 'unhealthy',

@@ -187,7 +187,7 @@ interface Compose {
   readonly dependencies: readonly string[];
 }
 
-function composeOf(labels: EngineContainer['labels']): Compose {
+export function composeOf(labels: EngineContainer['labels']): Compose {
   const oneOff = labels[`${COMPOSE}.oneoff`];
   // An image that Compose has built passes its project and service on to the containers of a plain `docker run`.
   const isInherited = oneOff === undefined && labels[`${COMPOSE}.version`] !== undefined;

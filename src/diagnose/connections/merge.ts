@@ -1,0 +1,122 @@
+/**
+ * Joins the flows of all hosts into connections between containers, hosts and external addresses. Pure.
+ *
+ * Both hosts of a connection see it. The client's host counts, because only it sees the client before masquerading, and
+ * attempts that never arrive. The server's host adds which container is behind a published port, and the connections that the
+ * client's host has not reported.
+ */
+import { type Connection, type ConnectionEnd, endName, OUTCOMES } from '../../api/applications.ts';
+import type { NodeRef } from '../../api/status.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { AddressBook } from './address-book.ts';
+import { type Flow, type LocalKind, youngest } from './flow.ts';
+
+export interface Directory {
+  readonly book: AddressBook;
+  readonly nodeOf: (nodeId: NodeId) => NodeRef;
+  readonly containerAt: (nodeId: NodeId, ip: Ip) => string | null;
+}
+
+export function mergeFlows(
+  reports: ReadonlyMap<NodeId, readonly Flow[]>,
+  directory: Directory,
+): readonly Connection[] {
+  const seen = [...reports].flatMap(([nodeId, flows]) => {
+    const endOf = endResolver(nodeId, directory);
+    return flows.map((flow) => sighting(nodeId, flow, endOf));
+  });
+  const leaving = new Set(seen.flatMap(({ leavesAs }) => leavesAs));
+  const arriving = new Map(seen.flatMap((one) => (one.arrivesAs === null ? [] : [[one.arrivesAs, one]])));
+  const merged = new Map<string, Connection>();
+  for (const { connection, leavesAs, arrivesAs } of seen) {
+    if (arrivesAs !== null && leaving.has(arrivesAs) && connection.outcome !== 'dropped') continue;
+    const there = leavesAs.map((key) => arriving.get(key)?.connection).find((one) => one?.publishedPort);
+    const { server, port, publishedPort } = there ?? connection;
+    if (connection.client.kind === 'container' || server.kind === 'container')
+      add(merged, { ...connection, server, port, publishedPort });
+  }
+  // What the server's host drops is without a reply for the client's host.
+  const isExplained = (one: Connection): boolean =>
+    one.outcome === 'no-reply' && merged.has(keyOf({ ...one, outcome: 'dropped' }));
+  return [...merged.values()].filter((one) => !isExplained(one));
+}
+
+/** A flow with its ends resolved, and the keys by which the two hosts recognise it. */
+interface Sighting {
+  readonly connection: Connection;
+  /** On the client's host: what the server's host may see, without and with masquerading. */
+  readonly leavesAs: readonly string[];
+  /** On the server's host, if the client is on another one. */
+  readonly arrivesAs: string | null;
+}
+
+type EndResolver = (address: Ip | null, local: LocalKind) => ConnectionEnd;
+
+function sighting(reporter: NodeId, flow: Flow, endOf: EndResolver): Sighting {
+  const { protocol, port, published, outcome, count, ageSeconds } = flow;
+  const [client, server] = [endOf(flow.client, flow.localClient), endOf(flow.server, flow.localServer)];
+  const publishedPort = published?.port ?? null;
+  const connection = { client, server, protocol, port, publishedPort, outcome, count, ageSeconds };
+  const target = `${published === null ? wireName(server) : reporter} ${protocol} ${publishedPort ?? port}`;
+  if (flow.localClient === null)
+    return { connection, leavesAs: [], arrivesAs: `${wireName(client)} ${target}` };
+  const sources = flow.localServer === null ? [wireName(client), reporter] : [];
+  return { connection, leavesAs: sources.map((source) => `${source} ${target}`), arrivesAs: null };
+}
+
+/** A host has several addresses, and its peers may know it by another one than it has itself. */
+function wireName({ kind, node, address }: ConnectionEnd): string | null {
+  return kind === 'host' ? (node?.id ?? null) : address;
+}
+
+function endResolver(reporter: NodeId, { book, nodeOf, containerAt }: Directory): EndResolver {
+  const known = new Map<string, ConnectionEnd>();
+  return (address, local) => {
+    if (address === null) return { kind: 'external', node: null, name: null, address };
+    const key = `${address} ${local}`;
+    const found = known.get(key);
+    if (found !== undefined) return found;
+    const { kind, nodeId } = local === null ? book.locate(address) : { kind: local, nodeId: reporter };
+    const node = nodeId === null ? null : nodeOf(nodeId);
+    const name =
+      kind === 'container' && nodeId !== null ? containerAt(nodeId, address) : (node?.name ?? null);
+    const end = { kind, node, name, address };
+    known.set(key, end);
+    return end;
+  };
+}
+
+function keyOf({ client, server, protocol, port, publishedPort, outcome }: Connection): string {
+  const ends = `${client.node?.id} ${client.address} ${server.node?.id} ${server.address}`;
+  return `${ends} ${protocol} ${port} ${publishedPort} ${outcome}`;
+}
+
+function add(merged: Map<string, Connection>, connection: Connection): void {
+  const key = keyOf(connection);
+  const known = merged.get(key);
+  const { count = 0, ageSeconds = null } = known ?? {};
+  merged.set(key, {
+    ...connection,
+    count: connection.count + count,
+    ageSeconds: youngest(connection.ageSeconds, ageSeconds),
+  });
+}
+
+/** Orders failures first, then by the names of client and server, and by port. */
+export function inListOrder(connections: readonly Connection[]): readonly Connection[] {
+  return connections
+    .map((one) => {
+      const port = String(one.port).padStart(5);
+      const order = [
+        OUTCOMES.indexOf(one.outcome),
+        endName(one.client),
+        endName(one.server),
+        port,
+        keyOf(one),
+      ];
+      return { one, order: order.join('\0') };
+    })
+    .sort((a, b) => (a.order < b.order ? -1 : 1))
+    .map(({ one }) => one);
+}

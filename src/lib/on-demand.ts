@@ -1,0 +1,28 @@
+/** Holds a resource only while it is in demand: creates it at the first use, and disposes of it some time after the last. */
+export class OnDemand<T extends Disposable> {
+  readonly #create: () => Promise<T>;
+  readonly #idleMs: number;
+  #resource: Promise<T> | null = null;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(create: () => Promise<T>, idleMs: number) {
+    this.#create = create;
+    this.#idleMs = idleMs;
+  }
+
+  /** The resource, which stays for `idleMs` from now. */
+  get(): Promise<T> {
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => void this.close(), this.#idleMs).unref();
+    this.#resource ??= this.#create();
+    return this.#resource;
+  }
+
+  /** Disposes of the resource now, if there is one. Never rejects because its creation has failed. */
+  async close(): Promise<void> {
+    const resource = this.#resource;
+    clearTimeout(this.#timer);
+    this.#resource = null;
+    (await resource?.catch(() => undefined))?.[Symbol.dispose]();
+  }
+}
