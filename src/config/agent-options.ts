@@ -134,8 +134,8 @@ function readOptions(raw: RawAgentOptions, hostName: string) {
      * route to another host is replaced only when that host moves to tsflannel.
      */
     adoptFlannel: read.boolean('adopt-flannel', false),
-    /** Whether established TCP connections between containers are offloaded to an nftables flowtable. */
-    fastPath: read.boolean('fast-path', false),
+    /** Whether established connections between containers take the fast path; null to follow the network configuration. */
+    fastPath: read.boolean('fast-path', null),
     /** Whether this host relays encrypted packets between hosts that cannot reach each other. */
     relay: read.boolean('relay', true),
   };
@@ -185,7 +185,7 @@ class OptionReader {
     return ip;
   }
 
-  boolean(option: AgentOptionName, fallback: boolean): boolean {
+  boolean<Fallback extends boolean | null>(option: AgentOptionName, fallback: Fallback): boolean | Fallback {
     const value = this.#last(option);
     if (value === undefined) return fallback;
     if (/^(1|t|true)$/i.test(value)) return true;

@@ -72,6 +72,8 @@ export interface NetworkConfig extends Partial<Ipv4Range>, Partial<Ipv6Range>, E
   readonly CrossProjectNames?: false;
   /** True turns off the warning about unencrypted traffic between public addresses. Left out otherwise. */
   readonly AllowUnencrypted?: true;
+  /** True turns on the fast path on every host that does not set `--fast-path` itself. Left out otherwise. */
+  readonly FastPath?: true;
   /** The address ranges of external hosts that may connect to containers. The key is left out if there are none. */
   readonly AllowedSources?: readonly Cidr[];
   /** The range from which named networks get their addresses. The key is left out for the default pool. */
@@ -254,6 +256,7 @@ function readConfig(
     ...(!fields.boolean('Names', true) && { Names: false as const }),
     ...(!fields.boolean('CrossProjectNames', true) && { CrossProjectNames: false as const }),
     ...(fields.boolean('AllowUnencrypted', false) && { AllowUnencrypted: true as const }),
+    ...(fields.boolean('FastPath', false) && { FastPath: true as const }),
     ...(allowedSources.length > 0 && { AllowedSources: allowedSources }),
     ...(networkPool !== undefined && { NetworkPool: networkPool }),
   };

@@ -271,8 +271,7 @@ export class DataPlane implements AsyncDisposable {
   }
 
   /**
-   * Stops the data plane. Idempotent. Everything stays in the kernel except the firewall's fast path, which would
-   * bypass rules that are added later.
+   * Stops the data plane. Idempotent. Everything stays in the kernel except the fast path, which needs the agent.
    */
   async close(): Promise<void> {
     for (const stop of this.#unsubscribes) stop();
@@ -280,8 +279,7 @@ export class DataPlane implements AsyncDisposable {
     await this.#firewallWorker.close();
     await this.paths[Symbol.asyncDispose]();
     await this.reconciler.close();
-    const { agent, firewall } = this.#options;
-    if (agent.fastPath) await firewall.removeFastPath().catch((error: unknown) => this.#report(error));
+    await this.#options.firewall.removeFastPath().catch((error: unknown) => this.#report(error));
   }
 
   [Symbol.asyncDispose](): Promise<void> {

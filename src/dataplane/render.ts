@@ -304,7 +304,7 @@ function renderFirewall(state: HostState): FirewallConfig {
     ipMasq: options.ipMasq,
     randomFully: !options.ipMasqFullyRandomDisable,
     forwardRules: options.iptablesForwardRules,
-    ...(options.fastPath && { fastPath: true }),
+    ...((options.fastPath ?? state.leases.config.FastPath) && { fastPath: true }),
   };
 }
 

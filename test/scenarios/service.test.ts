@@ -1,6 +1,4 @@
 /** What a service manager and a monitor see: options that are stored, few capabilities, health, a true readiness. */
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { containers, directPaths, fourHosts, type Hosts, type Named, routed } from '../lab/cluster.ts';
@@ -16,11 +14,6 @@ const CAPABILITIES = [
   '-all',
   '--no-new-privs',
 ];
-
-/** An nft that fails at every flowtable, whichever kernel runs the tests. */
-const NFT = `#!/bin/bash
-PATH=\${PATH#*:} exec nft "$@" < <(sed -u 's/flow add @/flow add @missing-/')
-`;
 
 describe('the agent running as a service', () => {
   let hosts: Hosts;
@@ -88,11 +81,11 @@ describe('the agent running as a service', () => {
     expect((await c.cli(['status'])).code).toBe(0);
   });
 
-  // test/vm/fast-path.test.ts has a kernel that takes flowtables.
-  test('warns about --fast-path without flowtable support, leaves no partial rules, and still forwards', async () => {
-    const { directory } = hosts.a;
-    writeFileSync(join(directory, 'nft'), NFT, { mode: 0o755 });
-    await a.restart(['--fast-path'], { env: { PATH: `${directory}:${process.env['PATH']}` } });
+  test('warns about --fast-path without CAP_BPF, leaves no partial rules, and still forwards', async () => {
+    await a.stop();
+    const withoutBpf = CAPABILITIES.map((option) => option.replace(',+bpf', ''));
+    const command = ['setpriv', ...withoutBpf, ...a.commandLine(['agent', '--json', '--fast-path'])];
+    await a.ready(hosts.a.start(command, { env: a.env }));
     expect(await a.reports('fast-path-unavailable')).toMatchObject({
       severity: 'warning',
       fix: expect.stringContaining('--fast-path=false'),

@@ -25,6 +25,7 @@ import { runningFlanneld } from '../../linux/flanneld.ts';
 import type { OpFailure } from '../../linux/kernel.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { isOurDevice, isOurRoute } from '../../linux/ownership.ts';
+import { removeAllFilters } from '../../linux/tc-filters.ts';
 import { DockerUnit } from '../../runtime/docker-unit.ts';
 import { DEFAULT_SOCKET, engineSocket } from '../../runtime/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
@@ -57,6 +58,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
   const kernel = NetlinkKernel.open();
   try {
     if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
+    await removeAllFilters();
     const firewall = new HostFirewall({
       foundFile: foundFile(runDir),
       watch: null,

@@ -116,10 +116,17 @@ export const FIREWALL_PROBLEMS = {
     severity: 'warning',
     check: 'D23',
     explainedBy: ['no-nftables', 'firewall-tool-missing'],
-    examples: [{ reason: 'the kernel has no flowtables.', kernelMin: '5.15' }],
-    text: ({ reason }) => `The fast path is off, and packets take the normal path: ${reason}`,
-    fix: ({ kernelMin }) =>
-      `Use Linux ${kernelMin} or later with the module nft_flow_offload, or start the agent with --fast-path=false.`,
+    examples: [
+      { reason: 'cannot create eBPF map tsfl_settings: EPERM.' as string | null },
+      // No reason from the kernel: the network is encrypted.
+      { reason: null },
+    ],
+    text: ({ reason }) =>
+      `The fast path is off, and packets take the normal path: ${reason ?? 'it does not serve encrypted networks.'}`,
+    fix: ({ reason }) =>
+      reason === null
+        ? 'Remove "FastPath" from the network configuration, or start the agent with --fast-path=false.'
+        : 'Use Linux 5.15 or later with the modules cls_bpf, sch_ingress and nf_conntrack_netlink, and give the agent CAP_BPF. Or start it with --fast-path=false.',
   }),
   'relay-rules-failed': define({
     title: 'Relay rules cannot be installed',

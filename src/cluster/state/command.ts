@@ -216,6 +216,7 @@ export const LEVEL_7_KEYS: readonly (keyof NetworkConfig)[] = [
   'AllowedSources',
   'AllowUnencrypted',
   'CrossProjectNames',
+  'FastPath',
 ];
 
 /** The lowest feature level at which all hosts understand a configuration. */

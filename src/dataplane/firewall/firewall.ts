@@ -1,4 +1,5 @@
 /** The interface by which the agent uses the firewall. host-firewall.ts implements it. */
+import type { FastPathStatus } from '../../api/fast-path.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
@@ -14,11 +15,13 @@ export interface Firewall {
    * anything but the fast path was changed. Throws TsflannelError if a tool is missing or fails.
    */
   apply(config: FirewallConfig): Promise<boolean>;
+  /** The state of the fast path; null while it is off. */
+  fastPath(): FastPathStatus | null;
   /** Removes the fast path until the next `apply`. Throws TsflannelError if nft fails. */
   removeFastPath(): Promise<void>;
   /**
    * The number of packets sent to each counted subnet, without probes; null where nothing is counted. The counts may
-   * restart from zero at any time, and with the fast path some packets count twice.
+   * restart from zero at any time.
    */
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** The bytes that this host has relayed since its relay rules were written; null if it has none. */

@@ -7,6 +7,7 @@
 
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import type { FastPathStatus } from '../../api/fast-path.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
@@ -119,7 +120,7 @@ export class HostFirewall implements Firewall {
     this.#observedFile = join(dirname(options.foundFile), OBSERVED_FILE);
     this.#sysctls = options.sysctls ?? procSysctls;
     this.#watch = watch;
-    this.#fastPath = watch === null ? null : new FastPath(tables, watch);
+    this.#fastPath = watch === null ? null : new FastPath(tables, watch, options.counters);
     this.#counters = options.counters;
     this.#interfaces = options.interfaces;
     this.#adoptsFlannel = options.adoptsFlannel === true;
@@ -144,15 +145,11 @@ export class HostFirewall implements Firewall {
   }
 
   apply(config: FirewallConfig): Promise<boolean> {
-    return this.#enqueue(async () => {
-      try {
-        return await this.#apply(config);
-      } catch (error) {
-        // Removes the fast path: while `apply` keeps failing, nothing would empty the flowtable when a rule changes.
-        await this.#fastPath?.remove();
-        throw error;
-      }
-    });
+    return this.#enqueue(() => this.#apply(config));
+  }
+
+  fastPath(): FastPathStatus | null {
+    return this.#fastPath?.status() ?? null;
   }
 
   async removeFastPath(): Promise<void> {
@@ -161,7 +158,7 @@ export class HostFirewall implements Firewall {
 
   carried(): ReadonlyMap<Cidr, bigint> | null {
     if (this.#counters === null || !this.#config?.counted.length) return null;
-    return readCarried(this.#counters, this.#config);
+    return readCarried(this.#counters, this.#config, this.#fastPath?.carried());
   }
 
   relayedBytes(): number | null {

@@ -17,7 +17,6 @@ export type TableFamily = (typeof TABLE_FAMILIES)[number];
 
 export interface Table {
   readonly family: TableFamily;
-  readonly flowtables?: readonly Flowtable[];
   readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
 }
@@ -46,11 +45,6 @@ export interface Chain {
   };
   /** One entry for each rule. */
   readonly rules: readonly string[];
-}
-
-interface Flowtable {
-  readonly name: string;
-  readonly devices: readonly string[];
 }
 
 /** A base chain of type filter. */

@@ -32,8 +32,6 @@ export interface TableClaim {
    * rejects: see `error`. Resolves to whether anything was written since the previous call, repairs included.
    */
   set(tables: readonly Table[]): Promise<boolean>;
-  /** Like `set`, but writes the tables even if they are intact, and never lists or repairs them. */
-  overwrite(tables: readonly Table[]): Promise<boolean>;
   /** Whether the kernel has the tables of the last call. */
   readonly isApplied: boolean;
   /** Why the last write failed, usually a TsflannelError; null if it did not. The kernel keeps the earlier tables. */
@@ -52,7 +50,6 @@ interface Claim {
   readonly families: readonly TableFamily[];
   /** Null until the feature has said what it wants. */
   wanted: readonly Table[] | null;
-  isCompared: boolean;
   /** For each family, the description that the kernel is known to have, and how nft lists it. */
   readonly held: Map<TableFamily, { readonly table: Table; readonly listing: Listing }>;
   hasWritten: boolean;
@@ -75,19 +72,18 @@ export class NftTables {
 
   /** Claims the tables of this name in these families. */
   claim(name: TableName, families: readonly TableFamily[] = TABLE_FAMILIES): TableClaim {
-    const state = { wanted: null, isCompared: true, hasWritten: false, isApplied: false, error: null };
+    const state = { wanted: null, hasWritten: false, isApplied: false, error: null };
     const claim: Claim = { name, families, held: new Map(), ...state };
     this.#claims.push(claim);
-    const want = async (wanted: readonly Table[], isCompared: boolean): Promise<boolean> => {
-      Object.assign(claim, { wanted, isCompared, isApplied: false });
+    const set = async (wanted: readonly Table[]): Promise<boolean> => {
+      Object.assign(claim, { wanted, isApplied: false });
       await this.#enqueue(() => this.#sync(claim));
       const { hasWritten } = claim;
       claim.hasWritten = false;
       return hasWritten;
     };
     return {
-      set: (tables) => want(tables, true),
-      overwrite: (tables) => want(tables, false),
+      set,
       get isApplied() {
         return claim.isApplied;
       },
@@ -100,8 +96,7 @@ export class NftTables {
   /** Repairs all tables after each change of this host's rules, and retries failed writes, until the result is closed. */
   keepRepaired(): { close(): Promise<void> } {
     const run = async (): Promise<void> => {
-      for (const claim of this.#claims)
-        await this.#enqueue(async () => claim.isCompared && this.#sync(claim));
+      for (const claim of this.#claims) await this.#enqueue(() => this.#sync(claim));
     };
     // A run never fails: each claim keeps its own error.
     const repairer = new Worker({ run, onError: () => undefined });
@@ -156,13 +151,13 @@ export class NftTables {
 
   /** Writes what differs, in one transaction. Resolves to false if a change of elements did not give the wanted table. */
   async #write(claim: Claim, wanted: readonly Table[]): Promise<boolean> {
-    const { name, held, isCompared } = claim;
+    const { name, held } = claim;
     /** The tables to write, each with its listing's frame if only elements change. */
     const changed = new Map<Table, string | null>();
     let script = '';
     for (const family of claim.families) {
       const table = wanted.find((one) => one.family === family);
-      const changes = table !== undefined && isCompared ? await this.#elementChanges(claim, table) : null;
+      const changes = table !== undefined ? await this.#elementChanges(claim, table) : null;
       if (table === undefined) {
         const exists = this.#watch
           ? !this.#watch.lacksTable(family, name)
@@ -188,7 +183,7 @@ export class NftTables {
     }
     claim.hasWritten = true;
     let isRight = true;
-    for (const [table, frame] of isCompared ? changed : []) {
+    for (const [table, frame] of changed) {
       const listing = parseListing((await this.list(table.family, name)) ?? '', table);
       // Somebody else may have damaged the table between the write and the listing, which must then not be remembered.
       const wasAlone = generation !== undefined && this.#watch?.generation() === generation + 1;

@@ -74,11 +74,8 @@ export function intervalSet(name: string, type: string, subnets: readonly Cidr[]
 }
 
 /** A table as input for nft. */
-export function tableText(name: string, { family, flowtables = [], sets, chains }: Table): string {
+export function tableText(name: string, { family, sets, chains }: Table): string {
   const blocks = [
-    ...flowtables.map(({ name, devices }) =>
-      block(`flowtable ${name}`, ['hook ingress priority filter', `devices = ${anyOf(devices)}`]),
-    ),
     ...sets.map(({ name, declaration, elements }) => {
       const content = elements.length === 0 ? [] : [`elements = { ${[...new Set(elements)].join(', ')} }`];
       const keyword = declaration.some((line) => line.includes(' : ')) ? 'map' : 'set';

@@ -31,9 +31,12 @@ const FROM_REGISTER = 0x08;
 const MEMORY = 0x60;
 /** The source register that marks a wide constant as the file descriptor of a map (BPF_PSEUDO_MAP_FD). */
 const MAP_FD: Register = 'r1';
+/** The same for the address of the map's only value (BPF_PSEUDO_MAP_VALUE). */
+const MAP_VALUE: Register = 'r2';
 const SIZES = { u8: 0x10, u16: 0x08, u32: 0x00, u64: 0x18 };
 const OPERATIONS = {
   '+=': 0x00,
+  '-=': 0x10,
   '*=': 0x20,
   '&=': 0x50,
   '>>=': 0x70,
@@ -41,20 +44,27 @@ const OPERATIONS = {
   '^=': 0xa0,
   '=': 0xb0,
 };
-const COMPARISONS = { '==': 0x10, '>': 0x20, '!=': 0x50 };
+/** `&` holds if the operands have a bit in common. */
+const COMPARISONS = { '==': 0x10, '>': 0x20, '>=': 0x30, '&': 0x40, '!=': 0x50, '<': 0xa0 };
 /** The kernel's helper functions by number (linux/bpf.h). None of these is reserved for GPL programs. */
 const HELPERS = {
   map_lookup_elem: 1,
   map_update_elem: 2,
+  map_delete_elem: 3,
   ktime_get_ns: 5,
+  skb_store_bytes: 9,
+  tail_call: 12,
+  redirect: 23,
   skb_load_bytes: 26,
   skb_cgroup_id: 79,
   skb_ancestor_cgroup_id: 83,
+  ringbuf_output: 130,
+  ktime_get_coarse_ns: 160,
 };
 
-type Size = keyof typeof SIZES;
+export type Size = keyof typeof SIZES;
 /** A place in memory: a register that holds a pointer, and an offset from it. */
-type Address = readonly [base: Register, offset: number];
+export type Address = readonly [base: Register, offset: number];
 
 function withOperand(opcode: number, destination: Register, operand: Operand): Instruction {
   return typeof operand === 'number'
@@ -78,6 +88,14 @@ export function setToAddress(destination: Register, [base, offset]: Address): Co
 /** Sets a register to the map that has this file descriptor. It takes the room of two instructions. */
 export function setToMap(destination: Register, fd: number): Code {
   return [{ opcode: CLASS.loadWide | SIZES.u64, destination, source: MAP_FD, constant: fd }, { opcode: 0 }];
+}
+
+/** Sets a register to the address of the value of an array that has one entry. It takes the room of two instructions. */
+export function setToMapValue(destination: Register, fd: number): Code {
+  return [
+    { opcode: CLASS.loadWide | SIZES.u64, destination, source: MAP_VALUE, constant: fd },
+    { opcode: 0 },
+  ];
 }
 
 export function load(destination: Register, size: Size, [source, offset]: Address): Code {

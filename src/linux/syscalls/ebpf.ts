@@ -2,16 +2,23 @@
  * Creates eBPF maps, loads programs and attaches them, through bpf(2) of Linux 5.10 or later. Nothing is pinned: each
  * object lives as long as its file descriptor, so the kernel removes everything when the process ends, however it ends.
  */
+import { close as closeFile, readFileSync } from 'node:fs';
 import { constants } from 'node:os';
-import { getSystemErrorName } from 'node:util';
+import { getSystemErrorName, promisify } from 'node:util';
 import koffi from 'koffi';
 import { assemble, type Code, INSTRUCTION_BYTES } from './ebpf-assembler.ts';
 import { close, errno } from './libc.ts';
 
 const SYS_BPF = process.arch === 'arm64' ? 280 : 321;
-const MAP_TYPES = { array: 2, lruHash: 9 };
+const MAP_TYPES = { hash: 1, array: 2, programArray: 3, perCpuArray: 6, lruHash: 9, ring: 27 };
 /** Where a program runs: its program type and its attach type (linux/bpf.h). */
-const HOOKS = { cgroupEgress: { programType: 8, attachType: 1 } };
+const HOOKS = {
+  cgroupEgress: { programType: 8, attachType: 1 },
+  trafficControl: { programType: 3, attachType: 0 },
+};
+/** The attach types of tcx, the list of traffic control programs that each interface has since Linux 6.6. */
+const TCX = { ingress: 46, egress: 47 };
+export type Side = keyof typeof TCX;
 const LICENSE = 'Apache-2.0';
 const NAME_BYTES = 16;
 /** Before Linux 6.4 a verifier log that does not fit loses its end, which has the reason. */
@@ -68,6 +75,17 @@ const programLoad = command(5, {
   interfaceIndex: U32,
   attachType: U32,
 });
+const programQuery = command(16, {
+  target: U32,
+  attachType: U32,
+  flags: U32,
+  attachFlags: U32,
+  ids: POINTER,
+  count: U32,
+  // The kernel writes to these further fields whatever size it is told.
+  rest: 'uint8_t [36]',
+});
+const objectInfo = command(15, { fd: U32, bytes: U32, info: POINTER });
 const linkCreate = command(28, { program: U32, target: U32, attachType: U32 });
 
 export class BpfError extends Error {
@@ -105,7 +123,7 @@ function allocate(run: () => number): number {
   return retried;
 }
 
-class Descriptor implements Disposable {
+class Descriptor implements Disposable, AsyncDisposable {
   #fd: number;
 
   constructor(fd: number) {
@@ -121,6 +139,13 @@ class Descriptor implements Disposable {
     if (this.#fd >= 0) close(this.#fd);
     this.#fd = -1;
   }
+
+  /** Closes the descriptor on another thread. Closing a link waits for every processor, which takes milliseconds. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    const fd = this.#fd;
+    this.#fd = -1;
+    if (fd >= 0) await promisify(closeFile)(fd);
+  }
 }
 
 export interface MapDefinition {
@@ -134,6 +159,8 @@ export interface MapDefinition {
 
 /** A table that programs and this process share. The constructor and the methods throw BpfError. */
 export class BpfMap extends Descriptor {
+  /** The length of a value in this process. A per-CPU map has a copy for each processor, one after the other. */
+  readonly valueBytes: number;
   readonly #definition: MapDefinition;
 
   constructor(definition: MapDefinition) {
@@ -142,6 +169,9 @@ export class BpfMap extends Descriptor {
     if (fd < 0) throw new BpfError('create', `map ${definition.name}`, -fd);
     super(fd);
     this.#definition = definition;
+    const { valueBytes } = definition;
+    this.valueBytes =
+      definition.type === 'perCpuArray' ? 8 * Math.ceil(valueBytes / 8) * possibleCpus() : valueBytes;
   }
 
   /** Copies the value of `key` into `value`; false if the map has no such key. */
@@ -159,7 +189,8 @@ export class BpfMap extends Descriptor {
   }
 
   #access(run: typeof mapLookup, key: Uint8Array, value: Uint8Array | null): boolean {
-    const { name, keyBytes, valueBytes } = this.#definition;
+    const { name, keyBytes } = this.#definition;
+    const { valueBytes } = this;
     // The kernel is not told the lengths, and would read or write past the end of a shorter buffer.
     if (key.length !== keyBytes || (value !== null && value.length !== valueBytes))
       throw new RangeError(`eBPF map ${name} has keys of ${keyBytes} and values of ${valueBytes} bytes`);
@@ -168,6 +199,15 @@ export class BpfMap extends Descriptor {
     if (number === constants.errno.ENOENT) return false;
     throw new BpfError('access', `map ${name}`, number);
   }
+}
+
+/** The number of processors that the kernel has room for. The file has ranges, such as `0-3,8`. */
+function possibleCpus(): number {
+  const ranges = readFileSync('/sys/devices/system/cpu/possible', 'latin1').trim().split(',');
+  return ranges.reduce((sum, range) => {
+    const [first = 0, last = first] = range.split('-').map(Number);
+    return sum + last - first + 1;
+  }, 0);
 }
 
 export interface ProgramDefinition {
@@ -182,15 +222,56 @@ export interface ProgramDefinition {
  * attached by a bpf_link, which runs beside the other programs there and replaces none. Throws BpfError.
  */
 export function attachProgram(program: ProgramDefinition, target: number): Disposable {
-  const fd = loadProgram(program);
-  try {
-    const link = linkCreate({ program: fd, target, attachType: HOOKS[program.hook].attachType });
-    if (link < 0) throw new BpfError('attach', `program ${program.name}`, errno());
-    return new Descriptor(link);
-  } finally {
-    // The link keeps the program loaded.
-    close(fd);
+  // The link keeps the program loaded.
+  using loaded = new BpfProgram(program);
+  return link(loaded, target, HOOKS[program.hook].attachType);
+}
+
+/** A loaded program. The constructor and the methods throw BpfError. */
+export class BpfProgram extends Descriptor {
+  readonly name: string;
+
+  constructor(definition: ProgramDefinition) {
+    super(loadProgram(definition));
+    this.name = definition.name;
   }
+
+  /** The number by which the kernel lists the program. */
+  get id(): number {
+    const typeAndId = Buffer.alloc(8);
+    if (objectInfo({ fd: this.fd, bytes: typeAndId.length, info: typeAndId }) < 0)
+      throw new BpfError('access', `program ${this.name}`, errno());
+    return typeAndId.readUInt32LE(4);
+  }
+
+  /** Appends the program to an interface's tcx list, until the result is disposed. */
+  attachToInterface(index: number, side: Side): AsyncDisposable {
+    return link(this, index, TCX[side]);
+  }
+}
+
+function link({ fd, name }: BpfProgram, target: number, attachType: number): Descriptor {
+  const linked = linkCreate({ program: fd, target, attachType });
+  if (linked < 0) throw new BpfError('attach', `program ${name}`, errno());
+  return new Descriptor(linked);
+}
+
+/** The kernel's limit for the length of a tcx list. */
+const TCX_PROGRAMS_MAX = 64;
+
+/** The ids of the programs in an interface's tcx list, in order. Null if the kernel has no tcx, or no such interface. */
+export function interfacePrograms(index: number, side: Side): readonly number[] | null {
+  const ids = new Uint32Array(TCX_PROGRAMS_MAX);
+  const result = programQuery({
+    target: index,
+    attachType: TCX[side],
+    flags: 0,
+    attachFlags: 0,
+    ids: new Uint8Array(ids.buffer),
+    count: ids.length,
+    rest: new Uint8Array(36),
+  });
+  return result < 0 ? null : [...ids.filter((id) => id !== 0)];
 }
 
 function loadProgram({ name, hook, code }: ProgramDefinition): number {

@@ -1,7 +1,6 @@
 /** A firewall with a RulesetWatch on a real kernel: it repairs damage when it is told of it, and is idle otherwise. */
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
-import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
@@ -15,7 +14,6 @@ import {
   MEMBERS,
   runTool,
   sysctlsOf,
-  toolsOf,
 } from './lab-firewall.ts';
 
 const CONFIG = labConfig('10.5.1.0/24', MEMBERS);
@@ -142,7 +140,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
   });
 });
 
-describe('a fast-path table whose companion table was deleted manually', () => {
+describe('a fast-path table that an earlier version has left', () => {
   let host: Host;
   let watch: RulesetWatch;
   useLab(async (lab) => {
@@ -151,20 +149,10 @@ describe('a fast-path table whose companion table was deleted manually', () => {
   });
   afterAll(() => watch.close());
 
-  const brokenIptables: Exec = async (argv, input) =>
-    argv[0] === 'nft' ? toolsOf(host, 'nft')(argv, input) : { code: 1, stdout: '', stderr: 'broken' };
-
   test.each<[string, () => Promise<unknown>]>([
     ['an agent without --fast-path', () => firewallOn(host, 'nft', watch).firewall.apply(CONFIG)],
     ['an agent that stops', () => firewallOn(host, 'nft', watch).firewall.removeFastPath()],
     ['down', () => firewallOn(host).firewall.remove()],
-    [
-      'a pass that fails',
-      () =>
-        expect(firewallOn(host, 'nft', watch, null, brokenIptables).firewall.apply(CONFIG)).rejects.toThrow(
-          'broken',
-        ),
-    ],
   ])('is removed by %s', async (_, remove) => {
     for (const table of ['netdev tsflannel-fast', 'netdev tsflannel-fast6', 'ip tsflannel-fast']) {
       await runTool(host, `nft add table ${table}`);

@@ -51,7 +51,7 @@ it('agent options have the documented defaults', () => {
     healthzPort: 0,
     subnetLeaseRenewMarginMs: 3_600_000,
     adoptFlannel: false,
-    fastPath: false,
+    fastPath: null,
     relay: true,
   });
 });

@@ -28,6 +28,7 @@ const firewall: Firewall = {
   apply: async () => false,
   carried: () => null,
   relayedBytes: () => null,
+  fastPath: () => null,
   remove: async () => NOTHING_REMAINS,
 };
 

@@ -53,6 +53,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => false)
       removeFastPath: async () => undefined,
       carried: () => null,
       relayedBytes: () => null,
+      fastPath: () => null,
       remove: async () => ({ forwards: [], openBridges: [], hasPolicy: false }),
     },
     agent: resolved.options,

@@ -1,101 +1,145 @@
-/**
- * Decides when the nftables tables of the fast path (fast-path-tables.ts) are written. The tables are not compared with the
- * kernel's, but rewritten whenever any firewall rule of this host changes. Rewriting empties the flowtable, so every
- * connection has to pass the new rules.
- */
+/** Turns the fast path on and off: its nftables tables (fast-path-tables.ts), and its eBPF programs (../../fast-path). */
 
-import { release } from 'node:os';
+import type { FastPathStatus } from '../../../api/fast-path.ts';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
-import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
-import { type RulesetWatch, stateAfter } from '../../../linux/firewall/ruleset-watch.ts';
-import { interfaceIndex } from '../../../linux/syscalls/libc.ts';
+import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
+import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
+import type { RunningFastPath } from '../../fast-path/running-fast-path.ts';
 import { type FirewallConfig, familyOf } from '../rules/config.ts';
-import { FAST_PATH_TABLE, fastPathTables, fastUplinks } from '../rules/fast-path-tables.ts';
+import { FAST_PATH_TABLE, fastPathTable } from '../rules/fast-path-tables.ts';
 
-/** The oldest long-term kernel whose flowtables follow a changed route. An older one would stay on a dead path. */
-const KERNEL_MIN = '5.15';
-/** The pause before retrying tables that the kernel refused. The module nft_flow_offload may be loaded by then. */
+/** The pause before retrying what the kernel refused. A missing module may be loaded by then. */
 const RETRY_MS = 30_000;
 
-type Watch = Pick<RulesetWatch, 'state'>;
+type Watch = Pick<RulesetWatch, 'lacksTable' | 'onChange'>;
 
 export class FastPath {
   readonly #claims: ReadonlyMap<Family, TableClaim>;
   readonly #watch: Watch;
-  /** The tables and interfaces of the last write, and the state of all rules right after it. */
-  #written = { wanted: '', state: '' };
-  #retryAtMs = Number.POSITIVE_INFINITY;
-  #problems: readonly Problem[] = [];
+  readonly #counters: NftablesCounters | null;
+  #running: RunningFastPath | null = null;
+  #unsubscribe: (() => void) | null = null;
+  #tables: ReadonlyMap<Family, Table> = new Map();
+  /** Why the fast path is wanted but off. */
+  #refusal: { readonly problem: Problem; readonly retryAtMs: number } | null = null;
+  /** The packets on the ordinary path, and the tables' counters at the last reading, which restart with each write. */
+  #ordinary = { total: 0, reading: 0 };
 
-  constructor(tables: NftTables, watch: Watch) {
+  constructor(tables: NftTables, watch: Watch, counters: NftablesCounters | null) {
     this.#claims = new Map(
       FAMILIES.map((f) => [f, tables.claim(FAST_PATH_TABLE[f], [FAMILY_WORDS[f].ip, 'netdev'])]),
     );
     this.#watch = watch;
+    this.#counters = counters;
   }
 
   get problems(): readonly Problem[] {
-    return this.#problems;
+    if (this.#refusal !== null) return [this.#refusal.problem];
+    const failure = this.#running?.failure ?? null;
+    return failure === null ? [] : [unavailable(failure)];
   }
 
-  /** Resolves to whether anything was written. If the kernel refuses the tables, that is only a warning: packets still pass. */
+  /** Null while the fast path is off. */
+  status(): FastPathStatus | null {
+    if (this.#running === null) return null;
+    const { cache, attachments } = this.#running;
+    return {
+      fastPackets: cache.fastPackets,
+      ordinaryPackets: this.#countOrdinary(),
+      interfaces: attachments.attached,
+      skipped: attachments.skipped,
+    };
+  }
+
+  /** The number of packets that the fast path has sent to each peer. */
+  carried(): ReadonlyMap<Cidr, bigint> {
+    return this.#running?.carried() ?? new Map();
+  }
+
+  /** Resolves to whether a table was written. If the kernel refuses, that is only a warning: packets still pass. */
   async apply(config: FirewallConfig): Promise<boolean> {
-    const families = config.fastPath === true ? config.families : [];
-    const exists = (name: string): boolean => interfaceIndex(name) !== 0;
-    const tables = new Map(
-      families.map((family) => [
-        familyOf(family),
-        fastPathTables(config, family, fastUplinks(config, family).filter(exists)),
-      ]),
-    );
-    // An interface that was recreated has another index, and has silently left the flowtable.
-    const interfaces = families.flatMap((family) => [family.bridge ?? '', ...fastUplinks(config, family)]);
-    const wanted = JSON.stringify([[...tables], interfaces.map((name) => interfaceIndex(name))]);
-    const state = this.#watch.state();
-    const isSame = wanted === this.#written.wanted && state === this.#written.state;
-    if (isSame && performance.now() < this.#retryAtMs) return false;
-    let failure: string | null = null;
-    let writes = 0;
-    for (const [family, claim] of this.#claims) {
-      const result = await write(claim, tables.get(family) ?? []);
-      failure ??= result.failure;
-      writes += Number(result.wrote);
+    if (config.fastPath !== true) return this.remove();
+    if (config.families.some(({ clearTextPeers }) => clearTextPeers !== undefined))
+      return this.#refuse(problem('fast-path-unavailable', { reason: null }), 0);
+    if (performance.now() < (this.#refusal?.retryAtMs ?? 0)) return false;
+    const running = this.#running ?? (await this.#start());
+    if (typeof running === 'string') return this.#refuse(unavailable(running), RETRY_MS);
+    try {
+      const wrote = await this.#write(
+        new Map(config.families.map((one) => [familyOf(one), fastPathTable(config, one)])),
+      );
+      running.configure(config);
+      this.#refusal = null;
+      return wrote;
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+      return this.#refuse(unavailable(error.refusal.text), RETRY_MS);
     }
-    this.#problems = failure === null ? [] : [unavailable(failure)];
-    this.#retryAtMs = failure === null ? Number.POSITIVE_INFINITY : performance.now() + RETRY_MS;
-    this.#written = { wanted, state: stateAfter(state, writes) };
-    return writes > 0;
   }
 
-  /** Removes the tables. Throws TsflannelError if nft fails. */
-  async remove(): Promise<void> {
-    for (const claim of this.#claims.values()) await write(claim, []);
+  /** Turns the fast path off. Resolves to whether a table was removed. Throws TsflannelError if nft fails. */
+  async remove(): Promise<boolean> {
+    const running = this.#running;
+    this.#running = null;
+    this.#refusal = null;
+    this.#unsubscribe?.();
+    if (running !== null) await running.close();
+    else if (FAMILIES.some((f) => !this.#watch.lacksTable(f, FAST_PATH_TABLE[f]))) {
+      // A killed agent has left its tables, and perhaps its tc filters.
+      await (await import('../../../linux/tc-filters.ts')).removeAllFilters();
+    }
+    return this.#write(new Map());
   }
-}
 
-/** Writes the tables. If this kernel does not take them, it removes the earlier ones and gives the reason. */
-async function write(
-  claim: TableClaim,
-  tables: readonly Table[],
-): Promise<{ wrote: boolean; failure: string | null }> {
-  let failure: string | null = null;
-  if (tables.length > 0) {
-    const isTooOld = release().localeCompare(KERNEL_MIN, 'en', { numeric: true }) < 0;
-    if (isTooOld) failure = `Linux ${release()} is too old.`;
-    else if (await claim.overwrite(tables)) return { wrote: true, failure };
-    else if (claim.error instanceof TsflannelError) failure = claim.error.refusal.text;
-    else throw claim.error;
+  async #start(): Promise<RunningFastPath | string> {
+    // The counts of a killed agent go with its tables.
+    await this.remove();
+    const { RunningFastPath } = await import('../../fast-path/running-fast-path.ts');
+    const running = await RunningFastPath.start();
+    if (typeof running === 'string') return running;
+    this.#ordinary = { total: 0, reading: 0 };
+    this.#running = running;
+    this.#unsubscribe = this.#watch.onChange(() => running.cache.invalidate());
+    return running;
   }
-  const wrote = await claim.overwrite([]);
-  if (claim.error !== null) throw claim.error;
-  return { wrote, failure };
+
+  async #refuse(why: Problem, retryMs: number): Promise<boolean> {
+    const wrote = await this.remove();
+    this.#refusal = { problem: why, retryAtMs: performance.now() + retryMs };
+    return wrote;
+  }
+
+  async #write(tables: ReadonlyMap<Family, Table>): Promise<boolean> {
+    this.#countOrdinary();
+    this.#tables = tables;
+    let wrote = false;
+    for (const [family, claim] of this.#claims) {
+      const table = tables.get(family);
+      wrote = (await setOrThrow(claim, table === undefined ? [] : [table])) || wrote;
+    }
+    if (wrote) this.#countOrdinary();
+    return wrote;
+  }
+
+  #countOrdinary(): number {
+    let reading = 0;
+    for (const [family, { sets }] of this.#tables)
+      for (const { name } of sets)
+        for (const packets of this.#counters?.read(family, FAST_PATH_TABLE[family], name)?.values() ?? [])
+          reading += Number(packets);
+    const { total, reading: before } = this.#ordinary;
+    this.#ordinary = { total: total + (reading < before ? reading : reading - before), reading };
+    return this.#ordinary.total;
+  }
 }
 
 function unavailable(reason: string): Problem {
-  return problem('fast-path-unavailable', { reason, kernelMin: KERNEL_MIN });
+  return problem('fast-path-unavailable', { reason });
 }

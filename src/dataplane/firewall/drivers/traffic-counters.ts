@@ -5,7 +5,6 @@ import { FAMILIES } from '../../../lib/net/ip.ts';
 import { prefixLengths } from '../../../linux/firewall/nft-text.ts';
 import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
 import { type FirewallConfig, familyOf } from '../rules/config.ts';
-import { FAST_PATH_TABLE } from '../rules/fast-path-tables.ts';
 import { slotCounters } from '../rules/isolation-sets.ts';
 import { RELAY_TABLE, RELAYED_SET } from '../rules/relay-table.ts';
 import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
@@ -14,14 +13,17 @@ import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
 export function readCarried(
   counters: NftablesCounters,
   { counted, families }: FirewallConfig,
+  onFastPath: ReadonlyMap<Cidr, bigint> = new Map(),
 ): ReadonlyMap<Cidr, bigint> | null {
   const carried = new Map<Cidr, bigint>();
   for (const family of FAMILIES) {
     for (const length of prefixLengths(counted.filter((subnet) => cidrFamily(subnet) === family))) {
       const packets = counters.read(family, TRAFFIC_TABLE, trafficSet(length));
       if (packets === null) return null;
-      const fast = counters.read('netdev', FAST_PATH_TABLE[family], trafficSet(length));
-      for (const [base, count] of packets) carried.set(cidrOf(base, length), count + (fast?.get(base) ?? 0n));
+      for (const [base, count] of packets) {
+        const subnet = cidrOf(base, length);
+        carried.set(subnet, count + (onFastPath.get(subnet) ?? 0n));
+      }
     }
   }
   for (const { name, subnets } of families.flatMap(({ named }) =>

@@ -166,7 +166,7 @@ export interface FirewallConfig {
   readonly randomFully: boolean;
   /** Whether to add rules that accept forwarded packets (`--iptables-forward-rules`). */
   readonly forwardRules: boolean;
-  /** Whether established TCP connections between containers go by a flowtable (`--fast-path`). */
+  /** Whether established connections between containers are cached (`--fast-path`, or `FastPath` in the configuration). */
   readonly fastPath?: boolean;
 }
 

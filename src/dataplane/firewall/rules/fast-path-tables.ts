@@ -1,114 +1,91 @@
 /**
- * The nftables tables of the fast path in one address family. Pure.
- *
- * A flowtable takes packets of known TCP connections from the interface where they arrive straight to the one where they
- * leave, past routing and all chains of the family. A connection gets in only after its packets have passed every rule of
- * this host in both directions. Two things must still happen to each packet, so a second table, of family netdev, does
- * them before the flowtable: the check for forged sources, and the count that tells which peers are busy.
+ * The nftables table of the fast path in one address family. Its chain runs after all others, and marks the packets
+ * between containers of different hosts whose connections may be cached. It also counts them, and never drops one. Pure.
  */
-import { cidrFamily } from '../../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrLength, netmask } from '../../../lib/net/cidr.ts';
+import { commonPrefix } from '../../../lib/net/cidr-set.ts';
 import type { Family } from '../../../lib/net/ip.ts';
-import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
 import {
-  type Chain,
   filterChain,
+  type NamedSet,
   type Table,
   type TableName,
 } from '../../../linux/firewall/nft-description.ts';
-import { anyOf, FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
-import { type FirewallConfig, type FirewallFamily, familyOf, peerSources } from './config.ts';
-import { sourceLookups } from './main-table.ts';
-import { trafficCounters } from './traffic-table.ts';
+import { anyOf, FAMILY_WORDS, hex, prefixLengths } from '../../../linux/firewall/nft-text.ts';
+import { type FirewallConfig, type FirewallFamily, familyOf, uplinks } from './config.ts';
+import { SAME_NETWORK_MARK } from './isolation-tables.ts';
 
-/**
- * The name shared by the fast path's two tables (ip or ip6, and netdev). It differs between IPv4 and IPv6, because both
- * have a table in the netdev family.
- */
+/** Earlier versions had a flowtable in tables of these names, and further ones in the family netdev. */
 export const FAST_PATH_TABLE: Readonly<Record<Family, TableName>> = {
   4: 'tsflannel-fast',
   6: 'tsflannel-fast6',
 };
 
+/**
+ * The mark that allows caching, from the last chain to the interface. It counts only as a packet's whole mark, apart from
+ * tsflannel's own SAME_NETWORK_MARK, so other programs can use the same bit within their marks.
+ */
+export const CACHEABLE_MARK = 0x0400_0000;
+
 /** A hook priority that runs after all chains of other programs, but before conntrack confirms a connection. */
 const LAST = '2147483000';
-/**
- * Matches unmarked packets. Marked ones stay off the fast path, because other programs route, shape or count by marks.
- * The mask ignores 0x40000000, which we set ourselves for Docker's nftables backend.
- */
-const UNMARKED = 'meta mark & 0xbfffffff == 0 ct mark 0';
+const FOREIGN_MARK = `meta mark & ${hex(~SAME_NETWORK_MARK)}`;
 
-/**
- * The interfaces to other hosts that the fast path serves. In an encrypted network that is only the tunnel's device,
- * because packets on the fast path bypass the chain that drops unencrypted traffic.
- */
-export function fastUplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
-  if (family.tunnel !== null && family.clearTextPeers !== undefined) return [family.tunnel.device];
-  return [...new Set(peerSources(config, family).map(({ iface }) => iface))];
+/** Container networks of one prefix length, in a set that counts the packets to each. */
+interface Ranges {
+  readonly set: NamedSet;
+  readonly match: string;
 }
 
-/**
- * The fast path's two tables; none while this host has no containers or no peers. The interfaces in
- * `uplinks` must exist.
- */
-export function fastPathTables(
-  config: FirewallConfig,
-  family: FirewallFamily,
-  uplinks: readonly string[],
-): readonly Table[] {
-  const { bridge } = family;
-  if (bridge === undefined || !isMatchable(bridge) || uplinks.length === 0 || uplinks.includes(bridge))
-    return [];
-  return [flowTable(family, bridge, uplinks), ingressTable(config, family, bridge, uplinks)];
-}
-
-function flowTable({ network, subnet }: FirewallFamily, bridge: string, uplinks: readonly string[]): Table {
-  const family = cidrFamily(network);
-  const { ip, type } = FAMILY_WORDS[family];
-  const [source, destination] = [`${ip} saddr . tcp sport`, `${ip} daddr . tcp dport`];
-  const [forth, back] = [`${source} . ${destination}`, `${destination} . ${source}`];
-  // The set `passed` has an entry for each direction of a connection in which a packet has just passed all rules.
-  // While the set is full, further connections are forwarded without the fast path.
-  const declaration = [
-    `type ${type} . inet_service . ${type} . inet_service`,
-    'size 65536',
-    'flags dynamic,timeout',
-    'timeout 2s',
+export function fastPathTable(config: FirewallConfig, family: FirewallFamily): Table {
+  const ranges = containerRanges(family);
+  const links = anyOf(uplinks(config, family));
+  const postrouting = [
+    // Only the chain below may set this mark.
+    `${FOREIGN_MARK} == ${hex(CACHEABLE_MARK)} meta mark set meta mark & ${hex(~CACHEABLE_MARK)} accept`,
+    // The host's own packets.
+    'iif 0 accept',
+    ...ranges.flatMap(({ match }) =>
+      ['oifname', 'iifname'].map((side) => `${side} ${links} ${match} goto qualify`),
+    ),
   ];
-  const chains = [
-    filterChain('postrouting', 'postrouting', LAST, [
-      `${ip} saddr ${network} ${ip} daddr ${network} ${UNMARKED} ct status assured update @passed { ${forth} }`,
-    ]),
-    filterChain('forward', 'forward', LAST, [
-      `${ip} saddr ${subnet} iifname ${nftName(bridge)} oifname ${anyOf(uplinks)} ${forth} @passed ${back} @passed flow add @established`,
-    ]),
+  const qualify = [
+    // A helper has to read every packet. Without one, the rule ends before the comparison.
+    'ct helper != "none" accept',
+    // Other programs route, shape or count by marks.
+    `ct state established ct status & (snat | dnat) == 0 ct zone 0 ct mark 0 ${FOREIGN_MARK} == ${hex(0)} meta mark set meta mark | ${hex(CACHEABLE_MARK)}`,
   ];
-  const flowtables = [{ name: 'established', devices: [bridge, ...uplinks] }];
-  return { family: ip, flowtables, sets: [{ name: 'passed', declaration, elements: [] }], chains };
-}
-
-function ingressTable(
-  config: FirewallConfig,
-  family: FirewallFamily,
-  bridge: string,
-  uplinks: readonly string[],
-): Table {
-  const { network, subnet, clearTextPeers } = family;
-  const f = familyOf(family);
-  const { ip } = FAMILY_WORDS[f];
-  const chain = (name: string, device: string, rules: readonly string[]): readonly Chain[] =>
-    rules.length === 0 ? [] : [filterChain(name, `ingress device ${nftName(device)}`, '-10', rules)];
-  // An encrypted tunnel checks sources itself.
-  const lookups = clearTextPeers === undefined ? sourceLookups(config, family) : [];
-  const checks = lookups.map(({ rule }) => rule);
-  if (checks.length > 0) checks.push(`${ip} saddr ${network} ${ip} daddr ${subnet} meta l4proto tcp drop`);
-  const counters = trafficCounters(config, family);
-  const counting = counters.map(({ rule }) => rule);
   return {
-    family: 'netdev',
-    sets: [...lookups, ...counters].map(({ set }) => set),
+    family: FAMILY_WORDS[familyOf(family)].ip,
+    sets: ranges.map(({ set }) => set),
     chains: [
-      ...uplinks.flatMap((uplink, index) => chain(`sources-${index}`, uplink, checks)),
-      ...chain('traffic', bridge, counting),
+      { name: 'qualify', rules: qualify },
+      filterChain('postrouting', 'postrouting', LAST, postrouting),
     ],
   };
+}
+
+/** The default network, then the named ones. */
+function containerRanges(family: FirewallFamily): readonly Ranges[] {
+  const f = familyOf(family);
+  const { ip, type } = FAMILY_WORDS[f];
+  const ranges = (name: string, length: number, all: readonly Cidr[]): Ranges => ({
+    set: {
+      name,
+      declaration: [`type ${type}`, `size ${all.length}`, 'counter'],
+      elements: all.map((range) => `${cidrBase(range)} counter`),
+    },
+    match: `${ip} saddr ${commonPrefix(all)} ${ip} daddr & ${netmask(f, length)} == @${name}`,
+  });
+  const named = family.named?.local.map(({ range }) => range) ?? [];
+  return [
+    ranges('network', cidrLength(family.network), [family.network]),
+    ...prefixLengths(named).map((length) =>
+      ranges(
+        `named-${length}`,
+        length,
+        named.filter((range) => cidrLength(range) === length),
+      ),
+    ),
+  ];
 }

@@ -1,0 +1,221 @@
+/**
+ * Keeps the fast path's programs on the chosen interfaces, behind all foreign filters, as containers and qdiscs come and go.
+ *
+ * Where it can, a program is attached by tcx, which leaves the interface's qdiscs alone. But tcx programs run before tc
+ * filters, and Linux 6.5 and older lack tcx. So an interface that has a `clsact` qdisc, or needs one, gets filters instead.
+ */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { Worker } from '../../lib/worker.ts';
+import { KernelError } from '../../linux/kernel.ts';
+import { type ForwardingChange, watchForwarding } from '../../linux/netlink/forwarding-events.ts';
+import { NetlinkHandle } from '../../linux/netlink/handle.ts';
+import type { NetlinkSocket } from '../../linux/netlink/socket.ts';
+import { QDISCS } from '../../linux/netlink/traffic-control.ts';
+import { BpfError, interfacePrograms } from '../../linux/syscalls/ebpf.ts';
+import { removeFilters, SIDES, setFilters } from '../../linux/tc-filters.ts';
+import type { EntryPrograms, FlowCache } from './flow-cache.ts';
+import {
+  type ChosenInterface,
+  chooseInterfaces,
+  type SkippedInterface,
+  type WantedInterfaces,
+} from './interface-choice.ts';
+
+/** The wait after an event for further ones. */
+const SETTLE_MS = 10;
+/** How often the tcx lists are checked for foreign programs, which cause no event. */
+const CHECK_MS = 1_000;
+/** How long other programs get to add an `ingress` qdisc to an interface, which they cannot once it has a `clsact`. */
+const CLSACT_DELAY_MS = 1_000;
+
+interface Attachment {
+  readonly target: ChosenInterface;
+  /** The tcx links; null if the interface has filters. */
+  readonly links: AsyncDisposable[] | null;
+}
+
+export class Attachments implements AsyncDisposable {
+  readonly #cache: FlowCache;
+  readonly #netlink = new NetlinkHandle();
+  readonly #events: NetlinkSocket;
+  readonly #syncer: Worker;
+  readonly #checker: Worker;
+  readonly #attached = new Map<number, Attachment>();
+  /** The interfaces whose qdiscs, filters or tcx programs another program has changed since the last sync. */
+  readonly #changed = new Set<number>();
+  /** For each bridge, whether it had tcx programs at the last sync. */
+  readonly #bridges = new Map<number, boolean>();
+  /** For each interface that needs a `clsact` qdisc, when it may get one. */
+  #clsactAtMs: ReadonlyMap<number, number> = new Map();
+  #wanted: WantedInterfaces | null = null;
+  #skipped: readonly SkippedInterface[] = [];
+  #uplinkError: unknown = null;
+
+  /** Throws a NetlinkError. */
+  constructor(cache: FlowCache, onError: (error: unknown) => void) {
+    this.#cache = cache;
+    try {
+      this.#events = watchForwarding(this.#netlink.portId, (change) => this.#onChange(change));
+    } catch (error) {
+      this.#netlink.close();
+      throw error;
+    }
+    this.#syncer = new Worker({ run: (signal) => this.#sync(signal), onError });
+    this.#checker = new Worker({ run: async () => this.#checkTcx(), intervalMs: CHECK_MS, onError });
+  }
+
+  /** The names of the interfaces that have the programs. */
+  get attached(): readonly string[] {
+    return [...this.#attached.values()].map(({ target }) => target.name);
+  }
+
+  get skipped(): readonly SkippedInterface[] {
+    return this.#skipped;
+  }
+
+  /** Why the last sync failed, or could not attach to an uplink; null if neither happened. */
+  get error(): unknown {
+    return this.#syncer.error ?? this.#uplinkError;
+  }
+
+  want(wanted: WantedInterfaces): void {
+    if (isDeepStrictEqual(wanted, this.#wanted)) return;
+    this.#wanted = wanted;
+    this.#syncer.wake();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#events.close();
+    await Promise.all([this.#syncer.close(), this.#checker.close()]);
+    const results = await Promise.allSettled([...this.#attached.keys()].map((index) => this.#detach(index)));
+    this.#netlink.close();
+    for (const result of results) if (result.status === 'rejected') throw result.reason;
+  }
+
+  #onChange({ hasLinkChanged, trafficControlOf }: ForwardingChange): void {
+    this.#cache.invalidate();
+    for (const index of trafficControlOf === 'all' ? this.#attached.keys() : trafficControlOf)
+      this.#changed.add(index);
+    if (hasLinkChanged || this.#changed.size > 0) this.#syncer.wake(SETTLE_MS);
+  }
+
+  /** Notices a foreign tcx program from which cached packets are hidden: one behind tsflannel's, or one on a bridge. */
+  #checkTcx(): void {
+    for (const [index, { target, links }] of this.#attached)
+      if (
+        links !== null &&
+        interfacePrograms(index, 'ingress')?.at(-1) !== this.#programsFor(target).ingress.id
+      )
+        this.#changed.add(index);
+    for (const [index, hadPrograms] of this.#bridges)
+      if (hasPrograms(index) !== hadPrograms) this.#changed.add(index);
+    if (this.#changed.size > 0) this.#syncer.wake();
+  }
+
+  async #sync(signal: AbortSignal): Promise<void> {
+    const changed = new Set(this.#changed);
+    this.#changed.clear();
+    try {
+      const { chosen, skipped } = await this.#choose();
+      const targets = new Map(chosen.map((target) => [target.index, target]));
+      for (const [index, attachment] of this.#attached)
+        if (!canStay(attachment, targets.get(index), changed.has(index))) await this.#detach(index);
+      const due = this.#withoutDelayed(
+        chosen.filter(({ index }) => changed.has(index) || !this.#attached.has(index)),
+      );
+      this.#skipped = [...skipped, ...(await this.#attachAll(due, signal))];
+    } catch (error) {
+      for (const index of changed) this.#changed.add(index);
+      throw error;
+    }
+  }
+
+  async #choose(): Promise<ReturnType<typeof chooseInterfaces>> {
+    const [links, qdiscs] = [await this.#netlink.links(), await this.#netlink.list(QDISCS)];
+    const wanted = this.#wanted ?? { uplinks: [], bridges: [] };
+    this.#bridges.clear();
+    for (const { index, name } of links)
+      if (wanted.bridges.includes(name)) this.#bridges.set(index, hasPrograms(index));
+    return chooseInterfaces(wanted, {
+      links,
+      qdiscs,
+      hasPrograms: (index) => this.#bridges.get(index) === true,
+    });
+  }
+
+  /** Leaves out the interfaces that must still wait for their `clsact` qdisc, and plans a sync for them. */
+  #withoutDelayed(targets: readonly ChosenInterface[]): readonly ChosenInterface[] {
+    const nowMs = performance.now();
+    this.#clsactAtMs = new Map(
+      targets
+        .filter(({ index, hasClsact }) => !hasClsact && !hasTcx(index))
+        .map(({ index }) => [index, this.#clsactAtMs.get(index) ?? nowMs + CLSACT_DELAY_MS]),
+    );
+    for (const atMs of this.#clsactAtMs.values()) if (atMs > nowMs) this.#syncer.wake(atMs - nowMs);
+    return targets.filter(({ index }) => (this.#clsactAtMs.get(index) ?? nowMs) <= nowMs);
+  }
+
+  /** Returns the interfaces on which the kernel refused. */
+  async #attachAll(targets: readonly ChosenInterface[], signal: AbortSignal): Promise<SkippedInterface[]> {
+    const refused: SkippedInterface[] = [];
+    let uplinkError: unknown = null;
+    for (const target of targets) {
+      if (signal.aborted) break;
+      try {
+        await this.#attach(target);
+      } catch (error) {
+        if (!(error instanceof KernelError || error instanceof BpfError)) throw error;
+        await this.#detach(target.index);
+        if (error.code === 'ENODEV') continue;
+        refused.push({ name: target.name, reason: error.message });
+        if (target.role === 'uplink') uplinkError ??= error;
+      }
+      // Attaching waits for every processor, which takes milliseconds.
+      await nextTurn();
+    }
+    this.#uplinkError = uplinkError;
+    return refused;
+  }
+
+  async #attach(target: ChosenInterface): Promise<void> {
+    const { index, routedAs, hasClsact } = target;
+    const programs = this.#programsFor(target);
+    const links: Attachment['links'] = hasClsact || !hasTcx(index) ? null : [];
+    this.#attached.set(index, { target, links });
+    this.#cache.addInterface(index, routedAs);
+    if (links === null) await setFilters(this.#netlink, index, programs, hasClsact);
+    else for (const side of SIDES) links.push(programs[side].attachToInterface(index, side));
+  }
+
+  async #detach(index: number): Promise<void> {
+    const links = this.#attached.get(index)?.links;
+    this.#cache.removeInterface(index);
+    if (links === null) await removeFilters(this.#netlink, index);
+    for (const link of links ?? []) await link[Symbol.asyncDispose]();
+    this.#attached.delete(index);
+    this.#cache.invalidate();
+  }
+
+  #programsFor({ role }: ChosenInterface): EntryPrograms {
+    return role === 'uplink' ? this.#cache.forUplinks : this.#cache.forContainers;
+  }
+}
+
+/** After a foreign change, filters are set again in place, while tcx links are replaced. */
+function canStay(
+  { target, links }: Attachment,
+  now: ChosenInterface | undefined,
+  hasChanged: boolean,
+): boolean {
+  if (now?.role !== target.role || now.routedAs !== target.routedAs || now.name !== target.name) return false;
+  return links === null ? now.hasClsact : !now.hasClsact && !hasChanged;
+}
+
+function hasTcx(index: number): boolean {
+  return interfacePrograms(index, 'ingress') !== null;
+}
+
+function hasPrograms(index: number): boolean {
+  return SIDES.some((side) => (interfacePrograms(index, side)?.length ?? 0) > 0);
+}

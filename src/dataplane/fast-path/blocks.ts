@@ -1,0 +1,165 @@
+/**
+ * The building blocks that the fast path's programs share. Pure. Throughout, r6 is the packet, r7 the workspace and r8 the
+ * connection's record. A jump to `pass` leaves the packet to the ordinary path.
+ *
+ * Without CAP_PERFMON, Linux 6.1 does not let a program compare pointers, so packets are read and written through helpers.
+ */
+import type { Family } from '../../lib/net/ip.ts';
+import {
+  type Address,
+  type Code,
+  call,
+  compute,
+  exit,
+  jumpIf,
+  label,
+  load,
+  type Operand,
+  type Size,
+  set,
+  setToAddress,
+  setToMap,
+  setToMapValue,
+  store,
+} from '../../linux/syscalls/ebpf-assembler.ts';
+import { CONNECTION, DIRECTIONS, type Direction, type Maps, WORKSPACE } from './layout.ts';
+
+/** What one program is made for. */
+export interface Variant {
+  readonly maps: Maps;
+  readonly direction: Direction;
+  readonly family: Family;
+}
+
+/** The offsets of the fields of `struct __sk_buff`. */
+const SKB = {
+  length: 0,
+  mark: 8,
+  protocol: 16,
+  hasVlanTag: 20,
+  priority: 32,
+  ingressIndex: 36,
+  interfaceIndex: 40,
+  gsoSize: 176,
+};
+
+export const MACS_BYTES = 12;
+export const IP_HEADER_AT = 14;
+/** The offsets of header fields in an Ethernet frame without IP options or extension headers. */
+export const FRAME = {
+  4: { fragment: 20, ttl: 22, protocol: 23, checksum: 24, source: 26, destination: 30, ports: 34 },
+  6: { protocol: 20, ttl: 21, source: 22, destination: 38, ports: 54 },
+} as const;
+/** The ports, then TCP's sequence number, or UDP's length and checksum. */
+const TRANSPORT_BYTES = 8;
+/** TC_ACT_UNSPEC: no verdict, so that further filters run. */
+const NO_VERDICT = -1;
+
+export const packet = (field: keyof typeof SKB): Address => ['r6', SKB[field]];
+export const workspace = (field: keyof typeof WORKSPACE, offset = 0): Address => [
+  'r7',
+  WORKSPACE[field] + offset,
+];
+export const connection = (field: keyof typeof CONNECTION, offset = 0): Address => [
+  'r8',
+  CONNECTION[field] + offset,
+];
+
+/** A number above 0 that is different for each variant. */
+export function variantId({ direction, family }: Variant): number {
+  return 1 + 2 * DIRECTIONS.indexOf(direction) + (family === 4 ? 0 : 1);
+}
+
+/** The length of the headers that the programs read. */
+export function headerBytes(family: Family): number {
+  return FRAME[family].ports + TRANSPORT_BYTES;
+}
+
+/** Sets r7 to this processor's workspace. */
+export function openWorkspace(maps: Maps): Code {
+  return [
+    [setToMap('r1', maps.workspace), setToMapValue('r2', maps.settings), call('map_lookup_elem')],
+    [jumpIf('r0', '==', 0, 'pass'), set('r7', 'r0')],
+  ];
+}
+
+/** Ends a program without a verdict. */
+export const pass: Code = [label('pass'), set('r0', NO_VERDICT), exit];
+
+/** Copies bytes of the packet. A packet that is too short passes. */
+export function readPacket(to: Address, offset: number, bytes: number): Code {
+  return [
+    [set('r1', 'r6'), set('r2', offset), setToAddress('r3', to), set('r4', bytes)],
+    [call('skb_load_bytes'), jumpIf('r0', '!=', 0, 'pass')],
+  ];
+}
+
+/** Copies the headers. A frame with a VLAN tag passes. */
+export function readHeaders(to: Address, family: Family): Code {
+  return [when(packet('hasVlanTag'), 'u32', '!=', 0, 'pass'), readPacket(to, 0, headerBytes(family))];
+}
+
+/** Sets r0 to the value for a key, or to 0 if the map has none. */
+export function lookUp(map: number, key: Address): Code {
+  return [setToMap('r1', map), setToAddress('r2', key), call('map_lookup_elem')];
+}
+
+/** Deletes the record of the connection whose key is in the workspace. */
+export function forgetConnection(maps: Maps): Code {
+  return [
+    // A lookup takes no lock, and most connections have no record.
+    [lookUp(maps.connections, workspace('key')), jumpIf('r0', '==', 0, 'pass')],
+    [setToMap('r1', maps.connections), setToAddress('r2', workspace('key')), call('map_delete_elem')],
+  ];
+}
+
+/** Jumps if the number at an address compares like this with a constant, a register or the number at another address. */
+export function when(
+  left: Address,
+  size: Size,
+  comparison: Parameters<typeof jumpIf>[1],
+  right: Operand | Address,
+  target: string,
+): Code {
+  const first = load('r1', size, left);
+  return typeof right === 'object'
+    ? [first, load('r2', size, right), jumpIf('r1', comparison, 'r2', target)]
+    : [first, jumpIf('r1', comparison, right, target)];
+}
+
+/** Adds to the number at an address, and leaves the sum in r1. An addition on another processor may be lost. */
+export function add(address: Address, size: Size, amount: Operand): Code {
+  return [load('r1', size, address), compute('r1', '+=', amount), store(address, size, 'r1')];
+}
+
+export function copy(to: Address, from: Address, bytes: number): Code {
+  return inPieces(to, from, bytes, (size, target, source) => [
+    load('r1', size, source),
+    store(target, size, 'r1'),
+  ]);
+}
+
+export function whenDifferent(left: Address, right: Address, bytes: number, target: string): Code {
+  return inPieces(left, right, bytes, (size, one, other) => when(one, size, '!=', other, target));
+}
+
+const PIECES = [
+  ['u64', 8],
+  ['u32', 4],
+  ['u16', 2],
+  ['u8', 1],
+] as const;
+
+/** Covers two ranges of equal length with the fewest accesses. */
+function inPieces(
+  one: Address,
+  other: Address,
+  bytes: number,
+  access: (size: Size, one: Address, other: Address) => Code,
+): Code {
+  const piece = PIECES.find(([, length]) => length <= bytes);
+  if (piece === undefined) return [];
+  const [size, length] = piece;
+  const after = ([base, offset]: Address): Address => [base, offset + length];
+  return [access(size, one, other), inPieces(after(one), after(other), bytes - length, access)];
+}

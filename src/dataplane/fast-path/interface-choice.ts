@@ -1,0 +1,75 @@
+/** Decides which interfaces get the fast path's programs: the uplinks, and the veths of containers. Pure. */
+import type { Link } from '../../lib/net/link.ts';
+import type { Qdisc } from '../../linux/netlink/traffic-control.ts';
+import { INTERFACES_MAX } from './layout.ts';
+
+/** The qdiscs that only queue. Any other is taken to shape traffic, also `ingress`, whose filters usually police it. */
+const PLAIN_QDISCS: ReadonlySet<string> = new Set(
+  'noop noqueue pfifo_fast pfifo bfifo mq mqprio fq fq_codel fq_pie codel pie sfq clsact'.split(' '),
+);
+
+export interface HostInterfaces {
+  readonly links: readonly Link[];
+  readonly qdiscs: readonly Qdisc[];
+  /** Whether an interface has tcx programs. */
+  readonly hasPrograms: (index: number) => boolean;
+}
+
+/** The names of the interfaces to other hosts, and of the containers' bridges. */
+export interface WantedInterfaces {
+  readonly uplinks: readonly string[];
+  readonly bridges: readonly string[];
+}
+
+export interface ChosenInterface {
+  readonly index: number;
+  readonly name: string;
+  readonly role: 'uplink' | 'container';
+  /** The interface on which routing sees its packets arrive. */
+  readonly routedAs: number;
+  readonly hasClsact: boolean;
+}
+
+export interface SkippedInterface {
+  readonly name: string;
+  readonly reason: string;
+}
+
+export function chooseInterfaces(
+  { uplinks, bridges }: WantedInterfaces,
+  { links, qdiscs, hasPrograms }: HostInterfaces,
+): { readonly chosen: readonly ChosenInterface[]; readonly skipped: readonly SkippedInterface[] } {
+  const shapers = new Map(
+    qdiscs.flatMap(({ index, kind }) => (PLAIN_QDISCS.has(kind) ? [] : [[index, kind]])),
+  );
+  const withClsact = new Set(qdiscs.filter(({ kind }) => kind === 'clsact').map(({ index }) => index));
+  const chosen: ChosenInterface[] = [];
+  const skipped: SkippedInterface[] = [];
+  const isUsable = ({ index, name, mac }: Link, otherReason: string | null): boolean => {
+    const shaper = shapers.get(index);
+    const reason = shaper ? `has the qdisc ${shaper}` : mac === null ? 'is not Ethernet' : otherReason;
+    if (reason !== null) skipped.push({ name, reason });
+    return reason === null;
+  };
+  const choose = (link: Link, role: ChosenInterface['role'], routedAs: number): void => {
+    const { index, name } = link;
+    if (
+      isUsable(
+        link,
+        chosen.length < INTERFACES_MAX ? null : `exceeds the limit of ${INTERFACES_MAX} interfaces`,
+      )
+    )
+      chosen.push({ index, name, role, routedAs, hasClsact: withClsact.has(index) });
+  };
+
+  for (const link of links) if (uplinks.includes(link.name)) choose(link, 'uplink', link.index);
+  for (const bridge of links) {
+    if (!bridges.includes(bridge.name) || uplinks.includes(bridge.name)) continue;
+    // Cached packets bypass the bridge, so its own filters would miss them.
+    const hasFilters = withClsact.has(bridge.index) || hasPrograms(bridge.index);
+    if (!isUsable(bridge, hasFilters ? 'has tc filters' : null)) continue;
+    for (const port of links)
+      if (port.master === bridge.index && port.kind === 'veth') choose(port, 'container', bridge.index);
+  }
+  return { chosen, skipped };
+}

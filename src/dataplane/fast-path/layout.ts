@@ -1,0 +1,132 @@
+/** The records that the fast path's eBPF programs and the agent share, as offsets in bytes, and their limits. Pure. */
+import { LEASES_MAX } from '../../config/limits.ts';
+import { type Family, ipBits, ipFromBytes } from '../../lib/net/ip.ts';
+import type { Tuple } from '../../linux/netlink/conntrack.ts';
+
+/** `outbound` is from a container of this host to another host. */
+export type Direction = 'outbound' | 'inbound';
+export const DIRECTIONS: readonly Direction[] = ['outbound', 'inbound'];
+
+/** How long the firewall's verdict on one packet holds for the packets that follow it. */
+export const VERDICT_MS = 500;
+/** How long an admission lasts, and for how many bytes. Conntrack must not miss 2 GiB at a stretch (tcp-windows.ts). */
+export const ADMISSION_MS = 5_000;
+export const ADMISSION_BYTES: number = 2 ** 30;
+/** The TCP packets that pass before a connection gets a record, so that short connections cost little. */
+export const PACKETS_BEFORE_RECORD = 16;
+/** The packets that pass after that, and after each admission has ended, before the agent is asked. */
+export const PACKETS_BEFORE_REQUEST = 8;
+/** The connections that have a record. A further one replaces the least recently used. */
+export const CONNECTIONS_MAX = 32_768;
+/** The interfaces that get programs. */
+export const INTERFACES_MAX = 4_096;
+/** The entries of `peerPackets`: one for each address family of each lease. */
+export const PEER_COUNTERS: number = 2 * LEASES_MAX;
+/** The entries of `newConnections`, a prime. */
+export const NEW_CONNECTION_COUNTERS = 16_381;
+
+/** A connection, the same in both directions. `local` is the container of this host. Ports are in network byte order. */
+export const KEY = {
+  localIp: 0,
+  remoteIp: 16,
+  localPort: 32,
+  remotePort: 34,
+  protocol: 36,
+  family: 37,
+  bytes: 40,
+} as const;
+
+/** How a packet arrived, and under which generation of rules and routes. */
+export const ARRIVAL = { generation: 0, interfaceIndex: 4, macs: 8, dscp: 20, ttl: 22, bytes: 24 } as const;
+
+/** The size of a packet: of its frame, or of each segment if it is yet to be segmented (GSO). The other field is 0. */
+export const SIZE = { frame: 0, segment: 4, bytes: 8 } as const;
+
+/** What the ordinary path did with the packets of one direction. */
+export const FLOW = {
+  arrival: 0,
+  /** The largest sizes that have left unfragmented, which stand in for the path MTU. */
+  largest: 24,
+  /** In nanoseconds of the monotonic clock; 0 while the connection is not admitted. */
+  expiresAt: 32,
+  interfaceIndex: 40,
+  priority: 44,
+  macs: 48,
+  hasPassed: 60,
+  bytes: 64,
+} as const;
+
+export const CONNECTION = {
+  /** When admission was requested, which also identifies the request; 0 if it was not. */
+  requestedAt: 0,
+  fastBytes: 8,
+  ordinaryPackets: 16,
+  /** The index of the peer's packet counter. */
+  peer: 20,
+  outbound: 24,
+  inbound: 24 + FLOW.bytes,
+  bytes: 24 + 2 * FLOW.bytes,
+} as const;
+
+/** A program's request for admission, and the agent's response. */
+export const REQUEST = { requestedAt: 0, key: 8, bytes: 8 + KEY.bytes } as const;
+export const ADMISSION = { requestedAt: 0, peer: 8, bytes: 16 } as const;
+
+/** `zero` is the key of every array that has one entry. */
+export const SETTINGS = { zero: 0, generation: 4, bytes: 8 } as const;
+
+/**
+ * The programs' variables, one copy for each processor. They are not on the stack, because the ingress program leaves a
+ * note there for the egress program, and because without CAP_PERFMON the kernel slows down writes to the stack.
+ */
+export const WORKSPACE = {
+  fastPackets: 0,
+  /** Identifies the program that has left a note about the last packet; 0 if there is no note. */
+  noteFrom: 8,
+  /** The key for a lookup in an array. */
+  index: 12,
+  request: 16,
+  key: 16 + REQUEST.key,
+  arrival: 64,
+  size: 88,
+  /** The TCP header's length and flags. */
+  tcp: 96,
+  /** The headers at ingress and at egress, up to 62 bytes each, placed so that the IP header is aligned. */
+  received: 98,
+  sent: 162,
+  /** Never written. */
+  emptyConnection: 224,
+  bytes: 224 + CONNECTION.bytes,
+} as const;
+
+/** The file descriptors of the maps. */
+export interface Maps {
+  readonly settings: number;
+  readonly workspace: number;
+  /** KEY to CONNECTION, written by the programs. */
+  readonly connections: number;
+  /** KEY to ADMISSION, written by the agent. */
+  readonly admissions: number;
+  /** A ring of REQUEST. */
+  readonly requests: number;
+  /** For the index of each interface with programs, the index that routing sees: a container's bridge, or an uplink's own. */
+  readonly interfaces: number;
+  /** Counts the packets of TCP connections that have no record, by a hash of their ports. */
+  readonly newConnections: number;
+  readonly peerPackets: number;
+  /** The programs that the entry programs call. */
+  readonly programs: number;
+}
+
+/** The outbound direction of the connection with this key. */
+export function tupleOf(key: Buffer): Tuple {
+  const family: Family = key.readUInt8(KEY.family) === 4 ? 4 : 6;
+  const ipAt = (offset: number) => ipFromBytes(key, offset, offset + ipBits(family) / 8);
+  return {
+    protocol: key.readUInt8(KEY.protocol),
+    src: ipAt(KEY.localIp),
+    dst: ipAt(KEY.remoteIp),
+    srcPort: key.readUInt16BE(KEY.localPort),
+    dstPort: key.readUInt16BE(KEY.remotePort),
+  };
+}

@@ -1,0 +1,192 @@
+/**
+ * The egress program, on an uplink or a container's veth. Pure.
+ *
+ * A packet that gets here has passed every firewall rule of this host. If it is the packet of forward-program.ts's note,
+ * unchanged but for routing, and has the mark by which the firewall allows caching, the program records where it went.
+ * Once both directions are recorded it asks the agent to admit the connection (admission.ts).
+ *
+ * The note is lost if a packet waits in a queue or changes processors. Then a later packet is learned instead.
+ */
+import {
+  type Address,
+  type Code,
+  call,
+  compute,
+  jump,
+  jumpIf,
+  label,
+  load,
+  set,
+  setToAddress,
+  setToMap,
+  store,
+} from '../../linux/syscalls/ebpf-assembler.ts';
+import { CACHEABLE_MARK } from '../firewall/rules/fast-path-tables.ts';
+import { SAME_NETWORK_MARK } from '../firewall/rules/isolation-tables.ts';
+import {
+  add,
+  connection,
+  copy,
+  forgetConnection,
+  headerBytes,
+  IP_HEADER_AT,
+  lookUp,
+  MACS_BYTES,
+  openWorkspace,
+  packet,
+  pass,
+  readHeaders,
+  type Variant,
+  variantId,
+  when,
+  whenDifferent,
+  workspace,
+} from './blocks.ts';
+import {
+  ADMISSION,
+  ADMISSION_BYTES,
+  ADMISSION_MS,
+  ARRIVAL,
+  DIRECTIONS,
+  FLOW,
+  PACKETS_BEFORE_REQUEST,
+  REQUEST,
+  SIZE,
+  VERDICT_MS,
+} from './layout.ts';
+
+const NS_PER_MS = 1_000_000;
+const BPF_NOEXIST = 1;
+
+export function learnProgram(variant: Variant): Code {
+  const { maps, direction } = variant;
+  return [
+    [set('r6', 'r1'), takeMark(), openWorkspace(maps)],
+    requireNotedPacket(variant),
+    jumpIf('r9', '==', 0, 'not cacheable'),
+    findOrCreateRecord(variant),
+    store(connection(direction, FLOW.hasPassed), 'u32', 1),
+    // From here on r9 is the time.
+    [call('ktime_get_ns'), set('r9', 'r0')],
+    endExpiredAdmission(),
+    requireContainersPort(variant),
+    widenCurrentFlow(variant),
+    recordFlow(variant),
+    DIRECTIONS.map((each) => when(connection(each, FLOW.hasPassed), 'u32', '==', 0, 'pass')),
+    when(connection('requestedAt'), 'u64', '==', 0, 'not requested'),
+    [activateIfAdmitted(variant), jump('pass')],
+
+    label('not requested'),
+    [requestAdmission(variant), jump('pass')],
+
+    label('not cacheable'),
+    forgetConnection(maps),
+    pass,
+  ];
+}
+
+/** Sets r9 to whether the packet has the firewall's mark and no foreign one. If so, the mark is removed. */
+function takeMark(): Code {
+  return [
+    [set('r9', 0), load('r1', 'u32', packet('mark')), set('r2', 'r1')],
+    [compute('r2', '&=', ~SAME_NETWORK_MARK), jumpIf('r2', '!=', CACHEABLE_MARK, 'mark taken')],
+    [set('r9', 1), compute('r1', '^=', CACHEABLE_MARK), store(packet('mark'), 'u32', 'r1')],
+    label('mark taken'),
+  ];
+}
+
+/** Passes every packet but the noted one, and that too if NAT or another rule has rewritten its headers. */
+function requireNotedPacket(variant: Variant): Code {
+  const { maps, family } = variant;
+  const [sent, received] = [workspace('sent', IP_HEADER_AT), workspace('received', IP_HEADER_AT)];
+  return [
+    when(workspace('noteFrom'), 'u32', '!=', variantId(variant), 'pass'),
+    store(workspace('noteFrom'), 'u32', 0),
+    readHeaders(workspace('sent'), family),
+    whenDifferent(sent, received, headerBytes(family) - IP_HEADER_AT, 'pass'),
+    // The note may be about a forgery that the firewall dropped, and this the original from an interface without programs.
+    [lookUp(maps.interfaces, workspace('arrival', ARRIVAL.interfaceIndex)), jumpIf('r0', '==', 0, 'pass')],
+    when(['r0', 0], 'u32', '!=', packet('ingressIndex'), 'pass'),
+  ];
+}
+
+function findOrCreateRecord({ maps }: Variant): Code {
+  const find = lookUp(maps.connections, workspace('key'));
+  return [
+    [find, jumpIf('r0', '!=', 0, 'found')],
+    [setToMap('r1', maps.connections), setToAddress('r2', workspace('key'))],
+    [setToAddress('r3', workspace('emptyConnection')), set('r4', BPF_NOEXIST), call('map_update_elem')],
+    [find, jumpIf('r0', '==', 0, 'pass')],
+    [label('found'), set('r8', 'r0')],
+  ];
+}
+
+/** Starts over when the time or the bytes of a request are used up, also if the agent has not admitted it. */
+function endExpiredAdmission(): Code {
+  return [
+    [load('r2', 'u64', connection('requestedAt')), jumpIf('r2', '==', 0, 'not expired')],
+    when(connection('fastBytes'), 'u64', '>', ADMISSION_BYTES, 'expired'),
+    [set('r1', ADMISSION_MS), compute('r1', '*=', NS_PER_MS), compute('r1', '+=', 'r2')],
+    jumpIf('r1', '>', 'r9', 'not expired'),
+    label('expired'),
+    DIRECTIONS.map((each) => store(connection(each, FLOW.expiresAt), 'u64', 0)),
+    [store(connection('requestedAt'), 'u64', 0), store(connection('fastBytes'), 'u64', 0)],
+    store(connection('ordinaryPackets'), 'u32', 0),
+    label('not expired'),
+  ];
+}
+
+/** A bridge floods a frame for an unknown MAC to all ports. Only the port from which the container sends is learned. */
+function requireContainersPort({ direction }: Variant): Code {
+  if (direction === 'outbound') return [];
+  const port = connection('outbound', FLOW.arrival + ARRIVAL.interfaceIndex);
+  return when(packet('interfaceIndex'), 'u32', '!=', port, 'pass');
+}
+
+/** If the packet took the ordinary path only because of its size, records that size and passes. */
+function widenCurrentFlow({ direction }: Variant): Code {
+  const flow = (offset: number): Address => connection(direction, offset);
+  return [
+    when(flow(FLOW.expiresAt), 'u64', '<', 'r9', 'other flow'),
+    whenDifferent(workspace('arrival'), flow(FLOW.arrival), ARRIVAL.bytes, 'other flow'),
+    when(packet('interfaceIndex'), 'u32', '!=', flow(FLOW.interfaceIndex), 'other flow'),
+    Object.entries({ frame: SIZE.frame, segment: SIZE.segment }).map(([name, size]) => [
+      when(workspace('size', size), 'u32', '<', flow(FLOW.largest + size), `${name} fits`),
+      [copy(flow(FLOW.largest + size), workspace('size', size), 4), label(`${name} fits`)],
+    ]),
+    [jump('pass'), label('other flow')],
+  ];
+}
+
+function recordFlow({ direction }: Variant): Code {
+  const flow = (offset: number): Address => connection(direction, offset);
+  return [
+    store(flow(FLOW.expiresAt), 'u64', 0),
+    copy(flow(FLOW.arrival), workspace('arrival'), ARRIVAL.bytes),
+    copy(flow(FLOW.largest), workspace('size'), SIZE.bytes),
+    copy(flow(FLOW.interfaceIndex), packet('interfaceIndex'), 4),
+    copy(flow(FLOW.priority), packet('priority'), 4),
+    copy(flow(FLOW.macs), workspace('sent'), MACS_BYTES),
+  ];
+}
+
+/** Only the response to this record's own request counts: an earlier one may be for an earlier connection on these ports. */
+function activateIfAdmitted({ maps, direction }: Variant): Code {
+  return [
+    [lookUp(maps.admissions, workspace('key')), jumpIf('r0', '==', 0, 'pass')],
+    when(['r0', ADMISSION.requestedAt], 'u64', '!=', connection('requestedAt'), 'pass'),
+    copy(connection('peer'), ['r0', ADMISSION.peer], 4),
+    [compute('r9', '+=', VERDICT_MS * NS_PER_MS), store(connection(direction, FLOW.expiresAt), 'u64', 'r9')],
+  ];
+}
+
+/** If the ring is full, the next packet tries again. */
+function requestAdmission({ maps }: Variant): Code {
+  return [
+    [add(connection('ordinaryPackets'), 'u32', 1), jumpIf('r1', '<', PACKETS_BEFORE_REQUEST, 'pass')],
+    store(workspace('request', REQUEST.requestedAt), 'u64', 'r9'),
+    [setToMap('r1', maps.requests), setToAddress('r2', workspace('request')), set('r3', REQUEST.bytes)],
+    [set('r4', 0), call('ringbuf_output'), jumpIf('r0', '!=', 0, 'pass')],
+    store(connection('requestedAt'), 'u64', 'r9'),
+  ];
+}

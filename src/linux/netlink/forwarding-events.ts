@@ -1,0 +1,42 @@
+/** Reports changes of what forwards a packet: interfaces, qdiscs, tc filters, routing rules and tsflannel's routes. */
+import { ROUTE_PROTOCOL } from '../ownership.ts';
+import type { Message } from './codec.ts';
+import { RTM, RTNLGRP } from './constants.ts';
+import { eventProgram } from './event-filter.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
+import { interfaceOf, RTM_TC, RTNLGRP_TC } from './traffic-control.ts';
+
+const { link, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule } = RTNLGRP;
+const GROUPS = [link, RTNLGRP_TC, ipv4Route, ipv6Route, ipv4Rule, ipv6Rule];
+const TC_TYPES: readonly number[] = Object.values(RTM_TC);
+
+/** What has changed. If neither field says anything, it was a route or a routing rule. */
+export interface ForwardingChange {
+  readonly hasLinkChanged: boolean;
+  /** The interfaces whose qdiscs or filters have changed; `all` if events were lost. */
+  readonly trafficControlOf: readonly number[] | 'all';
+}
+
+/** Listens until the socket is closed. Changes made through `ownPort` are left out. Throws a NetlinkError. */
+export function watchForwarding(
+  ownPort: number,
+  listener: (change: ForwardingChange) => void,
+): NetlinkSocket {
+  return new NetlinkSocket(NETLINK_ROUTE, (socket) => {
+    socket.setFilter(eventProgram({ ownPort, protocol: ROUTE_PROTOCOL, neighboursOn: [], routesIn: [] }));
+    socket.listen(GROUPS, () => {
+      const trafficControlOf: number[] = [];
+      let hasLinkChanged = false;
+      let hasEvent = false;
+      const note = ({ type, data }: Message): boolean => {
+        hasEvent = true;
+        hasLinkChanged ||= type === RTM.newLink || type === RTM.delLink;
+        if (TC_TYPES.includes(type)) trafficControlOf.push(interfaceOf(data));
+        return false;
+      };
+      const wereLost = socket.takeEvents(note);
+      if (wereLost) listener({ hasLinkChanged: true, trafficControlOf: 'all' });
+      else if (hasEvent) listener({ hasLinkChanged, trafficControlOf });
+    });
+  });
+}

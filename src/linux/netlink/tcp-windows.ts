@@ -1,0 +1,84 @@
+/**
+ * Prepares the conntrack entries of TCP connections whose packets partly bypass conntrack. Conntrack's record of their
+ * sequence numbers goes stale, which would have three effects:
+ *
+ * - Later packets are outside the window, and so invalid. The flag `liberal` turns that check off for one connection.
+ * - After 2 GiB a reset seems older than the last acknowledgement, and is invalid despite that flag.
+ * - Data seems unacknowledged for good, so an idle connection expires after five minutes instead of five days.
+ */
+import { constants } from 'node:os';
+import { decodeError, type Message, type MessageWriter, type Request } from './codec.ts';
+import { CT_MSG, CTA, EntryDecoder, entryRequest, TCP_STATE, type Tuple } from './conntrack.ts';
+import { NLM_F, NLMSG } from './constants.ts';
+import { errnoError, malformed } from './errors.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
+
+const CTA_PROTOINFO_TCP = 1;
+/** The attributes for the flags of the original and of the reply direction (CTA_PROTOINFO_TCP_FLAGS_*). */
+const FLAG_ATTRIBUTES = [4, 5];
+/** IP_CT_TCP_FLAG_*. */
+const FLAG = { liberal: 0x08, unacknowledged: 0x10, hasLastAck: 0x20 };
+/** The new value of the flags, and the mask of those to change. */
+const RELAXED = Uint8Array.of(FLAG.liberal, FLAG.liberal | FLAG.unacknowledged | FLAG.hasLastAck);
+const SETTLED = Uint8Array.of(0, FLAG.unacknowledged | FLAG.hasLastAck);
+const OP = 'update a conntrack entry';
+
+/** The host's conntrack timeouts for TCP, in seconds. */
+export interface TcpTimeouts {
+  readonly established: number;
+  readonly unacknowledged: number;
+  readonly close: number;
+}
+
+/** The constructor and the methods throw a NetlinkError. */
+export class TcpWindows implements Disposable {
+  readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
+
+  /** Makes it safe for the next 2 GiB of each direction to bypass conntrack. Returns false if there is no such entry. */
+  relax(connection: Tuple): boolean {
+    const write = (writer: MessageWriter): void => writeFlags(writer, RELAXED);
+    return this.#ask(entryRequest(CT_MSG.new, NLM_F.ack, connection, write)) !== null;
+  }
+
+  /** Repairs the entry after the last packet that bypassed conntrack. It stays liberal, since its window stays stale. */
+  settle(connection: Tuple, timeouts: TcpTimeouts): void {
+    const found = this.#ask(entryRequest(CT_MSG.get, 0, connection));
+    if (found === null) return;
+    const { tcpState, timeout } = new EntryDecoder().decode(found.data);
+    // After a reset that conntrack cannot place, the state is still `established`, but with the timeout of `close`.
+    const expiresEarly =
+      tcpState === TCP_STATE.established &&
+      timeout !== null &&
+      timeout > timeouts.close &&
+      timeout <= timeouts.unacknowledged;
+    this.#ask(
+      entryRequest(CT_MSG.new, NLM_F.ack, connection, (writer) => {
+        writeFlags(writer, SETTLED);
+        if (expiresEarly) writer.attributeU32be(CTA.timeout, timeouts.established);
+      }),
+    );
+  }
+
+  [Symbol.dispose](): void {
+    this.#socket.close();
+  }
+
+  /** The kernel's response; null if it has no such entry. */
+  #ask(request: Request): Message | null {
+    const [response] = this.#socket.ask(request, OP);
+    if (response === undefined) throw malformed(OP, 'it is empty');
+    if (response.type !== NLMSG.error) return response;
+    const { errno, text } = decodeError(response);
+    if (errno === constants.errno.ENOENT) return null;
+    if (errno !== 0) throw errnoError(errno, OP, text);
+    return response;
+  }
+}
+
+function writeFlags(writer: MessageWriter, valueAndMask: Uint8Array): void {
+  writer.nested(CTA.protocolInfo, () =>
+    writer.nested(CTA_PROTOINFO_TCP, () => {
+      for (const type of FLAG_ATTRIBUTES) writer.attribute(type, valueAndMask);
+    }),
+  );
+}
