@@ -44,6 +44,10 @@ export const member = looseObject({
   ...nodeRefFields,
   publicIp: nullable(string),
   publicIpv6: optional(nullable(string)),
+  /** True if the public address is that of a NAT router; left out otherwise. */
+  behindNat: optional(boolean),
+  /** The address on the host's interface, if it is known and not the public one. */
+  localAddress: optional(string),
   /** The port of the member's agent, UDP and TCP. */
   port: optional(number),
   role: memberRole,

@@ -61,6 +61,8 @@ const nodeStatus = looseObject({
   ...nodeRefFields,
   publicIp: nullable(ip),
   publicIpv6: nullable(ip),
+  /** True if the public address is that of a NAT router; left out otherwise. */
+  behindNat: optional(boolean),
   iface: nullable(string),
 });
 export type NodeStatus = ReturnType<typeof nodeStatus>;

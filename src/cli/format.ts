@@ -95,6 +95,18 @@ export function orDash(value: string | number | null): string {
   return value === null ? '-' : String(value);
 }
 
+/** The public addresses of a host, marked if they are those of a NAT router. */
+export function hostAddresses(
+  host: {
+    readonly publicIp: string | null;
+    readonly publicIpv6?: string | null;
+    readonly behindNat?: boolean;
+  },
+  separator?: string,
+): string {
+  return `${both(host.publicIp, host.publicIpv6, separator)}${host.behindNat ? ' (NAT)' : ''}`;
+}
+
 /** An IPv4 and an IPv6 value, or the one of them that exists. Tables separate them by a line break. */
 export function both(ipv4: string | null, ipv6: string | null | undefined, separator = ', '): string {
   return [ipv4, ipv6].filter((one) => typeof one === 'string').join(separator) || '-';

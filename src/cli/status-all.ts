@@ -95,11 +95,11 @@ function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {
 const NAMES_MAX = 5;
 
 function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
-  const { name, role, leader, status, reason } = host;
+  const { name, behindNat, role, leader, status, reason } = host;
   const unreached = reason === 'old' ? paint.warn('too old') : paint.bad('no answer');
   const health = status === null ? unreached : paintState(status.health, paint);
   return [
-    name,
+    behindNat ? `${name} (NAT)` : name,
     orDash(subnetOf(host, hosts)),
     leader ? 'leader' : role,
     health,

@@ -90,11 +90,11 @@ function currentLocation(
 }
 
 /** The addresses that this host announces: those of its interface or options, or the one that NAT gives it. */
-export function announcedAddresses(
+function announcedAddresses(
   { publicIp, publicIpv6 }: Pick<InterfaceSelection, 'publicIp' | 'publicIpv6'>,
-  location: Location | undefined,
+  location: Location,
 ): Pick<InterfaceSelection, 'publicIp' | 'publicIpv6'> {
-  if (!location?.behindNat) return { publicIp, publicIpv6 };
+  if (!location.behindNat) return { publicIp, publicIpv6 };
   const { address } = location;
   return ipFamily(address) === 4 ? { publicIp: address, publicIpv6 } : { publicIp, publicIpv6: address };
 }

@@ -49,6 +49,8 @@ interface Faults extends NatFaults {
   'tunnel-blocked': Blocked & {
     tunnel: TunnelPort;
     nat: readonly NatHost[];
+    /** True if a host is behind NAT, which only an encrypted network passes by itself. */
+    needsEncryption?: boolean;
     suspect: { host: string; rule: string } | null;
   };
   'direct-blocked': Blocked;
@@ -158,13 +160,18 @@ function wrongAddress({
   };
 }
 
+export const ENCRYPT_FOR_NAT =
+  'Run "tsflannel config set Encryption=wireguard" on a voter: hosts behind NAT then need no forwarded port.';
+
 function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
   const {
     tunnel: { name, port },
     nat,
+    needsEncryption,
     suspect,
   } = fault;
   const advice = [
+    ...(needsEncryption ? [`${ENCRYPT_FOR_NAT} Or, without encryption:`] : []),
     `Open UDP port ${port} in both directions in the firewalls and security groups between the hosts.`,
     ...nat.map(
       ({ host, local, announced }) =>

@@ -4,7 +4,7 @@ import type { PeerStatus } from '../../api/status.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { containersOf, disconnectNotice, reachablePeers } from '../disconnected-containers.ts';
-import { both, duration, orDash, shortId, table } from '../format.ts';
+import { duration, hostAddresses, orDash, shortId, table } from '../format.ts';
 import { DEFAULT_WAIT_MS, YES } from '../options.ts';
 import { matchPeer } from './paths.ts';
 
@@ -17,10 +17,10 @@ export const members: CommandSpec = {
 };
 
 function memberTable(all: readonly Member[]): string {
-  const rows = all.map(({ id, name, publicIp, publicIpv6, role, leader, lastContactMs, matchIndex }) => [
+  const rows = all.map(({ id, name, role, leader, lastContactMs, matchIndex, ...host }) => [
     shortId(id),
     name,
-    both(publicIp, publicIpv6, '\n'),
+    hostAddresses(host, '\n'),
     leader ? `${role}, leader` : role,
     lastContactMs === null ? '-' : `${duration(lastContactMs)} ago`,
     orDash(matchIndex),

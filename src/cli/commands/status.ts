@@ -24,6 +24,7 @@ import {
   byteSize,
   count,
   fromNow,
+  hostAddresses,
   measurementCells,
   orDash,
   type Paint,
@@ -158,7 +159,7 @@ function overview(status: Status, paint: Paint): string {
     ['cluster', cluster.id ?? 'none yet'],
     [
       'node',
-      `${node.name} (${shortId(node.id)}), ${both(node.publicIp, node.publicIpv6)} on ${orDash(node.iface)}, ${version}`,
+      `${node.name} (${shortId(node.id)}), ${hostAddresses(node)} on ${orDash(node.iface)}, ${version}`,
     ],
     ['raft', raftText(raft)],
     ...(raft.voters === null ? [] : [['voters', votersText(raft)] as const]),
@@ -189,7 +190,7 @@ function votersText({ voters, learners, failureTolerance }: RaftStatus): string 
 function peerTable(peers: readonly PeerStatus[], paint: Paint): string {
   const rows = peers.map((peer) => [
     peer.name,
-    `${both(peer.publicIp, peer.publicIpv6, '\n')}${peer.behindNat ? ' (NAT)' : ''}`,
+    hostAddresses(peer, '\n'),
     both(peer.subnet, peer.ipv6Subnet, '\n'),
     relayInUse(peer) === null ? paintState(peer.path, paint) : paint.good(pathInUse(peer)),
     // Probes that were sent before the peer was up say nothing about loss.

@@ -1,6 +1,7 @@
 /** Who holds which DNS name in the cluster, as this host knows it at one moment. Immutable, and without I/O. */
 
 import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import { subnetsOf } from '../../cluster/state/lease.ts';
 import type { Member } from '../../cluster/state/member.ts';
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import {
@@ -15,6 +16,7 @@ import type { NodeId } from '../../cluster/state/node-id.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { groupBy } from '../../lib/group-by.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 /** What a host tells the cluster about its containers. */
@@ -143,7 +145,7 @@ export function hostsOf(state: ClusterState, ownId: NodeId, down: ReadonlySet<No
   return [...state.members.values()].map((member) => ({
     nodeId: member.nodeId,
     names: hostNames(member.name),
-    addresses: publicAddresses(state, member),
+    addresses: hostAddresses(state, member),
     isOwn: member.nodeId === ownId,
     isReachable: !down.has(member.nodeId),
     containers: state.names.get(member.nodeId) ?? NONE,
@@ -159,8 +161,11 @@ export function hostNames(memberName: string): readonly string[] {
   return first === whole ? [whole] : [whole, first];
 }
 
-function publicAddresses(state: ClusterState, { nodeId, address }: Member): readonly Ip[] {
-  const { publicIp, publicIpv6 } = ownLease(state, nodeId)?.attributes ?? {};
+/** A host's public addresses. Behind NAT those lead to a router, so the host's addresses in its own subnets are given. */
+function hostAddresses(state: ClusterState, { nodeId, address, behindNat }: Member): readonly Ip[] {
+  const lease = ownLease(state, nodeId);
+  if (behindNat) return lease === undefined ? [] : subnetsOf(lease).map(cidrBase);
+  const { publicIp, publicIpv6 } = lease?.attributes ?? {};
   return [...new Set([publicIp ?? address, publicIpv6 ?? address])].filter((ip) => !isPlaceholder(ip));
 }
 

@@ -24,13 +24,13 @@ export async function readLastInterface(
   options: InterfaceOptions,
   leases: Pick<LeaseSnapshot<unknown>, 'own' | 'peers'> | null,
 ): Promise<LastInterface> {
-  const { publicIp = null, publicIpv6 = null, interfaceIp = null } = leases?.own?.attributes ?? {};
+  const { publicIp = null, publicIpv6 = null, interfaceIp = null, behindNat } = leases?.own?.attributes ?? {};
   const bytes = namesInterface(options)
     ? undefined
     : await readFileBounded(join(dataDir, INTERFACE_FILE), NAME_BYTES_MAX);
   return {
     iface: bytes === undefined ? (options.iface[0] ?? null) : Buffer.from(bytes).toString(),
-    addresses: [interfaceIp, publicIp, publicIpv6].filter((ip) => ip !== null),
+    addresses: [interfaceIp, behindNat ? null : publicIp, publicIpv6].filter((ip) => ip !== null),
     hasPeers: leases !== null && leases.peers.length > 0,
   };
 }

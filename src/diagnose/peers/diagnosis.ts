@@ -153,9 +153,11 @@ function faultByElimination(outage: Outage, evidence: PeerEvidence): PeerFault |
   if (!isOtherFamilyUp && evidence.there.view === null) return null;
   const pair = { host: here.host, peer: there.host, only: isOtherFamilyUp ? family : null } as const;
   const suspect = suspectRule(here.host, evidence.here) ?? suspectRule(there.host, evidence.there);
-  return tunnel !== null && tunnelStatus(paths).path?.state !== 'impossible'
-    ? { kind: 'tunnel-blocked', ...pair, tunnel, nat: [here, there].flatMap(translated), suspect }
-    : { kind: 'direct-blocked', ...pair };
+  if (tunnel === null || tunnelStatus(paths).path?.state === 'impossible')
+    return { kind: 'direct-blocked', ...pair };
+  const nat = [here, there].flatMap(translated);
+  const encryption = nat.length > 0 && !tunnel.isEncrypted && { needsEncryption: true };
+  return { kind: 'tunnel-blocked', ...pair, tunnel, nat, ...encryption, suspect };
 }
 
 function suspectRule(host: string, { view }: EndEvidence): { host: string; rule: string } | null {
