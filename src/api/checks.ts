@@ -1,5 +1,5 @@
 /** The results of `doctor`'s checks, as an agent reports them for any host. */
-import { array, looseObject, nullable, oneOf, type Parsed, string } from '../lib/strict-json.ts';
+import { array, looseObject, nullable, oneOf, optional, type Parsed, string } from '../lib/strict-json.ts';
 import { parseProblem } from './status.ts';
 
 export const reportedCheck = looseObject({
@@ -11,5 +11,6 @@ export const reportedCheck = looseObject({
   reason: nullable(string),
   findings: array(parseProblem),
   done: array(string),
+  notes: optional(array(string)),
 });
 export type ReportedCheck = Parsed<typeof reportedCheck>;

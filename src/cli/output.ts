@@ -20,6 +20,8 @@ import { forTerminal, PAINT, type Paint } from './paint.ts';
 export interface Sink {
   write(text: string, done?: (error?: Error | null) => void): unknown;
   readonly isTTY?: boolean | undefined;
+  /** The height of a terminal. */
+  readonly rows?: number | undefined;
 }
 
 /** The result of a command: `document` is printed with --json, `text` without it. */

@@ -16,9 +16,15 @@ interface Target {
   readonly port?: number;
 }
 
-/** Asks the agent about a target, as the user wrote it. Throws TsflannelError. */
-export async function askWhy(context: Context, text: string, from: Ip | null): Promise<WhyAnswer> {
+/** Asks the agent about a target, as the user wrote it. `node` is the host to test from. Throws TsflannelError. */
+export async function askWhy(
+  context: Context,
+  text: string,
+  from: Ip | null,
+  node?: string,
+): Promise<WhyAnswer> {
   const target = await resolveTarget(context, text, from);
+  if (node !== undefined) return await context.ask('hostWhy', { ...target, from, node });
   const answer = await context.ask('why', { ...target, from });
   if (target.port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
     throw new TsflannelError(agentTooOld());

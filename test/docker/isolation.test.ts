@@ -8,6 +8,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
+import type { Conclusion } from '../../src/api/why.ts';
 import { NetworksBootFilter } from '../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { Agent } from '../lab/agent.ts';
 import { directPaths, fourHosts, startCluster } from '../lab/cluster.ts';
@@ -273,16 +274,30 @@ describe('named networks on Docker 20.10 and 28', () => {
     expect(codes).toEqual([
       ...Array(3).fill('networks-isolated'),
       'network-internal',
-      'unknown',
+      'works',
       'local',
       'no-lease',
     ]);
   });
 
-  test("why refers to the container's host with the port that was given", async () => {
-    const target = `${d.container('shop').address}:${PORT}`;
-    const { conclusion } = JSON.parse((await a.agent.cli(['why', target, '--json'])).stdout);
-    expect(conclusion.fix).toContain(`"tsflannel why ${target}"`);
+  test('why tests a port of a container on another host, and names a rule that blocks it', async () => {
+    const why = async (from: Site, port: number, options: readonly string[] = []): Promise<Conclusion> => {
+      const args = ['why', `${d.container('shop').address}:${port}`, ...options, '--json'];
+      return JSON.parse((await from.agent.cli(args)).stdout).conclusion;
+    };
+    const rule = ['FORWARD', '-t', 'mangle', '-p', 'tcp', '--dport', '5432', '-j', 'DROP'];
+    await d.host.run(['iptables', '-I', ...rule]);
+    const [open, closed, blocked] = await Promise.all([
+      why(a, PORT, ['--from', a.container('shop').address]),
+      why(b, PORT + 1),
+      why(a, 5432, ['--from', a.container('shop').address]),
+    ]);
+    await d.host.run(['iptables', '-D', ...rule]);
+    expect([open, closed, blocked]).toMatchObject([
+      { code: 'works' },
+      { code: 'port-closed' },
+      { code: 'firewall-there', text: expect.stringContaining('--dport 5432 -j DROP') },
+    ]);
   });
 
   test('doctor finds no fault with the routes and containers of named networks', async () => {

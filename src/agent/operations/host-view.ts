@@ -1,6 +1,6 @@
 /**
  * How a host routes and filters packets between two addresses: examines this host, requests the same from another one,
- * and serves such requests. A member may only ask about packets to or from this host's own lease.
+ * and serves such requests. A member may only ask about packets to or from this host's own containers.
  */
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import { type HostView, type PacketQuery, type PeerAnswer, parseHostView } from '../../api/why.ts';
@@ -8,8 +8,11 @@ import { HOST_VIEW_VERSION, type HostViewRequest } from '../../cluster/rpc.ts';
 import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { type Lease, type LeaseSnapshot, leaseSide, subnetOf, subnetsOf } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
+import { SAME_NETWORK_MARK } from '../../dataplane/firewall/rules/isolation-tables.ts';
 import { hostAddress } from '../../dataplane/interface/interface-selection.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { AddressBook } from '../../diagnose/connections/address-book.ts';
+import { networkAt } from '../../diagnose/why/named-networks.ts';
 import { type TracedHost, tracePackets } from '../../diagnose/why/trace.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -47,6 +50,24 @@ export function peerLeaseOf({ peers }: Snapshot, ip: Ip): Lease | undefined {
   return peers.find((lease) => subnetsOf(lease).some((subnet) => cidrContains(subnet, ip)));
 }
 
+/** The lease of the peer that has the address in its subnet, or in its slice of a named network. */
+export function holderOf(snapshot: Snapshot, ip: Ip): Lease | undefined {
+  if (!isInNamedNetwork(snapshot, ip)) return peerLeaseOf(snapshot, ip);
+  const { nodeId } = new AddressBook(snapshot).locate(ip);
+  const leases = snapshot.peers.filter((lease) => lease.nodeId === nodeId);
+  return leases.find(({ state }) => state !== 'draining') ?? leases[0];
+}
+
+function isInNamedNetwork({ networks }: Snapshot, ip: Ip): boolean {
+  return networks?.list.some(({ range }) => cidrContains(range, ip)) === true;
+}
+
+/** This host's part of the network in which the address lies. */
+function ownPart({ dataPlane }: RunningAgent, { own }: Snapshot, ip: Ip): Cidr | null {
+  const named = networkAt(dataPlane.networks.list, ip);
+  return named === undefined ? own && subnetOf(own, ipFamily(ip)) : named.slice;
+}
+
 /** How this host treats the packets; null if it has no lease or the kernel cannot be queried. */
 export async function viewOfThisHost(
   agent: RunningAgent,
@@ -63,22 +84,24 @@ export async function viewOfThisHost(
 }
 
 function tracedHost(
-  { options, dataPlane: { host } }: RunningAgent,
+  agent: RunningAgent,
   snapshot: Snapshot,
   { src, dst }: PacketQuery,
   signal: AbortSignal,
 ): TracedHost | null {
   const family = ipFamily(src);
-  const lease = snapshot.own && subnetOf(snapshot.own, family);
+  const { host } = agent.dataPlane;
+  const lease = ownPart(agent, snapshot, dst);
   if (lease === null) return null;
   const tunnel = tunnelOf(snapshot.config);
   const outerFamily = tunnel?.outerFamily(family) ?? family;
-  const peerLease = peerLeaseOf(snapshot, cidrContains(lease, src) ? dst : src);
+  const peerLease = holderOf(snapshot, cidrContains(lease, src) ? dst : src);
   const peer = shownAddress(peerLease && leaseSide(peerLease, outerFamily)?.publicIp);
   const own = host && hostAddress(host, outerFamily);
   return {
-    host: options.name,
+    host: agent.options.name,
     lease,
+    ...(isInNamedNetwork(snapshot, dst) && { mark: SAME_NETWORK_MARK }),
     uplink: host?.iface ?? null,
     device: tunnel?.device(family) ?? null,
     tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },
@@ -88,7 +111,7 @@ function tracedHost(
 
 /** Requests the view of the host that holds `peer`. */
 export async function viewOfPeer(
-  { replica }: RunningAgent,
+  { replica, dataPlane }: RunningAgent,
   peer: Lease,
   { isTunnelled, ...query }: PacketQuery,
   signal: AbortSignal,
@@ -102,7 +125,9 @@ export async function viewOfPeer(
   if (response === undefined && firstHop(replica, target) === null) return { kind: 'apart' };
   if (response?.kind === 'refused') {
     const { code } = response.refusal;
-    if (code === 'not-understood') return { kind: 'old' };
+    // An older agent does not know that addresses of named networks concern it.
+    const isNamed = networkAt(dataPlane.networks.list, query.dst) !== undefined;
+    if (code === 'not-understood' || (code === 'not-concerned' && isNamed)) return { kind: 'old' };
     return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
   }
   const view = response?.kind === 'host-view' ? parseHostView(response.view) : undefined;
@@ -117,7 +142,8 @@ export function packetViewer(agent: RunningAgent): (request: HostViewRequest) =>
     if (!requests.tryTake(performance.now())) throw new TsflannelError(rateLimited());
     const snapshot = snapshotFor(agent, query.src, query.dst);
     if (snapshot === null) throw new TsflannelError(notInvolved());
-    if (!isWithPeer(snapshot, query.src, query.dst)) return await forwardToHolder(agent, snapshot, request);
+    if (!isWithPeer(agent, snapshot, query.src, query.dst))
+      return await forwardToHolder(agent, snapshot, request);
     const isTunnelled = way !== 'direct';
     const view = await viewOfThisHost(agent, snapshot, { ...query, isTunnelled }, deadline(REQUEST_MS));
     if (view === null) throw new TsflannelError(notInvolved());
@@ -138,15 +164,15 @@ async function forwardToHolder(
   return await passOn(replica, target, request, REQUEST_MS);
 }
 
-/** Whether one of the addresses is in this host's lease, and the other in a peer's. */
-function isWithPeer(snapshot: Snapshot, src: Ip, dst: Ip): boolean {
-  const subnet = snapshot.own && subnetOf(snapshot.own, ipFamily(src));
-  if (subnet === null || ipFamily(src) !== ipFamily(dst)) return false;
+/** Whether one of the addresses is in this host's part of a network, and the other in a peer's part of the same. */
+function isWithPeer(agent: RunningAgent, snapshot: Snapshot, src: Ip, dst: Ip): boolean {
+  const subnet = ownPart(agent, snapshot, src);
+  if (subnet === null || subnet !== ownPart(agent, snapshot, dst)) return false;
   const [other, ...more] = [src, dst].filter((ip) => !cidrContains(subnet, ip));
-  return other !== undefined && more.length === 0 && peerLeaseOf(snapshot, other) !== undefined;
+  return other !== undefined && more.length === 0 && holderOf(snapshot, other) !== undefined;
 }
 
-function rateLimited(): UserError {
+export function rateLimited(): UserError {
   const text = 'The other host has received too many diagnostic requests.';
   return userError('asked-too-often', EXIT.failed, text, 'Try again in a second.');
 }

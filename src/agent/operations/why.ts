@@ -4,6 +4,7 @@
  */
 
 import type { WhyAnswer } from '../../api/answers.ts';
+import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { HostView, Owner, PathsToPeer, PeerAnswer, WhyObservations } from '../../api/why.ts';
 import type { Replica } from '../../cluster/replica.ts';
@@ -20,18 +21,20 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import { type Cidr, cidrBase, cidrContains } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily } from '../../lib/net/ip.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
+import { nextProbePort } from '../../linux/probe-ports.ts';
 import { probePort } from '../../linux/tcp-probe.ts';
-import { peerLeaseOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from './host-view.ts';
+import { holderOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from './host-view.ts';
 import { nodeRef, type RunningAgent } from './operation.ts';
 import { pathsToPeer } from './status.ts';
-import { CONNECT_MS, examineNamed, PING_MS, sliceOwner } from './why-named-network.ts';
+import { CONNECT_MS, examineLocal, PING_MS, probeRemote, sliceOwner } from './why-named-network.ts';
 
 /** One run of `why` for an address in a subnet that some host holds. */
 interface Inquiry extends Params<'why'> {
   readonly agent: RunningAgent;
   readonly snapshot: Snapshot;
-  /** This host's subnet in the family of the address. */
+  /** This host's subnet in the family of the address, or its slice of the address's named network. */
   readonly own: Cidr;
+  readonly isNamed: boolean;
   readonly signal: AbortSignal;
 }
 
@@ -63,19 +66,24 @@ export async function why(
   };
   const apart = separation(networks, { ...nothing, isInDefault: owner.kind !== 'outside' });
   if (apart !== null) return { facts: nothing, conclusion: apart, name };
-  if (target !== undefined) {
-    const { observed, conclusion } = await examineNamed(agent, target.network.name, owner, params, signal);
+  const network = target?.network.name;
+  if (network !== undefined && owner.kind === 'own') {
+    const { observed, conclusion } = await examineLocal(nothing.host, network, owner.subnet, params, signal);
     return { facts: { ...nothing, ...observed }, conclusion, name };
   }
-  if (own === null || !('subnet' in owner)) return { facts: nothing, conclusion: conclude(nothing), name };
+  if (network !== undefined && owner.kind !== 'peer')
+    return { facts: nothing, conclusion: NETWORK_CAUSES.noSlice(ip, network), name };
+  const near = target === undefined ? own : target.slice;
+  if (near === null || !('subnet' in owner)) return { facts: nothing, conclusion: conclude(nothing), name };
 
-  const inquiry = { ...params, agent, snapshot, own, signal };
-  const lease = peerLeaseOf(snapshot, ip);
+  const inquiry = { ...params, agent, snapshot, own: near, isNamed: network !== undefined, signal };
+  const lease = holderOf(snapshot, ip);
   if (owner.kind === 'own' || lease === undefined) {
     const facts = { ...nothing, ...(await observeLocal(inquiry)) };
     return { facts, conclusion: conclude(facts), name };
   }
-  const { subnet } = owner;
+  // A slice takes the path of its holder's subnet.
+  const subnet = (network === undefined ? null : lease.subnet) ?? owner.subnet;
   const paths = pathOf(agent, subnet);
   const dead = paths !== null && isCutOff(paths) ? { lease, subnet, paths } : null;
   const [observed] = await Promise.all([
@@ -83,6 +91,17 @@ export async function why(
     dead && agent.outages.examine(dead, signal),
   ]);
   const facts = { ...nothing, path: paths, ...observed };
+  if (network !== undefined && observed === null)
+    return {
+      facts,
+      conclusion: NETWORK_DOUBTS.untested(
+        ip,
+        params.port,
+        network,
+        nodeRef(agent.replica, lease.nodeId).name,
+      ),
+      name,
+    };
   return { facts, conclusion: conclude(facts, dead && agent.outages.diagnose(dead)), name };
 }
 
@@ -94,21 +113,31 @@ async function observeLocal(inquiry: Inquiry): Promise<Partial<WhyObservations>>
   return { here, ...tried };
 }
 
-async function observeRemote(inquiry: Inquiry, peer: Lease): Promise<Partial<WhyObservations>> {
+/** Null if an address of a named network cannot be probed. */
+async function observeRemote(inquiry: Inquiry, peer: Lease): Promise<Partial<WhyObservations> | null> {
+  const { own, from, isNamed, signal } = inquiry;
+  const [views, probed] = await Promise.all([
+    viewsOfBoth(inquiry, peer),
+    isNamed ? probeRemote(from ?? cidrBase(own), inquiry, signal) : probeAsHost(inquiry),
+  ]);
+  return probed && { ...views, ...probed };
+}
+
+async function probeAsHost(inquiry: Inquiry): Promise<Pick<WhyObservations, 'ping' | 'port'>> {
   const source = cidrBase(inquiry.own);
   const { ip, signal } = inquiry;
-  const [views, ping, tried] = await Promise.all([
-    viewsOfBoth(inquiry, peer),
+  const [ping, tried] = await Promise.all([
     pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal }),
     tryPort(inquiry, source),
   ]);
   const rttMs = ping.kind === 'answered' ? ping.rttMs : null;
-  return { ...views, ...tried, ping: ping.kind === 'unable' ? null : { answered: rttMs !== null, rttMs } };
+  return { ...tried, ping: ping.kind === 'unable' ? null : { answered: rttMs !== null, rttMs } };
 }
 
 async function tryPort({ ip, port, signal }: Inquiry, source?: Ip): Promise<Pick<WhyObservations, 'port'>> {
   if (port === undefined) return {};
-  const state = await probePort({ to: ip, port, ...(source && { source }) }, deadline(CONNECT_MS, signal));
+  const probe = { to: ip, port, sourcePort: nextProbePort(), ...(source && { source }) };
+  const state = await probePort(probe, deadline(CONNECT_MS, signal));
   return { port: { number: port, state } };
 }
 

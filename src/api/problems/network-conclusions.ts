@@ -37,8 +37,8 @@ export const NETWORK_CAUSES = {
 export const NETWORK_DOUBTS = {
   untested: (ip: string, port: number | undefined, network: string, peer: string): Conclusion =>
     unknown(
-      `${ip} is on network ${network} on ${peer}. This host routes that network to ${peer}, and the path has not failed. The container itself was not tested, because only containers of ${network} and its own host may reach it.`,
-      `Run "tsflannel why ${port === undefined ? ip : `${ip}:${port}`}" on ${peer}. To check a particular sender, add --from with its address.`,
+      `${ip} is on network ${network} on ${peer}. It was not tested, because this host cannot send a probe from a container's address.`,
+      `Run "tsflannel why ${port === undefined ? ip : `${ip}:${port}`}" on ${peer}. To test from this host, its agent needs CAP_NET_RAW and the kernel module nf_conntrack_netlink.`,
     ),
   noReply: (host: string, ip: string, network: string): Conclusion =>
     unknown(

@@ -32,8 +32,10 @@ import { FORWARDING, procSysctls } from '../../linux/sysctl.ts';
 /** The name, lease and interfaces of this host. */
 export interface TracedHost {
   readonly host: string;
-  /** The host's subnet in the address family of the traced packets. */
+  /** The host's subnet in the address family of the traced packets, or its slice of their named network. */
   readonly lease: Cidr;
+  /** The mark that tsflannel's tables give these packets, if they give one. */
+  readonly mark?: number;
   readonly uplink: string | null;
   /** The device of the tunnel. */
   readonly device: string | null;
@@ -180,7 +182,7 @@ async function trace(host: Host, header: Header, iface: string | null): Promise<
   const neighbour =
     next === null || route.iface === null ? null : await kernel.neighbour(links, route.iface, next);
   const hooks: readonly Hook[] = ['prerouting', route.type === 'local' ? 'input' : 'forward'];
-  const packet = { ...header, in: iface, out: route.iface };
+  const packet = { ...header, in: iface, out: route.iface, ...(host.mark && { mark: host.mark }) };
   return {
     iface,
     forwards,

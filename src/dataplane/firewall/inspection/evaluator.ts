@@ -22,6 +22,8 @@ export interface Packet {
   /** The source port; left out if it is arbitrary. */
   readonly sourcePort?: number;
   readonly state: 'new' | 'established';
+  /** The bits that are known to be set in the packet's mark. */
+  readonly mark?: number;
 }
 
 export interface Ruleset {
@@ -212,6 +214,7 @@ const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) =>
   '--icmp-type': (value, { state }) => yesIf(value === 'any' || value === (state === 'new' ? '8' : '0')),
   '--dst-type': (value, { out }) => (value === 'LOCAL' ? yesIf(out === null || out === 'lo') : 'maybe'),
   '--ctorigdst': (value, { src, dst, state }) => within(value, state === 'new' ? dst : src),
+  '--mark': (value, packet) => hasMark(value.split('/'), packet),
   '--comment': () => 'yes',
 };
 
@@ -286,6 +289,10 @@ const NFT_TESTS: readonly NftTest[] = [
     pattern: new RegExp(`^(?:meta l4proto|ip protocol|ip6 nexthdr)${VALUE}`),
     test: (value, { protocol }) => anyOf(value, (one) => protocolIs(one, protocol)),
   },
+  {
+    pattern: /^meta mark & ()(0x[\da-f]+ == 0x[\da-f]+)/,
+    test: (value, packet) => hasMark(value.split(' == '), packet),
+  },
   // Our packet was not addressed to a published port.
   { pattern: /^ct status ()(dnat)/, test: () => 'no' },
   {
@@ -311,6 +318,11 @@ const NFT_TESTS: readonly NftTest[] = [
         : anyOf(value, (one) => yesIf(one === (state === 'new' ? 'echo-request' : 'echo-reply'))),
   },
 ];
+
+/** Tests the mark against a value and a mask, in either order. Only a test for bits that are known to be set is certain. */
+function hasMark([value, mask]: readonly string[], { mark }: Packet): Match {
+  return Number(value) === mark && Number(mask) === mark ? 'yes' : 'maybe';
+}
 
 /** The action of a verdict, which is given in nft's spelling. */
 function actionOf(verdict: string, chain = ''): Action {
