@@ -316,6 +316,10 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   const { config, draining = [], memberIps } = leases;
   const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
   const bridge = bridges.get(subnet);
+  const behindNat = leases.peers.filter(({ attributes }) => attributes.behindNat);
+  const natAddresses = [
+    ...new Set(behindNat.flatMap((peer) => leaseSide(peer, family)?.publicIp ?? [])),
+  ].sort(compareIp);
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
   const relay = firewallRelay(leases, own, family);
   return {
@@ -325,6 +329,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     ...(bridge !== undefined && { bridge }),
     base: cidrBase(subnet),
     memberIps: memberIps.filter((ip) => !isPlaceholder(ip)),
+    ...(natAddresses.length > 0 && !tunnel?.isEncrypted && { natAddresses }),
     ...(allowedSources.length > 0 && { allowedSources }),
     tunnel: tunnel?.firewall(family) ?? null,
     ...(tunnel?.isEncrypted && {
