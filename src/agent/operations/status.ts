@@ -57,6 +57,7 @@ export function agentState(agent: RunningAgent): AgentState {
   const config = dataPlane.snapshot?.config;
   const [node, peers] = [nodeStatus(agent), peerStates(agent)];
   const { stats } = dataPlane.reconciler;
+  const { relayedBytes } = dataPlane;
   return {
     version: programVersion(),
     clusterId: membership.clusterId,
@@ -75,6 +76,7 @@ export function agentState(agent: RunningAgent): AgentState {
     },
     linkMtu: watcher.selection?.host.mtu ?? null,
     isTrafficExposed: config !== undefined && isTrafficExposed(config, watcher.link, node, peers),
+    ...(relayedBytes !== null && { relayedBytes }),
     peers,
     problems: [...agent.problems, ...dataPlane.problems, ...interfaceProblems(agent.watcher)],
   };
@@ -187,6 +189,7 @@ function peerState(
     name: replica === null && awaited !== null ? awaited : nodeRef(replica, lease.nodeId).name,
     publicIp: lease.attributes.publicIp,
     publicIpv6: lease.attributes.publicIpv6,
+    ...(lease.attributes.behindNat && { behindNat: true }),
     subnet: lease.subnet,
     ipv6Subnet: lease.ipv6Subnet,
     path: path?.state ?? 'down',
