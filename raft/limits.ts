@@ -161,6 +161,8 @@ export const SETUP_MS = 3_000;
 export const DIAL_DELAY_MS = 1_000;
 export const DIAL_BACKOFF_MS_MIN = 50;
 export const DIAL_BACKOFF_MS_MAX = 2_000;
+/** The longest backoff for a peer that connects by itself and has never accepted a connection, as behind NAT. */
+export const INBOUND_PEER_BACKOFF_MS_MAX: number = 10 * 60 * 1_000;
 /**
  * The rate limit for our own connection attempts. Hundreds of handshakes that begin together also end together, all after
  * HANDSHAKE_TIMEOUT_MS, and again at every further attempt.

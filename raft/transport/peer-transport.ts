@@ -51,6 +51,11 @@ export interface PeerTransportOptions {
   /** The possible addresses of a replica. Called before each attempt; the addresses are tried in turn. */
   readonly endpointsOf: (replica: ReplicaId) => readonly Endpoint[];
   /**
+   * True for a replica that dials this one whenever it can; by default none does. As long as such a replica has never
+   * accepted a connection, as behind NAT, the pause between attempts grows to minutes instead of seconds.
+   */
+  readonly connectsByItself?: (replica: ReplicaId) => boolean;
+  /**
    * Decides whether the certificate belongs to the replica that the other side claims to be. Called for each new
    * session and by `reauthenticate`.
    */
@@ -367,6 +372,7 @@ export class PeerTransport implements Transport {
     link.dialler = new Redialer({
       isNeeded: () => this.#needsSession(replica),
       dial: (attempt, signal) => this.#dial(replica, attempt, signal),
+      connectsByItself: () => this.#options.connectsByItself?.(replica) === true,
       onFailure: (error) => this.#log('dial-failed', { replica, error }),
       rate: this.#dialRate,
     });

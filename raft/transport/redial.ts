@@ -1,9 +1,10 @@
 /**
  * Schedules connection attempts to one peer: one at a time, with a random backoff that grows up to DIAL_BACKOFF_MS_MAX,
- * so that a restarted host is not called by all peers at the same moment.
+ * so that a restarted host is not called by all peers at the same moment. For a peer that is only ever seen to
+ * dial in, the backoff keeps growing, also across its sessions, up to INBOUND_PEER_BACKOFF_MS_MAX.
  */
 import { randomInt } from 'node:crypto';
-import { DIAL_BACKOFF_MS_MAX, DIAL_BACKOFF_MS_MIN } from '../limits.ts';
+import { DIAL_BACKOFF_MS_MAX, DIAL_BACKOFF_MS_MIN, INBOUND_PEER_BACKOFF_MS_MAX } from '../limits.ts';
 import type { TokenBucket } from '../token-bucket.ts';
 
 export interface RedialerOptions {
@@ -14,6 +15,8 @@ export interface RedialerOptions {
    * and one that has worked is tried first next time.
    */
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
+  /** Whether the peer dials this replica whenever it can. */
+  readonly connectsByItself?: () => boolean;
   readonly onFailure: (error: unknown) => void;
   /** The rate limit that the attempts to all peers share. */
   readonly rate: TokenBucket;
@@ -27,6 +30,8 @@ export class Redialer {
   #attempts = 0;
   /** Failures since the last stable session. */
   #failures = 0;
+  /** Whether an attempt has ever opened a session. */
+  #hasSucceeded = false;
   /** When the rate limit allows the next attempt. A repeated call of `soon` keeps this place in the queue. */
   #turnAtMs = 0;
 
@@ -66,7 +71,8 @@ export class Redialer {
 
   /** Records the end of a session. A short-lived session counts as a failure, which increases the backoff. */
   lost(livedMs: number): void {
-    this.#failures = livedMs > DIAL_BACKOFF_MS_MAX ? 0 : this.#failures + 1;
+    if (livedMs <= DIAL_BACKOFF_MS_MAX) this.#failures += 1;
+    else if (!this.#isInboundOnly()) this.#failures = 0;
   }
 
   stop(): void {
@@ -86,6 +92,7 @@ export class Redialer {
   async #dial(): Promise<void> {
     try {
       await this.#options.dial(this.#attempts, this.#stop.signal);
+      this.#hasSucceeded = true;
       this.#attempt = null;
     } catch (error) {
       this.#attempt = null;
@@ -99,7 +106,12 @@ export class Redialer {
 
   #backoffMs(): number {
     if (this.#failures === 0) return 0;
-    const ceiling = Math.min(DIAL_BACKOFF_MS_MAX, DIAL_BACKOFF_MS_MIN * 2 ** Math.min(this.#failures, 16));
+    const msMax = this.#isInboundOnly() ? INBOUND_PEER_BACKOFF_MS_MAX : DIAL_BACKOFF_MS_MAX;
+    const ceiling = Math.min(msMax, DIAL_BACKOFF_MS_MIN * 2 ** Math.min(this.#failures, 16));
     return randomInt(ceiling / 2, ceiling);
+  }
+
+  #isInboundOnly(): boolean {
+    return !this.#hasSucceeded && this.#options.connectsByItself?.() === true;
   }
 }

@@ -49,3 +49,25 @@ it('a waiting request skips the dial queue, and an already connected peer is not
   expect(dialled).not.toContain(400);
   expect(dialled).toHaveLength(499);
 });
+
+it('a peer that connects by itself and has never accepted a connection is dialled ever less often', async () => {
+  const attemptsInAnHour = async (acceptsFirst: boolean): Promise<number> => {
+    let attempts = 0;
+    const dialler = new Redialer({
+      rate: new TokenBucket(DIALS),
+      dial: async () => {
+        if (attempts++ > 0 || !acceptsFirst) throw new Error('timed out');
+      },
+      isNeeded: () => true,
+      connectsByItself: () => true,
+      onFailure: () => undefined,
+    });
+    await dialler.now().catch(() => undefined);
+    dialler.start(0);
+    await vi.advanceTimersByTimeAsync(3_600_000);
+    dialler.stop();
+    return attempts;
+  };
+  expect(await attemptsInAnHour(false)).toBeLessThan(30);
+  expect(await attemptsInAnHour(true)).toBeGreaterThan(1_000);
+});
