@@ -92,7 +92,12 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
       (family) => subnets.find((subnet) => cidrFamily(subnet) === family) ?? [],
     ),
     subnetFile: agent.options.subnetFile,
+    ...(awaitsPromotion(agent) && { awaitsPromotionAt: agent.options.port }),
   };
+}
+
+function awaitsPromotion({ replica, nodeId }: Agent): boolean {
+  return replica?.raft.role === 'learner' && replica.state?.members.get(nodeId)?.wantsVoter === true;
 }
 
 /** Creates a token for a cluster whose `init` was interrupted before it showed the first one. */

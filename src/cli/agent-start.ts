@@ -165,7 +165,8 @@ export function readyReport(ready: Ready): Report {
   return { document: { node, lease }, text: readyText(ready) };
 }
 
-export function readyText({ clusterId, node, lease, network, previousSubnets, subnetFile }: Ready): string {
+export function readyText(ready: Ready): string {
+  const { clusterId, node, lease, network, previousSubnets, subnetFile, awaitsPromotionAt: port } = ready;
   const rows: [string, string][] = [
     ['cluster', clusterId],
     ['node', `${node.name} (${shortId(node.id)})`],
@@ -173,6 +174,8 @@ export function readyText({ clusterId, node, lease, network, previousSubnets, su
     ['network', networkText(network)],
     ['backend', backendText(network)],
   ];
+  if (port !== undefined)
+    rows.push(['role', `learner until the voters reach port ${port} here; see "tsflannel status"`]);
   if (lease === null) return pairs([...rows, ['lease', 'none; "tsflannel status" says why']]);
   const previous = previousSubnets.join(', ') || 'none';
   return pairs([

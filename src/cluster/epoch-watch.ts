@@ -14,25 +14,30 @@ import type { Membership } from './cluster-file.ts';
 import { probe } from './probe.ts';
 import type { Replica } from './replica.ts';
 import type { Member } from './state/member.ts';
+import type { NodeId } from './state/node-id.ts';
 import { memberByReplica } from './state/state.ts';
 
 const INTERVAL_MS = 2_000;
 const PROBE_MS = 1_000;
+/** While there is a leader, a member is asked again after a quarter of the time that it has been away, or after this. */
+const PAUSE_MS_MAX = 600_000;
+
+interface WatchingReplica extends Pick<Replica, 'peers' | 'state'> {
+  readonly raft: Pick<Replica['raft'], 'leader'>;
+}
 
 export class EpochWatch implements AsyncDisposable {
-  readonly #replica: Pick<Replica, 'peers' | 'state'>;
+  readonly #replica: WatchingReplica;
   readonly #membership: Pick<Membership, 'clusterId' | 'epoch'>;
   readonly #log: Log;
   readonly #worker: Worker;
   /** A round-robin counter that selects the disconnected member to ask next. */
   #turn = 0;
+  /** When each disconnected member was first asked, and when it may be asked again. */
+  readonly #asked = new Map<NodeId, { readonly firstAtMs: number; readonly nextAtMs: number }>();
   #problem: Problem | null = null;
 
-  constructor(
-    replica: Pick<Replica, 'peers' | 'state'>,
-    membership: Pick<Membership, 'clusterId' | 'epoch'>,
-    log: Log,
-  ) {
+  constructor(replica: WatchingReplica, membership: Pick<Membership, 'clusterId' | 'epoch'>, log: Log) {
     this.#replica = replica;
     this.#membership = membership;
     this.#log = log;
@@ -58,9 +63,8 @@ export class EpochWatch implements AsyncDisposable {
 
   /** Asks one disconnected member for its epoch. The worker calls this every two seconds. */
   async askNext(signal: AbortSignal): Promise<void> {
-    const silent = this.#silentMembers();
-    const member = silent[this.#turn++ % Math.max(1, silent.length)];
-    if (member === undefined || this.#problem !== null) return;
+    const member = this.#problem === null ? this.#takeTurn() : undefined;
+    if (member === undefined) return;
     const { clusterId, epoch } = this.#membership;
     const { name, publicKey, address, port } = member;
     const answer = await probe(
@@ -71,6 +75,26 @@ export class EpochWatch implements AsyncDisposable {
     if (answer === null || answer.clusterId !== clusterId || answer.epoch <= epoch) return;
     this.#problem = newerEpoch(name, answer.epoch, epoch);
     this.#log.error('newer-epoch', this.#problem.text, { fix: this.#problem.fix });
+  }
+
+  /** The next member to ask. A host that stays away, perhaps behind NAT where no query arrives, is asked ever less often. */
+  #takeTurn(): Member | undefined {
+    const nowMs = performance.now();
+    const silent = this.#silentMembers();
+    const away = new Set(silent.map(({ nodeId }) => nodeId));
+    for (const nodeId of this.#asked.keys()) if (!away.has(nodeId)) this.#asked.delete(nodeId);
+    const hasLeader = this.#replica.raft.leader !== null;
+    const due = silent.filter(
+      ({ nodeId }) => !hasLeader || (this.#asked.get(nodeId)?.nextAtMs ?? 0) <= nowMs,
+    );
+    const member = due[this.#turn++ % Math.max(1, due.length)];
+    if (member === undefined) return undefined;
+    const firstAtMs = this.#asked.get(member.nodeId)?.firstAtMs ?? nowMs;
+    this.#asked.set(member.nodeId, {
+      firstAtMs,
+      nextAtMs: nowMs + Math.min((nowMs - firstAtMs) / 4, PAUSE_MS_MAX),
+    });
+    return member;
   }
 
   #silentMembers(): readonly Member[] {

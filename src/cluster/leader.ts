@@ -4,14 +4,7 @@
  * transfer of leadership. rpc-server.ts has checked beforehand that the sender may make the request.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import {
-  PeerHealth,
-  type RaftNode,
-  type RaftStatus,
-  type ReplicaId,
-  type Term,
-  type TransferOutcome,
-} from '../../raft/index.ts';
+import type { RaftNode, RaftStatus, ReplicaId, Term, TransferOutcome } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { type Log, reportTo } from '../lib/log.ts';
@@ -33,7 +26,9 @@ import { type ClusterTime, expiredLeases, leaseKey } from './state/lease.ts';
 import type { NodeId } from './state/node-id.ts';
 import { type ClusterState, memberByReplica } from './state/state.ts';
 import { checkToken } from './state/token.ts';
-import { desiredConfiguration } from './state/voters.ts';
+import { attemptConnections, type Witness } from './voting/connect-attempts.ts';
+import type { Blocked } from './voting/connectivity.ts';
+import { type ObservingReplica, VoterChanges } from './voting/voter-changes.ts';
 
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
 
@@ -104,23 +99,21 @@ export function startLeaderDuties(
     onError: reportTo(log, 'leader-duty-refused', 'A background task of the cluster leader failed.'),
   });
   replica.onChange(() => worker.wake());
+  replica.leadership.voterChanges.onEvidence = () => worker.wake();
   return worker;
 }
 
 /** The part of a replica that `Leadership` uses. */
-export interface LeadingReplica extends Pick<Asker, 'id' | 'ask'> {
-  readonly state: ClusterState | null;
+export interface LeadingReplica extends ObservingReplica, Witness {
   readonly clock: Pick<ClusterClock, 'leaderTime'>;
-  hears(replica: ReplicaId): boolean;
-  nameOf(replica: ReplicaId): string;
 }
 
 /** Serves requests while this replica leads. On any other replica each request is answered with `not-leader`. */
 export class Leadership {
+  readonly voterChanges: VoterChanges;
   readonly #node: RaftNode<CommandResult>;
   readonly #replica: LeadingReplica;
   readonly #log: Log;
-  readonly #health = new PeerHealth();
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
@@ -134,6 +127,16 @@ export class Leadership {
     this.#node = node;
     this.#replica = replica;
     this.#log = log;
+    this.voterChanges = new VoterChanges(
+      replica,
+      (witnesses, targets) => attemptConnections(replica, witnesses, targets),
+      log,
+    );
+  }
+
+  /** The hosts that are unfit to vote because others cannot connect to them. Known to the leader only. */
+  get blocked(): Blocked {
+    return this.voterChanges.blocked(this.#node.status().term);
   }
 
   /**
@@ -166,6 +169,11 @@ export class Leadership {
       append: (command) => this.#append(command),
       log: this.#log,
     });
+    if (proposal.kind === 'member-role' || proposal.kind === 'member-update') {
+      const answer = await this.#append(proposal);
+      this.voterChanges.recheck(proposal.nodeId);
+      return answer;
+    }
     return proposal.kind === 'member-remove' ? await this.#remove(proposal) : await this.#append(proposal);
   }
 
@@ -177,17 +185,17 @@ export class Leadership {
     const { id, state } = this.#replica;
     const raft = this.#node.status();
     if (raft.role !== 'leader' || state === null) return;
-    const target = desiredConfiguration({
-      members: [...state.members.values()].filter(({ nodeId }) => !this.#leaving.has(nodeId)),
-      peers: state.peers,
-      current: raft.configuration,
-      health: this.#health.observe(raft, performance.now()),
-    });
+    const members = [...state.members.values()].filter(({ nodeId }) => !this.#leaving.has(nodeId));
+    const target = this.voterChanges.next(raft, members, state.peers);
     if (target !== null) {
       this.#log.info('configuration-change', 'Changing the Raft membership.', { ...target });
       // A leader that is about to become a learner transfers leadership first; its successor changes the configuration.
       if (target.voters.includes(id)) await this.#node.changeConfiguration(target);
       else await this.#handOver(null);
+    } else if (this.blocked.has(id)) {
+      // Hosts that can only dial out get no log from a leader that accepts no connections.
+      const successor = this.#bestSuccessor();
+      if (successor !== null && this.#keepsLeading(successor)) await this.#handOver(successor);
     }
     await this.#recordExpiries(raft.term);
   }
@@ -317,15 +325,17 @@ export class Leadership {
     return answer.kind === 'lost' ? { kind: 'uncertain' } : answer;
   }
 
-  /** The connected voter whose log is most up to date. Demoted voters come last: they would pass leadership on. */
+  /** The connected voter whose log is most up to date. Those that would pass leadership on come last. */
   #bestSuccessor(): ReplicaId | null {
     const { id, configuration, progress } = this.#node.status();
     const matchOf = (voter: ReplicaId): number => progress.get(voter)?.match ?? 0;
     const connected = configuration.voters.filter((voter) => voter !== id && this.#replica.hears(voter));
     const best = connected.toSorted((a, b) => matchOf(b) - matchOf(a));
-    const stays = (voter: ReplicaId): boolean =>
-      memberByReplica(this.#replica.state, voter)?.wantsVoter !== false;
-    return best.find(stays) ?? best[0] ?? null;
+    return best.find((voter) => this.#keepsLeading(voter)) ?? best[0] ?? null;
+  }
+
+  #keepsLeading(voter: ReplicaId): boolean {
+    return memberByReplica(this.#replica.state, voter)?.wantsVoter !== false && !this.blocked.has(voter);
   }
 }
 

@@ -23,6 +23,7 @@ import { ClusterClock } from './cluster-clock.ts';
 import type { KnownMember } from './cluster-file.ts';
 import { type ClockReading, NO_READING } from './downtime.ts';
 import { askLeader, Leadership } from './leader.ts';
+import { LeaderSearch } from './leader-search.ts';
 import { AddressSearch } from './member-addresses.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 import { PresenceServer } from './presence.ts';
@@ -77,6 +78,7 @@ export class Replica implements AsyncDisposable {
   readonly #node: RaftNode<CommandResult>;
   readonly #server: RpcServer;
   readonly #addressSearch: AddressSearch;
+  readonly #leaderSearch: LeaderSearch;
   readonly #listeners = new Set<() => void>();
   #lingerTimer: NodeJS.Timeout | null = null;
   /**
@@ -107,6 +109,7 @@ export class Replica implements AsyncDisposable {
       bind: options.bind,
       tls: credentials.tls,
       endpointsOf: (peer) => replica?.endpointsOf(peer) ?? [],
+      connectsByItself: (peer) => replica?.raft.configuration.learners.includes(peer) === true,
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },
@@ -166,6 +169,14 @@ export class Replica implements AsyncDisposable {
     this.presence = new PresenceServer(this, options.log);
     this.#server = new RpcServer(this, options);
     this.#addressSearch = new AddressSearch(this, options.log);
+    this.#leaderSearch = new LeaderSearch(this, {
+      contacts: options.contacts ?? [],
+      onFound: (leader, endpoint) => {
+        this.#addressSearch.add(leader, endpoint);
+        this.#changed();
+      },
+      log: options.log,
+    });
   }
 
   /** The replicated state; null until the bootstrap entry or a snapshot has arrived. */
@@ -388,6 +399,7 @@ export class Replica implements AsyncDisposable {
   }
 
   async close(): Promise<void> {
+    await this.#leaderSearch[Symbol.asyncDispose]();
     if (this.#lingerTimer !== null) clearTimeout(this.#lingerTimer);
     await this.#addressSearch[Symbol.asyncDispose]();
     await this.#node.close();
@@ -404,6 +416,7 @@ export class Replica implements AsyncDisposable {
     this.clock.observeLog();
     const isTranslated = memberByReplica(this.state, this.id)?.localAddress !== undefined;
     this.#transport.silenceMsMax = isTranslated ? NAT_SILENCE_MS : undefined;
+    this.#leaderSearch.update();
     const wanted = this.#wantedPeers();
     this.#transport.setPeers([...new Set([...wanted, ...this.#lingering])]);
     this.#lingerTimer ??= setTimeout(() => this.#dropFormerPeers(), LINGER_MS);
@@ -434,7 +447,11 @@ export class Replica implements AsyncDisposable {
    */
   #wantedPeers(): readonly ReplicaId[] {
     const { role, configuration } = this.raft;
-    const all = new Set([...this.#voters(), ...(role === 'learner' ? [] : configuration.learners)]);
+    const all = new Set([
+      ...this.#voters(),
+      ...this.#leaderSearch.found,
+      ...(role === 'learner' ? [] : configuration.learners),
+    ]);
     all.delete(this.id);
     return [...all];
   }

@@ -20,6 +20,7 @@ import type { PresenceServer } from './presence.ts';
 import {
   type AnswerOf,
   encodeRpc,
+  LIST_MAX,
   type MemberQuery,
   parseRpcRequest,
   type RequestOf,
@@ -31,12 +32,13 @@ import {
 import { FEATURE_LEVEL } from './state/command.ts';
 import { authorize, type Sender } from './state/permissions.ts';
 import { memberByReplica } from './state/state.ts';
+import { tryConnect, type Witness } from './voting/connect-attempts.ts';
 
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
 export type HostViewer = (query: MemberQuery) => Promise<object>;
 
 /** The part of a replica that the server uses. */
-interface ServingReplica extends AdmittingReplica, ForwardingReplica {
+interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'until' | 'endpointsOf'> {
   readonly raft: RaftStatus;
   readonly leadership: Leadership;
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
@@ -75,6 +77,8 @@ const ALLOWED: Readonly<Record<Exclude<RpcRequest['method'], 'forward'>, 'anybod
   'ranges-in-use': 'voter',
   'network-state': 'voter',
   whereabouts: 'member',
+  'try-connect': 'voter',
+  'blocked-hosts': 'member',
 };
 
 export class RpcServer {
@@ -136,6 +140,12 @@ export class RpcServer {
         return this.#certificate(caller);
       case 'whereabouts':
         return addressesHeard(replica, request.replicas);
+      case 'try-connect':
+        return await tryConnect(replica, request.replicas);
+      case 'blocked-hosts': {
+        const hosts = [...replica.leadership.blocked].map(([id, from]) => ({ replica: id, from }));
+        return { kind: 'blocked-hosts', hosts: hosts.slice(0, LIST_MAX) };
+      }
       case 'forward':
         return await this.#forwarder.forward(caller.replica, request);
       default:

@@ -46,7 +46,9 @@ import { networkId } from './state/named-network.ts';
 export const HOST_VIEW_VERSION = 1;
 /** The maximum number of replicas in one `whereabouts` request. */
 export const ADDRESS_LOOKUPS_MAX = 64;
-const LIST_MAX = 1_024;
+/** The maximum number of replicas in one `try-connect` request. */
+export const CONNECT_TARGETS_MAX = 16;
+export const LIST_MAX = 1_024;
 
 const textUpTo = (lengthMax: number) => text(new RegExp(`^.{0,${lengthMax}}$`, 's'));
 const pem = textUpTo(8_192);
@@ -136,6 +138,10 @@ const REQUESTS = {
   forward: { to: replicaId, query: memberQuery },
   /** Asks a member at which addresses it is connected to these replicas, because the sender cannot reach them. */
   whereabouts: { replicas: list(replicaId, ADDRESS_LOOKUPS_MAX) },
+  /** Asks a member to open a new connection to each of these replicas, to find out whether they can vote. */
+  'try-connect': { replicas: list(replicaId, CONNECT_TARGETS_MAX) },
+  /** Asks the leader which hosts are unfit to vote because other hosts cannot connect to them. */
+  'blocked-hosts': {},
 };
 
 const ANSWERS = {
@@ -182,6 +188,12 @@ const ANSWERS = {
   'not-leader': { leader: nullable(replicaId) },
   whereabouts: {
     known: list(openObject({ replica: replicaId, endpoint: ipEndpoint }), ADDRESS_LOOKUPS_MAX),
+  },
+  'try-connect': {
+    results: list(openObject({ replica: replicaId, succeeded: boolean }), CONNECT_TARGETS_MAX),
+  },
+  'blocked-hosts': {
+    hosts: list(openObject({ replica: replicaId, from: list(replicaId, LIST_MAX) }), LIST_MAX),
   },
   /** It is not known whether the request was carried out. The sender can repeat it with the same ids. */
   uncertain: {},

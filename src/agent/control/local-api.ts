@@ -64,6 +64,8 @@ export interface Ready {
   /** The subnets that this host had before, from its disk or from subnet.env. */
   readonly previousSubnets: readonly Cidr[];
   readonly subnetFile: string;
+  /** Set if this host is meant to vote and is still a learner: the port at which the voters must reach it. */
+  readonly awaitsPromotionAt?: number;
 }
 
 export interface InitReady extends Ready {

@@ -58,6 +58,10 @@ export const METRICS = {
     'role',
   ),
   raftMissing: gauge('tsflannel_raft_missing_voters', 'Voters that are unreachable from this replica.'),
+  raftTolerance: gauge(
+    'tsflannel_raft_failure_tolerance',
+    'Further voters that may fail without losing the quorum, given which voters are connected to each other.',
+  ),
   raftPeerLag: gauge(
     'tsflannel_raft_peer_lag_entries',
     'Log entries that a peer does not have yet. Only on the leader.',

@@ -113,6 +113,7 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     raftApplied: raft?.appliedIndex,
     raftMembers: raft && Object.entries({ voter: raft.voters, learner: raft.learners }),
     raftMissing: raft?.missingVoters.length,
+    raftTolerance: agent.voting?.failureTolerance,
     raftPeerLag: counters?.lag.map(({ node, entries }) => [node.id, node.name, entries]),
     raftLeaderChanges: counters?.leaderChanges,
     raftProposals: counters?.proposals,

@@ -2,6 +2,7 @@
  * Changes of encryption: the checks before the network switches WireGuard on or off, and `rekey`. A host whose agent
  * misses such a change is cut off until the agent is back, so every host is asked before anything changes.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { WIREGUARD_OBSTACLES } from '../../api/problems/kernel.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
@@ -11,6 +12,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { accepts, looseObject, nullable, oneOf } from '../../lib/strict-json.ts';
 import { checkWireguard, type WireguardCheck, wireguardUnavailable } from '../membership/host-conflicts.ts';
+import { askMember } from './ask-member.ts';
 import { hostStatus } from './host-status.ts';
 import { change, newestState, nodeRef, type Operation } from './operation.ts';
 
@@ -56,7 +58,12 @@ async function askForCheck(
   const member = members.get(host);
   const answer =
     member &&
-    (await replica.ask(member.replicaId, { method: 'wireguard-check', port }, deadline(ASK_MS, signal)));
+    (await askMember(
+      replica,
+      member.replicaId,
+      { method: 'wireguard-check', port },
+      deadline(ASK_MS, signal),
+    ));
   return answer?.kind === 'host-view' && accepts(wireguardCheck, answer.view) ? answer.view : null;
 }
 

@@ -23,6 +23,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import { ipFamily } from '../../lib/net/ip.ts';
 import { quorumError } from './leave.ts';
 import { change, localState, newestState, type Operation } from './operation.ts';
+import { blockedLearners } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
   const { leader, progress, last } = replica.raft;
@@ -56,14 +57,15 @@ function publicAddresses(
 
 /**
  * Records whether the member should vote, and waits until it has that role. Does not wait if the change also needs
- * another host to join or change its role, because the number of voters stays odd.
+ * another host to join or change its role, because the number of voters stays odd, or if the voters cannot connect to it.
  */
 export async function changeRole(operation: Operation, node: string, role: MemberRole): Promise<RoleChange> {
   const { replica } = operation;
   const { state, member } = await findMember(operation, node);
   const { voters } = replica.raft.configuration;
   const wantsVoter = role === 'voter';
-  const prospect = roleProspect({ state, voters, target: member, wantsVoter });
+  const blocked = await blockedLearners(replica, state, member);
+  const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked });
   if (prospect.kind === 'refused') throw new TsflannelError(prospect.refusal);
   const command = { kind: 'member-role', nodeId: member.nodeId, wantsVoter } as const;
   await change(operation, command, 'member-updated');

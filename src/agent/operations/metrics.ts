@@ -19,6 +19,7 @@ import {
 } from '../monitoring/metrics.ts';
 import type { RunningAgent } from './operation.ts';
 import { agentState } from './status.ts';
+import { votingState } from './voting.ts';
 
 export async function scrape(agent: RunningAgent): Promise<string> {
   const backupAgeMs = agent.backups?.ageMs ?? null;
@@ -26,7 +27,7 @@ export async function scrape(agent: RunningAgent): Promise<string> {
   const { passes, passSeconds, repairs } = dataPlane.reconciler.stats;
   const { firewallCounters: firewall, paths } = dataPlane;
   const inputs: MetricInputs = {
-    agent: agentState(agent),
+    agent: { voting: await votingState(replica), ...agentState(agent) },
     raft: replica === null ? null : raftMetrics(replica),
     cluster: replica === null || replica.state === null ? null : clusterMetrics(replica.state),
     backupAgeSeconds: backupAgeMs === null ? null : backupAgeMs / 1000,

@@ -8,6 +8,8 @@ type ClockSkew =
   | { readonly against: 'all'; readonly aheadMs: number }
   | { readonly against: 'certificate'; readonly now: string };
 
+const CLOSED_HOST = { name: 'home-1', address: '192.0.2.7', port: 6473, from: ['db-1'] as readonly string[] };
+
 export const CLUSTER_PROBLEMS = {
   'raft-not-running': define({
     title: 'Raft replica is not running',
@@ -42,6 +44,36 @@ export const CLUSTER_PROBLEMS = {
       `No contact with ${missing.length} of ${voters} voters; missing: ${missing.join(', ')}.`,
     fix: ({ areHostsUp }) =>
       `${areHostsUp ? 'Container traffic still works, so only the agent is affected. ' : ''}Start the agent there. If it is running, "tsflannel doctor" shows whether its port is blocked.`,
+  }),
+  'voters-disconnected': define({
+    title: 'Two voters cannot reach each other',
+    severity: 'warning',
+    check: 'D19',
+    examples: [{ names: ['db-1', 'db-2'] as readonly string[] }],
+    text: ({ names }) =>
+      `The voters ${names.join(' and ')} are running but not connected to each other, so fewer voters may fail.`,
+    fix: ({ names }) =>
+      `Open the agents' TCP and UDP port between them, or replace one with a learner: "tsflannel member demote ${names.at(-1)}".`,
+  }),
+  'voter-accepts-nobody': define({
+    title: 'Voter accepts no connections',
+    severity: 'warning',
+    check: 'D19',
+    examples: [CLOSED_HOST],
+    text: ({ name, address, port, from }) =>
+      `The voter ${name} accepts no connections at ${address} port ${port} from ${from.join(', ')}. It cannot form a quorum with another such voter, or lead hosts behind NAT.`,
+    fix: ({ name, port }) =>
+      `Open or forward TCP and UDP port ${port} to ${name}. Or join a host that accepts connections ("tsflannel token create"), which then replaces it automatically.`,
+  }),
+  'promotion-blocked': define({
+    title: 'Host cannot become a voter',
+    severity: 'warning',
+    check: 'D19',
+    examples: [CLOSED_HOST],
+    text: ({ name, address, port, from }) =>
+      `Host ${name} remains a learner because ${from.join(', ')} cannot connect to it at ${address} port ${port}.`,
+    fix: ({ name, port }) =>
+      `Open TCP and UDP port ${port} there, or forward it if the host is behind NAT. To keep it a learner, run "tsflannel member demote ${name}".`,
   }),
   'udp-blocked': define({
     title: 'UDP between agents is blocked',

@@ -3,7 +3,7 @@
  *
  * A host votes if `--peers` named it, it joined with `--voter`, or it was promoted. If `--peers` named nobody, the
  * first three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take
- * the place of a voter that is lost.
+ * the place of a voter that is lost. None of this applies to a host that the voters cannot connect to.
  */
 import {
   type AutopilotLimits,
@@ -13,7 +13,7 @@ import {
   type PeerHealthReport,
   type ReplicaId,
 } from '../../../raft/index.ts';
-import { EXIT, type UserError, userError } from '../../lib/errors.ts';
+import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Member } from './member.ts';
 import type { ClusterState } from './state.ts';
@@ -29,14 +29,40 @@ interface VotersInput {
   readonly peers: readonly Ip[];
   readonly current: Configuration;
   readonly health: PeerHealthReport;
+  /** Learners that must not be promoted. */
+  readonly blocked: ReadonlySet<ReplicaId>;
+}
+
+/** The learners that have caught up, and are either meant to vote or needed because the cluster is short of voters. */
+export function candidatesOf({
+  members,
+  peers,
+  current,
+  health,
+}: Omit<VotersInput, 'blocked'>): readonly Member[] {
+  const all = [...members];
+  const { votersMin } = VOTER_LIMITS;
+  const staying = all.filter(
+    ({ replicaId, wantsVoter }) =>
+      current.voters.includes(replicaId) && wantsVoter !== false && !health.dead.has(replicaId),
+  ).length;
+  const isFilling = peers.length === 0 && staying < votersMin && all.length >= votersMin;
+  const isShort = isFilling || staying < current.voters.length || staying % 2 === 0;
+  return all.filter(({ replicaId, wantsVoter }) => health.caughtUp.has(replicaId) && (wantsVoter ?? isShort));
 }
 
 /** The next Raft configuration. Null if the current one is right, or a change is still under way. */
-export function desiredConfiguration({ members, peers, current, health }: VotersInput): Membership | null {
+export function desiredConfiguration({
+  members,
+  peers,
+  current,
+  health,
+  blocked,
+}: VotersInput): Membership | null {
   const byAge = [...members].sort((a, b) => a.replicaId - b.replicaId);
   const voting = new Set(current.voters);
   const voters = byAge.filter((one) => voting.has(one.replicaId));
-  const learners = byAge.filter((one) => !voting.has(one.replicaId));
+  const learners = byAge.filter((one) => !voting.has(one.replicaId) && !blocked.has(one.replicaId));
   const asked = idsOf(learners.filter((one) => one.wantsVoter === true));
   const unasked = idsOf(learners.filter((one) => one.wantsVoter === null));
   const demoted = idsOf(voters.filter((one) => one.wantsVoter === false));
@@ -76,21 +102,30 @@ interface RoleChange {
   readonly voters: readonly ReplicaId[];
   readonly target: Member;
   readonly wantsVoter: boolean;
+  /** For each learner that cannot be connected to, the names of the hosts that have failed to. */
+  readonly blocked: ReadonlyMap<ReplicaId, readonly string[]>;
 }
 
 /** Predicts what `member promote` or `member demote` leads to, so that the user is told at once. */
 export function roleProspect(change: RoleChange): RoleProspect {
   if (wouldHappen(change)) return { kind: 'soon' };
-  const { state, voters, target, wantsVoter } = change;
+  const { state, voters, target, wantsVoter, blocked } = change;
   const count = [...state.members.values()].filter((one) => voters.includes(one.replicaId)).length;
-  if (wantsVoter)
-    return count >= VOTER_LIMITS.votersMax
-      ? { kind: 'refused', refusal: tooMany(count) }
-      : waits(
-          `The number of voters must stay odd: ${target.name} becomes a voter when a second learner is promoted.`,
-        );
+  if (wantsVoter) {
+    if (count >= VOTER_LIMITS.votersMax) return { kind: 'refused', refusal: tooMany(count) };
+    const from = blocked.get(target.replicaId);
+    if (from !== undefined)
+      return waits(
+        `Host ${target.name} remains a learner until ${from.join(', ')} can connect to it. Open TCP and UDP port ` +
+          `${target.port} of ${target.address}, or forward it if the host is behind NAT.`,
+      );
+    return waits(
+      `The number of voters must stay odd: ${target.name} becomes a voter when a second learner is promoted.` +
+        blockedText(change),
+    );
+  }
   return count - PAIR < VOTER_LIMITS.votersMin
-    ? { kind: 'refused', refusal: tooFew(target, count) }
+    ? { kind: 'refused', refusal: tooFew(change, count) }
     : waits(
         `The number of voters must stay odd: ${target.name} remains a voter until a ` +
           'second voter is demoted or another host joins as a voter.',
@@ -99,12 +134,13 @@ export function roleProspect(change: RoleChange): RoleProspect {
 
 /** The step by which the number of voters changes, so that it stays odd. */
 const PAIR = 2;
+const NAMED_MAX = 5;
 
 /**
  * True if the member would get the role, assuming that all present hosts are healthy. Simulates the leader's
  * configuration changes until none is left.
  */
-function wouldHappen({ state, voters, target, wantsVoter }: RoleChange): boolean {
+function wouldHappen({ state, voters, target, wantsVoter, blocked }: RoleChange): boolean {
   const members = [...state.members.values()].map((one) =>
     one.nodeId === target.nodeId ? { ...one, wantsVoter } : one,
   );
@@ -118,10 +154,19 @@ function wouldHappen({ state, voters, target, wantsVoter }: RoleChange): boolean
       peers: state.peers,
       current: { ...current, outgoing: [] },
       health,
+      blocked: new Set(blocked.keys()),
     });
     if (next === null) return current.voters.includes(target.replicaId) === wantsVoter;
     current = next;
   }
+}
+
+/** A further sentence that names the learners which cannot be promoted; empty if there are none. */
+function blockedText({ state, blocked }: RoleChange): string {
+  const names = [...state.members.values()]
+    .filter((one) => blocked.has(one.replicaId))
+    .map(({ name }) => name);
+  return names.length === 0 ? '' : ` The voters cannot connect to ${shortList(names, NAMED_MAX)}.`;
 }
 
 function waits(text: string): RoleProspect {
@@ -137,7 +182,8 @@ function tooMany(count: number): UserError {
   );
 }
 
-function tooFew({ name }: Member, count: number): UserError {
+function tooFew(change: RoleChange, count: number): UserError {
+  const { name } = change.target;
   const text =
     count === 1
       ? `Host ${name} is the only voter.`
@@ -148,7 +194,7 @@ function tooFew({ name }: Member, count: number): UserError {
   return userError(
     'too-few-voters',
     EXIT.failed,
-    text,
+    text + blockedText(change),
     `${more} ("tsflannel token create --role voter", "tsflannel member promote").`,
   );
 }

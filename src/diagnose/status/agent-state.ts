@@ -26,7 +26,7 @@ export interface VotingState {
   readonly failureTolerance: number;
   /** The names of each pair of running voters without a session. */
   readonly disconnected: readonly (readonly string[])[];
-  readonly blocked?: readonly BlockedHost[];
+  readonly blocked: readonly BlockedHost[];
 }
 
 /** A host that is unfit to vote, because the hosts in `from` cannot connect to it. */

@@ -88,6 +88,7 @@ export function assess(agent: AgentState): {
     ...isolation,
     // A host that is cut off cannot tell whether a voter is missing.
     ...quorumProblems(agent).filter(({ code }) => code !== 'voter-missing' || isolation.length === 0),
+    ...votingProblems(agent.voting),
     ...udpProblems(agent.raft),
     ...startProblems(agent),
     ...routeProblems(agent.routes),
@@ -128,6 +129,21 @@ function quorumProblems({ raft, peers }: AgentState): Problem[] {
     peers.some((peer) => peer.id === id && isPathUp(peer.path)),
   );
   return facts.missing.length === 0 ? [] : [problem('voter-missing', { ...facts, areHostsUp })];
+}
+
+function votingProblems(voting: VotingState | undefined): Problem[] {
+  if (voting === undefined) return [];
+  const closed = voting.blocked.filter(({ role }) => role === 'voter');
+  const isExplained = (names: readonly string[]): boolean => closed.some(({ name }) => names.includes(name));
+  return [
+    ...closed.map((host) => problem('voter-accepts-nobody', host)),
+    ...voting.disconnected
+      .filter((names) => !isExplained(names))
+      .map((names) => problem('voters-disconnected', { names })),
+    ...voting.blocked
+      .filter(({ role }) => role === 'requested')
+      .map((host) => problem('promotion-blocked', host)),
+  ];
 }
 
 function udpProblems(raft: AgentRaftState | null): Problem[] {

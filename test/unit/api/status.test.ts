@@ -45,3 +45,24 @@ test('unknown values in the status document are null', () => {
   expect(new Set(Object.values(raft))).toEqual(new Set([null]));
   expect({ lease, cluster }).toEqual({ lease: null, cluster: { id: null } });
 });
+
+test('hosts that cannot vote are listed, and are a problem only if they vote or are meant to', () => {
+  const host = (name: string, role: 'voter' | 'requested' | 'learner') =>
+    ({ id: name, name, address: '192.0.2.7', port: 6473, role, from: ['a'] }) as const;
+  const blocked = [host('c', 'voter'), host('e', 'requested'), host('f', 'learner')];
+  const voting = {
+    failureTolerance: 0,
+    disconnected: [
+      ['a', 'b'],
+      ['b', 'c'],
+    ],
+    blocked,
+  };
+  const { raft, problems } = buildStatus({ ...healthy, voting });
+  expect(raft).toMatchObject({ failureTolerance: 0, ineligible: [{ name: 'e' }, { name: 'f' }] });
+  expect(problems.map(({ code }) => code)).toEqual([
+    'voter-accepts-nobody',
+    'voters-disconnected',
+    'promotion-blocked',
+  ]);
+});

@@ -35,7 +35,7 @@ test("a newer epoch is accepted only for the same cluster, and only from a membe
   const silent = { connected: false, lastHeardMs: null, endpoint: null, datagrams: 'ok' } as const;
   const peers = () => hosts.ids.map((replica) => ({ replica, ...silent }));
   await using watch = new EpochWatch(
-    { peers, state: { ...cluster(1).state, members } },
+    { peers, raft: { leader: null }, state: { ...cluster(1).state, members } },
     OURS,
     recordingLog().log,
   );

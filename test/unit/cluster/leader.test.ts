@@ -158,6 +158,8 @@ function leading({
     state,
     clock: { leaderTime: async () => toClusterTime(time()) },
     hears: (peer) => connected.includes(peer),
+    endpointsOf: () => [],
+    until: async (find) => find(),
     nameOf: (peer) => `host-${peer}`,
     ask: async (peer) => {
       const featureLevel = levels[peer - 1] ?? null;

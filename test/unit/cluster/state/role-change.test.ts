@@ -12,6 +12,7 @@ function prospect(
   host: number,
   wantsVoter: boolean,
   hasPeers = true,
+  unreachable: readonly number[] = [],
 ): RoleProspect {
   const members = roles.map((role, i) => member(i + 1, { wantsVoter: role }));
   const state: ClusterState = {
@@ -20,10 +21,27 @@ function prospect(
     peers: hasPeers ? [toIp('192.0.2.99')] : [],
   };
   const voters = members.slice(0, voting).map((one) => one.replicaId);
-  return roleProspect({ state, voters, target: member(host), wantsVoter });
+  const blocked = new Map(unreachable.map((n) => [member(n).replicaId, ['host-1']]));
+  return roleProspect({ state, voters, target: member(host), wantsVoter, blocked });
 }
 
 const code = (what: RoleProspect): string => (what.kind === 'refused' ? what.refusal.code : what.kind);
+
+describe('a host that the voters cannot connect to', () => {
+  it('waits, and the user is told which port to open', () => {
+    expect(prospect([true, null, true], 1, 2, true, true, [2])).toEqual({
+      kind: 'waits',
+      text: expect.stringMatching(/until host-1 can connect to it. Open TCP and UDP port 6473 of 192.0.2.2/),
+    });
+  });
+  it('is neither the second of a pair nor a replacement', () => {
+    const named = expect.stringContaining(`cannot connect to ${member(4).name}.`);
+    expect(prospect([true, null, null, true], 1, 2, true, true, [4])).toEqual({ kind: 'waits', text: named });
+    expect(prospect([true, true, true, null], 3, 2, false, true, [4])).toMatchObject({
+      refusal: { text: named },
+    });
+  });
+});
 
 describe('a promotion to voter', () => {
   it('waits for a second candidate to keep the voter count odd', () => {

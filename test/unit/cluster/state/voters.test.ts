@@ -28,6 +28,7 @@ interface Setup {
   /** The replicas that have kept up for a while; `caughtUp` by default. */
   readonly stable?: number[];
   readonly dead?: number[];
+  readonly blocked?: number[];
 }
 
 function desired(setup: Setup) {
@@ -37,6 +38,7 @@ function desired(setup: Setup) {
     peers: named,
     current: configuration(voters, learners, outgoing),
     health: healthOf(setup),
+    blocked: new Set(setup.blocked?.map(toReplicaId)),
   });
 }
 
@@ -144,7 +146,9 @@ describe('the voter policy with --peers', () => {
     const current = configuration([1], [2, 3]);
     const health = healthOf({ caughtUp: [2, 3] });
     const members = [{ ...member(1), wantsVoter: true }, moved, { ...member(3), wantsVoter: true }];
-    expect(desiredConfiguration({ members, peers: peers(1, 3, 9), current, health })).toBeNull();
+    expect(
+      desiredConfiguration({ members, peers: peers(1, 3, 9), current, health, blocked: new Set() }),
+    ).toBeNull();
   });
   it('stops at seven voters', () => {
     const setup = { members: hosts(9), peers: peers(1, 2, 3, 4, 5, 6, 7, 8, 9) };

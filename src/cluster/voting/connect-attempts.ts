@@ -1,0 +1,76 @@
+/**
+ * Finds out which members can open a connection to which. An open session proves nothing, because a host behind NAT or
+ * a firewall opens all its sessions itself. So each witness makes a new connection, and checks whose key responds.
+ */
+import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { keyOf } from '../certificates/credentials.ts';
+import { probe } from '../probe.ts';
+import type { AnswerOf, RpcAnswer, RpcRequest } from '../rpc.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
+import type { Attempt } from './connectivity.ts';
+
+/** The timeout for one connection. It allows for one lost SYN. */
+const CONNECT_MS = 2_000;
+/** How long a witness waits for the record of a host that has just joined. */
+const RECORD_MS = 500;
+const WITNESS_MS: number = RECORD_MS + CONNECT_MS + 1_000;
+
+export interface Witness {
+  readonly id: ReplicaId;
+  readonly state: ClusterState | null;
+  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
+  hears(replica: ReplicaId): boolean;
+  endpointsOf(replica: ReplicaId): readonly Endpoint[];
+  until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined>;
+}
+
+/**
+ * Has each witness connect to each target, of which there may be CONNECT_TARGETS_MAX. A witness that is not responding,
+ * or runs a version below feature level 7, contributes no attempts.
+ */
+export async function attemptConnections(
+  replica: Witness,
+  witnesses: readonly ReplicaId[],
+  targets: readonly ReplicaId[],
+): Promise<readonly Attempt[]> {
+  const reports = witnesses.map(async (from) => {
+    const replicas = targets.filter((to) => to !== from);
+    if (replicas.length === 0 || (from !== replica.id && !replica.hears(from))) return [];
+    const response =
+      from === replica.id
+        ? await tryConnect(replica, replicas)
+        : await replica.ask(from, { method: 'try-connect', replicas }, deadline(WITNESS_MS));
+    if (response?.kind !== 'try-connect') return [];
+    return replicas.flatMap((to) => {
+      const result = response.results.find((one) => one.replica === to);
+      return result === undefined ? [] : [{ from, to, succeeded: result.succeeded }];
+    });
+  });
+  return (await Promise.all(reports)).flat();
+}
+
+/** Serves a `try-connect` request. Replicas without a member record are left out. */
+export async function tryConnect(
+  replica: Witness,
+  targets: readonly ReplicaId[],
+): Promise<AnswerOf<'try-connect'>> {
+  const results = targets.map(async (target) => {
+    const member = await replica.until(() => memberByReplica(replica.state, target), deadline(RECORD_MS));
+    if (member === undefined) return [];
+    return [{ replica: target, succeeded: await respondsAt(replica.endpointsOf(target), member.publicKey) }];
+  });
+  return { kind: 'try-connect', results: (await Promise.all(results)).flat() };
+}
+
+/** True as soon as the holder of the key responds at one of the endpoints. */
+async function respondsAt(endpoints: readonly Endpoint[], publicKey: string): Promise<boolean> {
+  const found = new AbortController();
+  const signal = deadline(CONNECT_MS, found.signal);
+  await Promise.all(
+    endpoints.map(async (endpoint) => {
+      if ((await probe(endpoint, (leaf) => keyOf(leaf) === publicKey, signal)) !== null) found.abort();
+    }),
+  );
+  return found.signal.aborted;
+}

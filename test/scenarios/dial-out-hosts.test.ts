@@ -1,0 +1,98 @@
+/**
+ * Hosts that can only dial out: c behind a home router, and d behind another. They do not vote, and follow the cluster
+ * through a lost leader and new voters. Host e is behind NAT too, but its port is forwarded, as in a cloud.
+ */
+import { describe, expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
+import { eventually, until } from '../lab/eventually.ts';
+import { Home } from '../lab/home.ts';
+import { useLab } from '../lab/use-lab.ts';
+
+describe('a cluster with hosts behind two routers', () => {
+  let [a, b, c, d, e] = [] as unknown as readonly [Agent, Agent, Agent, Agent, Agent];
+  let cloud: Home;
+  let token: string;
+
+  useLab(async (lab) => {
+    const wan = await lab.l2('wan');
+    const gateway = '10.99.0.1';
+    await lab.router('internet', [{ l2: wan, address: `${gateway}/24` }]);
+    const server = async (name: string, number: number) =>
+      new Agent(await lab.host(name, { l2: wan, address: `10.99.0.${number}/24`, gateway }));
+    const behindNat = async (name: string, number: number) => {
+      const publicIp = `10.99.0.${number}`;
+      const home = await Home.create(lab, `${name}-nat`, {
+        wan,
+        publicIp,
+        gateway,
+        prefix: `192.168.${number}`,
+      });
+      const host = await home.host(name, 50);
+      const env = { TSFLANNEL_IFACE: host.address, TSFLANNEL_PUBLIC_IP: publicIp };
+      return [new Agent(host, undefined, env), home] as const;
+    };
+    [a, b, [c], [d], [e, cloud]] = await Promise.all([
+      server('a', 11),
+      server('b', 12),
+      behindNat('c', 13),
+      behindNat('d', 14),
+      behindNat('e', 15),
+    ]);
+    ({ token } = await a.init(['--peers', '10.99.0.11,10.99.0.13,10.99.0.14']));
+    await Promise.all([b, c, d, e].map((agent) => agent.join(token, [a.host.address])));
+  });
+
+  const voterNames = async (agent: Agent) =>
+    (await agent.members()).flatMap(({ name, role }) => (role === 'voter' ? name : [])).sort();
+
+  test('hosts named by --peers do not vote if nobody can connect to them, and are told why', async () => {
+    const [{ pending }, { raft, problems }] = await Promise.all([
+      a.ask('memberRole', { node: 'c', role: 'voter' }),
+      eventually('both are reported', async () => {
+        const status = await d.status();
+        return status.raft.ineligible?.length === 2 ? status : undefined;
+      }),
+    ]);
+    expect(pending).toContain('until a can connect to it. Open TCP and UDP port 6473 of 10.99.0.13');
+    expect(raft).toMatchObject({ voters: 1, failureTolerance: 0 });
+    expect(problems.map(({ text }) => text)).toContain(
+      'Host d remains a learner because a cannot connect to it at 10.99.0.14 port 6473.',
+    );
+  });
+
+  test('a host behind NAT whose port is forwarded votes', async () => {
+    await d.kill();
+    await cloud.forward(6473, e.host);
+    await Promise.all(['b', 'e'].map((node) => a.ask('memberRole', { node, role: 'voter' })));
+    await until('c knows three voters', async () => (await voterNames(c)).length === 3);
+    expect(await voterNames(c)).toEqual(['a', 'b', 'e']);
+    await until('one voter may fail', async () => (await c.status()).raft.failureTolerance === 1);
+  });
+
+  test('a host that dials out follows the next leader when the first is lost', async () => {
+    await a.kill();
+    await until('c follows', async () =>
+      (await c.members()).some(({ name, leader }) => leader && name !== 'a'),
+    );
+    expect((await c.status()).raft.failureTolerance).toBe(0);
+  });
+
+  test('a host that was off finds the leader, although the only voter that it knows is gone', async () => {
+    await d.agent();
+    await until('d follows', async () => (await voterNames(d)).length === 3);
+  });
+
+  test('hosts behind different routers get the status of each other', async () => {
+    const id = (await c.members()).find(({ name }) => name === 'd')?.id ?? '';
+    const status = await eventually(
+      'd responds',
+      async () => (await c.ask('hostStatus', { id })).status ?? undefined,
+    );
+    expect(status.node.name).toBe('d');
+  });
+
+  test('a host that dials out can leave', async () => {
+    await d.ask('leave', { yes: true });
+    await until('c has the change', async () => !(await c.memberNames()).includes('d'));
+  });
+});
