@@ -1,0 +1,157 @@
+/**
+ * Reduces the problems that all hosts report to faults: one for each cause, with the hosts whose containers it affects.
+ * Every host reports what it sees, so a single dead host otherwise appears in several wordings. Pure.
+ */
+import { entryOf } from '../api/problems/catalogue.ts';
+import { list } from '../api/problems/definition.ts';
+import { markExplained, type SharedProblem, sharedProblems } from '../api/problems/explain.ts';
+import { describePeerFault } from '../api/problems/peer-fault.ts';
+import type { Problem } from '../api/status.ts';
+import { groupBy } from '../lib/group-by.ts';
+
+/** Which containers a fault affects. Hosts are given by name. */
+export type Impact =
+  | { readonly kind: 'none' }
+  /** Those on `hosts`, which cannot be reached at all (`down`) or have a problem of their own (`local`). */
+  | { readonly kind: 'down' | 'local'; readonly hosts: readonly string[] }
+  /** Those with connections between `host` and one of `peers`. */
+  | { readonly kind: 'paths'; readonly host: string; readonly peers: readonly string[] };
+
+export interface Fault extends Pick<Problem, 'code' | 'severity' | 'text' | 'fix'> {
+  readonly title: string;
+  /** The names of the hosts to look at. */
+  readonly hosts: readonly string[];
+  readonly impact: Impact;
+}
+
+export interface HostReport {
+  readonly name: string;
+  /** Null if the host's agent is not responding. */
+  readonly problems: readonly Problem[] | null;
+}
+
+/** One host's report that no path to another works. */
+interface BrokenPath {
+  readonly from: string;
+  readonly to: string;
+  readonly problem: Problem;
+}
+
+/** Up to this many unreachable hosts are a fault each. More are likely to have one cause, such as a site's uplink. */
+const SEPARATE_HOSTS_MAX = 2;
+/** The checks of `doctor` that concern only the agents. Containers keep working whatever they find. */
+const CONTROL_CHECKS: readonly string[] = ['D10', 'D11', 'D12', 'D13', 'D18', 'D19', 'D20', 'D21'];
+
+/** The faults of a cluster, errors first. */
+export function findFaults(reports: readonly HostReport[]): readonly Fault[] {
+  const silent = reports.filter(({ problems }) => problems === null).map(({ name }) => name);
+  const broken = reports.flatMap(({ name, problems }) => (problems ?? []).flatMap(brokenPaths(name)));
+  const pathFaults = causesOfBrokenPaths(broken, silent);
+  // One host may notice a consequence before it notices the cause that another host already reports.
+  const causes = [...groupBy(broken, ({ to }) => to).values()].map(([{ problem }]) => problem);
+  const others = sharedProblems(
+    reports.map(({ name, problems }) => ({
+      name,
+      problems: markExplained(
+        (problems ?? []).filter((one) => one.explainedBy === undefined && !isBrokenPath(one)),
+        causes,
+      ),
+    })),
+  );
+  const mentioned = new Set([...broken.map(({ to }) => to), ...others.flatMap(({ peers }) => peers ?? [])]);
+  const unmentioned = silent.filter((name) => !mentioned.has(name));
+  return [
+    ...pathFaults,
+    ...others.map(otherFault),
+    ...(unmentioned.length === 0 ? [] : [silentAgents(unmentioned)]),
+  ];
+}
+
+function isBrokenPath({ code, peers }: Problem): boolean {
+  return code === 'peer-down' && peers !== undefined;
+}
+
+function brokenPaths(from: string): (problem: Problem) => readonly BrokenPath[] {
+  return (problem) =>
+    isBrokenPath(problem) && problem.explainedBy === undefined
+      ? (problem.peers ?? []).map((to) => ({ from, to, problem }))
+      : [];
+}
+
+/** Blames the hosts that do not respond, and then again and again the host that most remaining paths have in common. */
+function causesOfBrokenPaths(broken: readonly BrokenPath[], silent: readonly string[]): readonly Fault[] {
+  const byTarget = groupBy(broken, ({ to }) => to);
+  const down = silent.filter((name) => byTarget.has(name));
+  const groups = down.length > SEPARATE_HOSTS_MAX ? [down] : down.map((name) => [name]);
+  const faults = groups.map((hosts) =>
+    hostsDown(
+      hosts,
+      hosts.flatMap((name) => byTarget.get(name) ?? []),
+    ),
+  );
+  let rest = broken.filter(({ to }) => !down.includes(to));
+  while (rest.length > 0) {
+    const host = commonHost(rest);
+    const touches = ({ from, to }: BrokenPath): boolean => from === host || to === host;
+    faults.push(pathsDown(host, rest.filter(touches)));
+    rest = rest.filter((path) => !touches(path));
+  }
+  return faults;
+}
+
+function commonHost(paths: readonly BrokenPath[]): string {
+  const ends = groupBy(
+    paths.flatMap(({ from, to }) => [to, from]),
+    (name) => name,
+  );
+  return [...ends.values()].reduce((most, same) => (same.length > most.length ? same : most))[0];
+}
+
+/** The report that says most: a host examines only a few of its unreachable peers. */
+function bestReport(paths: readonly BrokenPath[]): Pick<Problem, 'code' | 'severity' | 'text' | 'fix'> {
+  const isExamined = ({ to, problem }: BrokenPath): boolean =>
+    problem.fix !== describePeerFault({ kind: 'unexamined', host: to, reason: null }).fix;
+  const { text = '', fix = '' } = (paths.find(isExamined) ?? paths[0])?.problem ?? {};
+  return { code: 'peer-down', severity: 'error', text, fix };
+}
+
+function hostsDown(hosts: readonly string[], paths: readonly BrokenPath[]): Fault {
+  const title = hosts.length === 1 ? `${hosts[0]} is unreachable` : `${hosts.length} hosts are unreachable`;
+  return { ...bestReport(paths), title, hosts, impact: { kind: 'down', hosts } };
+}
+
+function pathsDown(host: string, paths: readonly BrokenPath[]): Fault {
+  const peers = [...new Set(paths.map(({ from, to }) => (from === host ? to : from)))].sort();
+  return {
+    ...bestReport(paths),
+    title: `No path between ${host} and ${peers.length === 1 ? peers[0] : `${peers.length} other hosts`}`,
+    hosts: peers.length === 1 ? [host, ...peers] : [host],
+    impact: { kind: 'paths', host, peers },
+  };
+}
+
+function otherFault({ code, severity, text, fix, hosts, peers }: SharedProblem): Fault {
+  const entry = entryOf(code);
+  const isLocal = severity === 'error' && peers === undefined && !CONTROL_CHECKS.includes(entry?.check ?? '');
+  return {
+    code,
+    severity,
+    text,
+    fix,
+    title: entry?.title ?? code,
+    hosts: peers ?? hosts,
+    impact: isLocal ? { kind: 'local', hosts } : { kind: 'none' },
+  };
+}
+
+function silentAgents(hosts: readonly string[]): Fault {
+  return {
+    code: 'learner-missing',
+    severity: 'warning',
+    title: 'Agent is not responding',
+    text: `No response from the agent on ${list(hosts)}.`,
+    fix: 'Start it there ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.',
+    hosts,
+    impact: { kind: 'none' },
+  };
+}

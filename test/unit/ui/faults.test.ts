@@ -1,0 +1,68 @@
+/** The problems that all hosts report, reduced to one fault for each cause. */
+import { expect, test } from 'vitest';
+import { problem } from '../../../src/api/problems/catalogue.ts';
+import type { Problem } from '../../../src/api/status.ts';
+import { findFaults } from '../../../src/ui/faults.ts';
+
+const dead = (name: string): Problem =>
+  problem('peer-down', { name, fault: { kind: 'host-down', host: name, address: null } });
+const unexamined = (name: string): Problem =>
+  problem('peer-down', { name, fault: { kind: 'unexamined', host: name, reason: null } });
+const blocked = (host: string, peer: string): Problem =>
+  problem('peer-down', {
+    name: peer,
+    fault: {
+      kind: 'tunnel-blocked',
+      host,
+      peer,
+      only: null,
+      tunnel: { name: 'VXLAN', port: 8472 },
+      nat: [],
+      suspect: null,
+    },
+  });
+const voterMissing = (name: string): Problem =>
+  problem('voter-missing', { voters: 3, missing: [name], areHostsUp: true });
+const faultsOf = (reports: Readonly<Record<string, readonly Problem[] | null>>) =>
+  findFaults(Object.entries(reports).map(([name, problems]) => ({ name, problems })));
+
+test('a dead host is one fault in its most exact wording, whatever each host has noticed so far', () => {
+  expect(faultsOf({ a: [unexamined('c')], b: [dead('c')], c: null, d: [voterMissing('c')] })).toMatchObject([
+    { text: dead('c').text, impact: { kind: 'down', hosts: ['c'] } },
+  ]);
+});
+
+test('a closed tunnel port is one fault of the host that all broken paths share, beside a dead host', () => {
+  const faults = faultsOf({
+    a: [blocked('a', 'd'), dead('c')],
+    b: [blocked('b', 'd'), dead('c')],
+    c: null,
+    d: [blocked('d', 'a'), blocked('d', 'b'), dead('c')],
+  });
+  expect(faults.map(({ impact }) => impact)).toEqual([
+    { kind: 'down', hosts: ['c'] },
+    { kind: 'paths', host: 'd', peers: ['a', 'b'] },
+  ]);
+});
+
+test('broken paths without a common host are separate faults', () => {
+  expect(faultsOf({ a: [blocked('a', 'b')], b: [], c: [blocked('c', 'd')], d: [] })).toHaveLength(2);
+});
+
+test('many unreachable hosts are one fault', () => {
+  expect(faultsOf({ a: ['b', 'c', 'd'].map(dead), b: null, c: null, d: null })).toMatchObject([
+    { title: '3 hosts are unreachable' },
+  ]);
+});
+
+test('a stopped agent is one fault that affects no container, also if no host reports it', () => {
+  for (const problems of [[voterMissing('c')], []])
+    expect(faultsOf({ a: problems, b: problems, c: null })).toMatchObject([
+      { hosts: ['c'], impact: { kind: 'none' } },
+    ]);
+});
+
+test("an error in a host's data plane may affect the containers of that host", () => {
+  const missing = problem('route-missing', { count: 1, desired: 2, destinations: [] });
+  expect(faultsOf({ a: [missing], b: [] })).toMatchObject([{ impact: { kind: 'local', hosts: ['a'] } }]);
+});
