@@ -17,7 +17,10 @@ import { count, orDash, type Paint, paintState, problemList, type Row, table } f
 /** How many hosts are asked at once. This host's agent has 64 connections for all its clients. */
 const ASKED_AT_ONCE = 16;
 
-export async function readNetworkStatus(context: Context): Promise<NetworkStatus> {
+export async function readNetworkStatus(
+  context: Context,
+  askHost = (id: string): Promise<HostAnswer> => context.ask('hostStatus', { id }),
+): Promise<NetworkStatus> {
   const [{ cluster }, { data: members }] = await Promise.all([
     context.ask('status', {}),
     context.ask('members', {}),
@@ -25,7 +28,7 @@ export async function readNetworkStatus(context: Context): Promise<NetworkStatus
   const waiting = members.entries();
   const answers: HostAnswer[] = [];
   const askNext = async (): Promise<void> => {
-    for (const [at, { id }] of waiting) answers[at] = await context.ask('hostStatus', { id });
+    for (const [at, { id }] of waiting) answers[at] = await askHost(id);
   };
   await Promise.all(Array.from({ length: ASKED_AT_ONCE }, askNext));
   const silent: HostAnswer = { status: null, reason: 'silent' };

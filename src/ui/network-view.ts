@@ -1,5 +1,5 @@
 /**
- * The document behind the web UI: the whole network, small enough for 500 hosts. Pure. Hosts are referred to
+ * The document behind the web UI's hosts and faults: the whole network, small enough for 500 hosts. Pure. Hosts are referred to
  * by their index in `hosts`, and the paths from one host to all others are a string with a letter for each.
  */
 import type {
@@ -11,24 +11,13 @@ import type {
   NameEntry,
   NetworkStatus,
 } from '../api/answers.ts';
+import { relayInUse } from '../api/relayed.ts';
 import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
+import { groupBy } from '../lib/group-by.ts';
+import { type Fault, findFaults } from './faults.ts';
+import { MAP_HOSTS_MAX, PATH_LETTERS } from './path-letters.ts';
 
-/**
- * The letter for each path state in `HostView.paths`. `self`: the host itself. `unknown`: no host reported the path.
- */
-export const PATH_LETTERS: Readonly<Record<PathState | 'self' | 'unknown', string>> = {
-  direct: 'd',
-  vxlan: 't',
-  wireguard: 'e',
-  unproven: 'u',
-  down: 'x',
-  self: '.',
-  unknown: '?',
-};
-
-/** Up to this many hosts the web UI draws a map, with round-trip times and loss. For more it draws a matrix. */
-export const MAP_HOSTS_MAX = 20;
-/** The web UI shows this many names. More are found by searching. */
+/** A list of names has at most this many. More are found by searching. */
 const NAMES_MAX = 500;
 const EVENTS_MAX = 40;
 
@@ -38,6 +27,7 @@ export interface HostView {
   readonly id: string;
   readonly name: string;
   readonly address: string | null;
+  readonly behindNat: boolean;
   readonly role: MemberRole | 'leader';
   /** The host's health. `silent`: the host does not respond. `old`: its version is too old to report its status. */
   readonly health: Health | 'silent' | 'old';
@@ -47,6 +37,8 @@ export interface HostView {
   readonly paths: string;
   /** The measurements of this host's path to each host; null in a network that is too large for the map. */
   readonly links: readonly (LinkView | null)[] | null;
+  /** The name of the relay for each host, by its index, that this host reaches through one. */
+  readonly relays: Readonly<Record<number, string>>;
 }
 
 export interface ProblemView extends Problem {
@@ -71,6 +63,14 @@ export interface PoolView {
   readonly subnetLength: number;
 }
 
+export interface NamedNetworkView {
+  readonly name: string;
+  readonly subnet: string;
+  readonly internal: boolean;
+  /** The names of the responding hosts on which containers cannot use the network. */
+  readonly notReadyOn: readonly string[];
+}
+
 export interface EventView {
   readonly at: string;
   readonly text: string;
@@ -90,6 +90,9 @@ export interface NetworkView {
   readonly committed: number | null;
   readonly hosts: readonly HostView[];
   readonly problems: readonly ProblemView[];
+  /** The problems by their cause. */
+  readonly faults: readonly Fault[];
+  readonly networks: readonly NamedNetworkView[];
   readonly pool: PoolView | null;
   readonly leases: readonly LeaseView[];
   readonly names: NamesView;
@@ -122,6 +125,13 @@ export function networkView(answers: NetworkAnswers): NetworkView {
     committed: own?.commitIndex ?? null,
     hosts: hosts.map((host) => hostView(host, at)),
     problems,
+    faults: findFaults(
+      hosts.map(({ name, status, reason }) => ({
+        name,
+        problems: status?.problems ?? (reason === 'old' ? [] : null),
+      })),
+    ),
+    networks: namedNetworks(network),
     pool: poolView(config),
     leases: leases.map(({ subnet, ipv6Subnet, nodeId, nodeName, state }) => ({
       subnet,
@@ -136,27 +146,43 @@ export function networkView(answers: NetworkAnswers): NetworkView {
 }
 
 function hostView(host: NetworkStatus['hosts'][number], at: ReadonlyMap<string, number>): HostView {
-  const { id, name, publicIp, publicIpv6, role, leader, status, reason } = host;
+  const { id, name, publicIp, publicIpv6, behindNat = false, role, leader, status, reason } = host;
   const letters = new Array<string>(at.size).fill(PATH_LETTERS.unknown);
   const links = at.size > MAP_HOSTS_MAX ? null : new Array<LinkView | null>(at.size).fill(null);
+  const relays: Record<number, string> = {};
   letters[at.get(id) ?? 0] = PATH_LETTERS.self;
   for (const peer of status?.peers ?? []) {
     const place = at.get(peer.id);
     if (place === undefined) continue;
     letters[place] = PATH_LETTERS[peer.path];
+    const relay = relayInUse(peer);
+    if (relay !== null) relays[place] = relay;
     if (links !== null) links[place] = { rttMs: peer.rttMs, loss: peer.loss, reason: peer.reason };
   }
   return {
     id,
     name,
     address: publicIp ?? publicIpv6 ?? null,
+    behindNat,
     role: leader ? 'leader' : role,
     health: status?.health ?? reason ?? 'silent',
     version: status?.version ?? null,
     applied: status?.raft.appliedIndex ?? null,
     paths: letters.join(''),
     links,
+    relays,
   };
+}
+
+function namedNetworks({ hosts }: NetworkStatus): readonly NamedNetworkView[] {
+  const reports = hosts.flatMap(({ name: host, status }) =>
+    (status?.networks ?? []).map((network) => ({ host, ...network })),
+  );
+  return [...groupBy(reports, ({ id }) => id).values()].map((same) => {
+    const [{ name, subnet, internal }] = same;
+    const notReadyOn = same.filter(({ state }) => state !== 'ready').map(({ host }) => host);
+    return { name, subnet, internal, notReadyOn };
+  });
 }
 
 /** The IPv4 range that subnets are leased from, read from a normalised configuration; null if it is IPv6-only. */
@@ -191,7 +217,10 @@ function latestEvents({ tenures, configHistory, network }: NetworkAnswers): read
   }
   for (const { at, by, changes } of configHistory)
     for (const { key, from, to } of changes)
-      add(at, `${by?.name ?? 'somebody'} changed ${key} from ${from ?? 'nothing'} to ${to ?? 'nothing'}`);
+      add(
+        at,
+        `${by?.name ?? 'An unknown host'} changed ${key} from ${from ?? 'nothing'} to ${to ?? 'nothing'}`,
+      );
   if (network.hosts.length <= MAP_HOSTS_MAX)
     for (const { name, status } of network.hosts)
       for (const peer of status?.peers ?? [])

@@ -29,11 +29,11 @@ const ARGUMENT_LENGTH_MAX = 200;
 /** How long a request for the next view waits for a change. Proxies and browsers give up after a minute. */
 const UNCHANGED_MS = 25_000;
 /**
- * The pause between two reads of the network's status: PAUSE_FACTOR times the last read's duration, but at least
- * PAUSE_MS_MIN.
+ * The pause between two reads of a document: PAUSE_FACTOR times the CPU time of the last read, but at least
+ * PAUSE_MS_MIN. The agent's work grows with that of this process, whereas waiting for a dead host costs nothing.
  */
-const PAUSE_MS_MIN = 400;
-const PAUSE_FACTOR = 4;
+const PAUSE_MS_MIN = 500;
+const PAUSE_FACTOR = 6;
 /** How long an invitation lasts. It is not for a single use, because KDE fetches a URL before it starts the browser. */
 const INVITATION_MS = 120_000;
 const INVITATION_PATH = '/open';
@@ -41,10 +41,12 @@ const INVITATION_PATH = '/open';
 /** The queries of the web UI. Each answer is a JSON document. Throws TsflannelError, which the web UI shows. */
 export interface UiQueries {
   readonly view: () => Promise<object>;
+  readonly applications: () => Promise<object>;
   readonly host: (id: string) => Promise<object>;
   readonly names: (text: string) => Promise<object>;
-  readonly why: (address: string) => Promise<object>;
-  readonly checks: () => Promise<object>;
+  /** `host` is the id of the host that examines the target, and `from` an address on it. '' is this host, or any address. */
+  readonly why: (target: string, host: string, from: string) => Promise<object>;
+  readonly checks: (host: string) => Promise<object>;
 }
 
 export interface UiServer extends HttpServer {
@@ -60,15 +62,20 @@ export interface UiServer extends HttpServer {
 /** Starts the server. Port 0 means any free port. Throws TsflannelError (exit 1) if it cannot listen. */
 export async function serveUi(ip: Ip, port: number, queries: UiQueries): Promise<UiServer> {
   const secret = randomBytes(18).toString('base64url');
-  const readView = throttled(queries.view);
+  // They are read separately, so that a host that is slow to report its status does not delay the connections.
+  const followed = { view: throttled(queries.view), applications: throttled(queries.applications) };
   const answerOf = (
     name: string,
     search: URLSearchParams,
     response: ServerResponse,
   ): Promise<object | null> | undefined => {
-    if (name === 'view') return nextView(readView, search.get('after'), response);
-    const isQuery = name === 'host' || name === 'names' || name === 'why' || name === 'checks';
-    return isQuery ? queries[name]((search.get('q') ?? '').slice(0, ARGUMENT_LENGTH_MAX)) : undefined;
+    const argument = (key: string): string => (search.get(key) ?? '').slice(0, ARGUMENT_LENGTH_MAX);
+    if (name === 'view' || name === 'applications')
+      return nextView(followed[name], argument('after'), response);
+    if (name === 'why') return queries.why(argument('q'), argument('host'), argument('from'));
+    return name === 'host' || name === 'names' || name === 'checks'
+      ? queries[name](argument('q'))
+      : undefined;
   };
   let invitation = { uid: -1, untilMs: 0 };
   const isInvited = async (request: IncomingMessage): Promise<boolean> =>
@@ -131,14 +138,15 @@ function isLocalGet({ method, headers }: IncomingMessage): boolean {
 /** Wraps `read` so that concurrent callers share one call, with a pause between calls to limit the agents' load. */
 function throttled(read: () => Promise<object>): () => Promise<object> {
   let running: Promise<object> | null = null;
-  let pauseMs = 0;
+  let nextAt = 0;
   const next = async (): Promise<object> => {
-    await sleep(pauseMs);
-    const startedAt = performance.now();
+    await sleep(Math.max(0, nextAt - performance.now()));
+    const before = process.cpuUsage();
     try {
       return await read();
     } finally {
-      pauseMs = Math.max(PAUSE_MS_MIN, (performance.now() - startedAt) * PAUSE_FACTOR);
+      const { user, system } = process.cpuUsage(before);
+      nextAt = performance.now() + Math.max(PAUSE_MS_MIN, ((user + system) / 1_000) * PAUSE_FACTOR);
       running = null;
     }
   };
@@ -151,7 +159,7 @@ function throttled(read: () => Promise<object>): () => Promise<object> {
  */
 async function nextView(
   read: () => Promise<object>,
-  known: string | null,
+  known: string,
   response: ServerResponse,
 ): Promise<object | null> {
   const deadline = performance.now() + UNCHANGED_MS;

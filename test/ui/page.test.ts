@@ -1,107 +1,175 @@
-/** The web UI in a real browser, with sample networks of any size: what a person sees, and which requests are refused. */
-import { mkdirSync } from 'node:fs';
+/** The web UI in a real browser, with sample clusters of any size: what a person sees, and which requests are refused. */
 import { get } from 'node:http';
 import type { Browser, Page, Request } from 'playwright-core';
-import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
-import { toIp } from '../../src/lib/net/ip.ts';
-import type { NetworkView } from '../../src/ui/network-view.ts';
-import { serveUi, type UiQueries, type UiServer } from '../../src/ui/server.ts';
+import type { UiQueries, UiServer } from '../../src/ui/server.ts';
 import { startBrowser } from './browser.ts';
+import { applicationsOf, connection, container, sampleShops } from './sample-applications.ts';
 import { sampleNetwork } from './sample-network.ts';
+import { serveSample } from './sample-server.ts';
 
 let browser: Browser;
 /** All tests share one tab, because a new one costs Chromium more than a test does. */
 let page: Page;
-let server: UiServer;
 beforeAll(async () => {
   browser = await startBrowser();
-  page = await browser.newPage();
+  page = await browser.newPage({ reducedMotion: 'reduce' });
 });
 afterAll(() => browser.close());
-afterEach(() => server.close());
 
-async function serve(view: () => NetworkView, more: Partial<UiQueries> = {}): Promise<void> {
-  const none = async () => ({});
-  const questions = { host: none, names: none, why: none, checks: async () => [], ...more };
-  server = await serveUi(toIp('127.0.0.1'), 0, { ...questions, view: async () => view() });
+async function open(queries: Partial<UiQueries>, route = '', width = 1280): Promise<UiServer> {
+  const server = await serveSample(queries);
+  await page.setViewportSize({ width, height: 800 });
+  await page.goto(`${server.url}${route}`);
+  await page.locator('.card').first().waitFor();
+  return server;
 }
 
-async function open(): Promise<void> {
-  await page.goto(server.url);
-  await page.locator('#hosts button').first().waitFor();
-}
+const troubled = (hosts: number, size = {}): Partial<UiQueries> => {
+  const options = { hosts, isTroubled: true, ...size };
+  const [view, applications] = [sampleNetwork(options), sampleShops(options)];
+  return { view: async () => view, applications: async () => applications };
+};
+const [web, db] = [container('blog', 'web', 1), container('blog', 'db', 2)];
 
 describe('the web UI', () => {
-  test('summarises a healthy network in one line, and updates without a reload', async () => {
-    let isTroubled = false;
-    await serve(() => sampleNetwork({ hosts: 4, isTroubled }));
-    await open();
-    expect(await page.locator('#summary').textContent()).toMatch(
-      /^Healthy: 4 hosts, 3 voters, leader host-a/,
-    );
-    expect(await page.locator('article').count()).toBe(0);
-    expect(await page.locator('line.direct').count()).toBe(6);
-    isTroubled = true;
-    await page.getByText('No path to host-b carries packets').waitFor();
-    expect(await page.locator('line.down').count()).toBeGreaterThan(0);
-    expect(await page.title()).toMatch(/^! /);
+  test('starts empty, and keeps focus, typed text, selection and places when containers appear', async () => {
+    let applications = applicationsOf([]);
+    await using _server = await open({ applications: async () => applications });
+    expect(await page.locator('main h2').allTextContents()).toEqual(['No containers yet']);
+    expect(await page.locator('#summary').textContent()).toBe('Healthy');
+    applications = applicationsOf([web, db], [connection(web, db, 5432)]);
+    await page.getByTitle('blog-web-1').press('Enter');
+    await page.getByLabel('Name or address').fill('db:54');
+    await page.locator('aside h2').evaluate((title) => getSelection()?.selectAllChildren(title));
+    await page.getByRole('button', { name: 'Run why' }).focus();
+    const place = await page.getByTitle('blog/db', { exact: true }).boundingBox();
+
+    const cache = container('blog', 'cache', 0);
+    applications = applicationsOf([cache, web, db], [connection(web, cache, 6379)]);
+    await page.locator('.port', { hasText: '6379' }).waitFor();
+    expect(await page.getByTitle('blog/db', { exact: true }).boundingBox()).toEqual(place);
+    expect(await page.evaluate(() => `${getSelection()}`)).toBe('blog-web-1');
+    await page.keyboard.press('Enter');
+    await page.getByText(`Host 1 cannot reach db:54 from ${web.networks[0]?.addresses[0]}.`).waitFor();
+    await page.keyboard.press('Escape');
+    await page.locator('aside').waitFor({ state: 'detached' });
+    expect(await page.locator(':focus').getAttribute('title')).toBe('blog-web-1');
   });
 
-  test('shows names that contain markup as plain text', async () => {
-    const lastName = '<img src=x onerror="document.title=1">';
-    await serve(() => sampleNetwork({ hosts: 3, lastName }));
-    await open();
-    expect(await page.getByRole('button', { name: lastName }).count()).toBeGreaterThan(0);
+  test('shows two faults as two, greys the containers of a dead host, and runs why with one click', async () => {
+    await using _server = await open(troubled(6));
+    expect(await page.locator('.fault h2').allTextContents()).toEqual([
+      'host-e is unreachable',
+      'No path between host-f and 4 other hosts',
+    ]);
+    expect(await page.locator('.affected').first().locator('a').allTextContents()).toEqual([
+      'shop/api',
+      'shop/search',
+      'shop/web',
+    ]);
+    expect(await page.locator('.node.gone').textContent()).toMatch(/^searchlast seen .*host-e$/);
+    expect(await page.title()).toMatch(/^! /);
+    await page.getByRole('link', { name: 'Why? telemetry/grafana → shop/db:5432' }).click();
+    await page.getByText(/^Host 0 cannot reach 10\.6\.2\.\d+:5432 from 10\.6\.0\./).waitFor();
+  });
+
+  test('opens a host by its URL, runs doctor there, and shows NAT and relays', async () => {
+    const examined: string[] = [];
+    const view = sampleNetwork({ hosts: 5, hasNat: true });
+    const checks = async (id: string): Promise<object> => {
+      examined.push(id);
+      return [{ state: 'ok', findings: [] }];
+    };
+    await using _server = await open({ view: async () => view, checks }, '#/hosts?host=host-d');
+    await page.getByRole('button', { name: 'Run doctor' }).click();
+    await page.getByText('1 check passed.').waitFor();
+    expect(examined).toEqual([view.hosts[3]?.id]);
+    await page.locator('aside').getByText('0.25 ms').waitFor();
+    expect(await page.locator('.hosts tr', { hasText: 'behind NAT' }).locator('a').allTextContents()).toEqual(
+      ['host-d', 'host-e'],
+    );
+    expect(await page.locator('.paths td').allTextContents()).toEqual(['host-d ↔ host-e', 'host-a']);
+  });
+
+  test('shows markup in any name as text', async () => {
+    const text = '<img src=x>"&#/?';
+    const odd = container(text, text, 0, { image: text, network: text, node: { id: '0', name: text } });
+    await using _server = await open({
+      applications: async () => applicationsOf([odd], [connection(odd, null, 80, 'no-reply')]),
+    });
+    await page.locator('.container').click();
+    expect(await page.locator('aside h2').textContent()).toBe(odd.name);
+    expect(await page.locator('.application h2').textContent()).toBe(text);
     expect(await page.locator('img').count()).toBe(0);
   });
 
-  test("shows a host's details, why an address is unreachable, and search results", async () => {
-    await serve(() => sampleNetwork({ hosts: 4 }), {
-      host: async () => ({ status: null, reason: 'silent', routes: null }),
-      why: async (address) => ({ text: `Nobody holds ${address}.`, fix: 'See the leases.' }),
-      names: async (text) => ({
-        total: 1,
-        shown: [{ names: [`${text}-9`], kind: 'container', nodeName: 'host-b', addresses: ['10.5.4.9'] }],
-      }),
-    });
-    await open();
-    await page.keyboard.press('Tab'); // the search
-    await page.keyboard.type('web');
-    await page.getByText('web-9').waitFor();
-    await page.getByLabel('Find a host').fill('');
-    await page.locator('#hosts button').first().press('Enter');
-    await page.getByText('The host is not responding.').waitFor();
-    await page.getByLabel('Address', { exact: true }).fill('10.9.9.9');
-    await page.getByRole('button', { name: 'Find out' }).press('Enter');
-    await page.getByText('Nobody holds 10.9.9.9. See the leases.').waitFor();
-    await page.keyboard.press('Escape');
-    expect(await page.locator('dialog[open]').count()).toBe(0);
+  test('keeps health on the screen of a phone', async () => {
+    await using _server = await open(troubled(6), '', 360);
+    for (const view of ['Applications', 'Hosts']) {
+      await page.getByRole('link', { name: view, exact: true }).click();
+      await page.locator('#views [aria-current]', { hasText: view }).waitFor();
+      const edges = await page
+        .locator('td .condition, #summary')
+        .evaluateAll((all) => all.map((each) => each.getBoundingClientRect().right));
+      expect(edges.length).toBeGreaterThan(6);
+      expect(Math.max(...edges, await page.evaluate(() => document.documentElement.scrollWidth))).toBe(360);
+    }
   });
 
-  test('shows that the agent has stopped, and recovers when it returns', async () => {
-    const gone = new TsflannelError(userError('no-agent', EXIT.noAgent, 'No agent runs.', 'Start it.'));
+  test('has no request open while its tab is hidden, and says so when the agent has stopped', async () => {
+    const pending = new Set<Request>();
+    const setHidden = (value: boolean): Promise<boolean> =>
+      page.evaluate((value) => {
+        Object.defineProperty(document, 'hidden', { value, configurable: true });
+        return document.dispatchEvent(new Event('visibilitychange'));
+      }, value);
     let isGone = false;
-    await serve(() => {
-      if (isGone) throw gone;
+    const view = async (): Promise<object> => {
+      if (isGone)
+        throw new TsflannelError(userError('no-agent', EXIT.noAgent, 'No agent runs.', 'Start it.'));
       return sampleNetwork({ hosts: 3 });
-    });
-    await open();
+    };
+    await page.goto('about:blank'); // ends the requests of the test before
+    page.on('request', (request) => pending.add(request));
+    page.on('requestfinished', (request) => pending.delete(request));
+    page.on('requestfailed', (request) => pending.delete(request));
+    await using _server = await open({ view });
+    await expect.poll(() => pending.size, { timeout: 30_000 }).toBe(2);
+    await setHidden(true);
+    await expect.poll(() => pending.size, { timeout: 20_000 }).toBe(0); // before a long poll ends by itself
     isGone = true;
-    await page.getByText('No agent runs. Start it.').waitFor();
+    await setHidden(false);
+    await page.getByRole('alert').getByText('No agent runs.').waitFor();
     isGone = false;
-    await page.getByText('Healthy: 3 hosts').waitFor();
+    await page.locator('#summary').getByText('Healthy').waitFor();
+  });
+
+  test('shows 2,000 containers on 50 hosts in a few thousand elements, and finds one by its address', async () => {
+    const queries = troubled(50, { shops: 42, scale: 4 });
+    const needle = container('shop-30', 'mail', 7, { network: 'tenant-30' });
+    const { containers, connections } = sampleShops({ hosts: 50, shops: 42, scale: 4 });
+    await using _server = await open({
+      ...queries,
+      applications: async () => applicationsOf([...containers, needle], connections),
+    });
+    expect(await page.locator('.tile').count()).toBe(43);
+    expect(await page.locator('*').count()).toBeLessThan(3_000);
+    await page.keyboard.press('/');
+    await page.keyboard.insertText(`shop-30 ${needle.networks[0]?.addresses[0]} mail`);
+    await page.locator('.application').waitFor();
+    expect(await page.locator('.application .name').allTextContents()).toEqual(['mail']);
   });
 
   test('loads 500 hosts in less than 500 kB, with no third-party requests', async () => {
     const view = sampleNetwork({ hosts: 500, isTroubled: true });
-    await serve(() => view);
     await page.goto('about:blank'); // ends the requests of the test before
     const requests: Request[] = [];
     page.on('request', (request) => requests.push(request));
-    await open();
+    await using server = await open({ view: async () => view }, '#/hosts');
     await page.locator('canvas').waitFor();
-    expect(await page.locator('#hosts tbody tr').count()).toBe(500);
+    expect(await page.locator('.hosts tbody tr').count()).toBe(500);
     expect(requests.filter((request) => !request.url().startsWith(server.url))).toEqual([]);
     // The request for the next view stays open until the view changes.
     const complete = requests.filter((request) => !/after=./.test(request.url()));
@@ -114,9 +182,8 @@ describe('the web UI', () => {
 });
 
 describe('web UI access control', () => {
-  const answered = async (path: string, headers: Record<string, string> = {}): Promise<number | undefined> =>
+  const statusOf = async (url: URL, headers: Record<string, string>): Promise<number | undefined> =>
     await new Promise((resolve, reject) => {
-      const url = new URL(path, server.url);
       get(url, { headers, agent: false }, (response) => resolve(response.resume().statusCode)).on(
         'error',
         reject,
@@ -124,36 +191,17 @@ describe('web UI access control', () => {
     });
 
   test('rejects requests without the secret, from another origin, or with another host name', async () => {
-    await serve(() => sampleNetwork({ hosts: 3 }));
+    await using server = await serveSample({});
+    const answered = (path: string, headers = {}) => statusOf(new URL(path, server.url), headers);
     const { host } = new URL(server.url);
     expect(await answered('view')).toBe(200);
     expect(await answered('view', { origin: `http://${host}` })).toBe(200);
     expect(await answered('/')).toBe(404);
     expect(await answered('/wrong/view')).toBe(404);
+    expect(await answered('/wrong/applications')).toBe(404);
     expect(await answered(`${server.url}/`)).toBe(404);
     expect(await answered('view', { origin: 'http://elsewhere.example' })).toBe(404);
     expect(await answered('view', { 'sec-fetch-site': 'cross-site' })).toBe(404);
     expect(await answered('view', { host: 'elsewhere.example' })).toBe(404);
   });
 });
-
-/** `npm run pictures` makes the picture of the README (healthy-light-1280.png), and more to look at when the web UI changes. */
-const pictures = process.env['TSFLANNEL_PICTURES'];
-if (pictures !== undefined)
-  test.each([
-    ['healthy', 6, false],
-    ['small', 6, true],
-    ['medium', 40, true],
-    ['large', 500, true],
-  ])('takes pictures of the web UI with a %s network', async (name, hosts, isTroubled) => {
-    mkdirSync(pictures, { recursive: true });
-    const view = sampleNetwork({ hosts, isTroubled });
-    await serve(() => view);
-    for (const colorScheme of ['light', 'dark'] as const)
-      for (const width of [1280, 400]) {
-        await page.emulateMedia({ colorScheme });
-        await page.setViewportSize({ width, height: 860 });
-        await open();
-        await page.screenshot({ path: `${pictures}/${name}-${colorScheme}-${width}.png` });
-      }
-  });

@@ -1,32 +1,34 @@
 /** Networks of any size for the web UI: two sites joined by the tunnel, with a few things wrong where a test wants them. */
-import { parseProblem } from '../../src/api/status.ts';
-import {
-  type HostView,
-  type LinkView,
-  MAP_HOSTS_MAX,
-  type NetworkView,
-  PATH_LETTERS,
-  type ProblemView,
-} from '../../src/ui/network-view.ts';
+import { problem } from '../../src/api/problems/catalogue.ts';
+import { sharedProblems } from '../../src/api/problems/explain.ts';
+import type { Problem } from '../../src/api/status.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
+import { findFaults } from '../../src/ui/faults.ts';
+import type { HostView, LinkView, NetworkView } from '../../src/ui/network-view.ts';
+import { MAP_HOSTS_MAX, PATH_LETTERS } from '../../src/ui/path-letters.ts';
 
 export interface SampleOptions {
   readonly hosts: number;
-  /** Adds a path that works in one direction only, and a host that does not respond. */
+  /** The last host but one does not respond, and the tunnel port of the last host is closed. */
   readonly isTroubled?: boolean;
-  /** Replaces the name of the last host. */
-  readonly lastName?: string;
+  /** The second site is encrypted and behind NAT, and host-a relays between its last two hosts. */
+  readonly hasNat?: boolean;
 }
 
-export function sampleNetwork({ hosts: total, isTroubled = false, lastName }: SampleOptions): NetworkView {
+export function sampleNetwork({
+  hosts: total,
+  isTroubled = false,
+  hasNat = false,
+}: SampleOptions): NetworkView {
   const subnetLength = total > 200 ? 26 : 24;
   const firstOfSecondSite = Math.ceil(total * 0.6);
-  const names = Array.from({ length: total }, (_, at) => `host-${nameOf(at)}`);
-  if (lastName !== undefined) names[total - 1] = lastName;
+  const names = Array.from({ length: total }, (_, at) => hostRef(at).name);
   const silent = isTroubled ? total - 2 : -1;
   const letter = (from: number, to: number): string => {
     if (from === to) return PATH_LETTERS.self;
     if (from === silent) return PATH_LETTERS.unknown;
-    if (to === silent || (isTroubled && from === 0 && to === 1)) return PATH_LETTERS.down;
+    if (to === silent || (isTroubled && Math.max(from, to) === total - 1)) return PATH_LETTERS.down;
+    if (hasNat) return Math.max(from, to) < firstOfSecondSite ? PATH_LETTERS.direct : PATH_LETTERS.wireguard;
     const isTunnel = from < firstOfSecondSite !== to < firstOfSecondSite;
     return isTunnel ? PATH_LETTERS.vxlan : PATH_LETTERS.direct;
   };
@@ -40,11 +42,13 @@ export function sampleNetwork({ hosts: total, isTroubled = false, lastName }: Sa
   const hosts = names.map((name, from): HostView => {
     const others = [...names.keys()];
     return {
-      id: from.toString(16).padStart(32, '0'),
+      id: hostRef(from).id,
+      behindNat: hasNat && from >= firstOfSecondSite,
+      relays: hasNat && from >= total - 2 ? { [2 * total - 3 - from]: 'host-a' } : {},
       name,
       address: `192.168.${from < firstOfSecondSite ? 19 : 20}.${(from % 250) + 1}`,
       role: from === 0 ? 'leader' : from < 3 ? 'voter' : 'learner',
-      health: from === silent ? 'silent' : isTroubled && from < 2 ? 'degraded' : 'healthy',
+      health: from === silent ? 'silent' : isTroubled ? 'degraded' : 'healthy',
       version: '0.2.0',
       applied: 812,
       paths: others.map((to) => letter(from, to)).join(''),
@@ -56,14 +60,10 @@ export function sampleNetwork({ hosts: total, isTroubled = false, lastName }: Sa
     const base = 10 * 2 ** 24 + 5 * 2 ** 16 + (1 + at * 3) * size;
     return `${[24, 16, 8, 0].map((shift) => Math.floor(base / 2 ** shift) % 256).join('.')}/${subnetLength}`;
   };
-  const services = ['web', 'api', 'db', 'cache', 'queue', 'mail'];
-  const shown = names.slice(0, 40).flatMap((nodeName, at) => {
-    const name = services[at % services.length] ?? '';
-    const address = subnetOf(at).replace(/\.\d+\/.*$/, '.2');
-    return [
-      { names: [name, `${name}.${nodeName}`], kind: 'container' as const, nodeName, addresses: [address] },
-    ];
-  });
+  const reports = names.map((name, at) => ({
+    name,
+    problems: at === silent ? null : isTroubled ? problemsOf(name, names, hostRef(silent).name) : [],
+  }));
   return {
     cluster: '82ea54c1',
     here: 0,
@@ -71,13 +71,20 @@ export function sampleNetwork({ hosts: total, isTroubled = false, lastName }: Sa
     term: 4,
     committed: 812,
     hosts,
-    problems: isTroubled ? problems(names, silent) : [],
+    problems: sharedProblems(reports.map(({ name, problems }) => ({ name, problems: problems ?? [] }))),
+    faults: findFaults(reports),
+    networks: ['production', 'telemetry'].map((name, at) => ({
+      name,
+      subnet: `10.${6 + at}.0.0/16`,
+      internal: false,
+      notReadyOn: [],
+    })),
     pool: { first: '10.5.1.0', last: subnetLength === 24 ? '10.5.255.0' : '10.5.255.192', subnetLength },
     leases: names.map((host, at) => {
       const state = at === silent ? 'absent' : 'active';
       return { subnet: subnetOf(at), ipv6Subnet: null, hostId: hosts[at]?.id ?? '', host, state };
     }),
-    names: { total: shown.length, shown },
+    names: { total: 0, shown: [] },
     events: names.slice(0, 12).map((name, at) => ({
       at: new Date(Date.UTC(2026, 10, 22, 10, 40 - at)).toISOString(),
       text: `${name} got ${subnetOf(at)}`,
@@ -85,28 +92,26 @@ export function sampleNetwork({ hosts: total, isTroubled = false, lastName }: Sa
   };
 }
 
-function problems(names: readonly string[], silent: number): readonly ProblemView[] {
-  const [a = '', b = ''] = names;
+/** What each host reports when `silent` is dead and the tunnel port of the last host is closed. */
+function problemsOf(name: string, names: readonly string[], silent: string): readonly Problem[] {
+  const [closed = '', tunnel] = [names.at(-1), { name: 'VXLAN', port: 8472 }];
+  const blocked = (peer: string): Problem =>
+    problem('peer-down', {
+      name: peer,
+      fault: { kind: 'tunnel-blocked', host: name, peer, only: null, tunnel, nat: [], suspect: null },
+    });
+  const peers = name === closed ? names.filter((each) => each !== closed && each !== silent) : [closed];
   return [
-    {
-      ...parseProblem({
-        code: 'peer-down',
-        severity: 'error',
-        text: `No path to ${names[silent]} carries packets.`,
-        fix: 'See that the host is up and its agent runs.',
-      }),
-      hosts: names.filter((_, at) => at !== silent),
-    },
-    {
-      ...parseProblem({
-        code: 'peer-down',
-        severity: 'error',
-        text: `No path to ${b} carries packets, and ${b} reaches ${a}.`,
-        fix: `See what drops packets from ${a} to ${b}: "tsflannel why" names rules of the two hosts.`,
-      }),
-      hosts: [a],
-    },
+    problem('peer-down', {
+      name: silent,
+      fault: { kind: 'host-down', host: silent, address: toIp('192.168.20.5') },
+    }),
+    ...peers.map(blocked),
   ];
+}
+
+export function hostRef(at: number): { readonly id: string; readonly name: string } {
+  return { id: at.toString(16).padStart(32, '0'), name: `host-${nameOf(at)}` };
 }
 
 /** `a` to `z`, `aa`, `ab` and so on. */

@@ -1,10 +1,12 @@
-/** `ui`: serves a page that shows the whole network, on loopback and for as long as the command runs. */
+/** `ui`: serves a page that shows the applications and hosts of the cluster, on loopback and for as long as the command runs. */
 
 import { hostname } from 'node:os';
+import { shownProblems } from '../../api/problems/explain.ts';
 import { type Address, parseAddress } from '../../config/user-input.ts';
-import { toIp } from '../../lib/net/ip.ts';
+import { parseIp, toIp } from '../../lib/net/ip.ts';
 import { findNames, networkView } from '../../ui/network-view.ts';
 import type { UiQueries } from '../../ui/server.ts';
+import { withoutWaitingForSilent } from '../../ui/silent-hosts.ts';
 import { desktopUser, openBrowser } from '../browser.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
@@ -27,7 +29,7 @@ const LISTEN: OptionSpec<Address> = {
 
 export const ui: CommandSpec = {
   usage: 'ui',
-  summary: 'open the web UI: hosts, paths, subnets, DNS names and problems',
+  summary: 'open the web UI: applications, connections, hosts and faults',
   options: [LISTEN],
   examples: ['tsflannel ui', 'tsflannel ui --listen 127.0.0.1:8080    at a port of your choice'],
   async run(context) {
@@ -52,10 +54,11 @@ export const ui: CommandSpec = {
 
 /** Answers the queries of the web UI by asking the agent. */
 function queries(context: Context): UiQueries {
+  const askHost = withoutWaitingForSilent((id) => context.ask('hostStatus', { id }));
   return {
     view: async () => {
       const [network, own, leases, names, config, configHistory, tenures] = await Promise.all([
-        readNetworkStatus(context),
+        readNetworkStatus(context, askHost),
         context.ask('status', {}),
         context.ask('leases', {}),
         context.ask('names', { name: null }),
@@ -75,14 +78,18 @@ function queries(context: Context): UiQueries {
         here: own.node.id,
       });
     },
+    applications: async () => await context.ask('applications', { withConnections: true }),
     host: async (id) => {
       const own = await context.ask('status', {});
       const routes = own.node.id === id ? await context.ask('routes', {}) : null;
-      return { ...(await context.ask('hostStatus', { id })), routes };
+      const answer = await context.ask('hostStatus', { id });
+      return { ...answer, routes, problems: shownProblems(answer.status?.problems ?? []) };
     },
     names: async (text) => findNames(await context.ask('names', { name: null }), text),
-    why: async (target) => (await askWhy(context, target.trim(), null)).conclusion,
-    checks: async () => (await examineHost(context)).results,
+    why: async (target, host, from) =>
+      (await askWhy(context, target.trim(), parseIp(from) ?? null, host || undefined)).conclusion,
+    checks: async (node) =>
+      node === '' ? (await examineHost(context)).results : await context.ask('hostChecks', { node }),
   };
 }
 

@@ -1,5 +1,5 @@
 /** The picture of the address pool: one cell per subnet, or per group of subnets if there are more than CELLS_MAX. */
-import type { LeaseView, PoolView } from '../network-view.ts';
+import type { LeaseView, PoolView } from '../../network-view.ts';
 
 const CELLS_MAX = 1024;
 

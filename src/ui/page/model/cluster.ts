@@ -1,0 +1,26 @@
+/** Everything that the page derives from the document of applications, computed once for each version of it. Pure. */
+import type { Applications } from '../../../api/applications.ts';
+import { type Flow, groupFlows } from './flows.ts';
+import { type Application, containerKey, groupApplications, type Service } from './services.ts';
+
+export interface Cluster extends Omit<Applications, 'connections'> {
+  readonly applications: readonly Application[];
+  readonly services: readonly Service[];
+  /** The service of each container, by the container's key. */
+  readonly serviceOf: ReadonlyMap<string, Service>;
+  readonly flows: readonly Flow[];
+}
+
+export function describeCluster({ connections, ...document }: Applications): Cluster {
+  const applications = groupApplications(document.containers);
+  const services = applications.flatMap((each) => each.services);
+  const serviceOf = new Map(
+    services.flatMap((service) => service.containers.map((each) => [containerKey(each), service] as const)),
+  );
+  return { ...document, applications, services, serviceOf, flows: groupFlows(connections, serviceOf) };
+}
+
+/** When a host that is unreachable was last seen; null if that is not known. */
+export function lastSeen({ hosts }: Cluster, id: string): string | null {
+  return hosts.find((host) => host.id === id)?.lastSeen ?? null;
+}

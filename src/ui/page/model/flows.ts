@@ -1,0 +1,108 @@
+/** Groups the connections between containers into flows between services. Pure. */
+import type { Connection, ConnectionEnd, Outcome } from '../../../api/applications.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import type { Condition } from './health.ts';
+import { containerKey, type Service } from './services.ts';
+import { compareNames } from './words.ts';
+
+/** An end of a flow: a service, a host, the external addresses, or an address that no known container has. */
+export interface Party {
+  readonly key: string;
+  readonly name: string;
+  readonly kind: ConnectionEnd['kind'];
+  readonly service: Service | null;
+}
+
+/** All connections from one party to one port of another that have the same outcome. */
+export interface Flow extends Pick<Connection, 'protocol' | 'outcome'> {
+  readonly key: string;
+  readonly client: Party;
+  readonly server: Party;
+  readonly port: string;
+  readonly connections: readonly [Connection, ...Connection[]];
+}
+
+export const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
+  established: 'established',
+  refused: 'refused',
+  'no-reply': 'no reply',
+  dropped: 'dropped between networks',
+};
+
+/** UDP without a reply is no failure: metrics and logs are often sent that way. */
+export function isFailing({ protocol, outcome }: Pick<Connection, 'protocol' | 'outcome'>): boolean {
+  return outcome !== 'established' && !(protocol === 'udp' && outcome === 'no-reply');
+}
+
+export function flowCondition(flow: Pick<Connection, 'protocol' | 'outcome'>): Condition {
+  const tone = isFailing(flow) ? 'bad' : flow.outcome === 'established' ? 'good' : 'warn';
+  return { tone, text: OUTCOME_WORDS[flow.outcome] };
+}
+
+/** `serviceOf` has the service of each container key. The order does not depend on that of the connections. */
+export function groupFlows(
+  connections: readonly Connection[],
+  serviceOf: ReadonlyMap<string, Service>,
+): readonly Flow[] {
+  const partyOf = (end: ConnectionEnd, side: 'client' | 'server'): Party => {
+    const { kind } = end;
+    const service = serviceOf.get(endKey(end));
+    if (service !== undefined) return { key: service.key, name: service.name, kind, service };
+    const name = kind === 'external' ? 'External' : endText(end);
+    // As a client and as a server such a party is two nodes, so that a map reads from left to right.
+    return { key: `${kind}-${side}:${name}`, name, kind, service: null };
+  };
+  const described = connections.map((connection) => {
+    const [client, server] = [partyOf(connection.client, 'client'), partyOf(connection.server, 'server')];
+    const [port, { protocol, outcome }] = [portText(connection), connection];
+    return {
+      key: `${client.key} ${server.key} ${port} ${outcome}`,
+      client,
+      server,
+      protocol,
+      port,
+      outcome,
+      connection,
+    };
+  });
+  return [...groupBy(described, ({ key }) => key).values()]
+    .map(([{ connection, ...flow }, ...more]): Flow => {
+      return { ...flow, connections: [connection, ...more.map((each) => each.connection)] };
+    })
+    .sort((a, b) => compareNames(a.key, b.key));
+}
+
+export function endText({ name, address }: ConnectionEnd): string {
+  return name ?? address ?? 'other addresses';
+}
+
+/** The key of the container at an end; '' if there is none. */
+export function endKey({ kind, node, name }: ConnectionEnd): string {
+  return kind === 'container' && node !== null && name !== null ? containerKey({ node, name }) : '';
+}
+
+/** `5432`, `53/udp` or `icmp`. */
+export function portText({ protocol, port }: Pick<Connection, 'protocol' | 'port'>): string {
+  if (port === null) return protocol;
+  return protocol === 'tcp' ? `${port}` : `${port}/${protocol}`;
+}
+
+/** The name of a party that is unique in the cluster. */
+export function fullName({ name, service }: Pick<Party, 'name' | 'service'>): string {
+  const project = service?.containers[0]?.project ?? null;
+  return project === null ? name : `${service?.app.name}/${name}`;
+}
+
+/** The arguments of `why` for the latest attempt of a flow. It runs on the client's host, if the client has one. */
+export function whyQuery({ connections }: Flow): { q: string; host: string; from: string } {
+  const { client, server, protocol, port } = connections.reduce((latest, each) =>
+    (each.ageSeconds ?? 0) < (latest.ageSeconds ?? 0) ? each : latest,
+  );
+  const address = server.address ?? '';
+  const withPort = address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`;
+  return {
+    q: protocol === 'tcp' ? withPort : address,
+    host: (client.node ?? server.node)?.id ?? '',
+    from: client.kind === 'container' && client.node !== null ? (client.address ?? '') : '',
+  };
+}

@@ -1,0 +1,45 @@
+/** The health of containers, services and hosts, in words and as a tone. Each tone has its own colour and shape. Pure. */
+import type { Container } from '../../../api/applications.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import type { HostView } from '../../network-view.ts';
+
+/** Worst first. `stale`: the state is the last known one. `off`: stopped without an error. */
+const TONES = ['bad', 'stale', 'warn', 'off', 'good'] as const;
+export type Tone = (typeof TONES)[number];
+
+export interface Condition {
+  readonly tone: Tone;
+  readonly text: string;
+}
+
+export function containerCondition({ stale, state, health, exitCode }: Container): Condition {
+  if (stale) return { tone: 'stale', text: 'out of contact' };
+  if (state === 'stopped') return { tone: exitCode ? 'warn' : 'off', text: state };
+  if (state !== 'running') return { tone: state === 'paused' ? 'warn' : 'bad', text: state };
+  if (health === 'unhealthy') return { tone: 'bad', text: health };
+  return health === 'starting' ? { tone: 'warn', text: health } : { tone: 'good', text: 'running' };
+}
+
+/** The worst state among some containers: `running`, `stopped`, `1 of 3 unhealthy`. */
+export function groupCondition(containers: readonly Container[]): Condition {
+  const conditions = containers.map(containerCondition).sort((a, b) => rank(a.tone) - rank(b.tone));
+  const [same] = groupBy(conditions, ({ text }) => text).values();
+  if (same === undefined) return { tone: 'off', text: 'no containers' };
+  const [{ tone, text }] = same;
+  if (containers.length === 1) return { tone, text };
+  const share = same.length === containers.length ? '' : ` of ${containers.length.toLocaleString('en')}`;
+  return { tone, text: `${same.length.toLocaleString('en')}${share} ${text}` };
+}
+
+/** Sorts tones, the worst first. */
+export function rank(tone: Tone): number {
+  return TONES.indexOf(tone);
+}
+
+export const HOST_CONDITIONS: Readonly<Record<HostView['health'], Condition>> = {
+  healthy: { tone: 'good', text: 'healthy' },
+  degraded: { tone: 'warn', text: 'degraded' },
+  'no-quorum': { tone: 'bad', text: 'no quorum' },
+  silent: { tone: 'bad', text: 'not responding' },
+  old: { tone: 'stale', text: 'older version' },
+};

@@ -1,0 +1,51 @@
+/** Relates faults to applications: which services a fault affects, and which failed connections it explains. Pure. */
+import type { Connection } from '../../../api/applications.ts';
+import type { Fault, Impact } from '../../faults.ts';
+import type { NetworkView } from '../../network-view.ts';
+import type { Cluster } from './cluster.ts';
+import { type Flow, isFailing } from './flows.ts';
+import { type Condition, containerCondition } from './health.ts';
+import type { Service } from './services.ts';
+import { count, distinct } from './words.ts';
+
+/** The services on the fault's hosts, and those whose connections lead there or use its paths. */
+export function affectedServices({ impact }: Fault, { services, flows }: Cluster): readonly Service[] {
+  const hosts = new Set('hosts' in impact ? impact.hosts : []);
+  const residents = services.filter(({ containers }) => containers.some(({ node }) => hosts.has(node.name)));
+  const cut = flows.filter(({ connections }) => connections.some((each) => cuts(impact, each)));
+  const parties = cut.flatMap(({ client, server }) =>
+    impact.kind === 'paths' ? [client, server] : [client],
+  );
+  return distinct([...residents, ...parties.flatMap(({ service }) => service ?? [])]);
+}
+
+/** Whether a fault interrupts a connection, including one that conntrack still lists as established. */
+function cuts(impact: Impact, { client, server, outcome }: Connection): boolean {
+  // A drop between networks and a refusal have causes of their own.
+  if (outcome === 'dropped' || outcome === 'refused') return false;
+  const [from = '', to = ''] = [client.node?.name, server.node?.name];
+  if (impact.kind === 'down') return impact.hosts.includes(to);
+  if (impact.kind !== 'paths') return false;
+  const { host, peers } = impact;
+  return (from === host && peers.includes(to)) || (to === host && peers.includes(from));
+}
+
+/** The failing flows that none of the faults explains. */
+export function unexplainedFailures(flows: readonly Flow[], faults: readonly Fault[]): readonly Flow[] {
+  const isExplained = (connection: Connection): boolean =>
+    faults.some(({ impact }) => cuts(impact, connection));
+  return flows.filter((flow) => isFailing(flow) && !flow.connections.every(isExplained));
+}
+
+/** The worst that is wrong, in a few words. A stopped container is no fault: it may have been meant. */
+export function overallCondition({ health, faults }: NetworkView, cluster: Cluster | null): Condition {
+  const errors = faults.filter(({ severity }) => severity === 'error').length;
+  const failures = unexplainedFailures(cluster?.flows ?? [], faults).length;
+  const unhealthy = cluster?.containers.filter((each) => containerCondition(each).tone === 'bad').length ?? 0;
+  if (health === 'no-quorum') return { tone: 'bad', text: 'No quorum' };
+  if (errors > 0) return { tone: 'bad', text: count(errors, 'fault') };
+  if (failures > 0) return { tone: 'bad', text: count(failures, 'failing connection') };
+  if (unhealthy > 0) return { tone: 'bad', text: count(unhealthy, 'unhealthy container') };
+  if (faults.length > 0) return { tone: 'warn', text: count(faults.length, 'warning') };
+  return health === 'healthy' ? { tone: 'good', text: 'Healthy' } : { tone: 'warn', text: 'Degraded' };
+}

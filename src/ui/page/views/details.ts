@@ -1,0 +1,208 @@
+/** The panel beside the view, with the details of the host, container, service or flow that the URL names. */
+import type { Connection, ConnectionEnd, Container } from '../../../api/applications.ts';
+import { type Content, h } from '../element.ts';
+import {
+  endKey,
+  endText,
+  type Flow,
+  flowCondition,
+  fullName,
+  isFailing,
+  type Party,
+  portText,
+  whyQuery,
+} from '../model/flows.ts';
+import { containerCondition } from '../model/health.ts';
+import { detailsKey, detailsUrl, type Route, viewUrl } from '../model/route.ts';
+import { containerKey, networksOf, type Service } from '../model/services.ts';
+import { distinct } from '../model/words.ts';
+import { whyForm, whyResult } from './diagnosis.ts';
+import { hostDetails, paths } from './host-details.ts';
+import {
+  condition,
+  containerLink,
+  facts,
+  hostLink,
+  lastSeenText,
+  quiet,
+  section,
+  serviceLink,
+  table,
+} from './parts.ts';
+import type { Screen } from './screen.ts';
+
+export function details(screen: Screen): Content {
+  const { route, network, cluster } = screen;
+  if (route.host !== '') {
+    const host = network.hosts.find(({ name }) => name === route.host);
+    return panel(route, 'Host', route.host, host && hostDetails(screen, host));
+  }
+  if (route.container !== '') {
+    const found = cluster.containers.find((each) => containerKey(each) === route.container);
+    return panel(
+      route,
+      'Container',
+      found?.name ?? route.container,
+      found && containerDetails(screen, found),
+    );
+  }
+  if (route.service !== '') {
+    const found = cluster.services.find(({ key }) => key === route.service);
+    return panel(route, 'Service', found?.name ?? route.service, found && serviceDetails(screen, found));
+  }
+  if (route.flow === '') return null;
+  const flow = cluster.flows.find(({ key }) => key === route.flow);
+  if (flow === undefined)
+    return panel(route, 'Connection', 'No longer seen', [
+      h('p', {}, quiet('There was no recent attempt.')),
+      whyResult(screen),
+    ]);
+  return panel(
+    route,
+    'Connection',
+    `${flow.client.name} → ${flow.server.name}:${flow.port}`,
+    flowDetails(screen, flow),
+  );
+}
+
+function panel(route: Route, kind: string, title: string, content: Content | undefined): Content {
+  const href = viewUrl(route);
+  return h(
+    'aside',
+    { key: detailsKey(route), tabindex: -1, 'aria-label': `${kind} ${title}` },
+    h(
+      'header',
+      {},
+      h('div', {}, quiet(kind), h('h2', {}, title)),
+      h('a', { class: 'button', href }, 'Close'),
+    ),
+    content ?? h('p', {}, quiet(`The cluster has no such ${kind.toLowerCase()} now.`)),
+  );
+}
+
+function containerDetails(screen: Screen, container: Container): Content {
+  const { route, cluster } = screen;
+  const { node, id, image, health, exitCode, networks, ports } = container;
+  const key = containerKey(container);
+  const service = cluster.serviceOf.get(key);
+  const isOwn = ({ client, server }: Connection): boolean => endKey(client) === key || endKey(server) === key;
+  const connections = cluster.flows.flatMap((flow) => flow.connections.filter(isOwn));
+  const peers = new Set(connections.flatMap(({ client, server }) => [client.node?.id, server.node?.id]));
+  const sources = networks
+    .filter(({ kind }) => kind !== 'local')
+    .flatMap(({ name, addresses }) => addresses.map((address) => ({ network: name, address })));
+  const lines = (texts: readonly string[]): Content =>
+    texts.length > 0 && texts.map((text) => h('div', {}, text));
+  return [
+    facts({
+      State: [condition(containerCondition(container)), ' ', quiet(lastSeenText(cluster, [container]))],
+      'Health check': health,
+      'Exit code': exitCode,
+      Host: hostLink(route, node.name),
+      Service: service !== undefined && container.project !== null && serviceLink(route, service),
+      Image: image,
+      ID: id,
+      Published: lines(ports.map(({ hostPort, port, protocol }) => `${hostPort} → ${port}/${protocol}`)),
+    }),
+    networks.map(({ name, kind, addresses, names }) =>
+      section(
+        `Network ${name}${kind === 'local' ? ` (only on ${node.name})` : ''}`,
+        facts({ Addresses: lines(addresses) || quiet('none'), 'DNS names': lines(names) }),
+      ),
+    ),
+    sources.length > 0 && whyForm(screen, 'it', node.id, sources),
+    connections.length > 0 && section('Connections', connectionTable(route, connections)),
+    paths(screen, (peer) => peers.size === 0 || peers.has(peer.id)),
+  ];
+}
+
+function serviceDetails(
+  { route, cluster }: Screen,
+  { key, app, containers, condition: state }: Service,
+): Content {
+  const flowTable = (title: string, own: 'client' | 'server', other: 'client' | 'server'): Content => {
+    const flows = cluster.flows.filter((flow) => flow[own].key === key);
+    const link = (flow: Flow): Content =>
+      h('a', { href: detailsUrl(route, 'flow', flow.key) }, fullName(flow[other]));
+    return (
+      flows.length > 0 &&
+      section(
+        title,
+        table(flows, (flow) => flow.key, [
+          { title: other === 'client' ? 'Client' : 'Server', cell: link },
+          { title: 'Port', cell: ({ port }) => port },
+          { title: 'State', cell: (flow) => condition(flowCondition(flow)) },
+        ]),
+      )
+    );
+  };
+  return [
+    facts({
+      Health: [condition(state), ' ', quiet(lastSeenText(cluster, containers))],
+      Application: app.name,
+      Networks: networksOf(containers).join(', '),
+      Image: distinct(containers.flatMap(({ image }) => image ?? [])).join(', '),
+    }),
+    section(
+      'Containers',
+      table(containers, containerKey, [
+        { title: 'Name', cell: (each) => containerLink(route, each) },
+        { title: 'Host', cell: ({ node }) => hostLink(route, node.name) },
+        { title: 'Address', cell: ({ networks }) => networks[0]?.addresses[0] ?? null },
+      ]),
+    ),
+    flowTable('Talks to', 'client', 'server'),
+    flowTable('Used by', 'server', 'client'),
+  ];
+}
+
+function flowDetails(screen: Screen, flow: Flow): Content {
+  const { route } = screen;
+  const { client, server, connections } = flow;
+  const party = ({ name, service }: Party): Content =>
+    service === null ? name : serviceLink(route, service);
+  const total = connections.reduce((sum, each) => sum + each.count, 0);
+  const ageSeconds = connections.reduce((least, each) => Math.min(least, each.ageSeconds ?? 0), Infinity);
+  const onclick = (): void => screen.diagnose('why', whyQuery(flow));
+  return [
+    facts({
+      State: condition(flowCondition(flow)),
+      Client: party(client),
+      Server: party(server),
+      'Published as': distinct(connections.flatMap(({ publishedPort }) => publishedPort ?? [])).join(', '),
+      [flow.outcome === 'dropped' ? 'Packets' : isFailing(flow) ? 'Attempts' : 'Connections']: total,
+      'Last attempt': isFailing(flow) && `${Math.round(ageSeconds)} s ago`,
+    }),
+    section(
+      'Diagnosis',
+      whyResult(screen),
+      h('button', { type: 'button', class: 'button', onclick }, 'Run why'),
+    ),
+    section('Between containers', connectionTable(route, connections)),
+  ];
+}
+
+function connectionTable(route: Route, connections: readonly Connection[]): Content {
+  const end = (each: ConnectionEnd): Content => {
+    const key = endKey(each);
+    const name =
+      key === '' ? endText(each) : h('a', { href: detailsUrl(route, 'container', key) }, endText(each));
+    return [name, h('div', {}, quiet(each.node?.name ?? null))];
+  };
+  const keyOf = (each: Connection): string =>
+    `${each.client.address} ${each.server.address} ${portText(each)} ${each.outcome}`;
+  const sorted = connections.toSorted(
+    (a, b) => Number(isFailing(b)) - Number(isFailing(a)) || (keyOf(a) < keyOf(b) ? -1 : 1),
+  );
+  const port = (each: Connection): Content => [
+    portText(each),
+    each.outcome !== 'established' &&
+      h('div', { class: isFailing(each) ? 'bad' : 'quiet' }, each.outcome.replace('-', '\u00a0')),
+  ];
+  return table(sorted, keyOf, [
+    { title: 'Client', cell: ({ client }) => end(client) },
+    { title: 'Server', cell: ({ server }) => end(server) },
+    { title: 'Port', cell: port },
+    { title: 'Count', cell: (each) => each.count },
+  ]);
+}

@@ -1,0 +1,33 @@
+/** What the views are drawn from. A view is a function from this to a description of elements. */
+import type { HostAnswer, RouteEntry } from '../../../api/answers.ts';
+import type { Problem } from '../../../api/status.ts';
+import type { NetworkView } from '../../network-view.ts';
+import type { Cluster } from '../model/cluster.ts';
+import type { Layout, Link } from '../model/layout.ts';
+import type { Route } from '../model/route.ts';
+import type { Query, Result } from '../server-client.ts';
+
+/** The response to the query `host`. Only the host that serves the web UI has `routes`. */
+export type HostDetails = HostAnswer & {
+  readonly routes: readonly RouteEntry[] | null;
+  /** The host's problems without those that another one causes. */
+  readonly problems: readonly Problem[];
+};
+
+/** The diagnoses that a user can start. */
+export type Diagnosis = 'why' | 'checks';
+
+export interface Screen {
+  readonly route: Route;
+  readonly network: NetworkView;
+  readonly cluster: Cluster;
+  /** The status of the host whose details, or whose container's details, are open; null until it has arrived. */
+  readonly host: Result<HostDetails> | null;
+  /** The result of the latest diagnosis of each kind since the details were opened. */
+  readonly results: Readonly<Partial<Record<Diagnosis, Result<unknown> | 'running'>>>;
+  /** The width of the view in pixels. */
+  readonly width: number;
+  diagnose(kind: Diagnosis, query: Query): void;
+  /** Lays out the map of an application, as close as possible to how it was last drawn. */
+  layOut(application: string, nodes: readonly string[], links: readonly Link[]): Layout;
+}

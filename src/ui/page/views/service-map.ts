@@ -1,0 +1,162 @@
+/** The map of an application: a box for each service, and a line from each client to the port that it uses. */
+import { type Content, h } from '../element.ts';
+import { type Flow, flowCondition, fullName, isFailing, OUTCOME_WORDS } from '../model/flows.ts';
+import { type Grid, gridOf, NODE_HEIGHT, NODE_WIDTH, portOffset } from '../model/geometry.ts';
+import type { Cell } from '../model/layout.ts';
+import { detailsUrl, type Route } from '../model/route.ts';
+import { type GraphNode, type Port, serviceGraph } from '../model/service-graph.ts';
+import { type Application, hostsOf } from '../model/services.ts';
+import { count, distinct, shorten } from '../model/words.ts';
+import { condition, lastSeenText, quiet } from './parts.ts';
+import type { Screen } from './screen.ts';
+
+/** The padding and border around a map. */
+const CARD_INSET = 44;
+/** A map that is too wide shrinks to this scale, and then scrolls. */
+const ZOOM_MIN = 0.7;
+/** The room in a box beside its name, and the mean width of a letter. */
+const [NODE_PADDING, LETTER_WIDTH] = [26, 7.5];
+const KIND_WORDS = { external: 'other addresses', host: 'host', container: 'unknown container' } as const;
+
+export function serviceMap(screen: Screen, { key, services }: Application): Content {
+  const { nodes, flows, omitted } = serviceGraph(services, screen.cluster.flows);
+  const { cells } = screen.layOut(
+    key,
+    nodes.map((node) => node.key),
+    flows.map(({ client, server }) => ({ from: client.key, to: server.key })),
+  );
+  const placed = nodes.flatMap((node) => {
+    const cell = cells.get(node.key);
+    return cell === undefined ? [] : [{ node, cell }];
+  });
+  const hasLeftPorts = placed.some(({ node, cell }) => cell.column === 0 && node.ports.length > 0);
+  const grid = gridOf([...cells.values()], screen.width - CARD_INSET, hasLeftPorts);
+  const lines = placed.flatMap(({ node: { ports }, cell }) =>
+    ports.flatMap((port, at) =>
+      port.flows.map((flow) => {
+        const from = cells.get(flow.client.key) ?? cell;
+        return { flow, path: grid.line(from, cell, portOffset(at, ports.length)) };
+      }),
+    ),
+  );
+  // Failing flows are drawn last, on top of the others.
+  lines.sort((a, b) => Number(isFailing(a.flow)) - Number(isFailing(b.flow)));
+  const idle = nodes.filter((node) => !cells.has(node.key));
+  const { width, height } = grid;
+  const zoom = Math.min(1, Math.max(ZOOM_MIN, (screen.width - CARD_INSET) / width));
+  return h(
+    'div',
+    { class: 'service-map' },
+    placed.length > 0 &&
+      h(
+        'div',
+        { key: 'graph', class: 'scroll' },
+        h(
+          'div',
+          { class: 'graph', style: { width: `${width}px`, height: `${height}px`, zoom: `${zoom}` } },
+          h(
+            'svg',
+            { width, height, 'aria-hidden': 'true' },
+            lines.map(({ flow, path }) => line(screen.route, flow, path)),
+          ),
+          placed.map(({ node, cell }) => placedNode(screen, node, cell, grid)),
+        ),
+      ),
+    omitted > 0 &&
+      h('p', {}, quiet(`${count(omitted, 'more connection')} not drawn. Search to narrow the map.`)),
+    idle.length > 0 &&
+      h(
+        'div',
+        { key: 'idle', class: 'idle' },
+        h('p', {}, quiet('No connections with other services')),
+        idle.map((node) => box(screen, node, NODE_WIDTH.max)),
+      ),
+  );
+}
+
+function describe({ client, server, port, outcome }: Flow): string {
+  return `${fullName(client)} → ${fullName(server)}:${port}, ${OUTCOME_WORDS[outcome]}`;
+}
+
+/** Keyboards and screen readers reach a flow through its port and the table, so the line is for the pointer only. */
+function line(route: Route, flow: Flow, d: string): Content {
+  const { key, client, server } = flow;
+  const isSelected = route.flow === key || [client.key, server.key].includes(route.service);
+  return h(
+    'a',
+    {
+      key,
+      href: detailsUrl(route, 'flow', key),
+      tabindex: -1,
+      class: `flow ${flowCondition(flow).tone}${isSelected ? ' selected' : ''}`,
+    },
+    h('title', {}, describe(flow)),
+    h('path', { d, class: 'target' }),
+    h('path', { d }),
+  );
+}
+
+function placedNode(screen: Screen, node: GraphNode, cell: Cell, grid: Grid): Content {
+  const { x, y } = grid.corner(cell);
+  const style = { translate: `${x}px ${y}px`, width: `${grid.nodeWidth}px`, height: `${NODE_HEIGHT}px` };
+  const ports = node.ports.map((port) => portLabel(screen.route, node, port));
+  const failures = node.ports.length > 1 ? [] : (node.ports[0]?.flows ?? []).filter(isFailing);
+  const [outcome, other] = distinct(failures.map((flow) => flow.outcome.replace('-', ' ')));
+  return h(
+    'div',
+    { key: node.key, class: 'placed', style },
+    box(screen, node, grid.nodeWidth),
+    h(
+      'div',
+      { class: 'ports' },
+      ports,
+      outcome !== undefined && h('small', {}, other === undefined ? outcome : 'failing'),
+    ),
+  );
+}
+
+/** Leads to the failing flow if there is one, and otherwise to the server with all of its flows. */
+function portLabel(route: Route, { service }: GraphNode, { text, flows }: Port): Content {
+  const failing = flows.find(isFailing);
+  const flow = failing ?? flows[0];
+  const href =
+    failing === undefined && flows.length > 1 && service !== null
+      ? detailsUrl(route, 'service', service.key)
+      : detailsUrl(route, 'flow', flow.key);
+  const title = flows.map(describe).join('\n');
+  return h(
+    'a',
+    { key: text, href, title, class: failing ? 'port bad' : 'port' },
+    h('span', { class: text.length > 6 ? 'text long' : 'text' }, text),
+  );
+}
+
+function box(
+  { route, cluster }: Screen,
+  { key, name, kind, service, isOwn }: GraphNode,
+  width: number,
+): Content {
+  if (service === null) {
+    const href = kind === 'host' && detailsUrl(route, 'host', name);
+    return h('a', { key, href, class: 'node foreign' }, h('b', {}, name), quiet(KIND_WORDS[kind]));
+  }
+  const { containers } = service;
+  const hosts = hostsOf(containers);
+  const isGone = containers.every(({ stale }) => stale);
+  const seen = isGone ? lastSeenText(cluster, containers) : null;
+  return h(
+    'a',
+    {
+      key,
+      href: detailsUrl(route, 'service', key),
+      class: `node ${service.condition.tone}${isOwn ? '' : ' foreign'}${isGone ? ' gone' : ''}`,
+      title: fullName({ name, service }),
+      'aria-current': route.service === key && 'true',
+    },
+    h('b', {}, shorten(name, Math.floor((width - NODE_PADDING) / LETTER_WIDTH))),
+    condition({ ...service.condition, text: seen ?? service.condition.text }),
+    quiet(
+      isOwn ? (hosts.length > 2 ? count(hosts.length, 'host') : hosts.join(', ')) : `in ${service.app.name}`,
+    ),
+  );
+}

@@ -1,0 +1,56 @@
+/** How the web UI groups containers and connections. Needs no browser. */
+import { expect, test } from 'vitest';
+import { toIp } from '../../src/lib/net/ip.ts';
+import { describeCluster } from '../../src/ui/page/model/cluster.ts';
+import { isFailing, whyQuery } from '../../src/ui/page/model/flows.ts';
+import { unexplainedFailures } from '../../src/ui/page/model/impact.ts';
+import { serviceGraph } from '../../src/ui/page/model/service-graph.ts';
+import { applicationsOf, connection, container } from './sample-applications.ts';
+import { sampleNetwork } from './sample-network.ts';
+
+const [web, db] = [container('shop', 'web', 0), container('shop', 'db', 1)];
+
+test('projects of one name are separate applications unless a container joins their networks', () => {
+  const staging = container('shop', 'db', 2, { network: 'staging' });
+  const both = container('shop', 'proxy', 0, { networks: [...db.networks, ...staging.networks] });
+  const names = (...containers: (typeof db)[]) =>
+    describeCluster(applicationsOf(containers)).applications.map(({ name }) => name);
+  expect(names(db, staging, container(null, 'tool', 0))).toEqual([
+    'shop (production)',
+    'shop (staging)',
+    'Containers on production',
+  ]);
+  expect(names(db, staging, both)).toEqual(['shop']);
+});
+
+test('UDP without a reply is no failure', () => {
+  const attempt = connection(web, db, 8125, 'no-reply');
+  expect([attempt, { ...attempt, protocol: 'udp' as const }].map(isFailing)).toEqual([true, false]);
+});
+
+test('a dead host explains attempts without a reply, but not a drop between networks', () => {
+  const { flows } = describeCluster(
+    applicationsOf([web, db], [connection(web, db, 1, 'no-reply'), connection(web, db, 2, 'dropped')]),
+  );
+  const { faults } = sampleNetwork({ hosts: 3, isTroubled: true });
+  expect(unexplainedFailures(flows, faults).map(({ port }) => port)).toEqual(['2']);
+});
+
+test("why for an external client runs on the server's host, with an IPv6 address in brackets", () => {
+  const attempt = connection(null, db, 443, 'no-reply');
+  const { flows } = describeCluster(
+    applicationsOf([db], [{ ...attempt, server: { ...attempt.server, address: toIp('fd05::2') } }]),
+  );
+  expect(flows.map(whyQuery)).toEqual([{ q: '[fd05::2]:443', host: db.node.id, from: '' }]);
+});
+
+test('a map of too many services is cut, but keeps the failing connection', () => {
+  const clients = Array.from({ length: 200 }, (_, at) => container('shop', `job-${at}`, 0));
+  const connections = clients.map((each, at) =>
+    connection(each, db, 5432, at === 199 ? 'refused' : 'established'),
+  );
+  const { services, flows } = describeCluster(applicationsOf([db, ...clients], connections));
+  const graph = serviceGraph(services, flows);
+  expect([graph.nodes.length, graph.flows.length + graph.omitted]).toEqual([30, 200]);
+  expect(graph.flows.filter(isFailing)).toHaveLength(1);
+});
