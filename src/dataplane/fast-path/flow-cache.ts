@@ -1,5 +1,6 @@
 /** The fast path's eBPF maps and programs in the kernel, and the agent's access to them. */
-import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import { type Cidr, cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Family, ipToBytes } from '../../lib/net/ip.ts';
 import { BpfMap, BpfProgram, type MapDefinition, type Side } from '../../linux/syscalls/ebpf.ts';
 import { BpfRing } from '../../linux/syscalls/ebpf-ring.ts';
 import { entryProgram, PROGRAM_SLOTS, slotOf } from './entry-program.ts';
@@ -15,6 +16,7 @@ import {
   type Maps,
   NEW_CONNECTION_COUNTERS,
   PEER_COUNTERS,
+  RANGE,
   REQUEST,
   SETTINGS,
   WORKSPACE,
@@ -51,6 +53,7 @@ export class FlowCache implements Disposable {
   readonly #peerPackets: BpfMap;
   readonly #programs: BpfMap;
   readonly #maps: Maps;
+  readonly #settingsValue = Buffer.alloc(SETTINGS.bytes);
   #generation = 0;
 
   constructor() {
@@ -89,12 +92,14 @@ export class FlowCache implements Disposable {
     }
   }
 
-  /** The number of packets that have taken the fast path. */
-  get fastPackets(): number {
-    return Number(sumOverCpus(this.#workspace, 0, WORKSPACE.bytes, WORKSPACE.fastPackets));
+  /** The number of packets between containers of this and other hosts that have taken each path. */
+  packets(): { readonly fastPackets: number; readonly ordinaryPackets: number } {
+    const count = (offset: number): number =>
+      Number(sumOverCpus(this.#workspace, 0, WORKSPACE.bytes, offset));
+    return { fastPackets: count(WORKSPACE.fastPackets), ordinaryPackets: count(WORKSPACE.ordinaryPackets) };
   }
 
-  /** The number of those that were sent by connections admitted with this counter. */
+  /** The number of packets that the fast path has sent for connections admitted with this counter. */
   peerPackets(counter: number): bigint {
     return sumOverCpus(this.#peerPackets, counter, 8, 0);
   }
@@ -110,9 +115,18 @@ export class FlowCache implements Disposable {
   /** Sends the next packet of each direction of each connection through the ordinary path. */
   invalidate(): void {
     this.#generation = (this.#generation + 1) >>> 0;
-    const settings = Buffer.alloc(SETTINGS.bytes);
-    settings.writeUInt32LE(this.#generation, SETTINGS.generation);
-    this.#settings.update(u32(0), settings);
+    this.#settingsValue.writeUInt32LE(this.#generation, SETTINGS.generation);
+    this.#settings.update(u32(0), this.#settingsValue);
+  }
+
+  /** Sets the ranges within which the programs look at packets. */
+  setRanges(family: Family, [first, second = first]: readonly [Cidr, Cidr?]): void {
+    [first, second].forEach((range, index) => {
+      const at = SETTINGS.ranges[family] + index * RANGE.bytes;
+      this.#settingsValue.set(ipToBytes(cidrBase(range)).subarray(0, 8), at + RANGE.base);
+      this.#settingsValue.set(ipToBytes(netmask(family, cidrLength(range))).subarray(0, 8), at + RANGE.mask);
+    });
+    this.#settings.update(u32(0), this.#settingsValue);
   }
 
   /** Lets packets that arrive on an interface be learned. Routing sees them arrive on `routedAs`. */

@@ -52,6 +52,8 @@ import {
   KEY,
   NEW_CONNECTION_COUNTERS,
   PACKETS_BEFORE_RECORD,
+  RANGE,
+  RANGES,
   SETTINGS,
   SIZE,
 } from './layout.ts';
@@ -69,8 +71,10 @@ const received = (offset = 0): Address => workspace('received', offset);
 export function forwardProgram(variant: Variant): Code {
   const { maps, family } = variant;
   return [
-    [set('r6', 'r1'), openWorkspace(maps), store(workspace('noteFrom'), 'u32', 0)],
+    [set('r6', 'r1'), openWorkspace(maps), store(workspace('passedBy'), 'u8', 0)],
     readHeaders(received(), family),
+    requireContainerAddresses(variant),
+    [store(workspace('passedBy'), 'u8', variantId(variant)), store(workspace('hasNote'), 'u8', 0)],
     requirePlainIp(variant),
     buildKey(variant),
     checkTransport(variant),
@@ -87,13 +91,29 @@ export function forwardProgram(variant: Variant): Code {
     label('no record'),
     skipYoungConnection(variant),
     label('leave note'),
-    [store(workspace('noteFrom'), 'u32', variantId(variant)), jump('pass')],
+    [store(workspace('hasNote'), 'u8', 1), jump('pass')],
 
     // Conntrack must see what follows, and the ports may belong to a new connection now.
     label('opens or closes'),
     [findPacketCounter(variant), store(['r0', 0], 'u32', 0)],
     forgetConnection(maps),
     pass,
+  ];
+}
+
+/** Passes all other traffic early: the host's own, a tunnel's outer packets, and that with external networks. */
+function requireContainerAddresses({ maps, family }: Variant): Code {
+  const size = family === 4 ? 'u32' : 'u64';
+  const inRange = (at: number): Code => [
+    [load('r0', size, ['r3', at + RANGE.base]), set('r1', 'r4'), compute('r1', '^=', 'r0')],
+    [compute('r0', '^=', 'r5'), compute('r0', '|=', 'r1'), load('r1', size, ['r3', at + RANGE.mask])],
+    [compute('r0', '&=', 'r1'), jumpIf('r0', '==', 0, 'between containers')],
+  ];
+  return [
+    setToMapValue('r3', maps.settings),
+    [load('r4', size, received(FRAME[family].source)), load('r5', size, received(FRAME[family].destination))],
+    Array.from({ length: RANGES }, (_, index) => inRange(SETTINGS.ranges[family] + index * RANGE.bytes)),
+    [jump('pass'), label('between containers')],
   ];
 }
 
@@ -210,7 +230,7 @@ function count({ maps, direction }: Variant): Code {
     [add(['r0', 0], 'u64', 1), label('counted')],
   ];
   return [
-    add(workspace('fastPackets'), 'u64', 1),
+    [store(workspace('passedBy'), 'u8', 0), add(workspace('fastPackets'), 'u64', 1)],
     [load('r2', 'u32', packet('length')), add(connection('fastBytes'), 'u64', 'r2')],
     direction === 'outbound' ? forPeer : [],
   ];

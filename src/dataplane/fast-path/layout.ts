@@ -72,8 +72,18 @@ export const CONNECTION = {
 export const REQUEST = { requestedAt: 0, key: 8, bytes: 8 + KEY.bytes } as const;
 export const ADMISSION = { requestedAt: 0, peer: 8, bytes: 16 } as const;
 
+/** An address prefix, cut to its first eight bytes. */
+export const RANGE = { base: 0, mask: 8, bytes: 16 } as const;
+/** The container ranges of each family: the default network and the named ones. */
+export const RANGES = 2;
+
 /** `zero` is the key of every array that has one entry. */
-export const SETTINGS = { zero: 0, generation: 4, bytes: 8 } as const;
+export const SETTINGS = {
+  zero: 0,
+  generation: 4,
+  ranges: { 4: 8, 6: 8 + RANGES * RANGE.bytes },
+  bytes: 8 + 2 * RANGES * RANGE.bytes,
+} as const;
 
 /**
  * The programs' variables, one copy for each processor. They are not on the stack, because the ingress program leaves a
@@ -81,22 +91,25 @@ export const SETTINGS = { zero: 0, generation: 4, bytes: 8 } as const;
  */
 export const WORKSPACE = {
   fastPackets: 0,
-  /** Identifies the program that has left a note about the last packet; 0 if there is no note. */
-  noteFrom: 8,
+  ordinaryPackets: 8,
+  /** Identifies the program that has left the last packet to the ordinary path; 0 if it was not between containers. */
+  passedBy: 16,
+  /** Whether that program has left a note to learn from: the key, the arrival, the size and the received headers. */
+  hasNote: 17,
   /** The key for a lookup in an array. */
-  index: 12,
-  request: 16,
-  key: 16 + REQUEST.key,
-  arrival: 64,
-  size: 88,
+  index: 20,
+  request: 24,
+  key: 24 + REQUEST.key,
+  arrival: 72,
+  size: 96,
   /** The TCP header's length and flags. */
-  tcp: 96,
+  tcp: 104,
   /** The headers at ingress and at egress, up to 62 bytes each, placed so that the IP header is aligned. */
-  received: 98,
-  sent: 162,
+  received: 106,
+  sent: 170,
   /** Never written. */
-  emptyConnection: 224,
-  bytes: 224 + CONNECTION.bytes,
+  emptyConnection: 232,
+  bytes: 232 + CONNECTION.bytes,
 } as const;
 
 /** The file descriptors of the maps. */

@@ -61,7 +61,9 @@ const BPF_NOEXIST = 1;
 export function learnProgram(variant: Variant): Code {
   const { maps, direction } = variant;
   return [
-    [set('r6', 'r1'), takeMark(), openWorkspace(maps)],
+    [set('r6', 'r1'), when(packet('ingressIndex'), 'u32', '==', 0, 'pass')],
+    [takeMark(), openWorkspace(maps)],
+    countOrdinaryPacket(variant),
     requireNotedPacket(variant),
     jumpIf('r9', '==', 0, 'not cacheable'),
     findOrCreateRecord(variant),
@@ -95,13 +97,20 @@ function takeMark(): Code {
   ];
 }
 
+/** Passes unless the ingress program of the same direction has just left a packet to the ordinary path. */
+function countOrdinaryPacket(variant: Variant): Code {
+  return [
+    [load('r0', 'u8', workspace('passedBy')), store(workspace('passedBy'), 'u8', 0)],
+    [jumpIf('r0', '!=', variantId(variant), 'pass'), add(workspace('ordinaryPackets'), 'u64', 1)],
+  ];
+}
+
 /** Passes every packet but the noted one, and that too if NAT or another rule has rewritten its headers. */
 function requireNotedPacket(variant: Variant): Code {
   const { maps, family } = variant;
   const [sent, received] = [workspace('sent', IP_HEADER_AT), workspace('received', IP_HEADER_AT)];
   return [
-    when(workspace('noteFrom'), 'u32', '!=', variantId(variant), 'pass'),
-    store(workspace('noteFrom'), 'u32', 0),
+    when(workspace('hasNote'), 'u8', '==', 0, 'pass'),
     readHeaders(workspace('sent'), family),
     whenDifferent(sent, received, headerBytes(family) - IP_HEADER_AT, 'pass'),
     // The note may be about a forgery that the firewall dropped, and this the original from an interface without programs.

@@ -2,19 +2,21 @@
  * The fast path while it is on: a cache of connections in eBPF, which takes their packets from a container's veth straight to
  * the uplink, and back. docs/internals/fast-path.md explains the design. Only hosts that use it load this folder.
  */
+import type { FastPathStatus } from '../../api/fast-path.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { BpfError } from '../../linux/syscalls/ebpf.ts';
-import { type FirewallConfig, localNetworks } from '../firewall/rules/config.ts';
+import { type FirewallConfig, familyOf, localNetworks } from '../firewall/rules/config.ts';
+import { containerRanges } from '../firewall/rules/fast-path-tables.ts';
 import { Admission } from './admission.ts';
 import { Attachments } from './attachments.ts';
 import { FlowCache } from './flow-cache.ts';
 import { PeerCounters } from './peer-counters.ts';
 
 export class RunningFastPath {
-  readonly cache: FlowCache;
-  readonly attachments: Attachments;
+  readonly #cache: FlowCache;
+  readonly #attachments: Attachments;
   readonly #peers = new PeerCounters();
   readonly #admission: Admission;
   readonly #cleanup: Cleanup;
@@ -24,8 +26,8 @@ export class RunningFastPath {
     const cache = new FlowCache();
     cleanup.add({ close: () => cache[Symbol.dispose]() });
     this.#admission = cleanup.add(new Admission(cache, this.#peers, reasonOf));
-    this.attachments = cleanup.add(new Attachments(cache, reasonOf));
-    this.cache = cache;
+    this.#attachments = cleanup.add(new Attachments(cache, reasonOf));
+    this.#cache = cache;
   }
 
   /** Loads the programs. Resolves to the reason if the kernel refuses. */
@@ -41,20 +43,31 @@ export class RunningFastPath {
 
   /** Why no connection can take the fast path at present; null if nothing is wrong. */
   get failure(): string | null {
-    const error = this.attachments.error ?? this.#admission.error;
+    const error = this.#attachments.error ?? this.#admission.error;
     return error === null ? null : reasonOf(error);
+  }
+
+  status(): FastPathStatus {
+    const { attached, skipped } = this.#attachments;
+    return { ...this.#cache.packets(), interfaces: attached, skipped };
+  }
+
+  /** Makes every connection pass the firewall again. */
+  invalidate(): void {
+    this.#cache.invalidate();
   }
 
   configure(config: FirewallConfig): void {
     this.#peers.configure(config);
+    for (const family of config.families) this.#cache.setRanges(familyOf(family), containerRanges(family));
     const bridges = [...config.families, ...localNetworks(config)].flatMap(({ bridge }) => bridge ?? []);
-    this.attachments.want({ uplinks: [...new Set(config.peers.map(({ iface }) => iface))], bridges });
+    this.#attachments.want({ uplinks: [...new Set(config.peers.map(({ iface }) => iface))], bridges });
   }
 
   /** The number of packets that the fast path has sent to each peer, by the peer's subnet. */
   carried(): ReadonlyMap<Cidr, bigint> {
     return new Map(
-      [...this.#peers.inUse].map(([subnet, counter]) => [subnet, this.cache.peerPackets(counter)]),
+      [...this.#peers.inUse].map(([subnet, counter]) => [subnet, this.#cache.peerPackets(counter)]),
     );
   }
 

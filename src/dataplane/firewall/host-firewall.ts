@@ -120,7 +120,7 @@ export class HostFirewall implements Firewall {
     this.#observedFile = join(dirname(options.foundFile), OBSERVED_FILE);
     this.#sysctls = options.sysctls ?? procSysctls;
     this.#watch = watch;
-    this.#fastPath = watch === null ? null : new FastPath(tables, watch, options.counters);
+    this.#fastPath = watch === null ? null : new FastPath(tables, watch);
     this.#counters = options.counters;
     this.#interfaces = options.interfaces;
     this.#adoptsFlannel = options.adoptsFlannel === true;

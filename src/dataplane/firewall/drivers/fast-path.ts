@@ -10,7 +10,6 @@ import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
-import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
 import type { RunningFastPath } from '../../fast-path/running-fast-path.ts';
 import { type FirewallConfig, familyOf } from '../rules/config.ts';
 import { FAST_PATH_TABLE, fastPathTable } from '../rules/fast-path-tables.ts';
@@ -23,21 +22,16 @@ type Watch = Pick<RulesetWatch, 'lacksTable' | 'onChange'>;
 export class FastPath {
   readonly #claims: ReadonlyMap<Family, TableClaim>;
   readonly #watch: Watch;
-  readonly #counters: NftablesCounters | null;
   #running: RunningFastPath | null = null;
   #unsubscribe: (() => void) | null = null;
-  #tables: ReadonlyMap<Family, Table> = new Map();
   /** Why the fast path is wanted but off. */
   #refusal: { readonly problem: Problem; readonly retryAtMs: number } | null = null;
-  /** The packets on the ordinary path, and the tables' counters at the last reading, which restart with each write. */
-  #ordinary = { total: 0, reading: 0 };
 
-  constructor(tables: NftTables, watch: Watch, counters: NftablesCounters | null) {
+  constructor(tables: NftTables, watch: Watch) {
     this.#claims = new Map(
       FAMILIES.map((f) => [f, tables.claim(FAST_PATH_TABLE[f], [FAMILY_WORDS[f].ip, 'netdev'])]),
     );
     this.#watch = watch;
-    this.#counters = counters;
   }
 
   get problems(): readonly Problem[] {
@@ -48,14 +42,7 @@ export class FastPath {
 
   /** Null while the fast path is off. */
   status(): FastPathStatus | null {
-    if (this.#running === null) return null;
-    const { cache, attachments } = this.#running;
-    return {
-      fastPackets: cache.fastPackets,
-      ordinaryPackets: this.#countOrdinary(),
-      interfaces: attachments.attached,
-      skipped: attachments.skipped,
-    };
+    return this.#running?.status() ?? null;
   }
 
   /** The number of packets that the fast path has sent to each peer. */
@@ -73,7 +60,7 @@ export class FastPath {
     if (typeof running === 'string') return this.#refuse(unavailable(running), RETRY_MS);
     try {
       const wrote = await this.#write(
-        new Map(config.families.map((one) => [familyOf(one), fastPathTable(config, one)])),
+        new Map(config.families.map((one) => [familyOf(one), fastPathTable(one)])),
       );
       running.configure(config);
       this.#refusal = null;
@@ -99,14 +86,13 @@ export class FastPath {
   }
 
   async #start(): Promise<RunningFastPath | string> {
-    // The counts of a killed agent go with its tables.
+    // Removes what a killed agent has left.
     await this.remove();
     const { RunningFastPath } = await import('../../fast-path/running-fast-path.ts');
     const running = await RunningFastPath.start();
     if (typeof running === 'string') return running;
-    this.#ordinary = { total: 0, reading: 0 };
     this.#running = running;
-    this.#unsubscribe = this.#watch.onChange(() => running.cache.invalidate());
+    this.#unsubscribe = this.#watch.onChange(() => running.invalidate());
     return running;
   }
 
@@ -117,26 +103,12 @@ export class FastPath {
   }
 
   async #write(tables: ReadonlyMap<Family, Table>): Promise<boolean> {
-    this.#countOrdinary();
-    this.#tables = tables;
     let wrote = false;
     for (const [family, claim] of this.#claims) {
       const table = tables.get(family);
       wrote = (await setOrThrow(claim, table === undefined ? [] : [table])) || wrote;
     }
-    if (wrote) this.#countOrdinary();
     return wrote;
-  }
-
-  #countOrdinary(): number {
-    let reading = 0;
-    for (const [family, { sets }] of this.#tables)
-      for (const { name } of sets)
-        for (const packets of this.#counters?.read(family, FAST_PATH_TABLE[family], name)?.values() ?? [])
-          reading += Number(packets);
-    const { total, reading: before } = this.#ordinary;
-    this.#ordinary = { total: total + (reading < before ? reading : reading - before), reading };
-    return this.#ordinary.total;
   }
 }
 
