@@ -26,7 +26,9 @@ import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../lib/net/ip.ts';
 import { Worker } from '../lib/worker.ts';
 import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../linux/desired-state.ts';
+import type { NftTables } from '../linux/firewall/nft-tables.ts';
 import { type Kernel, KernelError } from '../linux/kernel.ts';
+import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
 import type { Firewall } from './firewall/firewall.ts';
 import { PeerMacs } from './firewall/peer-macs.ts';
 import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
@@ -38,6 +40,7 @@ import { Reconciler } from './kernel/reconciler.ts';
 import { type ListedRoute, routeList } from './kernel/route-list.ts';
 import { containerMtu } from './mtu.ts';
 import { HostNetworks } from './networks/host-networks.ts';
+import { nextHop } from './paths/next-hop.ts';
 import { PeerPaths } from './paths/peer-paths.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
 import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
@@ -49,6 +52,8 @@ export interface DataPlaneOptions {
   readonly keys: { privateKey(announced: WireguardData): string | null };
   readonly kernel: Kernel;
   readonly firewall: Firewall;
+  /** The owner of the firewall's nftables tables. */
+  readonly tables?: Pick<NftTables, 'claim'>;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
@@ -77,6 +82,7 @@ const CPU_LIMIT = { share: 0.25, burstMs: 1_000 };
 export class DataPlane implements AsyncDisposable {
   readonly reconciler: Reconciler;
   readonly paths: PeerPaths;
+  readonly endpoints: PeerEndpoints;
   /** The state of each named network on this host. */
   readonly networks: Pick<HostNetworks, 'list' | 'onChange'>;
   readonly firewallCounters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
@@ -97,7 +103,8 @@ export class DataPlane implements AsyncDisposable {
   #engine: FirewallEngine | null = null;
   #bridges: ReadonlyMap<Cidr, string> = new Map();
   /** The leases and the interface of the last finished route lookup, with its result; null before the first. */
-  #lookedUp: Pick<HostState, 'leases' | 'own' | 'keyPair' | 'host' | 'onLink'> | null = null;
+  #lookedUp: Pick<HostState, 'leases' | 'own' | 'keyPair' | 'host' | 'onLink' | 'localAddresses'> | null =
+    null;
   /** The state that the reconciler was given last. */
   #desired: DesiredState = NOTHING_DESIRED;
   #flannel: FlannelNetwork = NO_FLANNEL;
@@ -131,6 +138,7 @@ export class DataPlane implements AsyncDisposable {
       }),
       onPass: () => {
         problemLog.update(this.reconciler.problems);
+        this.endpoints.check();
         onChange();
       },
     });
@@ -150,6 +158,13 @@ export class DataPlane implements AsyncDisposable {
       adoptFlannel: agent.adoptFlannel,
       carried: () => firewall.carried(),
       ...(open === undefined ? {} : { open }),
+    });
+    this.endpoints = new PeerEndpoints({
+      kernel,
+      log,
+      tables: options.tables,
+      tunnel: this.paths,
+      onReachChange: () => this.#routeWorker.wake(this.#cpu.waitMs),
     });
     const onError = (error: unknown): void => this.#report(error);
     this.#routeWorker = new Worker({ run: () => this.#findPaths(), onError });
@@ -277,6 +292,7 @@ export class DataPlane implements AsyncDisposable {
     for (const stop of this.#unsubscribes) stop();
     await this.#routeWorker.close();
     await this.#firewallWorker.close();
+    await this.endpoints[Symbol.asyncDispose]();
     await this.paths[Symbol.asyncDispose]();
     await this.reconciler.close();
     await this.#options.firewall.removeFastPath().catch((error: unknown) => this.#report(error));
@@ -327,9 +343,18 @@ export class DataPlane implements AsyncDisposable {
     if (state === null) this.#lookedUp = null;
     else {
       const { leases, own, keyPair, host } = state;
-      await this.paths.update(leases, withKnownAddresses(host, own));
+      await this.endpoints.update(leases, keyPair);
+      const { reach } = this.endpoints;
+      await this.paths.update(leases, withKnownAddresses(host, own), reach);
       await this.#networks.inherit(leases);
-      this.#lookedUp = { leases, own, keyPair, host, onLink: this.paths.onLink };
+      this.#lookedUp = {
+        leases,
+        own,
+        keyPair,
+        host,
+        onLink: this.paths.onLink,
+        localAddresses: reach.localAddresses,
+      };
       this.#updateRoutes();
     }
     this.#firewallWorker.wake();
@@ -355,6 +380,7 @@ export class DataPlane implements AsyncDisposable {
   #checkUnresponsivePeers(): void {
     if (this.#macs.setUnresponsive(this.paths.directDead, this.paths.allDead)) this.#firewallWorker.wake();
     if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
+    this.endpoints.check();
   }
 
   /** Updates the routes at once when a selected path changes. The firewall is slow, and is updated only if needed. */
@@ -401,7 +427,7 @@ export class DataPlane implements AsyncDisposable {
     if (state === null || state.leases.config.Backend.Type === 'alloc') return;
     const { leases, own, host, onLink } = state;
     const sides = FAMILIES.flatMap((family) => leases.peers.flatMap((peer) => leaseSide(peer, family) ?? []));
-    const peers: readonly Ip[] = sides.map(({ publicIp }) => publicIp);
+    const peers: readonly Ip[] = sides.map((side) => nextHop(side, state.localAddresses));
     await this.#macs.learn(
       host.iface,
       peers,

@@ -48,6 +48,7 @@ import type { HostInterface } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
 import { holdersOf, peerSlices } from './networks/peer-slices.ts';
 import type { PlacedNetwork } from './networks/placement.ts';
+import { type LocalAddresses, nextHop } from './paths/next-hop.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
 import { firewallRelay } from './tunnels/relay-address.ts';
 import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
@@ -63,9 +64,11 @@ export interface HostState {
   readonly keyPair: TunnelInput['keyPair'];
   /** The selected paths by subnet of the peer. */
   readonly paths: ReadonlyMap<Cidr, SelectedPath>;
-  /** The public addresses of the peers on our L2, whether or not the configuration has direct paths. */
+  /** Left out if every direct path leads to a public address. */
+  readonly localAddresses?: LocalAddresses;
+  /** The next hops of the peers on our L2, whether or not the configuration has direct paths. */
   readonly onLink: ReadonlySet<Ip>;
-  /** The MACs of peers on the same L2, by public address; null if a peer's packets are accepted from any MAC. */
+  /** The MACs of peers on the same L2, by next hop; null if a peer's packets are accepted from any MAC. */
   readonly macs: ReadonlyMap<Ip, Mac | null>;
   /** The interfaces that the containers of this host are behind, by subnet. */
   readonly bridges: ReadonlyMap<Cidr, string>;
@@ -116,6 +119,7 @@ export function render(state: HostState): Rendered {
         paths,
         state.keyPair,
         routed.map(({ range }) => range),
+        state.localAddresses,
       );
     },
     get firewall() {
@@ -151,6 +155,7 @@ export function renderKernel(
   paths: ReadonlyMap<Cidr, SelectedPath>,
   keyPair: TunnelInput['keyPair'] = null,
   ranges: readonly Cidr[] = [],
+  localAddresses?: LocalAddresses,
 ): DesiredState {
   // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
@@ -167,13 +172,18 @@ export function renderKernel(
     tunnel?.kernelState({ own, host, keyPair, peers, reachable, slices }) ?? NO_TUNNEL;
 
   /** The next hop on each kind of path; undefined where the configuration has no such path. */
-  function hopsTo({ subnet, publicIp }: LeaseSide): Record<PathKind, Hop | undefined> {
+  function hopsTo(side: LeaseSide): Record<PathKind, Hop | undefined> {
     // `paths` may date from a configuration that allowed clear text, so the present one is asked again.
-    const direct = { via: publicIp, iface: host.iface, onlink: false, deviceMtu: host.mtu };
+    const direct = {
+      via: nextHop(side, localAddresses),
+      iface: host.iface,
+      onlink: false,
+      deviceMtu: host.mtu,
+    };
     return {
       direct: tunnel?.isMandatory ? undefined : direct,
-      vxlan: hops.get(subnet),
-      wireguard: hops.get(subnet),
+      vxlan: hops.get(side.subnet),
+      wireguard: hops.get(side.subnet),
     };
   }
 
@@ -320,6 +330,8 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   const natAddresses = [
     ...new Set(behindNat.flatMap((peer) => leaseSide(peer, family)?.publicIp ?? [])),
   ].sort(compareIp);
+  // On a direct path, a peer's own programs send from its local address.
+  const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
   const relay = firewallRelay(leases, own, family);
   return {
@@ -328,8 +340,8 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     ...(left.length > 0 && { draining: left }),
     ...(bridge !== undefined && { bridge }),
     base: cidrBase(subnet),
-    memberIps: memberIps.filter((ip) => !isPlaceholder(ip)),
     ...(natAddresses.length > 0 && !tunnel?.isEncrypted && { natAddresses }),
+    memberIps: [...new Set([...memberIps, ...neighbours])].filter((ip) => !isPlaceholder(ip)),
     ...(allowedSources.length > 0 && { allowedSources }),
     tunnel: tunnel?.firewall(family) ?? null,
     ...(tunnel?.isEncrypted && {
@@ -354,8 +366,8 @@ function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | 
       internal: network.internal,
     })),
     holders: holders.flatMap(({ side, slot }) => {
-      const { subnet, publicIp } = side;
-      const mac = named.macs.get(publicIp);
+      const { subnet } = side;
+      const mac = named.macs.get(nextHop(side, state.localAddresses));
       const direct = directLinks(state, tunnel, side).flatMap((iface) => {
         if (named.linksWithoutMac.has(iface)) return { slot, subnet, iface, mac: null };
         return mac === undefined ? [] : { slot, subnet, iface, mac };
@@ -372,11 +384,13 @@ function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | 
 
 /** The interfaces on which a peer's packets may arrive without a tunnel. */
 function directLinks(
-  { host, onLink }: HostState,
+  { host, onLink, localAddresses }: HostState,
   tunnel: Tunnel | null,
-  { publicIp }: LeaseSide,
+  side: LeaseSide,
 ): readonly string[] {
-  return onLink.has(publicIp) && !tunnel?.isMandatory ? [host.iface, ...(host.siblings ?? [])] : [];
+  return onLink.has(nextHop(side, localAddresses)) && !tunnel?.isMandatory
+    ? [host.iface, ...(host.siblings ?? [])]
+    : [];
 }
 
 /**
@@ -390,11 +404,11 @@ function peerSources(state: HostState, tunnel: Tunnel | null, family: Family): r
   return leases.peers.flatMap((peer) => {
     const side = leaseSide(peer, family);
     if (side === null) return [];
-    const { subnet, publicIp } = side;
+    const { subnet } = side;
     const direct: readonly PeerSource[] = directLinks(state, tunnel, side).map((iface) => ({
       subnet,
       iface,
-      mac: macs.get(publicIp) ?? null,
+      mac: macs.get(nextHop(side, state.localAddresses)) ?? null,
     }));
     return direct.concat(tunnel?.source(side) ?? []);
   });

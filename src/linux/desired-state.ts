@@ -33,9 +33,15 @@ export interface WireguardDevice {
   readonly peers: readonly WireguardPeer[];
 }
 
+export interface UdpEndpoint {
+  readonly ip: Ip;
+  readonly port: number;
+}
+
 export interface WireguardPeer {
   readonly publicKey: string;
-  readonly endpoint: { readonly ip: Ip; readonly port: number };
+  /** The endpoint that a new peer starts with. An existing peer keeps the one that it has in the kernel. */
+  readonly endpoint: UdpEndpoint;
   /** The peer's subnets. The kernel sends their packets to this peer, and drops its packets from any other source. */
   readonly allowedIps: readonly Cidr[];
   readonly presharedKey: string | null;

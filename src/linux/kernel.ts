@@ -16,6 +16,7 @@ import type {
   Neighbour,
   Route,
   Rule,
+  UdpEndpoint,
   WireguardDevice,
   WireguardPeer,
 } from './desired-state.ts';
@@ -57,7 +58,9 @@ export interface ActualWireguard {
 }
 
 export interface ActualWireguardPeer extends Omit<WireguardPeer, 'endpoint' | 'presharedKey'> {
-  readonly endpoint: WireguardPeer['endpoint'] | null;
+  readonly endpoint: UdpEndpoint | null;
+  /** The bytes of all authentic packets from the peer. */
+  readonly receivedBytes: number;
   readonly presharedKeyDigest: string | null;
 }
 
@@ -79,8 +82,18 @@ export interface ActualState {
 /** A change in the settings of the WireGuard device. */
 export type WireguardOp =
   | ({ readonly kind: 'wireguard-set' } & Pick<WireguardDevice, 'keyPair' | 'port'>)
-  /** Adds or updates a peer. `replaceAllowedIps` first clears the peer's allowed IPs, which may drop a packet. */
-  | { readonly kind: 'wireguard-peer-set'; readonly peer: WireguardPeer; readonly replaceAllowedIps: boolean }
+  /**
+   * Adds or updates a peer, but its endpoint only with `setEndpoint`. `replaceAllowedIps` first clears the peer's allowed
+   * IPs, which may drop a packet.
+   */
+  | {
+      readonly kind: 'wireguard-peer-set';
+      readonly peer: WireguardPeer;
+      readonly replaceAllowedIps: boolean;
+      readonly setEndpoint: boolean;
+    }
+  /** Does nothing if there is no such peer. */
+  | { readonly kind: 'wireguard-endpoint-set'; readonly publicKey: string; readonly endpoint: UdpEndpoint }
   | { readonly kind: 'wireguard-peer-delete'; readonly publicKey: string };
 
 /** One change to the kernel. `set` and `replace` operations are atomic: no entry is deleted and then added again. */
@@ -159,6 +172,8 @@ export class KernelError extends Error {
 export interface Kernel {
   /** Reads the whole state, never a part of it. Rejects with a KernelError. */
   read(): Promise<ActualState>;
+  /** Reads only the WireGuard settings; null if there is no such device. Rejects with a KernelError. */
+  readWireguard(): Promise<ActualWireguard | null>;
   /** Applies all operations in order, and continues after one that fails. Resolves to the failures. */
   apply(ops: readonly Op[]): Promise<readonly OpFailure[]>;
   /** The route that a packet to `ip` would take now; null if there is none. Rejects with a KernelError. */

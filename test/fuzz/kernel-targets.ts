@@ -2,6 +2,12 @@
 
 import { readQuestion, reverseAddress, writeAnswer } from '../../src/dataplane/dns/message.ts';
 import { readDatagram as readUdp, writeDatagram } from '../../src/dataplane/dns/packet.ts';
+import {
+  decodeProbe,
+  encodeProbe,
+  PROBE_BYTES,
+  signProbe,
+} from '../../src/dataplane/endpoints/probe-codec.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { localMac } from '../../src/lib/net/mac.ts';
 import { decodeReply, encodeRequest } from '../../src/linux/icmp/echo.ts';
@@ -55,6 +61,11 @@ const QUERIES = ['web', 'web.host-b', '2.2.5.10.in-addr.arpa'].map((name) =>
   }),
 );
 
+const PROBE_KEY = { id: '0123456789abcdef', secret: Buffer.alloc(32, 7) };
+const PROBES = [null, { ip: toIp('203.0.113.1'), port: 51_820 }, { ip: toIp('2001:db8::1'), port: 9 }].map(
+  (endpoint) => encodeProbe({ type: endpoint ? 'reply' : 'probe', id: 2 ** 50, endpoint }, PROBE_KEY),
+);
+
 /** Gives every message to every decoder, because a message's type can be wrong as well. */
 function readDatagram(datagram: Buffer): void {
   for (const message of parseMessages(datagram)) {
@@ -81,6 +92,11 @@ export const KERNEL_TARGETS: readonly Target[] = [
       }
     },
   },
+  throwing('endpoint probe', PROBES, (input) => decodeProbe(input, PROBE_KEY.secret), [], {
+    encode: (message) => (message === null ? Buffer.alloc(0) : encodeProbe(message, PROBE_KEY)),
+    repair: (input) =>
+      input.length === PROBE_BYTES ? signProbe(Buffer.from(input), PROBE_KEY.secret) : input,
+  }),
   throwing('DNS query in a logged packet', QUERIES, answerPacket, []),
   ...([4, 6] as const).map((family) =>
     throwing(

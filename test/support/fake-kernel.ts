@@ -92,6 +92,10 @@ export class FakeKernel implements Kernel {
     return { links, addresses, routes, rules, broadcasts, neighbours, fdb };
   }
 
+  async readWireguard(): Promise<null> {
+    return null;
+  }
+
   async apply(ops: readonly Op[]): Promise<readonly OpFailure[]> {
     const failures: OpFailure[] = [];
     for (const op of ops) {
@@ -247,6 +251,7 @@ export class FakeKernel implements Kernel {
       // This kernel has no WireGuard; test/vm has one that does.
       case 'wireguard-set':
       case 'wireguard-peer-set':
+      case 'wireguard-endpoint-set':
       case 'wireguard-peer-delete':
         return 'ENODEV';
       case 'device-create':

@@ -19,6 +19,7 @@ import {
   type Neighbour,
   type Route,
   type Rule,
+  type UdpEndpoint,
   type VxlanDevice,
   type WireguardDevice,
   type WireguardPeer,
@@ -421,6 +422,9 @@ function deviceOps(change: DeviceChange, nodeId: string): readonly Op[] {
  * The operations that update key, port and peers of the WireGuard device. `actual` is undefined for a device that is
  * about to be made. A peer with the desired settings is left alone, so that its session continues. When a peer changes
  * its key, the new key gets the peer's subnets before the old key is deleted.
+ *
+ * An endpoint is never compared: WireGuard learns it from the peer's packets, and ../endpoints replaces one that does
+ * not work. Only another port for the whole network resets all endpoints.
  */
 export function wireguardDelta(
   { keyPair, port, peers }: WireguardDevice,
@@ -434,19 +438,33 @@ export function wireguardDelta(
     const found = unmatched.get(peer.publicKey);
     unmatched.delete(peer.publicKey);
     const replaceAllowedIps = found?.allowedIps.some((subnet) => !peer.allowedIps.includes(subnet)) ?? false;
-    // A NAT may give a peer another port, which WireGuard learns from the keepalives.
-    const isPortRight =
-      found?.endpoint?.port === port || (peer.keepaliveSeconds > 0 && actual?.port === port);
-    if (found === undefined || replaceAllowedIps || !isPortRight || !hasSettings(found, peer))
-      ops.push({ kind: 'wireguard-peer-set', peer, replaceAllowedIps });
+    const isNewPort = actual?.port !== port;
+    const setEndpoint = found?.endpoint == null || isNewPort;
+    if (found !== undefined && !replaceAllowedIps && !setEndpoint && hasSettings(found, peer)) continue;
+    const endpoint =
+      (found === undefined && !isNewPort ? formerEndpoint(peer, unmatched.values()) : null) ?? peer.endpoint;
+    ops.push({ kind: 'wireguard-peer-set', peer: { ...peer, endpoint }, replaceAllowedIps, setEndpoint });
   }
   for (const publicKey of unmatched.keys()) ops.push({ kind: 'wireguard-peer-delete', publicKey });
   return ops;
 }
 
+/**
+ * The endpoint that the same host has under its former key; null if there is none. One with WireGuard's own port on
+ * another address is not taken, because the subnet may have gone to another host.
+ */
+function formerEndpoint(peer: WireguardPeer, others: Iterable<ActualWireguardPeer>): UdpEndpoint | null {
+  for (const { endpoint, allowedIps } of others)
+    if (
+      endpoint?.port !== peer.endpoint.port &&
+      allowedIps.some((subnet) => peer.allowedIps.includes(subnet))
+    )
+      return endpoint;
+  return null;
+}
+
 function hasSettings(found: ActualWireguardPeer, wanted: WireguardPeer): boolean {
   return (
-    found.endpoint?.ip === wanted.endpoint.ip &&
     found.keepaliveSeconds === wanted.keepaliveSeconds &&
     found.presharedKeyDigest === keyDigest(wanted.presharedKey) &&
     wanted.allowedIps.every((subnet) => found.allowedIps.includes(subnet))

@@ -104,6 +104,8 @@ export function describeOp(op: Op): string {
       return `the key and the port of ${WIREGUARD_DEVICE}`;
     case 'wireguard-peer-set':
       return `the WireGuard peer at ${op.peer.endpoint.ip}`;
+    case 'wireguard-endpoint-set':
+      return `the endpoint of the WireGuard peer ${op.publicKey}`;
     case 'wireguard-peer-delete':
       return `to delete the WireGuard peer ${op.publicKey}`;
     case 'address-add':

@@ -6,12 +6,15 @@
 
 import { type ByKind, type PathKind, TUNNEL_KINDS, type TunnelKind } from '../../api/path-kinds.ts';
 import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { Route } from '../../linux/desired-state.ts';
 import { PROBE_ROUTING, type ProbeRouting } from '../../linux/ownership.ts';
+import { relayOverhead } from '../tunnels/relay-address.ts';
 import type { Endpoint, Tunnel } from '../tunnels/tunnel.ts';
+import { type LocalAddresses, leadsToRouter, nextHop } from './next-hop.ts';
 
 interface PathTraits {
   /** What messages call the path, after "the". */
@@ -82,6 +85,15 @@ export interface SelectedPath {
   readonly isProvisional?: boolean;
 }
 
+/** The peers that are not simply reached at their public addresses. */
+export interface Reach {
+  readonly localAddresses: LocalAddresses;
+  /** The relay that the tunnel to a peer leads through. */
+  readonly relays: ReadonlyMap<NodeId, Lease>;
+}
+
+export const PUBLIC_REACH: Reach = { localAddresses: new Map(), relays: new Map() };
+
 /** What decides the paths to one subnet of a peer. */
 export interface PathInput {
   readonly config: NetworkConfig;
@@ -93,8 +105,12 @@ export interface PathInput {
   readonly side: LeaseSide;
   /** Undefined until the route to the peer has been looked up. */
   readonly lookup: DirectLookup | undefined;
+  readonly reach?: Reach;
 }
 
+/** WireGuard pads packets to a multiple of this many bytes. */
+const WIREGUARD_PADDING = 16;
+const IPV6_MTU_MIN = 1_280;
 const ALLOC = 'the alloc backend sets up no paths';
 
 /** The entries of a peer's list, in the order of `PATH_KINDS`. All tunnels share one entry. */
@@ -114,18 +130,26 @@ function directPath({
   peer,
   side,
   lookup,
+  reach: { localAddresses } = PUBLIC_REACH,
 }: PathInput): PathSetup {
   const kind = 'direct';
   if (backend.Type === 'alloc') return unwanted(kind, ALLOC);
   if (tunnel?.isMandatory) return unwanted(kind, 'the network configuration encrypts every packet');
   if (backend.Type === 'vxlan' && !backend.DirectRouting)
     return unwanted(kind, 'the network configuration sends every packet through the tunnel');
+  if (leadsToRouter(peer, side, localAddresses))
+    return impossible(kind, 'the peer is behind NAT, and has not responded at a local address');
   if (!lookup?.direct)
     return impossible(kind, lookup?.reason ?? 'the route to the peer has not been looked up yet');
-  return { kind, possible: true, via: side.publicIp, mtu: Math.min(linkMtu, peer.attributes.linkMtu) };
+  return {
+    kind,
+    possible: true,
+    via: nextHop(side, localAddresses),
+    mtu: Math.min(linkMtu, peer.attributes.linkMtu),
+  };
 }
 
-function tunnelPath({ config, tunnel, linkMtu, peer, side, lookup }: PathInput): PathSetup {
+function tunnelPath({ config, tunnel, linkMtu, peer, side, lookup, reach }: PathInput): PathSetup {
   // A network without a tunnel lists the default one, so that `status` can say why there is none.
   if (config.Backend.Type === 'alloc') return unwanted('vxlan', ALLOC);
   if (tunnel === null)
@@ -134,12 +158,16 @@ function tunnelPath({ config, tunnel, linkMtu, peer, side, lookup }: PathInput):
   if (lookup?.direct === false && lookup.isUnusable) return impossible(kind, lookup.reason);
   const endpoint = tunnel.endpoint(peer, side);
   if ('missing' in endpoint) return impossible(kind, endpoint.missing);
-  return {
-    kind,
-    possible: true,
-    mtu: tunnel.mtu(side.family, linkMtu, peer.attributes.linkMtu),
-    ...endpoint,
-  };
+  const relay = reach?.relays.get(peer.nodeId);
+  const farMtu = Math.min(peer.attributes.linkMtu, (relay ?? peer).attributes.linkMtu);
+  const mtu = tunnel.mtu(side.family, linkMtu, farMtu);
+  return { kind, possible: true, mtu: relay ? relayedMtu(mtu, relay, side) : mtu, ...endpoint };
+}
+
+/** The longest packet that, padded and encrypted, fits through legs of this MTU. Longer ones pass in fragments. */
+function relayedMtu(legMtu: number, relay: Lease, { family }: LeaseSide): number {
+  const room = legMtu - relayOverhead(relay);
+  return Math.max(room - (room % WIREGUARD_PADDING), family === 6 ? Math.min(legMtu, IPV6_MTU_MIN) : 0);
 }
 
 function impossible(kind: PathKind, reason: string): PathSetup {

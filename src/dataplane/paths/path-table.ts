@@ -57,6 +57,8 @@ export interface ProbedPeer {
   readonly selection: PathSelection;
   /** The most preferred path first. */
   readonly paths: readonly ProbedPath[];
+  /** Whether the peer carried packets recently. */
+  readonly busy: boolean;
 }
 
 /** One path to one peer, with everything that probes have shown of it. */
@@ -194,6 +196,15 @@ export class PathTable {
       this.#plan(peer, nowMs);
     }
     return changed;
+  }
+
+  /** Makes the next probe on a path due at once. */
+  hurry(subnet: Cidr, kind: PathKind, nowMs: number): void {
+    const peer = this.#peers.get(subnet);
+    const path = peer && pathOf(peer, kind);
+    if (peer === undefined || path === undefined) return;
+    path.sentMs = null;
+    this.#plan(peer, nowMs);
   }
 
   /** The probes to send now, which count as sent, and when to call again if no reply arrives before. */

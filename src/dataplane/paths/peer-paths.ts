@@ -16,10 +16,19 @@ import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Kernel } from '../../linux/kernel.ts';
 import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
+import { type TunnelProbes, tunnelState } from '../endpoints/tunnel-health.ts';
 import type { HostInterface } from '../interface/interface-selection.ts';
 import { tunnelOf } from '../tunnels/tunnel-of.ts';
+import { leadsToRouter, nextHop } from './next-hop.ts';
 import { isProvisional, type PathSelection } from './path-selection.ts';
-import { type InheritedPath, kindOfRoute, pathTarget, type SelectedPath } from './path-setup.ts';
+import {
+  type InheritedPath,
+  kindOfRoute,
+  PUBLIC_REACH,
+  pathTarget,
+  type Reach,
+  type SelectedPath,
+} from './path-setup.ts';
 import { type ProbedPath, pathOf } from './path-table.ts';
 import { Activity, ALL_BUSY_SUBNETS_MAX } from './probe-rate.ts';
 import { type OpenProbeSocket, type ProbeCounters, Prober } from './prober.ts';
@@ -108,7 +117,7 @@ export class PeerPaths implements AsyncDisposable {
     return this.#current;
   }
 
-  /** The public addresses of the peers that the kernel reaches without a router. */
+  /** The next hops of the peers that the kernel reaches without a router. */
   get onLink(): ReadonlySet<Ip> {
     const { results } = this.#lookup;
     return new Set([...results].flatMap(([ip, { direct }]) => (direct ? [ip] : [])));
@@ -154,23 +163,59 @@ export class PeerPaths implements AsyncDisposable {
     return this.#counted;
   }
 
+  /** What the probes through WireGuard say of the peer that holds these subnets. */
+  tunnelProbes(subnets: readonly Cidr[]): TunnelProbes {
+    const peers = subnets.flatMap((subnet) => this.#prober.peers.get(subnet) ?? []);
+    const paths = peers.flatMap((peer) => pathOf(peer, 'wireguard')?.evidence ?? []);
+    return {
+      state: tunnelState(paths),
+      rttMs: paths[0]?.rttMs ?? null,
+      isBusy: peers.some(({ busy }) => busy),
+    };
+  }
+
+  /** Probes these subnets through WireGuard at once. */
+  probeTunnel(subnets: readonly Cidr[]): void {
+    for (const subnet of subnets) this.#prober.hurry(subnet, 'wireguard');
+  }
+
   /** Updates the paths for these leases. Resolves when each peer has a selected path; rejects with a KernelError. */
-  async update({ config, own, peers }: LeaseSnapshot<NetworkConfig>, host: HostInterface): Promise<void> {
+  async update(
+    { config, own, peers }: LeaseSnapshot<NetworkConfig>,
+    host: HostInterface,
+    reach: Reach = PUBLIC_REACH,
+  ): Promise<void> {
     const sides = FAMILIES.flatMap((family) =>
       peers.flatMap((peer) => {
         const side = leaseSide(peer, family);
-        return side === null ? [] : [{ side, peer }];
+        if (side === null) return [];
+        const { localAddresses } = reach;
+        return [
+          {
+            side,
+            peer,
+            hop: leadsToRouter(peer, side, localAddresses) ? null : nextHop(side, localAddresses),
+          },
+        ];
       }),
     );
     await this.#lookup.setPeers(
       host.iface,
-      sides.map(({ side }) => side.publicIp),
+      sides.flatMap(({ hop }) => hop ?? []),
     );
     this.#inherited ??= await this.#readInherited(sides.map(({ side }) => side));
     const tunnel = tunnelOf(config);
     const { results } = this.#lookup;
-    const targets = sides.map(({ side, peer }) =>
-      pathTarget({ config, tunnel, linkMtu: host.mtu, peer, side, lookup: results.get(side.publicIp) }),
+    const targets = sides.map(({ side, peer, hop }) =>
+      pathTarget({
+        config,
+        tunnel,
+        linkMtu: host.mtu,
+        peer,
+        side,
+        lookup: hop === null ? undefined : results.get(hop),
+        reach,
+      }),
     );
     const subnets = own === null ? [] : FAMILIES.flatMap((family) => subnetOf(own, family) ?? []);
     this.#prober.setTargets(subnets.map(cidrBase), targets, this.#inherited);

@@ -100,6 +100,12 @@ export class Prober implements Disposable {
     if (this.#table.setBusy(busy, performance.now())) this.#arm(0);
   }
 
+  /** Probes a path at once. */
+  hurry(subnet: Cidr, kind: PathKind): void {
+    this.#table.hurry(subnet, kind, performance.now());
+    this.#arm(0);
+  }
+
   [Symbol.dispose](): void {
     this.#closed = true;
     if (this.#timer !== null) clearTimeout(this.#timer);

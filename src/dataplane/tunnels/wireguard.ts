@@ -6,10 +6,16 @@ import type { WireguardConfig } from '../../config/encryption.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import { WIREGUARD_DEVICE, type WireguardDevice, type WireguardPeer } from '../../linux/desired-state.ts';
+import { directEndpoints } from '../endpoints/addresses.ts';
 import type { Tunnel, TunnelInput } from './tunnel.ts';
 
 /** The bytes that the tunnel adds to a packet: outer IP header (20 or 40), UDP (8), WireGuard's header and tag (32). */
 const OVERHEAD_BYTES = { ipv4: 60, ipv6: 80 } as const;
+
+/** The seconds between the keepalives of a host behind NAT. They keep its router's mappings open, also without an agent. */
+const KEEPALIVE_SECONDS = 20;
+/** In a small cluster, peers with a public address get them more often, so that they soon learn a router's new address. */
+const FREQUENT_KEEPALIVE = { seconds: 5, peersMax: 32 } as const;
 
 /** The WireGuard tunnel of a network; null if the network is not encrypted. */
 export function wireguardTunnel({ WireGuard: config, Encryption: encryption }: NetworkConfig): Tunnel | null {
@@ -28,8 +34,8 @@ export function wireguardTunnel({ WireGuard: config, Encryption: encryption }: N
       if (peer === null) return { missing: 'the peer has not announced a WireGuard key' };
       return { via: peer.endpoint.ip, publicKey: peer.publicKey };
     },
-    kernelState({ keyPair, peers, host, reachable, slices }) {
-      const wireguard = wireguardDevice(config, keyPair, peers, host.mtu, slices);
+    kernelState({ own, keyPair, peers, host, reachable, slices }) {
+      const wireguard = wireguardDevice(config, keyPair, own, peers, host.mtu, slices);
       // No gateway is needed: the device finds the peer by the destination address.
       const hop = { via: null, iface: wireguard.name, onlink: false, deviceMtu: wireguard.mtu };
       const hops = new Map(reachable.map(({ subnet }) => [subnet, hop]));
@@ -49,16 +55,17 @@ function wireguardMtu(config: WireguardConfig, ownMtu: number, peerMtu: number =
 export function wireguardDevice(
   config: WireguardConfig,
   keyPair: WireguardDevice['keyPair'],
+  own: Lease,
   leases: readonly Lease[],
   linkMtu: number,
   slices: TunnelInput['slices'] = new Map(),
 ): WireguardDevice {
   const peers = new Map<string, WireguardPeer>();
-  for (const peer of leases.flatMap((lease) => wireguardPeer(config, lease) ?? [])) {
+  for (const peer of leases.flatMap((lease) => peerOf(config, own, lease, leases.length) ?? [])) {
     // Merges the allowed IPs by key: a host that changes its subnet has two leases for a while, but one key.
     const others = peers.get(peer.publicKey)?.allowedIps ?? [];
-    const own = peer.allowedIps.flatMap((subnet) => [subnet, ...(slices.get(subnet) ?? [])]);
-    peers.set(peer.publicKey, { ...peer, allowedIps: [...others, ...own] });
+    const added = peer.allowedIps.flatMap((subnet) => [subnet, ...(slices.get(subnet) ?? [])]);
+    peers.set(peer.publicKey, { ...peer, allowedIps: [...others, ...added] });
   }
   const mtu = wireguardMtu(config, linkMtu);
   return { name: WIREGUARD_DEVICE, mtu, port: config.ListenPort, keyPair, peers: [...peers.values()] };
@@ -75,6 +82,20 @@ function wireguardPeer(config: WireguardConfig, lease: Lease): WireguardPeer | n
     allowedIps: subnetsOf(lease),
     presharedKey: config.PSK ?? null,
     keepaliveSeconds: config.PersistentKeepaliveInterval,
+  };
+}
+
+/** The entry for a peer on the host that holds `own`, with what NAT asks for. */
+function peerOf(config: WireguardConfig, own: Lease, lease: Lease, peerCount: number): WireguardPeer | null {
+  const peer = wireguardPeer(config, lease);
+  if (peer === null || own.attributes.behindNat !== true) return peer;
+  const direct = directEndpoints(config, own, lease);
+  const isFrequent = lease.attributes.behindNat !== true && peerCount <= FREQUENT_KEEPALIVE.peersMax;
+  return {
+    ...peer,
+    // Few routers pass packets from inside to their own public address, and a lost handshake costs five seconds.
+    endpoint: (direct?.sharesRouter ? direct.local : null) ?? peer.endpoint,
+    keepaliveSeconds: peer.keepaliveSeconds || (isFrequent ? FREQUENT_KEEPALIVE.seconds : KEEPALIVE_SECONDS),
   };
 }
 

@@ -10,7 +10,13 @@ import type { HostInterface } from '../../dataplane/interface/interface-selectio
 import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.ts';
 import { RouteOverrides } from '../../dataplane/kernel/route-overrides.ts';
 import { routedNetworks } from '../../dataplane/networks/placement.ts';
-import { kindOfRoute, pathTarget, type SelectedPath } from '../../dataplane/paths/path-setup.ts';
+import { type LocalAddresses, routedLocalAddresses } from '../../dataplane/paths/next-hop.ts';
+import {
+  kindOfRoute,
+  PUBLIC_REACH,
+  pathTarget,
+  type SelectedPath,
+} from '../../dataplane/paths/path-setup.ts';
 import { type Rendered, render } from '../../dataplane/render.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
@@ -31,6 +37,7 @@ function renderFor(
   host: HostInterface,
   paths: ReadonlyMap<Cidr, SelectedPath> = new Map(),
   routed: ReadonlySet<string> = new Set(),
+  localAddresses: LocalAddresses = new Map(),
 ): Rendered | null {
   if (snapshot?.own == null) return null;
   return render({
@@ -39,6 +46,7 @@ function renderFor(
     host,
     paths,
     keyPair: null,
+    localAddresses,
     onLink: new Set(),
     macs: new Map(),
     bridges: new Map(),
@@ -96,8 +104,9 @@ export function expectedKernel(record: HostRecord): ExpectedKernel | Skipped {
     ...networks.filter((network) => links.some(({ name }) => name === bridgeOf(network))),
   ];
   const routed = new Set(inUse.map(({ id }) => id));
-  const desired =
-    renderFor(record, host, assumedPaths(snapshot, host, kernel.value), routed)?.kernel ?? NOTHING_DESIRED;
+  const localAddresses = routedLocalAddresses(snapshot.peers, routes);
+  const paths = assumedPaths(snapshot, host, kernel.value, localAddresses);
+  const desired = renderFor(record, host, paths, routed, localAddresses)?.kernel ?? NOTHING_DESIRED;
   return { nodeId: membership.nodeId, kernel: kernel.value, desired };
 }
 
@@ -116,8 +125,10 @@ function assumedPaths(
   { config, peers }: NonNullable<HostRecord['snapshot']>,
   host: HostInterface,
   { state }: KernelRecord,
+  localAddresses: LocalAddresses,
 ): ReadonlyMap<Cidr, SelectedPath> {
   const tunnel = tunnelOf(config);
+  const reach = { ...PUBLIC_REACH, localAddresses };
   const routes = new Map(state.routes.filter(isOursInMain).map((route) => [route.dst, route]));
   const onLink = (ip: Ip): boolean =>
     state.addresses.some(
@@ -133,7 +144,7 @@ function assumedPaths(
       const isDirect =
         route === undefined ? onLink(side.publicIp) : kindOfRoute(route, state.links) === 'direct';
       const lookup = isDirect ? ({ direct: true } as const) : undefined;
-      const target = pathTarget({ config, tunnel, linkMtu: host.mtu, peer, side, lookup });
+      const target = pathTarget({ config, tunnel, linkMtu: host.mtu, peer, side, lookup, reach });
       const possible = target.paths.filter((setup) => setup.possible);
       const kind = possible[0]?.kind ?? null;
       const mtus = Object.fromEntries(possible.map((setup) => [setup.kind, setup.mtu]));

@@ -4,6 +4,7 @@
 export const TABLE_NAMES = [
   'tsflannel',
   'tsflannel-traffic',
+  'tsflannel-handover',
   'tsflannel-names',
   'tsflannel-networks',
   'tsflannel-relay',

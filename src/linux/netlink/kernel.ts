@@ -15,6 +15,7 @@ import type {
   ActualRoute,
   ActualRule,
   ActualState,
+  ActualWireguard,
   Kernel,
   KernelEvent,
   Op,
@@ -107,6 +108,10 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       fdb,
       ...(hasWireguard && { wireguard: await this.#wireguard.read() }),
     };
+  }
+
+  readWireguard(): Promise<ActualWireguard | null> {
+    return this.#wireguard.readIfPresent();
   }
 
   /** Whether the kernel has WireGuard. Loads its module. */

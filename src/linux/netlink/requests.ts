@@ -53,6 +53,7 @@ export function requestsOf(
   switch (op.kind) {
     case 'wireguard-set':
     case 'wireguard-peer-set':
+    case 'wireguard-endpoint-set':
     case 'wireguard-peer-delete':
       return []; // wireguard.ts sends these by generic netlink
     case 'device-create':

@@ -30,9 +30,10 @@ const WGPEER_A = {
   flags: 3,
   endpoint: 4,
   keepalive: 5,
+  receivedBytes: 7,
   allowedIps: 9,
 } as const;
-const WGPEER_F = { remove: 1, replaceAllowedIps: 2 } as const;
+const WGPEER_F = { remove: 1, replaceAllowedIps: 2, updateOnly: 4 } as const;
 const WGALLOWEDIP_A = { family: 1, address: 2, prefixLength: 3 } as const;
 /** The type of an attribute that is an item of a list. */
 const ITEM = 0;
@@ -61,6 +62,16 @@ export class WireguardHandle {
     if (type === null) throw new NetlinkError('ENODEV', op, NOT_LOADED);
     const write = (writer: MessageWriter): void => writeHeader(writer, WG_CMD.getDevice);
     return joinParts(await this.#handle.list({ op, type, answer: type, write, decode: decodePart }));
+  }
+
+  /** Like `read`, but resolves to null if the device is missing or of another kind. */
+  async readIfPresent(): Promise<ActualWireguard | null> {
+    try {
+      return await this.read();
+    } catch (error) {
+      if (error instanceof NetlinkError && ['ENODEV', 'EOPNOTSUPP'].includes(error.code)) return null;
+      throw error;
+    }
   }
 
   /** Carries out all operations in order, and resolves to the failures. */
@@ -113,8 +124,13 @@ function writeOp(writer: MessageWriter, op: WireguardOp): void {
   }
   writer.nested(WGDEVICE_A.peers, () =>
     writer.nested(ITEM, () => {
-      if (op.kind === 'wireguard-peer-set') writePeer(writer, op.peer, op.replaceAllowedIps);
-      else {
+      if (op.kind === 'wireguard-peer-set') {
+        writePeer(writer, op.peer, op.replaceAllowedIps, op.setEndpoint);
+      } else if (op.kind === 'wireguard-endpoint-set') {
+        writer.attribute(WGPEER_A.publicKey, encodeKey(op.publicKey));
+        writer.attributeU32(WGPEER_A.flags, WGPEER_F.updateOnly);
+        writer.attribute(WGPEER_A.endpoint, socketAddress(op.endpoint.ip, op.endpoint.port));
+      } else {
         writer.attribute(WGPEER_A.publicKey, encodeKey(op.publicKey));
         writer.attributeU32(WGPEER_A.flags, WGPEER_F.remove);
       }
@@ -122,11 +138,16 @@ function writeOp(writer: MessageWriter, op: WireguardOp): void {
   );
 }
 
-function writePeer(writer: MessageWriter, peer: WireguardPeer, replaceAllowedIps: boolean): void {
+function writePeer(
+  writer: MessageWriter,
+  peer: WireguardPeer,
+  replaceAllowedIps: boolean,
+  setEndpoint: boolean,
+): void {
   writer.attribute(WGPEER_A.publicKey, encodeKey(peer.publicKey));
   writer.attributeU32(WGPEER_A.flags, replaceAllowedIps ? WGPEER_F.replaceAllowedIps : 0);
   writer.attribute(WGPEER_A.presharedKey, encodeKey(peer.presharedKey));
-  writer.attribute(WGPEER_A.endpoint, socketAddress(peer.endpoint.ip, peer.endpoint.port));
+  if (setEndpoint) writer.attribute(WGPEER_A.endpoint, socketAddress(peer.endpoint.ip, peer.endpoint.port));
   writer.attributeU16(WGPEER_A.keepalive, peer.keepaliveSeconds);
   writer.nested(WGPEER_A.allowedIps, () => {
     for (const subnet of peer.allowedIps)
@@ -162,6 +183,7 @@ function decodePart(data: Buffer): ActualWireguard {
     peers: items(device.get(WGDEVICE_A.peers)).map((peer) => ({
       publicKey: required(peer, WGPEER_A.publicKey).toString('base64'),
       endpoint: decodeEndpoint(peer.get(WGPEER_A.endpoint)),
+      receivedBytes: u64(peer.get(WGPEER_A.receivedBytes)),
       allowedIps: items(peer.get(WGPEER_A.allowedIps)).map(decodeAllowedIp),
       presharedKeyDigest: keyDigest(decodeKey(peer.get(WGPEER_A.presharedKey))),
       keepaliveSeconds: u16(peer.get(WGPEER_A.keepalive)),
@@ -199,6 +221,11 @@ function required(found: Attributes, type: number): Buffer {
   const data = found.get(type);
   if (data === undefined) throw new RangeError(`attribute ${type} is missing`);
   return data;
+}
+
+/** Reads a number in host byte order. The copy aligns it. */
+function u64(data: Buffer | undefined): number {
+  return data === undefined ? 0 : Number(new BigUint64Array(Uint8Array.from(data).buffer)[0]);
 }
 
 function u16(data: Buffer | undefined): number {

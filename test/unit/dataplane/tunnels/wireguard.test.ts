@@ -11,6 +11,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { ActualWireguard } from '../../../../src/linux/kernel.ts';
 import { FakeKernel } from '../../../support/fake-kernel.ts';
 import { lease, networkConfig, nodeIdOf } from '../../../support/leases.ts';
+import { siteLease } from '../../../support/sites.ts';
 
 const config = networkConfig({ Type: 'wireguard' });
 const options = { ListenPort: 51820, Mode: 'ipv4', MTU: 0, PersistentKeepaliveInterval: 0 } as const;
@@ -111,13 +112,14 @@ test('a kernel without WireGuard is one problem, which names the module', async 
   ]);
 });
 
-const device = (...leases: ReturnType<typeof host>[]) => wireguardDevice(options, keyPair, leases, 1500);
+const device = (...leases: ReturnType<typeof host>[]) =>
+  wireguardDevice(options, keyPair, host(1), leases, 1500);
 
 function inKernel({ port, peers }: ReturnType<typeof device>): ActualWireguard {
   return {
     publicKey: keyPair.publicKey,
     port,
-    peers: peers.map((peer) => ({ ...peer, presharedKeyDigest: null })),
+    peers: peers.map((peer) => ({ ...peer, presharedKeyDigest: null, receivedBytes: 0 })),
   };
 }
 
@@ -136,13 +138,46 @@ test('a host that changes subnet has both as WireGuard allowed IPs until it rele
   expect(wireguardDelta(device(host(2)), inKernel(moving))).toMatchObject([{ replaceAllowedIps: true }]);
 });
 
-test("a peer's NAT-assigned port is kept while keepalives are on, until another port is configured", () => {
-  const changes = (PersistentKeepaliveInterval: number, port: number) => {
-    const wanted = wireguardDevice({ ...options, PersistentKeepaliveInterval }, keyPair, [host(2)], 1500);
-    const peers = wanted.peers.map((peer) => ({ ...peer, endpoint: { ...peer.endpoint, port: 40_000 } }));
-    return wireguardDelta(wanted, inKernel({ ...wanted, peers, port })).filter(
-      ({ kind }) => kind === 'wireguard-peer-set',
-    ).length;
-  };
-  expect([changes(25, 51820), changes(0, 51820), changes(25, 4500)]).toEqual([0, 1, 1]);
+/** The kernel's state after the only peer has roamed. */
+function roamed(wanted: ReturnType<typeof device>): ActualWireguard {
+  return inKernel({ ...wanted, peers: wanted.peers.map((peer) => ({ ...peer, endpoint: LEARNED })) });
+}
+
+const LEARNED = { ip: toIp('198.51.100.7'), port: 40_000 };
+
+test('an endpoint that WireGuard has learned is kept, also when other settings of the peer change', () => {
+  const wanted = device(host(2));
+  expect(wireguardDelta(wanted, roamed(wanted))).toEqual([]);
+  const moving = device(host(2), { ...host(2), subnet: toCidr('10.5.9.0/24') });
+  expect(wireguardDelta(moving, roamed(wanted))).toMatchObject([{ setEndpoint: false }]);
+});
+
+test('a peer keeps its learned endpoint when it changes its key', () => {
+  expect(wireguardDelta(device(host(2, 'new')), roamed(device(host(2))))[0]).toMatchObject({
+    peer: { publicKey: 'new', endpoint: LEARNED },
+    setEndpoint: true,
+  });
+});
+
+test('another port for the network resets every endpoint', () => {
+  const wanted = device(host(2));
+  expect(wireguardDelta(wanted, { ...roamed(wanted), port: 4500 })[1]).toMatchObject({
+    peer: { endpoint: { ip: '10.99.1.12', port: 51820 } },
+    setEndpoint: true,
+  });
+});
+
+test('a host behind NAT sends keepalives, and starts at the local address of a peer behind the same router', () => {
+  const own = siteLease({ number: 1, publicIp: '203.0.113.1', localIp: '192.168.1.50' });
+  const peers = [
+    siteLease({ number: 2, publicIp: '203.0.113.1', localIp: '192.168.1.51' }),
+    siteLease({ number: 3, publicIp: '203.0.113.3', localIp: '192.168.1.52' }),
+    siteLease({ number: 4, publicIp: '203.0.113.4' }),
+  ];
+  const entries = wireguardDevice(options, keyPair, own, peers, 1500).peers;
+  expect(entries.map(({ endpoint, keepaliveSeconds }) => [endpoint.ip, keepaliveSeconds])).toEqual([
+    ['192.168.1.51', 20],
+    ['203.0.113.3', 20],
+    ['203.0.113.4', 5],
+  ]);
 });

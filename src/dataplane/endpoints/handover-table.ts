@@ -1,0 +1,38 @@
+/**
+ * The nftables table that lets a busy peer move to another endpoint. WireGuard takes the source of every packet as the
+ * peer's endpoint, so packets in flight undo a move at once. For a moment, the table makes those from the old endpoint
+ * look as if they came from the new one. The kernel ends that by itself, also if the agent dies. Pure.
+ */
+import { FAMILIES, ipFamily } from '../../lib/net/ip.ts';
+import { filterChain, type NamedSet, type Table } from '../../linux/firewall/nft-description.ts';
+import { FAMILY_WORDS } from '../../linux/firewall/nft-text.ts';
+import type { Move } from './peer-search.ts';
+
+export const HANDOVER_TABLE = 'tsflannel-handover';
+/** Longer than any round trip, after which the peer has moved too and nothing is in flight to the old endpoint. */
+export const HANDOVER_MS = 2_000;
+/** After all filters and NAT, which have to see the true source. */
+const PRIORITY = '300';
+/** WireGuard's data messages. Endpoint probes have to keep their source. */
+const IS_DATA = '@th,64,8 0x4';
+
+export function handoverTables(moves: readonly Pick<Move, 'from' | 'to'>[], port: number): readonly Table[] {
+  if (moves.length === 0) return [];
+  const sets = FAMILIES.map(
+    (family): NamedSet => ({
+      name: `leaving-${family}`,
+      declaration: [`type ${FAMILY_WORDS[family].type} . inet_service`, 'flags timeout'],
+      elements: moves
+        .filter(({ from }) => ipFamily(from.ip) === family)
+        .map(({ from }) => `${from.ip} . ${from.port} timeout ${HANDOVER_MS}ms`),
+    }),
+  );
+  const rules = moves.map(({ from, to }) => {
+    const family = ipFamily(from.ip);
+    const { ip } = FAMILY_WORDS[family];
+    // A packet cannot change its family, so it is lost instead.
+    const action = ipFamily(to.ip) === family ? `${ip} saddr set ${to.ip} udp sport set ${to.port}` : 'drop';
+    return `${ip} saddr ${from.ip} udp sport ${from.port} udp dport ${port} ${IS_DATA} ${ip} saddr . udp sport @leaving-${family} ${action}`;
+  });
+  return [{ family: 'inet', sets, chains: [filterChain('input', 'input', PRIORITY, rules)] }];
+}

@@ -1,0 +1,44 @@
+/** Keeps the handover table in the kernel for as long as a contested move needs it. */
+import { Worker } from '../../lib/worker.ts';
+import type { TableClaim } from '../../linux/firewall/nft-tables.ts';
+import { HANDOVER_MS, handoverTables } from './handover-table.ts';
+import type { Move } from './peer-search.ts';
+
+export class Handovers implements AsyncDisposable {
+  readonly #claim: TableClaim;
+  /** A failed write needs no report: the move is undone again, traffic stays where it works, and the move is repeated. */
+  readonly #worker = new Worker({ run: () => this.#write(), onError: () => undefined });
+  /** By public key. A move's time starts when it is first written. */
+  readonly #moves = new Map<string, { readonly move: Move; endsAtMs: number | null }>();
+  #port = 0;
+
+  constructor(claim: TableClaim) {
+    this.#claim = claim;
+  }
+
+  add(move: Move, port: number): void {
+    this.#port = port;
+    this.#moves.set(move.publicKey, { move, endsAtMs: null });
+    this.#worker.wake();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#worker.close();
+    if (this.#moves.size > 0) await this.#claim.set([]);
+  }
+
+  async #write(): Promise<void> {
+    for (const [publicKey, { endsAtMs }] of this.#moves)
+      if (endsAtMs !== null && endsAtMs <= performance.now()) this.#moves.delete(publicKey);
+    const written = [...this.#moves.values()];
+    await this.#claim.set(
+      handoverTables(
+        written.map(({ move }) => move),
+        this.#port,
+      ),
+    );
+    for (const entry of written) entry.endsAtMs ??= performance.now() + HANDOVER_MS;
+    // Node's timers may fire a millisecond early.
+    if (written.length > 0) this.#worker.wake(HANDOVER_MS + 2);
+  }
+}

@@ -1,0 +1,96 @@
+/** Sends and receives authenticated endpoint probes on WireGuard's port. It owns the sockets and the keys. */
+import { isDeepStrictEqual } from 'node:util';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { UdpEndpoint } from '../../linux/desired-state.ts';
+import { openSharedPortSocket, type SharedPortSocket } from '../../linux/shared-port-socket.ts';
+import type { Outgoing } from './endpoint-table.ts';
+import { PROBE_BYTES, PROBE_MAGIC, type ProbeMessage } from './probe-codec.ts';
+import { type OwnKeys, ProbeKeys } from './probe-keys.ts';
+
+/** The most packets that are read from a socket before a pause, so that a flood cannot starve the agent. */
+const BATCH = { packets: 200, pauseMs: 20 } as const;
+
+export interface ChannelSetup {
+  readonly keys: OwnKeys;
+  readonly peers: readonly string[];
+  readonly port: number;
+  /** The source addresses of direct probes and of relayed ones. */
+  readonly interfaceIp: Ip;
+  readonly baseIp: Ip;
+}
+
+export type OnMessage = (publicKey: string, source: UdpEndpoint, message: ProbeMessage) => void;
+
+export class ProbeChannel implements Disposable {
+  readonly #onMessage: OnMessage;
+  readonly #sockets = new Map<Ip, SharedPortSocket>();
+  #setup: ChannelSetup | null = null;
+  #keys: ProbeKeys | null = null;
+  #pause: NodeJS.Timeout | null = null;
+
+  constructor(onMessage: OnMessage) {
+    this.#onMessage = onMessage;
+  }
+
+  /** Null closes the sockets. */
+  configure(setup: ChannelSetup | null): void {
+    const before = this.#setup;
+    this.#setup = setup;
+    for (const [ip, socket] of this.#sockets) {
+      if (setup?.port === before?.port && (ip === setup?.interfaceIp || ip === setup?.baseIp)) continue;
+      socket.close();
+      this.#sockets.delete(ip);
+    }
+    if (!isDeepStrictEqual(setup?.keys, this.#keys?.own)) this.#keys = setup && new ProbeKeys(setup.keys);
+    if (setup === null) return;
+    this.#keys?.setPeers(setup.peers);
+    for (const ip of [setup.interfaceIp, setup.baseIp]) this.#socketAt(ip, setup.port);
+  }
+
+  /** A message that cannot be sent is like one that is lost. */
+  send({ publicKey, to, isRelayed, message }: Outgoing): void {
+    const packet = this.#keys?.seal(publicKey, message);
+    if (this.#setup === null || !packet) return;
+    const { baseIp, interfaceIp, port } = this.#setup;
+    this.#socketAt(isRelayed ? baseIp : interfaceIp, port)?.send(to, packet);
+  }
+
+  [Symbol.dispose](): void {
+    if (this.#pause !== null) clearTimeout(this.#pause);
+    this.configure(null);
+  }
+
+  #socketAt(ip: Ip, port: number): SharedPortSocket | null {
+    const socket =
+      this.#sockets.get(ip) ??
+      openSharedPortSocket({
+        local: { ip, port },
+        magic: PROBE_MAGIC,
+        payloadBytes: PROBE_BYTES,
+        onReadable: () => this.#read(),
+      });
+    if (socket !== null) this.#sockets.set(ip, socket);
+    return socket;
+  }
+
+  #read(): void {
+    if (this.#pause !== null) return;
+    const drained = [...this.#sockets.values()].map((socket) => this.#readBatch(socket));
+    if (drained.every(Boolean)) return;
+    this.#pause = setTimeout(() => {
+      this.#pause = null;
+      this.#read();
+    }, BATCH.pauseMs);
+  }
+
+  /** Returns whether the socket is empty now. */
+  #readBatch(socket: SharedPortSocket): boolean {
+    for (let count = 0; count < BATCH.packets; count++) {
+      const datagram = socket.receive();
+      if (datagram === null) return true;
+      const opened = this.#keys?.open(datagram.payload, performance.now());
+      if (opened) this.#onMessage(opened.publicKey, datagram.from, opened.message);
+    }
+    return false;
+  }
+}

@@ -1,0 +1,20 @@
+/** What the peers' endpoints mean for their paths: a relay lowers the MTU, and a proved local address is a next hop. Pure. */
+import type { Lease } from '../../cluster/state/lease.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { Reach } from '../paths/path-setup.ts';
+import type { PeerEndpoint } from './endpoint-table.ts';
+
+export function reachOf(peers: readonly PeerEndpoint[], before: Reach, hasDirectPaths: boolean): Reach {
+  const relays = new Map<NodeId, Lease>();
+  const localAddresses = new Map<Cidr, Ip>();
+  for (const { lease, relay, isDead, provedAddress } of peers) {
+    // The trials of a dead tunnel change no route and no firewall rule.
+    const used = isDead ? before.relays.get(lease.nodeId) : relay;
+    if (used) relays.set(lease.nodeId, used);
+    if (hasDirectPaths && provedAddress !== null && lease.subnet !== null)
+      localAddresses.set(lease.subnet, provedAddress);
+  }
+  return { relays, localAddresses };
+}

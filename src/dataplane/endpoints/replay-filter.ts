@@ -1,0 +1,26 @@
+/**
+ * Rejects a peer's probes that have arrived before. Their ids grow, but they take different paths and overtake each other.
+ * Replies need no filter, because each is awaited only once. Pure.
+ */
+
+/** How many ids are remembered. Anything below the lowest of them is rejected. */
+const IDS_KEPT = 32;
+/**
+ * After this long without an accepted probe, any id is accepted: the peer may have restarted with its clock set back. A
+ * replay can then cause a reply and a round of probes, but it moves no traffic.
+ */
+const FORGET_MS = 60_000;
+
+export class ReplayFilter {
+  /** In ascending order. */
+  #ids: readonly number[] = [];
+  #acceptedAtMs = Number.NEGATIVE_INFINITY;
+
+  accept(id: number, nowMs: number): boolean {
+    const ids = nowMs - this.#acceptedAtMs > FORGET_MS ? [] : this.#ids;
+    if (ids.includes(id) || (ids.length === IDS_KEPT && id < (ids[0] ?? 0))) return false;
+    this.#ids = [...ids, id].sort((a, b) => a - b).slice(-IDS_KEPT);
+    this.#acceptedAtMs = nowMs;
+    return true;
+  }
+}

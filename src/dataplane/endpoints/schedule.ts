@@ -1,0 +1,69 @@
+/** When the endpoints of a peer are probed, and how soon traffic may move again. Pure. */
+import type { Rate } from '../../../raft/token-bucket.ts';
+
+const SECOND = 1_000;
+const MINUTE = 60 * SECOND;
+
+/** The rate limit for all endpoint probes of a host. The burst serves a dozen peers that lose their relay together. */
+export const PROBE_RATE: Rate = { burst: 100, intervalMs: 50 };
+/** How long replies are gathered after the first one, so that the best is chosen and not the fastest. */
+export const GATHER_MS = 150;
+/** The longest wait for a reply. */
+export const REPLY_MS_MAX = 2 * SECOND;
+
+/**
+ * The least time between two readings of the kernel, and the time after which one is due in any case. Both grow with the
+ * number of peers, as the cost of a reading does.
+ */
+export function stepPausesMs(peers: number): { readonly min: number; readonly poll: number } {
+  return { min: Math.max(50, peers), poll: Math.max(2 * SECOND, 10 * peers) };
+}
+
+const QUICK_PASSES = 3;
+const FIRST_PAUSE_MS = 500;
+/** The longest pauses, for a peer that carries packets and for one that does not. */
+const PAUSE_MS_MAX = { busy: 10 * SECOND, idle: 5 * MINUTE } as const;
+
+/** The pause after a peer's `rounds`-th round of probes since its endpoint or its health last changed. */
+export function roundPauseMs(rounds: number, isBusy: boolean): number {
+  return doubled(FIRST_PAUSE_MS, rounds, PAUSE_MS_MAX[isBusy ? 'busy' : 'idle']);
+}
+
+/** The pause after the `probes`-th probe to a local address that has never replied, and may be a foreign machine's. */
+export function doubtfulPauseMs(probes: number): number {
+  return doubled(FIRST_PAUSE_MS, probes, PAUSE_MS_MAX.idle);
+}
+
+/** The pause after the `passes`-th unsuccessful pass through a peer's endpoints without probes. */
+export function passPauseMs(passes: number, isBusy: boolean): number {
+  if (passes < QUICK_PASSES) return trialMs(passes);
+  return doubled(trialMs(passes), passes - QUICK_PASSES + 1, isBusy ? 30 * SECOND : PAUSE_MS_MAX.idle);
+}
+
+/**
+ * How long an endpoint is tried without probes. The first passes are quick, because they can use the session that WireGuard
+ * has. Later ones wait for a handshake, which WireGuard repeats every five seconds.
+ */
+export function trialMs(passes: number): number {
+  return passes < QUICK_PASSES ? 2 * SECOND : 6 * SECOND;
+}
+
+/** Spaces the moves away from a working endpoint, so that one which comes and goes does not keep moving the traffic. */
+export class HoldDown {
+  #moves = 0;
+  #movedAtMs = Number.NEGATIVE_INFINITY;
+
+  /** Whether traffic may move now. If so, that counts as a move. */
+  tryMove(nowMs: number): boolean {
+    const sinceMs = nowMs - this.#movedAtMs;
+    if (sinceMs < doubled(SECOND, this.#moves, MINUTE)) return false;
+    this.#moves = sinceMs > 2 * MINUTE ? 1 : this.#moves + 1;
+    this.#movedAtMs = nowMs;
+    return true;
+  }
+}
+
+/** Exponential back-off: 0 before the first attempt, `firstMs` after it, and twice as much after each further one. */
+function doubled(firstMs: number, attempts: number, maxMs: number): number {
+  return attempts === 0 ? 0 : Math.min(maxMs, firstMs * 2 ** (attempts - 1));
+}

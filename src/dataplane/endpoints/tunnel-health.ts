@@ -1,0 +1,53 @@
+/** Whether the endpoint that a peer has in the kernel works, judged by path probes and by WireGuard's counter. Pure. */
+import type { UdpEndpoint } from '../../linux/desired-state.ts';
+import type { Evidence, EvidenceState } from '../paths/evidence.ts';
+import { isSameEndpoint } from './addresses.ts';
+
+/** Where a filter drops ICMP, a tunnel counts as up for this long after a packet. WireGuard acknowledges within 10 s. */
+const RECEIVED_MS = 15_000;
+
+/** What the path probes through the tunnel say of a peer. */
+export interface TunnelProbes {
+  readonly state: EvidenceState;
+  readonly rttMs: number | null;
+  /** Whether the peer carried packets recently. */
+  readonly isBusy: boolean;
+}
+
+/** One reading of the kernel's entry for a peer, and of the path probes. */
+export interface Observation extends TunnelProbes {
+  readonly endpoint: UdpEndpoint;
+  readonly receivedBytes: number;
+}
+
+/** The state of a tunnel with one path for each subnet of the peer. These are probed at different rates: the newest result counts. */
+export function tunnelState(paths: readonly Evidence[]): EvidenceState {
+  const isDead = paths.some(
+    ({ state, failingSinceMs }) =>
+      state === 'dead' && paths.every((other) => other.answeredSince(failingSinceMs ?? 0) === null),
+  );
+  if (isDead) return 'dead';
+  return paths.some(({ state }) => state === 'up') ? 'up' : 'unknown';
+}
+
+export class TunnelHealth {
+  state: EvidenceState = 'unknown';
+  /** When a packet of the peer was last seen to have arrived. */
+  receivedAtMs = Number.NEGATIVE_INFINITY;
+  /** The last endpoint that packets are known to have come from. */
+  lastWorking: UdpEndpoint | null = null;
+  #last: Observation | null = null;
+  #hasAnswered = false;
+
+  observe(seen: Observation, nowMs: number): void {
+    const last = this.#last;
+    this.#last = seen;
+    if (last !== null && seen.receivedBytes > last.receivedBytes) {
+      this.receivedAtMs = nowMs;
+      if (isSameEndpoint(seen.endpoint, last.endpoint)) this.lastWorking = seen.endpoint;
+    }
+    this.#hasAnswered ||= seen.state === 'up';
+    const isFiltered = !this.#hasAnswered && nowMs - this.receivedAtMs < RECEIVED_MS;
+    this.state = isFiltered ? 'up' : seen.state;
+  }
+}
