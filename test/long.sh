@@ -10,7 +10,7 @@ pieces=(
   'fuzz --project fuzz'
   'properties --project unit test/unit/raft test/unit/cluster/state'
   'killed --project lab test/lab/kernel/killed.test.ts'
-  'paths --project sim test/sim/paths.test.ts'
+  'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
   'docker --project docker --exclude test/docker/compose.test.ts --exclude test/docker/podman.test.ts'
