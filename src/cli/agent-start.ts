@@ -6,6 +6,7 @@
 import { stat } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import type { Ready, StartOptions } from '../agent/control/local-api.ts';
+import { ENCRYPT_FOR_NAT } from '../api/problems/peer-fault.ts';
 import type { AgentOptionName, RawAgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { closestWord } from '../config/user-input.ts';
@@ -14,7 +15,7 @@ import { FAMILIES } from '../lib/net/ip.ts';
 import type { Context } from './context.ts';
 import type { DetachOptions } from './detach.ts';
 import type { Launch } from './foreground.ts';
-import { both, fromNow, orDash, pairs, shortId } from './format.ts';
+import { both, fromNow, hostAddresses, orDash, pairs, shortId } from './format.ts';
 import {
   DETACHED_VARIABLE,
   environmentName,
@@ -170,9 +171,10 @@ export function readyText(ready: Ready): string {
   const rows: [string, string][] = [
     ['cluster', clusterId],
     ['node', `${node.name} (${shortId(node.id)})`],
-    ['interface', `${orDash(node.iface)}, address ${both(node.publicIp, node.publicIpv6)}`],
+    ['interface', `${orDash(node.iface)}, address ${hostAddresses(node)}`],
     ['network', networkText(network)],
     ['backend', backendText(network)],
+    ...(node.behindNat ? natAdvice(network) : []),
   ];
   if (port !== undefined)
     rows.push(['role', `learner until the voters reach port ${port} here; see "tsflannel status"`]);
@@ -184,6 +186,13 @@ export function readyText(ready: Ready): string {
     ['expires', `${fromNow(lease.expiresAt)}, renews automatically`],
     ['written', subnetFile],
   ]);
+}
+
+/** What a host behind NAT needs in an unencrypted network. */
+function natAdvice({ Backend: backend, Encryption }: NetworkConfig): readonly [string, string][] {
+  if (Encryption !== undefined || backend.Type === 'alloc') return [];
+  const port = `UDP port ${backend.Port}`;
+  return [['NAT', `Containers are reachable only if ${port} is forwarded to this host. ${ENCRYPT_FOR_NAT}`]];
 }
 
 function networkText(config: NetworkConfig): string {

@@ -32,6 +32,8 @@ export function listMembers(replica: Replica, state: ClusterState): readonly Mem
     id: member.nodeId,
     name: member.name,
     ...publicAddresses(state, member),
+    ...(member.behindNat && { behindNat: true }),
+    ...(member.localAddress && { localAddress: member.localAddress }),
     port: member.port,
     role: roleOf(replica, member),
     leader: member.replicaId === leader,

@@ -82,13 +82,17 @@ export function agentState(agent: RunningAgent): AgentState {
   };
 }
 
-export function nodeStatus({ options, nodeId, watcher }: RunningAgent): NodeStatus {
+export function nodeStatus({ options, nodeId, watcher, dataPlane }: RunningAgent): NodeStatus {
   const { selection } = watcher;
+  const leased = dataPlane.snapshot?.own?.attributes;
+  // Behind NAT the interface does not have the public address.
+  const announced = leased?.behindNat ? leased : selection;
   return {
     id: nodeId,
     name: options.name,
-    publicIp: selection?.publicIp ?? null,
-    publicIpv6: selection?.publicIpv6 ?? null,
+    publicIp: announced?.publicIp ?? null,
+    publicIpv6: announced?.publicIpv6 ?? selection?.publicIpv6 ?? null,
+    ...(leased?.behindNat && { behindNat: true }),
     iface: selection?.host.iface ?? null,
   };
 }
