@@ -13,7 +13,7 @@ import type { Replica } from '../../cluster/replica.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
-import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { formatAddress } from '../../config/user-input.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { containerMtu } from '../../dataplane/mtu.ts';
 import { type DetailedPath, hasNeverResponded, isDirectPossible } from '../../dataplane/paths/peer-paths.ts';
@@ -37,13 +37,13 @@ const EXAMINATION_WAIT_MS = 1_000;
 /** How long a learner may be disconnected before that is reported, so that a restart is not. */
 const LEARNER_GRACE_MS = 10_000;
 
+type PathSource = Pick<RunningAgent, 'dataPlane' | 'replica'>;
+
 /** The status, after a brief examination of the peers to which no path works. */
 export async function examinedStatus(agent: RunningAgent): Promise<Status> {
   const { dataPlane, outages } = agent;
   const { detailed } = dataPlane.paths;
-  const dead = (dataPlane.snapshot?.peers ?? []).flatMap(
-    (lease) => deadSubnet(dataPlane, detailed, lease) ?? [],
-  );
+  const dead = (dataPlane.snapshot?.peers ?? []).flatMap((lease) => deadSubnet(agent, detailed, lease) ?? []);
   const signal = deadline(EXAMINATION_WAIT_MS);
   const [voting] = await Promise.all([
     votingState(agent.replica),
@@ -155,11 +155,11 @@ function disconnectedLearners(replica: Replica | null): ReadonlyMap<string, numb
 
 /** A subnet of the peer whose paths are down or have never worked; null if there is none. */
 function deadSubnet(
-  dataPlane: DataPlane,
+  agent: PathSource,
   paths: ReadonlyMap<Cidr, DetailedPath>,
   lease: Lease,
 ): DeadSubnet | null {
-  const { config, own = null } = dataPlane.snapshot ?? {};
+  const { config, own = null } = agent.dataPlane.snapshot ?? {};
   if (config?.Backend.Type === 'alloc' || own === null) return null;
   for (const subnet of subnetsOf(lease)) {
     const path = paths.get(subnet);
@@ -168,7 +168,7 @@ function deadSubnet(
       path?.state === 'down' ||
       (path !== undefined && hasNeverResponded(path) && awaitedAddress(lease) === null)
     )
-      return { lease, subnet, paths: pathsToPeer(dataPlane, lease, path) };
+      return { lease, subnet, paths: pathsToPeer(agent, lease, path) };
   }
   return null;
 }
@@ -186,7 +186,7 @@ function peerState(
   const used = path === undefined || path.kind === null ? null : path.byKind[path.kind];
   const family = path === known[0] ? '' : ' (in IPv6 only)';
   const awaited = awaitedAddress(lease);
-  const dead = deadSubnet(dataPlane, paths, lease);
+  const dead = deadSubnet({ dataPlane, replica }, paths, lease);
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
   return {
     id: lease.nodeId,
@@ -208,26 +208,38 @@ function peerState(
     loss: used?.loss ?? null,
     mtu: path === undefined || path.kind === null ? null : (path.mtus[path.kind] ?? null),
     reason: path?.reason == null ? null : path.reason + family,
-    ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(dataPlane, lease, path)),
+    ...(path === undefined
+      ? { direct: null, vxlan: null }
+      : pathStatuses({ dataPlane, replica }, lease, path)),
   };
 }
 
-export function pathsToPeer(dataPlane: DataPlane, lease: Lease, path: DetailedPath): PathsToPeer {
+export function pathsToPeer(agent: PathSource, lease: Lease, path: DetailedPath): PathsToPeer {
   const { state, reason, kind, mtus } = path;
   const mtu = kind === null ? null : (mtus[kind] ?? null);
-  return { path: state, reason, mtu, ...pathStatuses(dataPlane, lease, path) };
+  return { path: state, reason, mtu, ...pathStatuses(agent, lease, path) };
 }
 
 /** The status of each path to the host of a lease, as the fields of `status --json`. */
 function pathStatuses(
-  { snapshot }: DataPlane,
+  { dataPlane: { snapshot, endpoints }, replica }: PathSource,
   lease: Lease,
   { byKind }: DetailedPath,
 ): Pick<PathsToPeer, PathKind> {
   const tunnel = snapshot && tunnelOf(snapshot.config);
   const path = tunnel && byKind[tunnel.kind];
-  const { vxlan = byKind.vxlan ?? null, ...others } = tunnel && path ? tunnel.statusFields(lease, path) : {};
-  return { direct: byKind.direct ?? null, vxlan, ...others };
+  const { vxlan = byKind.vxlan ?? null, wireguard } = tunnel && path ? tunnel.statusFields(lease, path) : {};
+  const used = endpoints.of(lease);
+  const endpoint = used && {
+    endpoint: formatAddress(used.endpoint.ip, used.endpoint.port),
+    via: used.kind,
+    relay: used.relay && nodeRef(replica, used.relay.nodeId).name,
+  };
+  return {
+    direct: byKind.direct ?? null,
+    vxlan,
+    ...(wireguard && { wireguard: { ...wireguard, ...endpoint } }),
+  };
 }
 
 function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): readonly Problem[] {

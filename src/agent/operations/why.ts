@@ -190,10 +190,10 @@ function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: 
   return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, ...nat, subnet, state, reserved };
 }
 
-export function pathOf({ dataPlane }: RunningAgent, subnet: Cidr): PathsToPeer | null {
+export function pathOf({ dataPlane, replica }: RunningAgent, subnet: Cidr): PathsToPeer | null {
   const path = dataPlane.paths.detailed.get(subnet);
   const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
-  return path === undefined || lease === undefined ? null : pathsToPeer(dataPlane, lease, path);
+  return path === undefined || lease === undefined ? null : pathsToPeer({ dataPlane, replica }, lease, path);
 }
 
 function noNetwork(): UserError {
