@@ -15,6 +15,7 @@ import {
   optional,
   string,
 } from '../lib/strict-json.ts';
+import { fastPathStatus } from './fast-path.ts';
 import { networkStatus } from './networks.ts';
 import { PATH_KINDS, type PathKind, TUNNEL_KINDS, type TunnelKind } from './path-kinds.ts';
 
@@ -212,6 +213,8 @@ export const status = looseObject({
   encryption: optional(nullable(oneOf('none', 'wireguard', 'sites'))),
   /** The bytes that this host has forwarded between other hosts; left out if it is not a relay. */
   relayedBytes: optional(number),
+  /** Left out while the fast path is off. */
+  fastPath: optional(fastPathStatus),
   peers: array(peerStatus),
   /** The named networks on this host; left out if the cluster has none. */
   networks: optional(array(networkStatus)),

@@ -6,6 +6,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import type { FastPathStatus } from '../api/fast-path.ts';
 import { problem, problemFromError } from '../api/problems/catalogue.ts';
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
@@ -240,6 +241,11 @@ export class DataPlane implements AsyncDisposable {
   /** The bytes that this host has relayed between others; null if it does not relay. */
   get relayedBytes(): number | null {
     return this.#options.firewall.relayedBytes();
+  }
+
+  /** The state of the fast path; null while it is off. */
+  get fastPath(): FastPathStatus | null {
+    return this.#options.firewall.fastPath();
   }
 
   /** The VXLAN devices that this host should have. */

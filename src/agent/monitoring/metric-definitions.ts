@@ -166,6 +166,11 @@ export const METRICS = {
     'tsflannel_firewall_repairs_total',
     'Reconciliations that repaired firewall rules or settings changed by another program.',
   ),
+  fastPathPackets: counter(
+    'tsflannel_fast_path_packets_total',
+    'Packets between containers of this and other hosts while the fast path is on, by path: fast or ordinary.',
+    'path',
+  ),
   questions: counter(
     'tsflannel_dns_questions_total',
     'DNS queries that reached the agent, by outcome: answered locally, or forwarded to the original resolver.',

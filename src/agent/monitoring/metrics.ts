@@ -153,6 +153,9 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     repairs: [...inputs.repairs],
     firewallPasses: firewall,
     firewallRepairs: firewall.repairs,
+    fastPathPackets:
+      agent.fastPath &&
+      Object.entries({ fast: agent.fastPath.fastPackets, ordinary: agent.fastPath.ordinaryPackets }),
     questions: Object.entries({ answered: questions.answered, 'passed-on': questions.passedOn }),
 
     cpu: process.cpuSeconds,

@@ -58,6 +58,7 @@ export function agentState(agent: RunningAgent): AgentState {
   const [node, peers] = [nodeStatus(agent), peerStates(agent)];
   const { stats } = dataPlane.reconciler;
   const { relayedBytes } = dataPlane;
+  const { fastPath } = dataPlane;
   return {
     version: programVersion(),
     clusterId: membership.clusterId,
@@ -66,6 +67,7 @@ export function agentState(agent: RunningAgent): AgentState {
     lease: leaseStatus(agent),
     encryption: dataPlane.snapshot === null ? null : (dataPlane.snapshot.config.Encryption ?? 'none'),
     ready: dataPlane.ready,
+    ...(fastPath !== null && { fastPath }),
     ...(dataPlane.snapshot?.networks && { networks: networkStatuses(agent) }),
     routes: {
       desired: stats.desired,

@@ -54,7 +54,15 @@ export interface AgentPeerState extends PeerStatus {
 export interface AgentState
   extends Pick<
     Status,
-    'version' | 'node' | 'lease' | 'ready' | 'routes' | 'networks' | 'encryption' | 'relayedBytes'
+    | 'version'
+    | 'node'
+    | 'lease'
+    | 'ready'
+    | 'routes'
+    | 'networks'
+    | 'encryption'
+    | 'relayedBytes'
+    | 'fastPath'
   > {
   readonly clusterId: string | null;
   /** The Raft state; null while the replica is down, such as with a damaged database. The data plane works without it. */

@@ -33,6 +33,7 @@ export function buildStatus(agent: AgentState): Status {
     ...(agent.networks && { networks: agent.networks }),
     encryption: agent.encryption ?? null,
     ...(agent.relayedBytes !== undefined && { relayedBytes: agent.relayedBytes }),
+    ...(agent.fastPath && { fastPath: agent.fastPath }),
     peers: agent.peers.map(
       ({
         directPossible: _,

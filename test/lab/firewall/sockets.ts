@@ -84,7 +84,12 @@ export async function bind(on: Namespace, address: string, port: number): Promis
 }
 
 /** Node makes a socket only in the callback of its name lookup, so that callback has to run in the namespace. */
-function open(from: Namespace, to: string, port: number, localAddress?: string): ReturnType<typeof connect> {
+export function open(
+  from: Namespace,
+  to: string,
+  port: number,
+  localAddress?: string,
+): ReturnType<typeof connect> {
   const lookup: LookupFunction = (_name, _options, done) =>
     setImmediate(() => inNamespace(from.netns, () => done(null, to, isIP(to))));
   return connect({

@@ -74,7 +74,10 @@ function sampleOf(
 describe('/metrics', () => {
   test('exposes every metric with its type, help text and labels', () => {
     const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32) }];
-    const found = readExposition(metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0 } }));
+    const fastPath = { fastPackets: 9, ordinaryPackets: 1, interfaces: [], skipped: [] };
+    const found = readExposition(
+      metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0, fastPath } }),
+    );
     expect([...found.keys()].sort()).toEqual(definitions.map(({ name }) => name).sort());
     for (const { name, kind, help, labels } of definitions) {
       expect(found.get(name), name).toMatchObject({ type: kind, help });
