@@ -52,7 +52,7 @@ export function packetsPlan({ short, paths, rows, without, against }: PacketsOpt
     paths: paths === undefined ? PATHS : choose('--paths', paths, PATHS),
     clusters: Object.fromEntries([...clusters, ...others]),
     hosts: { docker: !omitted.includes('docker'), bridgeNetfilter: !omitted.includes('br_netfilter') },
-    rounds: short ? 61 : 101,
+    rounds: short ? 61 : 201,
     iperfRounds: short ? 0 : 5,
   };
 }

@@ -83,12 +83,14 @@ function namesTable(
   const { ip, type } = FAMILY_WORDS[family];
   const taken = `meta mark ${hex(TAKEN_MARK)}`;
   const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
+  // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
+  const acceptUnlessUdp = `${family === 4 ? 'ip protocol' : 'meta l4proto'} != udp accept`;
   const domain = matchDomain('take');
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
     filterChain('prerouting', 'prerouting', PRIORITY, [
       // Every packet of the host passes this chain, and most leave at its first rule.
-      'meta l4proto != udp accept',
+      acceptUnlessUdp,
       `${taken} drop`,
       ...(hasNetworks ? [`udp dport ${DNS_PORT} iifname "${BRIDGE_PREFIX}*" goto networks`] : []),
       ...subnets
@@ -96,7 +98,7 @@ function namesTable(
         .map((subnet) => `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" goto query`),
     ]),
     filterChain('output', 'output', PRIORITY, [
-      'meta l4proto != udp accept',
+      acceptUnlessUdp,
       `meta mark ${hex(NAMES_MARK)} goto agent`,
       `udp dport ${DNS_PORT} goto query`,
     ]),

@@ -52,6 +52,7 @@ function normal(frame: string): string {
     .replace(/\{ ([^{}]*) \}/g, (_, elements: string) => `{ ${elements.split(/,\s+/).sort().join()} }`)
     .replaceAll('tcp flags & (syn | rst) == syn', 'tcp flags syn / syn,rst')
     .replace(/ snat ip6? prefix /g, ' snat prefix ')
+    .replace(/ & 255\.255\.255\.0 == ([\d.]+)/g, ' $1/24')
     .replaceAll(' check missing', ' oif missing')
     .replace(/\s+/g, ' ')
     .trim();

@@ -49,20 +49,20 @@ export function rawChainRules(
     ...memberAddresses(family).map(hostCidr),
   ];
   const subnets = containerSubnets(family);
+  // One rule returns packets that are not for this host's subnet, as most are, and the others need not check again. With
+  // several subnets there is no such shortcut, because `! -d` takes only one.
+  const hasShortcut = subnets.length === 1;
+  const destinations = hasShortcut ? [''] : subnets.map((subnet) => ` -d ${subnet}`);
   return [
     ...ranges.map((range) => `-d ${range} -j ACCEPT`),
-    // Returns at once for packets that are not for this host's subnet, as most are. With several subnets there is no
-    // such shortcut, because `! -d` takes only one.
-    ...(subnets.length === 1 ? [`! -d ${family.subnet} -j RETURN`] : []),
-    ...subnets.flatMap((subnet) =>
+    ...(hasShortcut ? [`! -d ${family.subnet} -j RETURN`] : []),
+    ...destinations.flatMap((to) =>
       sources.flatMap((source) =>
-        uplinks(config, family).map(
-          (iface) => `-s ${source} -d ${subnet} -i ${iptablesName(iface)} -j ACCEPT`,
-        ),
+        uplinks(config, family).map((iface) => `-s ${source}${to} -i ${iptablesName(iface)} -j ACCEPT`),
       ),
     ),
-    ...subnets.flatMap((subnet) =>
-      (family.allowedSources ?? []).map((source) => `-s ${source} -d ${subnet} -j ACCEPT`),
+    ...destinations.flatMap((to) =>
+      (family.allowedSources ?? []).map((source) => `-s ${source}${to} -j ACCEPT`),
     ),
   ].map((rule) => `-A ${RAW_CHAIN} ${rule}`);
 }

@@ -92,8 +92,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     preroutingChain(context, lookups),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context),
-    ...clampChain(context),
-    ...forwardChain(context, needs),
+    ...forwardChains(context, needs),
     postroutingChain(context),
     ...clearTextChain(context),
   ];
@@ -132,13 +131,13 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
  */
 function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain {
   const { family, ip, f, uplinks } = context;
-  const { subnet, bridge } = family;
+  const { bridge } = family;
   const own = containerSubnets(family);
   const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
   const ifEncrypted = (...rules: readonly string[]): readonly string[] =>
     family.clearTextPeers ? rules : [];
   return filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, [
-    ...(hasBridge ? [`${ip} saddr ${subnet} iifname ${nftName(bridge)} accept`] : []),
+    ...(hasBridge ? [`${fromSubnet(context)} iifname ${nftName(bridge)} accept`] : []),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
     ...ifEncrypted(
       ...own.map(
@@ -155,6 +154,16 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain
     ...ifEncrypted(`${own.map((from) => `${ip} saddr != ${from}`).join(' ')} drop`),
     'fib saddr . iif oif missing drop',
   ]);
+}
+
+/**
+ * Matches a source in this host's subnet. For a /24, nft would load three bytes, which the kernel does in two function calls;
+ * it loads and masks four bytes inline.
+ */
+function fromSubnet({ family: { subnet }, ip, f }: Context): string {
+  return f === 4 && cidrLength(subnet) === 24
+    ? `ip saddr & 255.255.255.0 == ${cidrBase(subnet)}`
+    : `${ip} saddr ${subnet}`;
 }
 
 /**
@@ -195,7 +204,7 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain
   const rules: string[] = [];
   if (family.tunnel?.membersOnly !== undefined) {
     const { vni, port } = family.tunnel.membersOnly;
-    rules.push(`udp dport ${port} @th,96,24 0x${vni.toString(16)} ${ip} saddr != @members drop`);
+    rules.push(`udp dport ${port} ${ip} saddr != @members @th,96,24 0x${vni.toString(16)} drop`);
   }
   if (config.probes !== null) {
     const { directMark, tunnelMark, mask } = config.probes;
@@ -225,22 +234,34 @@ function clampsByMtu({
     }));
 }
 
-/** Lowers the TCP segment size in SYNs to what fits the path. The kernel never raises it, and only SYNs cost a lookup. */
-function clampChain(context: Context): readonly Chain[] {
-  const rules = clampsByMtu(context).flatMap(({ mtu }) =>
+/** The one base chain for forwarded packets, and the chain that it sends SYNs to. None if there is nothing to do. */
+function forwardChains(context: Context, needs: TableNeeds): readonly Chain[] {
+  const clamps = clampRules(context);
+  const rules = [
+    ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump clamp'] : []),
+    ...ingressRules(context, needs),
+  ];
+  return [
+    ...(clamps.length > 0 ? [{ name: 'clamp', rules: clamps }] : []),
+    ...(rules.length > 0 ? [filterChain('forward', 'forward', FILTER_PRIORITY, rules)] : []),
+  ];
+}
+
+/** Lowers the TCP segment size of a SYN to what fits the path. The kernel never raises it. */
+function clampRules(context: Context): readonly string[] {
+  const { ip, f } = context;
+  return clampsByMtu(context).flatMap(({ mtu }) =>
     ['daddr', 'saddr'].map(
-      (side) =>
-        `tcp flags syn / syn,rst ${context.ip} ${side} @mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[context.f]}`,
+      (side) => `${ip} ${side} @mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[f]}`,
     ),
   );
-  return rules.length === 0 ? [] : [filterChain('clamp', 'forward', 'mangle', rules)];
 }
 
 /**
  * Drops forwarded connections from outside the cluster. Published ports stay open, because their packets were
  * originally addressed to the host and not to a container.
  */
-function forwardChain(context: Context, { filterSubnet, openBridges }: TableNeeds): readonly Chain[] {
+function ingressRules(context: Context, { filterSubnet, openBridges }: TableNeeds): readonly string[] {
   const { family, ip } = context;
   const external = outsideNetwork(context, 'saddr');
   const drops = [
@@ -250,9 +271,7 @@ function forwardChain(context: Context, { filterSubnet, openBridges }: TableNeed
     ...bridgeFilter(openBridges, `${external} ${ip} saddr != @members `),
   ];
   const accepts = forAllowedSources(context, containerSubnets(family), 'accept');
-  return drops.length === 0
-    ? []
-    : [filterChain('forward', 'forward', FILTER_PRIORITY, [...accepts, ...drops])];
+  return drops.length === 0 ? [] : [...accepts, ...drops];
 }
 
 function postroutingChain(context: Context): Chain {
