@@ -349,7 +349,7 @@ export class DataPlane implements AsyncDisposable {
     if (state === null) this.#lookedUp = null;
     else {
       const { leases, own, keyPair, host } = state;
-      await this.endpoints.update(leases, keyPair);
+      await this.endpoints.update(leases, withKnownAddresses(host, own), keyPair);
       const { reach } = this.endpoints;
       await this.paths.update(leases, withKnownAddresses(host, own), reach);
       await this.#networks.inherit(leases);

@@ -13,10 +13,10 @@ import { Worker } from '../../lib/worker.ts';
 import type { WireguardDevice } from '../../linux/desired-state.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { type Kernel, KernelError } from '../../linux/kernel.ts';
+import type { HostInterface } from '../interface/interface-selection.ts';
 import { routedLocalAddresses } from '../paths/next-hop.ts';
 import { PUBLIC_REACH, type Reach } from '../paths/path-setup.ts';
 import { relayBase, usesRelays } from '../tunnels/relay-address.ts';
-import { localAddress } from './addresses.ts';
 import { EndpointTable, type PeerEndpoint } from './endpoint-table.ts';
 import { HANDOVER_TABLE } from './handover-table.ts';
 import { Handovers } from './handovers.ts';
@@ -87,7 +87,7 @@ export class PeerEndpoints implements AsyncDisposable {
    * Sets the leases. The first call adopts the endpoints and local addresses that are in the kernel, so that a restart
    * changes no route. Rejects with a KernelError.
    */
-  async update(snapshot: Snapshot, keyPair: WireguardDevice['keyPair']): Promise<void> {
+  async update(snapshot: Snapshot, host: HostInterface, keyPair: WireguardDevice['keyPair']): Promise<void> {
     const isEncrypted = snapshot.config.WireGuard !== undefined;
     if (!isEncrypted && this.#snapshot === null) return;
     this.#isProbing = usesRelays(snapshot);
@@ -95,7 +95,7 @@ export class PeerEndpoints implements AsyncDisposable {
     const routes = isAdopting ? (await this.#options.kernel.read()).routes : [];
     const proved = routedLocalAddresses(snapshot.peers, routes);
     this.#table.setSnapshot(snapshot, proved, performance.now());
-    this.#channel.configure(this.#isProbing ? channelSetup(snapshot, keyPair) : null);
+    this.#channel.configure(this.#isProbing ? channelSetup(snapshot, host, keyPair) : null);
     if (isAdopting) this.#table.observe(await this.#read(), performance.now());
     this.#snapshot = isEncrypted ? snapshot : null;
     this.#refresh();
@@ -185,10 +185,11 @@ export class PeerEndpoints implements AsyncDisposable {
 /** Null while this host lacks its key or an address. */
 function channelSetup(
   { config, own, peers }: Snapshot,
+  host: HostInterface,
   keyPair: WireguardDevice['keyPair'],
 ): ChannelSetup | null {
   if (config.WireGuard === undefined || own === null || keyPair === null) return null;
-  const interfaceIp = localAddress(config.WireGuard, own);
+  const interfaceIp = config.WireGuard.Mode === 'ipv4' ? host.address : host.address6;
   return (
     interfaceIp && {
       keys: { ...keyPair, presharedKey: config.WireGuard.PSK ?? null },
