@@ -28,12 +28,14 @@ import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.
 import { Cleanup } from '../lib/cleanup.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
+import { OnDemand } from '../lib/on-demand.ts';
 import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
 import { defaultRouteProblems } from '../runtime/default-route.ts';
 import { engineSocket, isStartedBySystemd } from '../runtime/engine-socket.ts';
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
 import { inTermsOf } from '../runtime/runtimes.ts';
+import type { Observer } from './applications/observer.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { keepClock } from './clock-keeper.ts';
@@ -52,12 +54,16 @@ import type { StartedMember } from './membership/replica-start.ts';
 import { Sightings } from './membership/sightings.ts';
 import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
+import { Diagnoses } from './operations/any-host.ts';
 import { answerStatus } from './operations/host-status.ts';
 import { packetViewer } from './operations/host-view.ts';
 import { respondToNetworkQuery } from './operations/network-queries.ts';
 import type { RunningAgent } from './operations/operation.ts';
 import { Outages } from './operations/outages.ts';
 import { Readiness } from './readiness.ts';
+
+/** How long after the last request the agent keeps what it needs to list containers and connections. */
+const OBSERVER_IDLE_MS = 10_000;
 
 export class Agent implements RunningAgent {
   /** Resolves as soon as Docker may start: `--detach` and systemd wait for it. */
@@ -72,6 +78,9 @@ export class Agent implements RunningAgent {
   readonly dataPlane: DataPlane;
   readonly networks: DockerNetworks;
   readonly outages: Outages = new Outages(this);
+  readonly engine: EngineWatcher;
+  readonly observer: OnDemand<Observer>;
+  readonly diagnoses: Diagnoses;
   membership: Membership;
   replica: Replica | null = null;
   names: NameService | null = null;
@@ -81,7 +90,6 @@ export class Agent implements RunningAgent {
   readonly #cleanup = new Cleanup();
   readonly #readiness = new Readiness();
   readonly #hostChecks: HostChecks;
-  readonly #engine: EngineWatcher;
   readonly #cache: CacheWriter;
   readonly #copyCheck: CopyCheck;
   readonly #damagedDatabase: DamagedDatabase | null = null;
@@ -164,7 +172,7 @@ export class Agent implements RunningAgent {
         this.networks.wake();
       },
     });
-    this.#engine = this.#cleanup.add(engine);
+    this.engine = this.#cleanup.add(engine);
     this.networks = this.#cleanup.add(
       new DockerNetworks({
         nodeId,
@@ -177,6 +185,10 @@ export class Agent implements RunningAgent {
       }),
     );
     this.#cleanup.add({ close: dataPlane.networks.onChange(() => this.networks.wake()) });
+    const observe = async (): Promise<Observer> =>
+      new (await import('./applications/observer.ts')).Observer(this);
+    this.observer = this.#cleanup.add(new OnDemand(observe, OBSERVER_IDLE_MS));
+    this.diagnoses = new Diagnoses(this, start);
     this.#cache = this.#cleanup.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
     this.#cleanup.add({ close: () => this.replica?.close() });
     if (member.replica instanceof StorageDamagedError)
@@ -195,7 +207,7 @@ export class Agent implements RunningAgent {
 
   get problems(): readonly Problem[] {
     const refusal = this.#holder?.refusal;
-    const { runtime } = this.#engine;
+    const { runtime } = this.engine;
     return [
       this.#membershipProblem(),
       refusal && problemFromError(refusal),
@@ -267,6 +279,13 @@ export class Agent implements RunningAgent {
     const { dataDir } = this.#resources.start;
     const viewPackets = packetViewer(this);
     replica.hostViewer = (question) => {
+      if (question.method === 'why' || question.method === 'checks') return this.diagnoses.respond(question);
+      if (
+        question.method === 'containers' ||
+        question.method === 'all-containers' ||
+        question.method === 'flows'
+      )
+        return this.observer.get().then((observer) => observer.respond(question));
       if (question.method === 'wireguard-check') return checkWireguard(this.kernel, question.port);
       if (question.method === 'ranges-in-use' || question.method === 'network-state')
         return respondToNetworkQuery(this, question);
@@ -330,7 +349,7 @@ export class Agent implements RunningAgent {
       nodeId,
       log,
       replica: () => this.replica,
-      engine: this.#engine,
+      engine: this.engine,
       tables: this.#resources.tables,
       downPeers: () => dataPlane.downPeers,
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
@@ -351,12 +370,12 @@ export class Agent implements RunningAgent {
   }
 
   #engineProblems(): readonly Problem[] {
-    const { state, failure } = this.#engine;
+    const { state, failure } = this.engine;
     if (failure !== null) return [engineFailure(failure)];
     const network = containerNetwork(this.dataPlane.snapshot);
     if (state === null || network === null) return [];
     const isFilteredAtBoot = !isStartedBySystemd(process.env) || new BootFilter().exists();
-    const docker = { networks: state.networks, containers: this.#engine.containers };
+    const docker = { networks: state.networks, containers: this.engine.containers };
     return [
       ...engineProblems(state, network, isFilteredAtBoot),
       ...defaultRouteProblems(docker, network.leases),

@@ -87,6 +87,15 @@ const QUERIES = {
   'ranges-in-use': { within: cidr },
   /** Asks for the state of a named network on a host, and for the containers on it. */
   'network-state': { id: networkId },
+  /** Asks for what a learner may know of a host's containers. The list is left out if its version is `known`. */
+  containers: { known: nullable(textUpTo(255)) },
+  /** The same with everything that the host knows of them. */
+  'all-containers': { known: nullable(textUpTo(255)) },
+  /** Asks for the `max` most important flows in a host's conntrack table. */
+  flows: { max: integer(0) },
+  /** Asks a host to run `why`, or the checks of `doctor`. */
+  why: { ip, from: nullable(ip), port: optional(port) },
+  checks: {},
 };
 
 const REQUESTS = {

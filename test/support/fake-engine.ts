@@ -19,6 +19,7 @@ export interface FakeContainer {
   readonly Names: readonly string[];
   /** The ids of the container's networks. */
   readonly networks: readonly string[];
+  readonly Image?: string;
   readonly running?: boolean;
   /** The container's address on each of its networks. */
   readonly address?: string;
@@ -144,10 +145,11 @@ export class FakeEngine implements AsyncDisposable {
   #containers(all: boolean): unknown {
     return this.containers
       .filter(({ running = true }) => all || running)
-      .map(({ Id, Names, networks, address = '', Labels = {}, running = true }) => ({
+      .map(({ Id, Names, Image, networks, address = '', Labels = {}, running = true }) => ({
         State: running ? 'running' : 'exited',
         Id,
         Names,
+        Image,
         Labels,
         NetworkSettings: {
           Networks: Object.fromEntries(

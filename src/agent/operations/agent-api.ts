@@ -12,6 +12,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import type { ProcessLog } from '../../lib/log.ts';
 import type { LogLevel } from '../../lib/log-level.ts';
 import { programVersion } from '../../lib/version.ts';
+import { hostChecks, hostWhy } from './any-host.ts';
 import { configHistory, rollbackConfig, setConfig } from './config.ts';
 import { rekey } from './encryption.ts';
 import { hostStatus } from './host-status.ts';
@@ -54,9 +55,10 @@ export function agentApi(agent: RunningAgent): AgentApi {
     routes: () => listRoutes(agent),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
-    hostWhy: unsupported,
-    hostChecks: unsupported,
-    applications: unsupported,
+    hostWhy: async (params, call) => hostWhy(asMember(call), params),
+    hostChecks: async ({ node }, call) => hostChecks(asMember(call), node),
+    applications: async ({ withConnections }) =>
+      (await agent.observer.get()).applications(requireReplica(), withConnections),
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),
     configSet: async (params, call) => setConfig(await afterBackup(call), params),
@@ -96,11 +98,6 @@ export function agentApi(agent: RunningAgent): AgentApi {
       return {};
     },
   };
-}
-
-async function unsupported(): Promise<never> {
-  const text = 'This agent does not support the request.';
-  throw new TsflannelError(userError('not-understood', EXIT.failed, text, 'Upgrade it.'));
 }
 
 function stopAfterAnswer(agent: RunningAgent): void {

@@ -66,10 +66,10 @@ function withoutPaths({ ...peer }: PeerStatus): PeerStatus {
 const CONTROL = /\\[bfnrtu]|[\u007f-\u009f]/;
 
 /**
- * Removes control characters from a status. To save time, a status without any is returned as it is: hundreds of hosts
+ * Removes control characters from a response. To save time, one without any is returned as it is: hundreds of hosts
  * may answer at once.
  */
-function withoutControls(view: object): unknown {
+export function withoutControls(view: object): unknown {
   const text = JSON.stringify(view);
   if (!CONTROL.test(text)) return view;
   return JSON.parse(text, (_, value: unknown) =>

@@ -3,12 +3,14 @@
  * hosts.
  */
 
+import type { Applications } from '../../api/applications.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import type { NodeRef, Problem } from '../../api/status.ts';
 import type { PathsToPeer } from '../../api/why.ts';
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
 import type { Replica } from '../../cluster/replica.ts';
+import type { RequestOf } from '../../cluster/rpc.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
 import type { ClusterTime, Lease } from '../../cluster/state/lease.ts';
@@ -21,7 +23,9 @@ import type { InterfaceWatcher } from '../../dataplane/interface/interface-watch
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import type { OnDemand } from '../../lib/on-demand.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
 
 /** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
@@ -45,6 +49,13 @@ export interface RunningAgent {
     examine(dead: DeadSubnet, signal: AbortSignal): Promise<void>;
     diagnose(dead: DeadSubnet): PeerFault;
   };
+  readonly engine: EngineWatcher;
+  /** Lists containers and connections. It exists only while somebody looks; see applications/observer.ts. */
+  readonly observer: OnDemand<
+    Disposable & { applications(replica: Replica, withConnections: boolean): Promise<Applications> }
+  >;
+  /** Runs `why` and `doctor` on this host, within their rate limits; see any-host.ts. */
+  readonly diagnoses: { respond(query: RequestOf<'why' | 'checks'>): Promise<object> };
   readonly log: ProcessLog;
   /** The problems that neither the data plane nor the interface watcher reports. A damaged database comes first. */
   readonly problems: readonly Problem[];

@@ -68,6 +68,14 @@ test('the RPC server serves members, but leadership changes and the CA key only 
     true,
   ]);
   expect(await refused({ method: 'network-state', id: '00000000aa' })).toEqual([false, true, true]);
+  expect(await refused({ method: 'containers', known: null })).toEqual([false, false, true]);
+  for (const query of [
+    { method: 'all-containers', known: null },
+    { method: 'flows', max: 1 },
+    { method: 'why', ip: toIp('10.5.1.2'), from: null },
+    { method: 'checks' },
+  ] as const)
+    expect(await refused(query), query.method).toEqual([false, true, true]);
   expect(await refused(removal(LEARNER)), 'a learner removes itself').toEqual([false, false, true]);
   expect(await refused(removal(VOTER)), 'and nobody else').toEqual([false, true, true]);
 });

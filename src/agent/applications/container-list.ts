@@ -1,0 +1,106 @@
+/** Describes a host's containers for `tsflannel ps`: from its runtime, or from the DNS names that it has announced. Pure. */
+import type { ContainerNetwork } from '../../api/applications.ts';
+import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
+import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
+import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import type { HostNetwork } from '../../dataplane/dns/host-networks.ts';
+import { composeOf, localContainers } from '../../dataplane/dns/local-containers.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { EngineContainer } from '../../runtime/containers.ts';
+import type { EngineNetwork } from '../../runtime/engine.ts';
+import { word } from '../../runtime/engine-fields.ts';
+import { NETWORK_NAME } from '../../runtime/names.ts';
+import { ADDRESSES_PER_NETWORK_MAX, type HostContainer, NETWORKS_PER_CONTAINER_MAX } from './reports.ts';
+
+export interface HostRuntime {
+  readonly containers: readonly EngineContainer[];
+  readonly networks: readonly EngineNetwork[];
+  /** This host's subnets of the shared network. */
+  readonly subnets: readonly Cidr[];
+  readonly named: readonly HostNetwork[];
+  readonly hasDns: boolean;
+}
+
+/** All containers of this host, stopped ones last. */
+export function describeContainers(host: HostRuntime): readonly HostContainer[] {
+  const { containers, networks, subnets, named, hasDns } = host;
+  const bridges = new Set(named.map(bridgeOf));
+  const isOfCluster = (network: EngineNetwork): boolean =>
+    network.name === NETWORK_NAME ||
+    bridges.has(network.device ?? '') ||
+    network.subnets.some((subnet) => subnets.includes(subnet));
+  const ofCluster = new Set(networks.filter(isOfCluster).flatMap(({ id, name }) => [id, name]));
+  const local = new Map(localContainers(containers, networks, subnets, named).map((one) => [one.id, one]));
+  const described = containers.map(({ id, name, labels, state, endpoints, summary }): HostContainer => {
+    const { attachments = [], isPublished = false } = local.get(id) ?? {};
+    const { project, service } = composeOf(labels);
+    const clusterNetworks = attachments.map(({ network, addresses, names }) => ({
+      ...networkOf(network, named),
+      addresses: addresses.slice(0, ADDRESSES_PER_NETWORK_MAX),
+      names: hasDns && isPublished ? names.slice(0, NAMES_PER_CONTAINER_MAX) : [],
+    }));
+    const localNetworks = endpoints
+      .filter(({ network }) => !ofCluster.has(network))
+      .map(({ network, networkName = network, addresses }): ContainerNetwork => {
+        return { name: networkName, kind: 'local', addresses, names: [] };
+      });
+    return {
+      name,
+      id: id.slice(0, 12),
+      image: summary?.image ?? null,
+      project,
+      service: service === null ? null : word(service),
+      state: state === 'stopped' && summary?.isRestarting ? 'restarting' : state,
+      health: state === 'running' ? (summary?.health ?? null) : null,
+      exitCode: state === 'stopped' ? (summary?.exitCode ?? null) : null,
+      networks: [...clusterNetworks, ...localNetworks].slice(0, NETWORKS_PER_CONTAINER_MAX),
+      ports: summary?.ports ?? [],
+    };
+  });
+  return described.sort((a, b) => Number(a.state === 'stopped') - Number(b.state === 'stopped'));
+}
+
+/** What a learner may know: the containers on the cluster's networks, without images, ports and local networks. */
+export function forLearners(containers: readonly HostContainer[]): readonly HostContainer[] {
+  return containers.flatMap((container) => {
+    const networks = container.networks.filter(({ kind }) => kind !== 'local');
+    return networks.length === 0 ? [] : { ...container, image: null, ports: [], networks };
+  });
+}
+
+/** The containers that ran when their host last announced its DNS names. */
+export function announcedContainers(
+  announced: readonly NamedContainer[],
+  named: readonly Pick<NamedNetwork, 'id' | 'name'>[],
+): readonly HostContainer[] {
+  return [...groupBy(announced, ({ names }) => names[0] ?? '')].map(([name, records]) => {
+    const [{ names, project = null, healthy }] = records;
+    // The service follows the container's own name.
+    const service = project === null ? undefined : names[1];
+    return {
+      name,
+      id: names.findLast(isShortId) ?? null,
+      image: null,
+      project,
+      service: service === undefined || isShortId(service) ? null : service,
+      state: 'running',
+      health: healthy === false ? 'unhealthy' : null,
+      exitCode: null,
+      networks: records.map((record) => ({
+        ...networkOf(record.network, named),
+        addresses: record.addresses,
+        names: record.names,
+      })),
+      ports: [],
+    };
+  });
+}
+
+function networkOf(
+  id: string | undefined,
+  named: readonly Pick<NamedNetwork, 'id' | 'name'>[],
+): Pick<ContainerNetwork, 'name' | 'kind'> {
+  if (id === undefined) return { name: NETWORK_NAME, kind: 'shared' };
+  return { name: named.find((network) => network.id === id)?.name ?? id, kind: 'named' };
+}

@@ -1,0 +1,68 @@
+/** Reports this host's containers from what the agent knows of the runtime anyway, without a request to it. */
+import { createHash } from 'node:crypto';
+import { subnetsOf } from '../../cluster/state/lease.ts';
+import { hostNetworks } from '../../dataplane/dns/host-networks.ts';
+import type { RunningAgent } from '../operations/operation.ts';
+import { describeContainers, forLearners } from './container-list.ts';
+import { CONTAINERS_MAX, type ContainerReport, type HostContainer, withinBytes } from './reports.ts';
+
+const BYTES_MAX: number = 1 << 20;
+/** A member that this host has not heard from for this long is reported as lost. */
+const LOST_MS = 1_000;
+
+interface Listing {
+  readonly version: string;
+  readonly containers: readonly HostContainer[];
+  readonly truncated: boolean;
+}
+
+export class ContainerReader {
+  readonly #agent: RunningAgent;
+  /** The values that the listings were made from. Each is replaced when it changes. */
+  #inputs: readonly unknown[] = [];
+  #listings: Readonly<Record<'voter' | 'learner', Listing>> = { voter: listing([]), learner: listing([]) };
+
+  constructor(agent: RunningAgent) {
+    this.#agent = agent;
+  }
+
+  /** The report for a member in this role, who already has the version `known`. */
+  report(role: 'voter' | 'learner', known: string | null): ContainerReport {
+    const { engine, replica } = this.#agent;
+    this.#update();
+    const { version, containers, truncated } = this.#listings[role];
+    const lost = (replica?.peers() ?? []).flatMap(({ replica: peer, lastHeardMs }) =>
+      lastHeardMs !== null && lastHeardMs > LOST_MS ? { replica: peer, agoMs: Math.round(lastHeardMs) } : [],
+    );
+    return {
+      version,
+      containers: version === known ? null : containers,
+      isKnown: engine.state !== null,
+      truncated,
+      warnings: engine.failure === null ? [] : [`Cannot read ${engine.runtime.name}: ${engine.failure}.`],
+      lost,
+    };
+  }
+
+  #update(): void {
+    const { engine, dataPlane, options } = this.#agent;
+    const { snapshot } = dataPlane;
+    const inputs = [engine.containers, engine.state, snapshot];
+    if (inputs.every((input, at) => input === this.#inputs[at])) return;
+    this.#inputs = inputs;
+    const all = describeContainers({
+      containers: engine.containers,
+      networks: engine.state?.networks ?? [],
+      subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
+      named: hostNetworks(snapshot).named,
+      hasDns: options.names && dataPlane.namedSubnets.length > 0,
+    });
+    this.#listings = { voter: listing(all), learner: listing(forLearners(all)) };
+  }
+}
+
+function listing(all: readonly HostContainer[]): Listing {
+  const containers = withinBytes(all.slice(0, CONTAINERS_MAX), BYTES_MAX);
+  const version = createHash('sha256').update(JSON.stringify(containers)).digest('base64url').slice(0, 22);
+  return { version, containers, truncated: containers.length < all.length };
+}

@@ -1,0 +1,147 @@
+/**
+ * Reads this host's flows from the kernel when somebody asks. Callers share a read, and reads pause for as long as they take,
+ * so a large table costs at most half a core however many viewers there are.
+ */
+import { FAILURE_SECONDS } from '../../api/applications.ts';
+import { subnetsOf } from '../../cluster/state/lease.ts';
+import { readDrops } from '../../dataplane/firewall/drivers/read-drops.ts';
+import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { AddressBook } from '../../diagnose/connections/address-book.ts';
+import { type Flow, mostImportant } from '../../diagnose/connections/flow.ts';
+import { FlowTable, type HostAddresses } from '../../diagnose/connections/flow-table.ts';
+import { deadline, untilAborted } from '../../lib/deadline.ts';
+import { KernelError } from '../../linux/kernel.ts';
+import { scanConntrack, UnrepliedEnds } from '../../linux/netlink/conntrack-table.ts';
+import { procSysctls } from '../../linux/sysctl.ts';
+import type { RunningAgent } from '../operations/operation.ts';
+import { FLOWS_MAX, type FlowReport } from './reports.ts';
+
+/** The most conntrack entries in one read, and the most deleted ones between two reads. */
+export const ENTRIES_MAX = 500_000;
+const DELETED_MAX = 4_096;
+const PAUSE_MS_MIN = 200;
+/** How long a caller waits for a read before it gets the last result instead. */
+const WAIT_MS = { first: 1_500, later: 400 } as const;
+/** An older result is not worth returning while a read is under way. */
+const RESULT_AGE_MS_MAX = 5_000;
+
+const STILL_READING: FlowReport = {
+  flows: [],
+  truncated: true,
+  warnings: ['The conntrack table is large, and is still being read.'],
+};
+
+export class FlowReader implements Disposable {
+  readonly #agent: RunningAgent;
+  readonly #closing = new AbortController();
+  #deleted: UnrepliedEnds | null = null;
+  /** The refused connections that are still shown. Their ages count from the start of the last read. */
+  #refused: readonly Flow[] = [];
+  #agedAtMs = performance.now();
+  #last: { readonly report: FlowReport; readonly atMs: number; readonly tookMs: number } | null = null;
+  #reading: Promise<FlowReport> | null = null;
+
+  constructor(agent: RunningAgent) {
+    this.#agent = agent;
+  }
+
+  /** A report with at most `flowsMax` flows. */
+  async report(flowsMax: number): Promise<FlowReport> {
+    const { flows, truncated, warnings } = await this.#newest();
+    return {
+      flows: mostImportant(flows, flowsMax),
+      truncated: truncated || flows.length > flowsMax,
+      warnings,
+    };
+  }
+
+  [Symbol.dispose](): void {
+    this.#closing.abort();
+    this.#deleted?.[Symbol.dispose]();
+  }
+
+  async #newest(): Promise<FlowReport> {
+    const last = this.#last;
+    const ageMs = performance.now() - (last?.atMs ?? Number.NEGATIVE_INFINITY);
+    if (last !== null && ageMs < Math.max(PAUSE_MS_MIN, last.tookMs)) return last.report;
+    this.#reading ??= this.#timedRead().finally(() => {
+      this.#reading = null;
+    });
+    const isRecent = last !== null && ageMs < RESULT_AGE_MS_MAX;
+    const report = await untilAborted(this.#reading, deadline(isRecent ? WAIT_MS.later : WAIT_MS.first));
+    return report ?? last?.report ?? STILL_READING;
+  }
+
+  async #timedRead(): Promise<FlowReport> {
+    const startMs = performance.now();
+    const report = await this.#read();
+    this.#last = { report, atMs: performance.now(), tookMs: performance.now() - startMs };
+    return report;
+  }
+
+  async #read(): Promise<FlowReport> {
+    const { signal } = this.#closing;
+    let table: FlowTable | null = null;
+    try {
+      const flows = new FlowTable(await hostAddresses(this.#agent));
+      table = flows;
+      const { drops, isComplete } = readDrops();
+      for (const drop of drops) flows.addDrop(drop);
+      const hasAllRefusals = signal.aborted || this.#addRefused(flows);
+      const hasAllEntries = await scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
+      return reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
+    } catch (error) {
+      if (!(error instanceof KernelError)) throw error;
+      const advice = 'Check that the kernel has the module nf_conntrack_netlink.';
+      return reportOf(table, true, [`Cannot read connections (${error.message}). ${advice}`]);
+    }
+  }
+
+  /** Adds the connections that were refused since the first read. Returns false if some are missing. */
+  #addRefused(table: FlowTable): boolean {
+    const seconds = Math.floor((performance.now() - this.#agedAtMs) / 1_000);
+    this.#agedAtMs += seconds * 1_000;
+    for (const flow of this.#refused) {
+      const ageSeconds = (flow.ageSeconds ?? 0) + seconds;
+      if (ageSeconds < FAILURE_SECONDS) table.addFlow({ ...flow, ageSeconds });
+    }
+    this.#deleted ??= new UnrepliedEnds();
+    const isComplete = this.#deleted.take((entry) => table.addDeleted(entry), DELETED_MAX);
+    this.#refused = table.flows.filter(({ outcome }) => outcome === 'refused');
+    return isComplete;
+  }
+}
+
+function reportOf(table: FlowTable | null, isComplete: boolean, warnings: readonly string[]): FlowReport {
+  const flows = table?.flows ?? [];
+  const truncated = !isComplete || table?.isComplete === false || flows.length > FLOWS_MAX;
+  return { flows: mostImportant(flows, FLOWS_MAX), truncated, warnings };
+}
+
+async function hostAddresses({ dataPlane, engine, kernel, replica }: RunningAgent): Promise<HostAddresses> {
+  const { snapshot } = dataPlane;
+  const leases = [snapshot?.own ?? [], snapshot?.draining ?? []].flat();
+  const slices = dataPlane.networks.list.flatMap(({ slice }) => slice ?? []);
+  // Docker's subnet of a named network is the whole range, most of which is on other hosts.
+  const bridged = (engine.state?.networks ?? [])
+    .filter(
+      ({ device }) => device !== null && !dataPlane.networks.list.some(({ bridge }) => bridge === device),
+    )
+    .flatMap(({ subnets }) => subnets);
+  const tunnelPort = snapshot && tunnelOf(snapshot.config)?.port;
+  const agentPorts = [...(replica?.state?.members.values() ?? [])].map(({ port }) => port);
+  const timeout = async (name: string, byDefault: number): Promise<number> =>
+    Number((await procSysctls.read(`net/netfilter/nf_conntrack_${name}`)) ?? byDefault);
+  return {
+    book: new AddressBook(snapshot),
+    own: (await kernel.interfaces()).addresses.map(({ ip }) => ip),
+    subnets: [...leases.flatMap(subnetsOf), ...slices, ...bridged],
+    clusterPorts: new Set([...agentPorts, ...(tunnelPort ? [tunnelPort] : [])]),
+    timeouts: {
+      tcp: await timeout('tcp_timeout_syn_sent', 120),
+      udp: await timeout('udp_timeout', 30),
+      sctp: await timeout('sctp_timeout_cookie_wait', 3),
+      icmp: await timeout('icmp_timeout', 30),
+    },
+  };
+}

@@ -1,0 +1,51 @@
+/** Everything that an agent holds while somebody looks at the applications, here or on another host. */
+import { TokenBucket } from '../../../raft/token-bucket.ts';
+import type { Applications } from '../../api/applications.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { rateLimited } from '../operations/host-view.ts';
+import type { RunningAgent } from '../operations/operation.ts';
+import { ContainerReader } from './container-reader.ts';
+import { FlowReader } from './flow-reader.ts';
+import { type ApplicationQuery, Survey } from './survey.ts';
+
+/** The rate limit for all learners together. */
+const LEARNER_RATE = { burst: 50, intervalMs: 20 } as const;
+
+export class Observer implements Disposable {
+  readonly #containers: ContainerReader;
+  readonly #flows: FlowReader;
+  readonly #survey: Survey;
+  readonly #learners = new TokenBucket(LEARNER_RATE);
+  /** The surveys under way, by whether they include connections. */
+  readonly #running = new Map<boolean, Promise<Applications>>();
+
+  constructor(agent: RunningAgent) {
+    this.#containers = new ContainerReader(agent);
+    this.#flows = new FlowReader(agent);
+    this.#survey = new Survey(agent, (query) => this.respond(query));
+  }
+
+  /** Throws TsflannelError. */
+  applications(replica: Replica, withConnections: boolean): Promise<Applications> {
+    const running =
+      this.#running.get(withConnections) ??
+      this.#survey
+        .applications(replica, withConnections)
+        .finally(() => this.#running.delete(withConnections));
+    this.#running.set(withConnections, running);
+    return running;
+  }
+
+  /** Reports on this host. The RPC server lets only voters send other queries than `containers`. Throws TsflannelError. */
+  async respond(query: ApplicationQuery): Promise<object> {
+    if (query.method === 'flows') return await this.#flows.report(query.max);
+    if (query.method === 'all-containers') return this.#containers.report('voter', query.known);
+    if (!this.#learners.tryTake(performance.now())) throw new TsflannelError(rateLimited());
+    return this.#containers.report('learner', query.known);
+  }
+
+  [Symbol.dispose](): void {
+    this.#flows[Symbol.dispose]();
+  }
+}

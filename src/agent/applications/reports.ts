@@ -1,0 +1,77 @@
+/** What one host reports to another about its containers and flows. A host may be faulty, so every field is bounded. Pure. */
+import { CONTAINER_HEALTHS, CONTAINER_STATES } from '../../api/applications.ts';
+import { replicaId } from '../../cluster/state/member.ts';
+import { LEASES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import { flow } from '../../diagnose/connections/flow.ts';
+import { printable } from '../../lib/printable.ts';
+import {
+  boolean,
+  integer,
+  ip,
+  list,
+  nullable,
+  oneOf,
+  openObject,
+  type Parsed,
+  string,
+} from '../../lib/strict-json.ts';
+import { PORTS_PER_CONTAINER_MAX } from '../../runtime/container-summary.ts';
+
+/** The most containers and flows of one host. */
+export const CONTAINERS_MAX = 2_000;
+export const FLOWS_MAX = 2_000;
+export const NETWORKS_PER_CONTAINER_MAX = 32;
+export const ADDRESSES_PER_NETWORK_MAX = 4;
+
+const name = (value: unknown): string => printable(string(value).slice(0, 255));
+const warnings = list((value) => printable(string(value).slice(0, 1_024)), 4);
+const port = integer(0, 65_535);
+
+const hostContainer = openObject({
+  name,
+  id: nullable(name),
+  image: nullable(name),
+  project: nullable(name),
+  service: nullable(name),
+  state: oneOf(...CONTAINER_STATES),
+  health: nullable(oneOf(...CONTAINER_HEALTHS)),
+  exitCode: nullable(integer(Number.MIN_SAFE_INTEGER)),
+  networks: list(
+    openObject({
+      name,
+      kind: oneOf('shared', 'named', 'local'),
+      addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
+      names: list(name, NAMES_PER_CONTAINER_MAX),
+    }),
+    NETWORKS_PER_CONTAINER_MAX,
+  ),
+  ports: list(openObject({ protocol: name, port, hostPort: port }), PORTS_PER_CONTAINER_MAX),
+});
+export type HostContainer = Parsed<typeof hostContainer>;
+
+export const containerReport = openObject({
+  /** A digest of the containers. */
+  version: name,
+  /** Null if the request has named this version. */
+  containers: nullable(list(hostContainer, CONTAINERS_MAX)),
+  /** False if the container runtime cannot be read, so that the empty list says nothing. */
+  isKnown: boolean,
+  truncated: boolean,
+  warnings,
+  /** When this host last heard from the members that it has lost. Learners have no other way to know that of each other. */
+  lost: list(openObject({ replica: replicaId, agoMs: integer(0, 2 ** 42) }), LEASES_MAX),
+});
+export type ContainerReport = Parsed<typeof containerReport>;
+
+export const flowReport = openObject({ flows: list(flow, FLOWS_MAX), truncated: boolean, warnings });
+export type FlowReport = Parsed<typeof flowReport>;
+
+/** The first items that fit into `bytesMax` as JSON. */
+export function withinBytes<T>(items: readonly T[], bytesMax: number): readonly T[] {
+  let bytes = 0;
+  const firstLeftOut = items.findIndex((item) => {
+    bytes += Buffer.byteLength(JSON.stringify(item)) + 1;
+    return bytes > bytesMax;
+  });
+  return firstLeftOut < 0 ? items : items.slice(0, firstLeftOut);
+}

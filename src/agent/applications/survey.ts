@@ -1,0 +1,184 @@
+/** Asks all hosts for their containers and flows, and remembers their reports between the polls of viewers. */
+import type { Applications } from '../../api/applications.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import type { RequestOf } from '../../cluster/rpc.ts';
+import type { Member } from '../../cluster/state/member.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import { AddressBook } from '../../diagnose/connections/address-book.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import { type Parser, unlessMalformed } from '../../lib/strict-json.ts';
+import { askMember } from '../operations/ask-member.ts';
+import { localState, nodeRef, type RunningAgent } from '../operations/operation.ts';
+import { announcedContainers } from './container-list.ts';
+import { applicationsDocument, type SurveyedHost } from './document.ts';
+import { HostPoll, type NoReport } from './host-poll.ts';
+import {
+  type ContainerReport,
+  containerReport,
+  FLOWS_MAX,
+  type FlowReport,
+  flowReport,
+  type HostContainer,
+} from './reports.ts';
+
+export type ApplicationQuery = RequestOf<'containers' | 'all-containers' | 'flows'>;
+
+/** The flows that all hosts together may report, which bounds the time to merge them. */
+const CLUSTER_FLOWS_MAX = 25_000;
+/** The most addresses of one host for which the container's name is remembered. */
+const ADDRESSES_MAX = 8_192;
+/** A learner's requests to other learners pass through a voter, which forwards only so many at a time. */
+const FORWARDED_AT_ONCE = 48;
+
+/** What is known of one host. */
+class Host {
+  readonly containers = new HostPoll<ContainerReport>();
+  readonly flows = new HostPoll<FlowReport>();
+  /** The last list from the host's runtime; null if there was none yet. */
+  list: readonly HostContainer[] | null = null;
+  /** The last container at each address. Connections outlast a container, and clients keep trying its address. */
+  readonly names = new Map<Ip, string>();
+  /** Unix time in ms. */
+  lastSeenMs: number | null = null;
+
+  remember(containers: readonly HostContainer[]): void {
+    if (this.names.size > ADDRESSES_MAX) this.names.clear();
+    for (const { name, networks } of containers)
+      for (const ip of networks.flatMap(({ addresses }) => addresses)) this.names.set(ip, name);
+  }
+}
+
+export class Survey {
+  readonly #agent: RunningAgent;
+  readonly #respond: (query: ApplicationQuery) => Promise<object>;
+  readonly #hosts = new Map<NodeId, Host>();
+
+  /** `respond` gives the report of this host. */
+  constructor(agent: RunningAgent, respond: (query: ApplicationQuery) => Promise<object>) {
+    this.#agent = agent;
+    this.#respond = respond;
+  }
+
+  /** Throws TsflannelError before this host has received the log. */
+  async applications(replica: Replica, withConnections: boolean): Promise<Applications> {
+    const state = localState(replica);
+    const members = [...state.members.values()];
+    const isVoter = replica.raft.configuration.voters.includes(replica.id);
+    for (const nodeId of this.#hosts.keys()) if (!state.members.has(nodeId)) this.#hosts.delete(nodeId);
+    const flowsMax = Math.min(FLOWS_MAX, Math.ceil(CLUSTER_FLOWS_MAX / (isVoter ? members.length : 1)));
+    const isTrusted = ({ replicaId }: Member): boolean => isVoter || replicaId === replica.id;
+    const waiting = members.values();
+    const work = async (): Promise<void> => {
+      for (const member of waiting)
+        await Promise.all([
+          this.#pollContainers(replica, member, isTrusted(member) ? 'all-containers' : 'containers'),
+          withConnections && isTrusted(member) && this.#pollFlows(replica, member, flowsMax),
+        ]);
+    };
+    await Promise.all(Array.from({ length: isVoter ? members.length : FORWARDED_AT_ONCE }, work));
+    return applicationsDocument({
+      hosts: members.map((member) => this.#surveyed(replica, member, withConnections && isTrusted(member))),
+      restricted: !isVoter,
+      directory: {
+        book: new AddressBook(this.#agent.dataPlane.snapshot),
+        nodeOf: (nodeId) => nodeRef(replica, nodeId),
+        containerAt: (nodeId, ip) => this.#hosts.get(nodeId)?.names.get(ip) ?? null,
+      },
+    });
+  }
+
+  #host(nodeId: NodeId): Host {
+    const host = this.#hosts.get(nodeId) ?? new Host();
+    this.#hosts.set(nodeId, host);
+    return host;
+  }
+
+  #pollContainers(replica: Replica, member: Member, method: 'containers' | 'all-containers'): Promise<void> {
+    const host = this.#host(member.nodeId);
+    return host.containers.refresh(async (signal) => {
+      const known = host.list === null ? null : (host.containers.report?.version ?? null);
+      const report = await this.#ask(replica, member, { method, known }, containerReport, signal);
+      if (typeof report === 'string') return report;
+      host.lastSeenMs = Date.now();
+      if (!report.isKnown) return { ...report, version: '' };
+      if (report.containers !== null) {
+        host.list = report.containers;
+        host.remember(report.containers);
+      }
+      return report;
+    });
+  }
+
+  #pollFlows(replica: Replica, member: Member, max: number): Promise<void> {
+    return this.#host(member.nodeId).flows.refresh(async (signal) => {
+      const report = await this.#ask(replica, member, { method: 'flows', max }, flowReport, signal);
+      return typeof report === 'string' ? report : { ...report, flows: report.flows.slice(0, max) };
+    });
+  }
+
+  async #ask<T>(
+    replica: Replica,
+    { replicaId }: Member,
+    query: ApplicationQuery,
+    parse: Parser<T>,
+    signal: AbortSignal,
+  ): Promise<T | NoReport> {
+    if (replicaId === replica.id) return parse(await this.#respond(query));
+    const response = await askMember(replica, replicaId, query, signal);
+    if (response?.kind === 'host-view') return unlessMalformed(() => parse(response.view)) ?? 'unreachable';
+    const code = response?.kind === 'refused' ? response.refusal.code : null;
+    if (code === 'not-understood') return 'old';
+    // A host may not have learnt yet that this one votes.
+    return code === 'asked-too-often' || code === 'not-a-member' ? 'busy' : 'unreachable';
+  }
+
+  #surveyed(replica: Replica, member: Member, withFlows: boolean): SurveyedHost {
+    const { nodeId, name } = member;
+    const host = this.#host(nodeId);
+    const { failure, report } = host.containers;
+    const state = failure === 'unreachable' || failure === 'old' ? failure : 'ok';
+    const current = state === 'ok' ? report : null;
+    const networks = this.#agent.dataPlane.snapshot?.networks?.list ?? [];
+    const containers = host.list ?? announcedContainers(replica.state?.names.get(nodeId) ?? [], networks);
+    if (host.list === null) host.remember(containers);
+    if (state === 'unreachable') host.lastSeenMs ??= this.#lastHeard(replica, member);
+    const asksFlows = withFlows && state === 'ok';
+    const flows = asksFlows && host.flows.failure === null ? host.flows.report : null;
+    const stale = current?.isKnown !== true;
+    return {
+      nodeId,
+      host: {
+        id: nodeId,
+        name,
+        state,
+        lastSeen:
+          state === 'unreachable' && host.lastSeenMs !== null
+            ? new Date(host.lastSeenMs).toISOString()
+            : null,
+        truncated: current?.truncated === true || flows?.truncated === true,
+        warnings: [
+          ...(current?.warnings ?? []),
+          ...(current?.warnings.length === 0 && stale && containers.length > 0 ? [NO_RUNTIME] : []),
+          ...(flows?.warnings ?? (asksFlows ? [NO_FLOWS] : [])),
+        ],
+      },
+      containers,
+      stale,
+      flows: flows?.flows ?? [],
+    };
+  }
+
+  /** When any host last heard from this member, as Unix time in ms. */
+  #lastHeard(replica: Replica, { replicaId }: Member): number | null {
+    const own = replica.peers().find((peer) => peer.replica === replicaId)?.lastHeardMs ?? [];
+    const reported = [...this.#hosts.values()]
+      .flatMap(({ containers }) => (containers.failure === null ? (containers.report?.lost ?? []) : []))
+      .filter((lost) => lost.replica === replicaId)
+      .map(({ agoMs }) => agoMs);
+    const agoMs = Math.min(...[own, reported].flat());
+    return Number.isFinite(agoMs) ? Math.round(Date.now() - agoMs) : null;
+  }
+}
+
+const NO_RUNTIME = 'The container runtime is not running.';
+const NO_FLOWS = 'The host did not report its connections in time.';
