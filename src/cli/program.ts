@@ -44,6 +44,8 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Loader>>>> = {
   Inspect: {
     status: async () => (await import('./commands/status.ts')).status,
     ui: async () => (await import('./commands/ui.ts')).ui,
+    ps: async () => (await import('./commands/applications.ts')).ps,
+    connections: async () => (await import('./commands/applications.ts')).connections,
     members: async () => (await import('./commands/member.ts')).members,
     leases: async () => (await import('./commands/lease.ts')).leases,
     names: async () => (await import('./commands/names.ts')).names,

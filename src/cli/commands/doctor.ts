@@ -1,17 +1,22 @@
 /** `doctor`: checks this host, with an agent or without, and prints what is wrong and what to do about it. */
 
+import type { ReportedCheck } from '../../api/checks.ts';
 import { entryOf } from '../../api/problems/catalogue.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
 import type { CheckResult } from '../../diagnose/doctor/checks.ts';
 import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
-import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
+import { EXIT, type ExitCode, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type Paint, problemList, wrap } from '../format.ts';
 import { type OptionHelp, SUBNET_FILE, switchOption, textOption } from '../options.ts';
+import { usageError } from '../usage-errors.ts';
+
+const OTHER_HOST_MS = 15_000;
 
 const FIX = switchOption('fix', 'apply safe fixes and report them');
 const BUNDLE = textOption('bundle', 'FILE', 'write a support bundle, without secrets, to a file');
+const HOST = textOption('host', 'NODE', 'check that host instead of this one; needs a voter');
 
 /** The options of `init` that its preconditions depend on. */
 const PLANNED: readonly OptionHelp[] = [
@@ -23,15 +28,18 @@ const PLANNED: readonly OptionHelp[] = [
 export const doctor: CommandSpec = {
   usage: 'doctor',
   summary: 'check this host for problems and suggest fixes; needs no agent',
-  options: [FIX, BUNDLE, SUBNET_FILE, ...PLANNED],
+  options: [FIX, BUNDLE, HOST, SUBNET_FILE, ...PLANNED],
   examples: [
     'tsflannel doctor',
     'tsflannel doctor --fix                    repairs what is safe',
     'tsflannel doctor --bundle report.json.gz  writes a support bundle',
+    'tsflannel doctor --host host-b            checks another host',
   ],
   async run(context) {
     const { flags, output } = context;
     if (process.getuid?.() !== 0) throw needsRoot();
+    const node = flags.get(HOST);
+    if (node !== undefined) return await checkHost(context, node);
     const first = await examineHost(context);
     const { record, results } = flags.isOn(FIX) ? await repair(context, first) : first;
     const bundle = flags.get(BUNDLE);
@@ -45,10 +53,24 @@ export const doctor: CommandSpec = {
       output.remark(
         `${bundle} contains no keys or secrets, but does contain the names and addresses of your hosts.`,
       );
-    const findings = report.document.flatMap((result) => result.findings);
-    return findings.some(({ code }) => !entryOf(code)?.isAdvisory) ? EXIT.degraded : EXIT.ok;
+    return exitCodeOf(report.document);
   },
 };
+
+function exitCodeOf(results: readonly ReportedCheck[]): ExitCode {
+  const findings = results.flatMap((result) => result.findings);
+  return findings.some(({ code }) => !entryOf(code)?.isAdvisory) ? EXIT.degraded : EXIT.ok;
+}
+
+/** Has the agent of any host run the checks. */
+async function checkHost(context: Context, node: string): Promise<ExitCode> {
+  const { flags, output } = context;
+  if (flags.isOn(FIX) || flags.get(BUNDLE) !== undefined)
+    throw usageError('--host cannot be used with --fix or --bundle.', 'Run that command on the host itself.');
+  const results = await context.ask('hostChecks', { node }, context.timeoutMs(OTHER_HOST_MS));
+  output.report({ document: results, text: doctorText(results, output.paint) });
+  return exitCodeOf(results);
+}
 
 /** Adds the preconditions of `init` and `join`. The text leaves out the checks that need a cluster. */
 async function newHostReport(
@@ -132,8 +154,8 @@ function needsRoot(): TsflannelError {
 }
 
 /** The output of `doctor`: checks with findings or repairs, worst first, then how many passed, then notes and skipped checks. */
-export function doctorText(results: readonly CheckResult[], paint: Paint): string {
-  const inState = (state: CheckResult['state']): readonly CheckResult[] =>
+export function doctorText(results: readonly ReportedCheck[], paint: Paint): string {
+  const inState = (state: ReportedCheck['state']): readonly ReportedCheck[] =>
     results.filter((result) => result.state === state);
   const skipped = inState('skipped').map(({ code, title, reason }) => `${code} ${title} skipped: ${reason}`);
   const notes = results.flatMap(({ code, title, notes = [] }) =>
@@ -144,7 +166,7 @@ export function doctorText(results: readonly CheckResult[], paint: Paint): strin
 }
 
 /** A paragraph for each check with findings or repairs. */
-function findingTexts(results: readonly CheckResult[], paint: Paint): readonly string[] {
+function findingTexts(results: readonly ReportedCheck[], paint: Paint): readonly string[] {
   const repaired = results.filter(({ state, done }) => state === 'ok' && done.length > 0);
   const found = ['failed', 'warning'].flatMap((state) => results.filter((result) => result.state === state));
   return [...found, ...repaired].map((result) => {

@@ -37,9 +37,10 @@ import {
 } from '../format.ts';
 import { networkStatusTexts } from '../network-status.ts';
 import { DEFAULT_WAIT_MS, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
-import { failureDocument, type Report } from '../output.ts';
+import type { Report } from '../output.ts';
 import { readSubnetEnv } from '../subnet-env.ts';
 import { usageError } from '../usage-errors.ts';
+import { type WatchedReport, watchReports } from '../watch.ts';
 
 const WAIT = wordOption('wait', WAIT_TARGETS, 'wait until this host has reached that state');
 const ALL = switchOption('all', 'show the status of every host in the cluster');
@@ -65,7 +66,10 @@ export const status: CommandSpec = {
       return EXIT.ok;
     }
     const read = all ? readNetworkView : readHostView;
-    if (watch) return await watchStatus(context, read);
+    if (watch) {
+      await watchReports(context, () => read(context), watchPause);
+      return EXIT.ok;
+    }
     const view = await read(context);
     context.output.report(view);
     return EXIT_CODES[view.health];
@@ -73,10 +77,8 @@ export const status: CommandSpec = {
 };
 
 /** What `status` shows at one moment. */
-interface View extends Report {
+interface View extends WatchedReport {
   readonly health: Health;
-  /** The document without round-trip times and other fluctuating values. `--watch` prints a view when this changes. */
-  readonly steady: object;
 }
 
 async function readHostView(context: Context): Promise<View> {
@@ -255,37 +257,8 @@ const WATCH_MS = 1_000;
 /** The pause of `--watch` as a multiple of the last query's duration, which limits the load in a large network. */
 const PAUSE_FACTOR = 5;
 
-/**
- * Prints the status until SIGINT. A terminal always shows the newest one; elsewhere a status is printed when more than its
- * fluctuating values has changed. If no agent answers, the error is printed in place of a status.
- */
-async function watchStatus(context: Context, read: (context: Context) => Promise<View>): Promise<ExitCode> {
-  const { output } = context;
-  const interrupted = new AbortController();
-  const stop = (): void => interrupted.abort();
-  process.once('SIGINT', stop); // a second SIGINT then ends the process at once
-  try {
-    for (let last: string | null = null; !interrupted.signal.aborted; ) {
-      const startedMs = performance.now();
-      const { steady, ...report } = await read(context).catch(failureView);
-      const pauseMs = Math.max(WATCH_MS, PAUSE_FACTOR * (performance.now() - startedMs));
-      const shown = output.isTerminal && !output.json ? report.text : JSON.stringify(steady);
-      const separator = last === null || output.isTerminal ? '' : '\n';
-      if (shown !== last) output.next({ ...report, text: `${separator}${report.text}` });
-      last = shown;
-      await sleep(pauseMs, undefined, { signal: interrupted.signal }).catch(() => undefined);
-    }
-    return EXIT.ok;
-  } finally {
-    process.off('SIGINT', stop);
-  }
-}
-
-function failureView(error: unknown): Omit<View, 'health'> {
-  if (!(error instanceof TsflannelError)) throw error;
-  const { text, fix } = error.refusal;
-  const document = failureDocument(error.refusal);
-  return { document, text: `${text}\n${fix}`, steady: document };
+function watchPause(readMs: number): number {
+  return Math.max(WATCH_MS, PAUSE_FACTOR * readMs);
 }
 
 /** The status without values that change all the time: round-trip times, loss, counters, log indexes and lease expiry. */

@@ -16,7 +16,7 @@ import { EXIT } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { named, orDash, type Paint, pairs, wrap } from '../format.ts';
-import type { OptionSpec } from '../options.ts';
+import { type OptionSpec, textOption } from '../options.ts';
 import { askWhy } from '../why-target.ts';
 
 const FROM: OptionSpec<Ip> = {
@@ -27,18 +27,21 @@ const FROM: OptionSpec<Ip> = {
   parse: parseIp,
 };
 
+const HOST = textOption('host', 'NODE', 'test from that host instead of this one; needs a voter');
+
 export const why: CommandSpec = {
   usage: 'why <target>',
   summary: 'explain why an address, container, host or port is reachable or not',
-  options: [FROM],
+  options: [FROM, HOST],
   examples: [
     'tsflannel why 10.5.42.7',
     'tsflannel why web                           a container or host, by name',
     'tsflannel why db:5432                       a TCP port',
     'tsflannel why 10.5.42.7 --from 10.5.23.2    from that container',
+    'tsflannel why db:5432 --host host-b         from another host',
   ],
   async run(context, [text = '']) {
-    const answer = await askWhy(context, text, context.flags.get(FROM) ?? null);
+    const answer = await askWhy(context, text, context.flags.get(FROM) ?? null, context.flags.get(HOST));
     context.output.report({ document: answer, text: whyText(answer, context.output.paint) });
     return answer.conclusion.kind === 'works' ? EXIT.ok : EXIT.failed;
   },

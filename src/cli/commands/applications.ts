@@ -1,0 +1,121 @@
+/** `ps` and `connections`: the containers of all hosts, and who talks to whom. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Applications } from '../../api/applications.ts';
+import { EXIT, type ExitCode } from '../../lib/errors.ts';
+import {
+  connectionTable,
+  containerCount,
+  containerTable,
+  hostNotes,
+  selectConnections,
+  selectContainers,
+  whyHint,
+} from '../application-text.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { count, wrap } from '../format.ts';
+import { switchOption } from '../options.ts';
+import { type WatchedReport, watchReports } from '../watch.ts';
+
+const WATCH = switchOption('watch', 'show the list again whenever it changes');
+const POLL_MS = 1_000;
+const PAUSE_MS_MIN = 300;
+/** Hosts see a refused connection only while they are being asked, so a single listing asks twice, this far apart. */
+const LISTEN_MS = 1_000;
+
+interface Listing extends WatchedReport {
+  /** False if the argument names nothing. */
+  readonly isFound: boolean;
+}
+
+export const ps: CommandSpec = {
+  usage: 'ps [name]',
+  summary: 'list the containers of all hosts',
+  options: [WATCH],
+  examples: [
+    'tsflannel ps',
+    'tsflannel ps shop       of one project, service, network or host',
+    'tsflannel ps --watch',
+  ],
+  run: (context, [name]) => show(context, () => listContainers(context, name)),
+};
+
+export const connections: CommandSpec = {
+  usage: 'connections [name]',
+  summary: 'show which containers talk to each other, and which attempts fail',
+  options: [WATCH],
+  examples: [
+    'tsflannel connections',
+    'tsflannel connections db       of one container, service, project or host',
+    'tsflannel connections --watch',
+  ],
+  async run(context, [name]) {
+    if (!context.flags.isOn(WATCH)) {
+      await context.ask('applications', { withConnections: true });
+      await sleep(LISTEN_MS);
+    }
+    return await show(context, () => listConnections(context, name));
+  },
+};
+
+async function show(context: Context, list: () => Promise<Listing>): Promise<ExitCode> {
+  if (context.flags.isOn(WATCH)) {
+    await watchReports(context, list, (readMs) => Math.max(PAUSE_MS_MIN, POLL_MS - readMs));
+    return EXIT.ok;
+  }
+  const listing = await list();
+  context.output.report(listing);
+  return listing.isFound ? EXIT.ok : EXIT.failed;
+}
+
+async function listContainers(context: Context, name: string | undefined): Promise<Listing> {
+  const all = await context.ask('applications', { withConnections: false });
+  const containers = name === undefined ? all.containers : selectContainers(all.containers, name);
+  const isFound = name === undefined || containers.length > 0 || all.hosts.some((host) => host.name === name);
+  const { connections: _, ...document } = { ...all, containers };
+  const text =
+    containers.length === 0
+      ? layOut(context, isFound ? 'No containers.' : notFound(name), hostNotes(all))
+      : layOut(context, containerTable(containers, context.output.paint), [
+          containerCount(containers),
+          ...hostNotes(all),
+        ]);
+  return { document, text, steady: document, isFound };
+}
+
+async function listConnections(context: Context, name: string | undefined): Promise<Listing> {
+  const all = await context.ask('applications', { withConnections: true });
+  const selected = name === undefined ? all.connections : selectConnections(all, name);
+  const shown = selected ?? [];
+  const { containers: _, ...document } = { ...all, connections: shown };
+  const none = selected === null ? notFound(name) : 'No connections.';
+  const text = layOut(context, shown.length === 0 ? none : connectionTable(shown, context.output.paint), [
+    ...hostNotes(all),
+    ...learnerNote(all),
+    ...whyHint(shown, all.restricted),
+  ]);
+  const steady = { ...document, connections: shown.map((one) => ({ ...one, count: 0, ageSeconds: 0 })) };
+  return { document, text, steady, isFound: selected !== null };
+}
+
+function notFound(name = ''): string {
+  return wrap(
+    `No container, service, project, network or host is named ${JSON.stringify(name.slice(0, 64))}.`,
+  );
+}
+
+function learnerNote({ restricted }: Applications): readonly string[] {
+  const text = 'This host is a learner, so it shows only its own connections. A voter shows all.';
+  return restricted ? [wrap(text)] : [];
+}
+
+/** A table with notes below it. A watched one is cut to the terminal's height, so that its top stays visible. */
+function layOut({ flags, output, terminal }: Context, table: string, notes: readonly string[]): string {
+  const below = notes.length === 0 ? [] : ['', ...notes.flatMap((note) => note.split('\n'))];
+  const lines = table.split('\n');
+  const height = (flags.isOn(WATCH) && output.isTerminal && terminal.stdout.rows) || Number.POSITIVE_INFINITY;
+  const room = Math.max(3, height - below.length - 1);
+  if (lines.length <= room) return [...lines, ...below].join('\n');
+  const more = `${count(lines.length - room + 1, 'more line')}; select with a name.`;
+  return [...lines.slice(0, room - 1), more, ...below].join('\n');
+}

@@ -1,0 +1,132 @@
+/** `ps` and `connections` against a fake agent. */
+import { describe, expect, test } from 'vitest';
+import type { Applications, Connection, ConnectionEnd, Container } from '../../../src/api/applications.ts';
+import { connectionTable, selectConnections, whyHint } from '../../../src/cli/application-text.ts';
+import { forTerminal, PAINT } from '../../../src/cli/paint.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { hostA, hostB } from '../agent/control/fake-agent.ts';
+import { useFakeHost } from './harness.ts';
+
+const { agent, run } = useFakeHost();
+
+function container(service: string, address: string, changes: Partial<Container> = {}): Container {
+  return {
+    node: hostA,
+    name: `shop-${service}-1`,
+    id: null,
+    image: `registry.example/shop/${service}:1`,
+    project: 'shop',
+    service,
+    state: 'running',
+    health: null,
+    exitCode: null,
+    networks: [{ name: 'back', kind: 'named', addresses: [toIp(address)], names: [service] }],
+    ports: [],
+    stale: false,
+    ...changes,
+  };
+}
+
+function endOf({ node, name, networks }: Container): ConnectionEnd {
+  return { kind: 'container', node, name, address: networks[0]?.addresses[0] ?? null };
+}
+
+const web = container('web', '10.6.1.2', { health: 'healthy' });
+const db = container('db', '10.6.2.2', { node: hostB, stale: true });
+const job = container('job', '10.6.1.3', { state: 'stopped', exitCode: 137, networks: [] });
+const failing: Connection = {
+  client: endOf(web),
+  server: endOf(db),
+  protocol: 'tcp',
+  port: 5432,
+  publishedPort: null,
+  outcome: 'no-reply',
+  count: 3,
+  ageSeconds: 2,
+};
+const visitors: Connection = {
+  ...failing,
+  client: { kind: 'external', node: null, name: null, address: null },
+  server: endOf(web),
+  port: 80,
+  publishedPort: 8080,
+  outcome: 'established',
+  ageSeconds: null,
+};
+const fine = { lastSeen: null, truncated: false, warnings: [] };
+const shop: Applications = {
+  hosts: [
+    { ...hostA, ...fine, state: 'ok' },
+    {
+      ...hostB,
+      ...fine,
+      state: 'unreachable',
+      lastSeen: new Date(Date.now() - 3.5 * 3_600_000).toISOString(),
+    },
+  ],
+  containers: [db, job, web],
+  connections: [failing, visitors],
+  truncated: false,
+  restricted: false,
+};
+
+const serve = (changes: Partial<Applications> = {}): Promise<unknown> =>
+  agent({ applications: async () => ({ ...shop, ...changes }) });
+
+describe('ps', () => {
+  test('lists stopped containers, and those of an unreachable host with the time it was last seen', async () => {
+    await serve();
+    expect((await run('ps')).stdout).toBe(`NAME        HOST    IMAGE  STATUS        NETWORK  ADDRESS
+shop-db-1   host-b  db:1   unknown       back     10.6.2.2
+shop-job-1  host-a  job:1  exited (137)
+shop-web-1  host-a  web:1  healthy       back     10.6.1.2
+
+3 containers on 2 hosts: 1 unknown, 1 stopped, 1 running
+host-b: Not responding, last seen 3 h ago.
+`);
+  });
+
+  test('selects by a name, and fails for one that nothing has', async () => {
+    await serve();
+    expect(JSON.parse((await run('ps web --json')).stdout).containers).toEqual([web]);
+    expect(await run('ps mail')).toMatchObject({ code: 1, stdout: expect.stringContaining('named "mail"') });
+  });
+
+  test('keeps 2,000 containers with long names and control characters within 80 columns', async () => {
+    const long = `\u001b[2J\n${'x'.repeat(100)}`;
+    const node = { ...hostA, name: long };
+    const networks = [
+      { name: long, kind: 'local', addresses: [toIp('fd05:1111:2222:3333::2')], names: [] },
+    ] as const;
+    const containers = Array.from({ length: 2_000 }, (_, n) => ({
+      ...job,
+      name: `${long}-${n}`,
+      image: long,
+      node,
+      networks,
+    }));
+    await serve({ containers });
+    const { stdout } = await run('ps');
+    const lines = stdout.split('\n');
+    expect(lines.filter((line) => line.length > 80 || line.includes('\u001b'))).toEqual([]);
+    expect(lines[2_000]).toContain('-1999 ');
+  });
+});
+
+describe('connections', () => {
+  test('shows both ends, published ports, and the command that explains a failure', () => {
+    const text = [connectionTable(shop.connections, PAINT), ...whyHint(shop.connections, false)].join('\n');
+    expect(
+      forTerminal(text, false),
+    ).toBe(`CLIENT             SERVER             PORT          COUNT  STATE     LAST
+shop-web-1@host-a  shop-db-1@host-b   5432/tcp      3      no reply  2 s ago
+other addresses    shop-web-1@host-a  8080->80/tcp  3      ok
+To see why shop-web-1 cannot reach shop-db-1, run:
+  tsflannel why 10.6.2.2:5432 --from 10.6.1.2 --host host-a`);
+  });
+
+  test('selects by either end, and tells an idle container from an unknown name', () => {
+    const selected = ['db', 'host-b', '10.6.1.2', 'job', 'mail'].map((name) => selectConnections(shop, name));
+    expect(selected).toEqual([[failing], [failing], [failing, visitors], [], null]);
+  });
+});
