@@ -4,9 +4,37 @@
  */
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { eventually, until } from '../lab/eventually.ts';
+import { voters } from '../lab/cluster.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
+import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { unpackReleasedBuild } from '../released/build.ts';
+
+/** Creates the internet, and returns functions that add a host with the public address 10.99.0.`number`. */
+async function internet(lab: Lab) {
+  const wan = await lab.l2('wan');
+  const gateway = '10.99.0.1';
+  await lab.router('internet', [{ l2: wan, address: `${gateway}/24` }]);
+  const server = async (name: string, number: number) =>
+    new Agent(await lab.host(name, { l2: wan, address: `10.99.0.${number}/24`, gateway }));
+  const behindNat = async (name: string, number: number) => {
+    const publicIp = `10.99.0.${number}`;
+    const home = await Home.create(lab, `${name}-nat`, {
+      wan,
+      publicIp,
+      gateway,
+      prefix: `192.168.${number}`,
+    });
+    const host = await home.host(name, 50);
+    const env = { TSFLANNEL_IFACE: host.address, TSFLANNEL_PUBLIC_IP: publicIp };
+    return [new Agent(host, undefined, env), home] as const;
+  };
+  return { server, behindNat };
+}
+
+const voterNames = async (agent: Agent) =>
+  (await agent.members()).flatMap(({ name, role }) => (role === 'voter' ? name : [])).sort();
 
 describe('a cluster with hosts behind two routers', () => {
   let [a, b, c, d, e] = [] as unknown as readonly [Agent, Agent, Agent, Agent, Agent];
@@ -14,23 +42,7 @@ describe('a cluster with hosts behind two routers', () => {
   let token: string;
 
   useLab(async (lab) => {
-    const wan = await lab.l2('wan');
-    const gateway = '10.99.0.1';
-    await lab.router('internet', [{ l2: wan, address: `${gateway}/24` }]);
-    const server = async (name: string, number: number) =>
-      new Agent(await lab.host(name, { l2: wan, address: `10.99.0.${number}/24`, gateway }));
-    const behindNat = async (name: string, number: number) => {
-      const publicIp = `10.99.0.${number}`;
-      const home = await Home.create(lab, `${name}-nat`, {
-        wan,
-        publicIp,
-        gateway,
-        prefix: `192.168.${number}`,
-      });
-      const host = await home.host(name, 50);
-      const env = { TSFLANNEL_IFACE: host.address, TSFLANNEL_PUBLIC_IP: publicIp };
-      return [new Agent(host, undefined, env), home] as const;
-    };
+    const { server, behindNat } = await internet(lab);
     [a, b, [c], [d], [e, cloud]] = await Promise.all([
       server('a', 11),
       server('b', 12),
@@ -41,9 +53,6 @@ describe('a cluster with hosts behind two routers', () => {
     ({ token } = await a.init(['--peers', '10.99.0.11,10.99.0.13,10.99.0.14']));
     await Promise.all([b, c, d, e].map((agent) => agent.join(token, [a.host.address])));
   });
-
-  const voterNames = async (agent: Agent) =>
-    (await agent.members()).flatMap(({ name, role }) => (role === 'voter' ? name : [])).sort();
 
   test('hosts named by --peers do not vote if nobody can connect to them, and are told why', async () => {
     const [{ pending }, { raft, problems }] = await Promise.all([
@@ -96,3 +105,43 @@ describe('a cluster with hosts behind two routers', () => {
     await until('c has the change', async () => !(await c.memberNames()).includes('d'));
   });
 });
+
+if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+  describe('a cluster in which an earlier version has promoted hosts behind two routers', () => {
+    let [a, b, c, d] = [] as unknown as readonly [Agent, Agent, Agent, Agent];
+    let token: string;
+
+    useLab(async (lab) => {
+      const { server, behindNat } = await internet(lab);
+      [a, b, [c], [d]] = await Promise.all([
+        server('a', 11),
+        server('b', 12),
+        behindNat('c', 13),
+        behindNat('d', 14),
+      ]);
+      await using released = await unpackReleasedBuild('7afa099');
+      for (const agent of [a, c, d]) agent.executable = released.executable;
+      ({ token } = await a.init(['--peers', '10.99.0.11,10.99.0.13,10.99.0.14']));
+      await Promise.all([c, d].map((agent) => agent.join(token, [a.host.address])));
+      await voters([a, c, d], 3);
+      for (const agent of [c, d, a]) {
+        agent.executable = b.executable;
+        await agent.restart();
+      }
+    });
+
+    test('leadership returns to the voter that accepts connections, and status reports the others', async () => {
+      await passes('c leads', () => a.ask('transferLeader', { node: 'c' }));
+      await until('a leads', async () =>
+        (await a.members()).some(({ name, leader }) => leader && name === 'a'),
+      );
+      await d.reports('voter-accepts-nobody');
+      expect((await a.status()).raft).toMatchObject({ voters: 3, failureTolerance: 0 });
+    });
+
+    test('a host that accepts connections replaces one of them', async () => {
+      await b.join(token, [a.host.address]);
+      await until('b votes', async () => (await voterNames(a)).includes('b'), 120_000);
+      await until('one voter may fail', async () => (await b.status()).raft.failureTolerance === 1);
+    });
+  });

@@ -19,7 +19,7 @@ import {
   withRules,
   withStatus,
 } from './damages.ts';
-import { address, chain, healthy, ourChains, probed, state } from './samples.ts';
+import { address, chain, healthy, ourChains, probed, running, state } from './samples.ts';
 
 const findingsOf = (record: HostRecord) => examine(record).flatMap(({ findings }) => findings);
 
@@ -59,6 +59,18 @@ describe('every doctor check', () => {
     const codes = CHECKS.map(({ code }) => code);
     expect(codes).toEqual(codes.map((_, place) => `D${String(place + 1).padStart(2, '0')}`));
   });
+});
+
+test('doctor does not require a learner to accept connections while it is connected', () => {
+  const findings = (lastContactMs: number | null): readonly string[] => {
+    const members = (running.members ?? []).map(
+      (member) => ({ ...member, role: 'learner', lastContactMs }) as const,
+    );
+    const record = { ...withContact({ outcome: 'silent' }), agent: { ...running, members } };
+    return check('D11', record).findings.map(({ code }) => code);
+  };
+  expect(findings(500)).toEqual([]);
+  expect(findings(null)).toContain('tcp-blocked');
 });
 
 describe('doctor without an agent', () => {
