@@ -10,8 +10,8 @@ let b: Agent;
 
 useLab(async (lab) => {
   const l2 = await lab.l2('lan');
-  a = new Agent(await lab.host('a', { l2, address: '192.0.2.1/24' }));
-  b = new Agent(await lab.host('b', { l2, address: '192.0.2.2/24' }));
+  a = new Agent(await lab.host('a', { l2, address: '192.0.2.1/24', gateway: '192.0.2.254' }));
+  b = new Agent(await lab.host('b', { l2, address: '192.0.2.2/24', gateway: '192.0.2.254' }));
   const config = configFile(a.host, { Network: '10.5.0.0/16', Encryption: 'wireguard' });
   const { token } = await a.init(['--config', config]);
   await b.join(token, [a.host.address]);
