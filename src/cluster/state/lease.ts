@@ -195,7 +195,7 @@ export interface LeaseSnapshot<Config> {
   /** The leases that this host moves away from while containers still use them; left out if there are none. */
   readonly draining?: readonly Lease[];
   readonly peers: readonly Lease[];
-  /** The addresses of all hosts with a lease, including this one. The firewall accepts vxlan packets from them. */
+  /** The addresses of all hosts with a lease, including this one, except those behind NAT. The firewall trusts them. */
   readonly memberIps: readonly Ip[];
   /** The named networks; left out if there are none. */
   readonly networks?: NetworksView;

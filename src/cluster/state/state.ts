@@ -196,14 +196,19 @@ function routedPart(lease: Lease, { EnableIPv4, EnableIPv6 }: NetworkConfig): re
 
 /**
  * The addresses of all hosts with a lease: the address that a host connects from, and those on which it receives vxlan
- * packets; they differ behind NAT. A host without a lease has no containers, so it is listed only once it has a lease.
+ * packets; they may differ. A host without a lease has no containers, so it is listed only once it has a lease.
+ * The address of a NAT router is left out, because strangers may share it.
  */
 function memberIps({ members, leases }: ClusterState): readonly Ip[] {
   const ips = new Set<Ip>();
   for (const lease of leases.values()) {
-    const { publicIp, publicIpv6 } = lease.attributes;
-    for (const address of [members.get(lease.nodeId)?.address, publicIp, publicIpv6])
-      if (address) ips.add(address);
+    const { publicIp, publicIpv6, behindNat } = lease.attributes;
+    const member = members.get(lease.nodeId);
+    const addresses = [
+      member?.behindNat ? null : member?.address,
+      ...(behindNat ? [] : [publicIp, publicIpv6]),
+    ];
+    for (const address of addresses) if (address) ips.add(address);
   }
   return [...ips].sort(compareIp);
 }

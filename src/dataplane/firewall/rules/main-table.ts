@@ -82,6 +82,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const lookups = sourceLookups(config, family);
   const sets = [
     hashSet('members', type, memberAddresses(family)),
+    ...(family.natAddresses ? [hashSet('nat-addresses', type, family.natAddresses)] : []),
     ...lookups.map((lookup) => lookup.set),
     ...clampsByMtu(context).map(({ mtu, subnets }) => intervalSet(`mtu-${mtu}`, type, subnets)),
     ...(family.clearTextPeers ? [hashSet('direct-peers', type, family.clearTextPeers)] : []),
@@ -204,7 +205,9 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain
   const rules: string[] = [];
   if (family.tunnel?.membersOnly !== undefined) {
     const { vni, port } = family.tunnel.membersOnly;
-    rules.push(`udp dport ${port} ${ip} saddr != @members @th,96,24 0x${vni.toString(16)} drop`);
+    const senders = family.natAddresses ? ['@members', '@nat-addresses'] : ['@members'];
+    const isStranger = senders.map((set) => `${ip} saddr != ${set}`).join(' ');
+    rules.push(`udp dport ${port} ${isStranger} @th,96,24 0x${vni.toString(16)} drop`);
   }
   if (config.probes !== null) {
     const { directMark, tunnelMark, mask } = config.probes;
