@@ -94,6 +94,7 @@ export class Agent implements RunningAgent {
   readonly #copyCheck: CopyCheck;
   readonly #damagedDatabase: DamagedDatabase | null = null;
   #holder: LeaseHolder | null = null;
+  #sightings: Sightings | null = null;
   #epochWatch: EpochWatch | null = null;
   #hasNames = false;
   #markStopped: (code: ExitCode) => void = () => undefined;
@@ -212,6 +213,7 @@ export class Agent implements RunningAgent {
       this.#membershipProblem(),
       refusal && problemFromError(refusal),
       this.#copyCheck.problem,
+      this.#sightings?.problem,
       ...(this.replica?.presence.problems ?? []),
       this.#epochWatch?.problem,
       this.backups?.problem,
@@ -305,6 +307,7 @@ export class Agent implements RunningAgent {
     const { watcher, dataPlane } = this;
     if (watcher.isDetected) cleanup.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
     const seen = new Sightings(replica, this.#resources, () => this.#holder?.wake());
+    this.#sightings = seen;
     const sightings = seen.update.bind(seen);
     this.#holder = cleanup.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),

@@ -6,6 +6,8 @@
  * with a private address, which has nobody else to learn its public address from.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
 import type { Sighting } from '../../cluster/public-address.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { isPlaceholder } from '../../cluster/state/address-claims.ts';
@@ -59,6 +61,18 @@ export class Sightings {
     }
     const hasResponse = [...this.#queries.values()].some(({ seen }) => seen !== undefined);
     return hasResponse || others.length === 0 ? this.#inFamilyOf(local) : null;
+  }
+
+  /** The problem of a `--public-ip` at which no member sees this host any more. */
+  get problem(): Problem | null {
+    const { publicIp, publicIpv6 } = this.#resources.options;
+    for (const configured of [publicIp, publicIpv6].filter((ip) => ip !== null)) {
+      const seen = this.#inFamilyOf(configured);
+      const other = seen.find(({ address, isTranslated }) => isTranslated && !isPrivate(address));
+      if (other !== undefined && !seen.some(({ address }) => address === configured))
+        return problem('public-ip-outdated', { configured, seenAt: other.address });
+    }
+    return null;
   }
 
   #inFamilyOf(ip: Ip): readonly Sighting[] {

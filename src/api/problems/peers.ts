@@ -1,6 +1,6 @@
 /** Problems of the paths to other hosts. */
 
-import { toIp } from '../../lib/net/ip.ts';
+import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { define } from './definition.ts';
 import { describePeerFault, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
 
@@ -53,6 +53,10 @@ function spareTunnelDead(port: number) {
       `The tunnel to ${name} carries no packets${inParentheses(reason)}, so there is no fallback if the direct path fails.`,
     fix: ({ port }) => `Open UDP port ${port} between the two hosts, in both directions.`,
   });
+}
+
+function publicIpOption(ip: Ip): string {
+  return ipFamily(ip) === 4 ? '--public-ip' : '--public-ipv6';
 }
 
 function inParentheses(reason: string | null): string {
@@ -115,6 +119,16 @@ export const PEER_PROBLEMS = {
     peers: ({ to }) => [to],
     text: (facts) => mtuTooLarge(facts).text,
     fix: (facts) => mtuTooLarge(facts).fix,
+  }),
+  'public-ip-outdated': define({
+    title: 'Configured public address is outdated',
+    severity: 'warning',
+    check: 'D22',
+    examples: [{ configured: ADDRESS, seenAt: toIp('192.0.2.77') }],
+    text: ({ configured, seenAt }) =>
+      `This host announces ${configured} because of ${publicIpOption(configured)}, but other hosts now see it at ${seenAt}.`,
+    fix: ({ seenAt }) =>
+      `Restart the agent with "${publicIpOption(seenAt)} ${seenAt}", or with "${publicIpOption(seenAt)}=" to follow the address automatically.`,
   }),
   'unencrypted-traffic': define({
     title: 'Traffic between public addresses is not encrypted',
