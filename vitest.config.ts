@@ -73,6 +73,7 @@ export default defineConfig({
       project('scenarios', 180_000, {
         ...THEN,
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
+        exclude: IS_LONG ? [] : ['test/scenarios/nat-sites.test.ts'],
       }),
       project('linearizability', 600_000, THEN),
       project('ui', 60_000, THEN),

@@ -7,11 +7,14 @@
 import { cpSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { expect, test } from 'vitest';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../src/cluster/state/lease-cache.ts';
 import { Agent } from '../lab/agent.ts';
 import { passes, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import { ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
+
+const ENCRYPT = '"tsflannel config set Encryption=wireguard"';
 
 let a: Agent;
 let c: Agent;
@@ -60,9 +63,17 @@ function copy(original: Agent, to: Agent): void {
 
 test('hosts join although they share a public address, or a local one', async () => {
   await Promise.all([c, d].map((agent) => agent.join(token, [a.host.address])));
-  await e.join(token, [a.host.address], ['--no-relay']);
+  const joined = e.start(['join', token, a.host.address, '--no-relay', '--timeout', '60s']);
+  await joined.until(() => joined.stdout.includes(ENCRYPT) || undefined, 'it advised encryption', 90_000);
   await leasedAt({ c: '192.0.2.10', d: '192.0.2.10', e: '192.0.2.20' });
   await reaches(a, c);
+  expect((await e.status()).node).toMatchObject({ publicIp: '192.0.2.20', behindNat: true });
+  expect((await a.cli(['members'])).stdout).toMatch(/ d +192\.0\.2\.10 \(NAT\)/);
+  await passes('a knows that e does not relay', async () => {
+    const cache = await readLeaseCache(join(a.dataDir, LEASE_CACHE_FILE));
+    const refusing = cache?.snapshot.peers.filter(({ attributes }) => attributes.noRelay);
+    expect(refusing?.map(({ subnet }) => subnet)).toEqual([e.subnet]);
+  });
 });
 
 test('a clone is refused behind the same router, and in another home where it has the same local address', async () => {

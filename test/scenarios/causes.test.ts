@@ -210,6 +210,7 @@ test('a host whose router translates its address is told the address to announce
   await b.restart(quoted(conclusion.fix).split(' '));
 
   const { fix } = await concludes(a, 'network-drops');
+  expect(quoted(fix)).toBe('tsflannel config set Encryption=wireguard');
   const [, port, from, to] = /forward UDP port (\d+) from (\S+) to (\S+)\./.exec(fix) ?? [];
   await sh(router, `nft add rule ip home in ip daddr ${from} udp dport ${port} dnat to ${to}`);
   await trafficReturns();

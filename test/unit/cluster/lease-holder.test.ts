@@ -4,7 +4,7 @@ import { LeaseHolder } from '../../../src/cluster/lease-holder.ts';
 import type { AnswerOf } from '../../../src/cluster/rpc.ts';
 import type { Proposal } from '../../../src/cluster/state/command.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
-import { EXIT, userError } from '../../../src/lib/errors.ts';
+import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { changeEvents, useFakeTime } from './fixtures.ts';
 import { acquireCommand, attributes, cluster, DAY_MS, member, node, profile } from './state/samples.ts';
@@ -143,4 +143,33 @@ it('a host does not lose its subnet because of log entries older than its own le
   show({ ...early, members });
   await moment();
   expect(holder.refusal?.code).toBe('displaced');
+});
+
+it('a leader that cannot read the new fields still gets the other changes', async () => {
+  const history = cluster(1);
+  history.expect('acquired', acquireCommand(1));
+  const { state } = history;
+  const proposed: Proposal[] = [];
+  const propose = async (proposal: Proposal): Promise<never> => {
+    proposed.push(proposal);
+    throw new TsflannelError(userError('not-understood', EXIT.failed, 'Unknown request.', 'Upgrade.'));
+  };
+  const changed = { ...attributes(1), linkMtu: 1400 };
+  await using _holder = new LeaseHolder({
+    replica: { state, clusterTime: state.time, propose, readBarrier: async () => {}, ...changeEvents() },
+    nodeId: node(1),
+    describe: (mayRaiseLevel) => ({
+      profile: profile(1),
+      attributes: mayRaiseLevel ? { ...changed, noRelay: true } : changed,
+    }),
+    previous: () => [],
+    bridgesOn: () => [],
+    renewMarginMs: 1,
+    log,
+  });
+  await vi.advanceTimersByTimeAsync(10_000);
+  expect(proposed.slice(0, 2).map((one) => 'attributes' in one && one.attributes)).toEqual([
+    { ...changed, noRelay: true },
+    changed,
+  ]);
 });

@@ -6,6 +6,7 @@ import type { Caller, ReplicaId } from '../../../../raft/index.ts';
 import { type AdmittingReplica, answerSigned } from '../../../../src/cluster/admission/admission.ts';
 import { proveIdentity } from '../../../../src/cluster/admission/join-proofs.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
+import { checkedBytes } from '../../../../src/cluster/leader.ts';
 import type { AnswerOf, RequestOf, SignedRequest } from '../../../../src/cluster/rpc.ts';
 import type { Proposal } from '../../../../src/cluster/state/command.ts';
 import { leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
@@ -84,6 +85,16 @@ describe('a join', () => {
   it('is written to the log if valid, even when it is a retry that has used up the token', async () => {
     for (const state of [before, joined])
       expect(await ask(join, { state })).toMatchObject({ proposed: [{ kind: 'join', nodeId }] });
+  });
+
+  it('from behind NAT is rejected as before while an older member keeps the feature level down', async () => {
+    const behindNat = { ...join, localAddress: toIp('192.168.1.50'), behindNat: true as const };
+    const propose = async (proposal: Proposal): Promise<never> => {
+      checkedBytes({ ...proposal, time: before.time }, before);
+      throw new Error('the command has reached the log');
+    };
+    const leadership = { raisingTo: null, propose };
+    expect(await ask(behindNat, { state: before, leadership })).toBe('other-address');
   });
 
   it.each<[string, Partial<RequestOf<'join'>>, Partial<Setup>]>([
