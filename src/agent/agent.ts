@@ -154,6 +154,7 @@ export class Agent implements RunningAgent {
       keys,
       kernel,
       firewall,
+      tables: this.#resources.tables,
       agent: options,
       subnetFileCopy: files.subnetFileCopy,
       log,
