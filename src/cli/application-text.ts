@@ -185,7 +185,5 @@ function notesOf({ state, lastSeen, truncated, warnings }: ApplicationHost): rea
   if (state === 'unreachable')
     return [`Not responding${lastSeen === null ? '' : `, last seen ${fromNow(lastSeen)}`}.`];
   if (state === 'old') return ['Runs an older version, which reports only the DNS names of its containers.'];
-  return warnings.length === 0 && truncated
-    ? ['A size limit was reached, so the list is incomplete.']
-    : warnings;
+  return truncated ? [...warnings, 'A limit was reached, so the list is incomplete.'] : warnings;
 }

@@ -127,6 +127,18 @@ describe('an upgrade of a cluster with container names', () => {
     expect(revisions(await b.json(['config', 'history']))).toEqual(revisions(history));
   });
 
+  test('hosts on the previous release are listed with the containers that they announce in DNS', async () => {
+    await passes('the list', async () => {
+      const { hosts: listed, containers: all } = await b.ask('applications', { withConnections: true });
+      expect(listed.map(({ name, state }) => `${name} ${state}`)).toEqual(['a old', 'b ok', 'd old']);
+      expect(all.map(({ name, stale }) => `${name} ${stale}`).sort()).toEqual([
+        'shop-db-1 false',
+        'shop-web-1 true',
+      ]);
+    });
+    await expect(b.ask('hostChecks', { node: 'a' })).rejects.toThrow(/a runs an older version/);
+  });
+
   test('the documented check passes on hosts of both versions, and fails on a broken host', async () => {
     for (const agent of [a, b, d]) expect(await documentedCheck(agent)).toMatchObject({ code: 0 });
     const foreignRoute = `${a.subnet} via 10.99.1.1 metric 0`;

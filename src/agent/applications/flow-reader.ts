@@ -89,7 +89,7 @@ export class FlowReader implements Disposable {
       for (const drop of drops) flows.addDrop(drop);
       const hasAllRefusals = signal.aborted || this.#addRefused(flows);
       const hasAllEntries = await scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
-      return reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
+      return reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, await blindSpots(this.#agent));
     } catch (error) {
       if (!(error instanceof KernelError)) throw error;
       const advice = 'Check that the kernel has the module nf_conntrack_netlink.';
@@ -116,6 +116,17 @@ function reportOf(table: FlowTable | null, isComplete: boolean, warnings: readon
   const flows = table?.flows ?? [];
   const truncated = !isComplete || table?.isComplete === false || flows.length > FLOWS_MAX;
   return { flows: mostImportant(flows, FLOWS_MAX), truncated, warnings };
+}
+
+/** Warns if this host has containers that share a bridge, and conntrack does not see the traffic between them. */
+async function blindSpots({ engine }: RunningAgent): Promise<readonly string[]> {
+  const isShared = engine.state?.networks.some(
+    ({ device, containers }) => device !== null && containers.length > 1,
+  );
+  if (!isShared || (await procSysctls.read('net/bridge/bridge-nf-call-iptables')) === '1') return [];
+  return [
+    'Connections between containers of the same network on this host are not visible without br_netfilter.',
+  ];
 }
 
 async function hostAddresses({ dataPlane, engine, kernel, replica }: RunningAgent): Promise<HostAddresses> {
