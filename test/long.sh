@@ -26,7 +26,6 @@ pieces=(
   'soak --project soak'
   'guest --project guest'
   'vm-encryption --project vm test/vm/encryption.test.ts'
-  'vm-fast-path --project vm test/vm/fast-path.test.ts'
   'vm-named-networks --project vm test/vm/named-networks.test.ts'
   'vm-two-hosts --project vm test/vm/two-hosts.test.ts'
   'vm-service --project vm test/vm/service.test.ts'
@@ -34,6 +33,8 @@ pieces=(
 # Every file with further variants that no piece above names.
 named=$(printf '%s\n' "${pieces[@]}" | grep -o 'test/[^ ]*')
 pieces+=("others $(grep -rl --include='*.test.ts' TSFLANNEL_TEST_LONG test/{unit,lab,scenarios,ui,upgrade} | grep -vF "$named" | xargs)")
+# The data plane and isolation once more, with the fast path on in every agent.
+pieces+=("fast-path $(echo test/scenarios/{address-change,agent-death,allowed-sources,checksum-offload,cni,foreign,ipv6,leave-down,mixed-mtu,path-proofs,paths,renumbering}.test.ts test/docker/{flush,isolation}.test.ts)")
 for part in {1..10}; do pieces+=("simulator-$part --project sim test/sim/raft.test.ts"); done
 
 for name; do
@@ -61,6 +62,7 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = podman ]; then (. deploy/prepare.sh && need_debian_podman) || true; fi
   vitest=(node_modules/.bin/vitest)
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi
+  if [ "$name" = fast-path ]; then export TSFLANNEL_TEST_FAST_PATH=1; else unset TSFLANNEL_TEST_FAST_PATH; fi
   # shellcheck disable=SC2086 # words, each an argument
   if TSFLANNEL_TEST_LONG=1 "${vitest[@]}" run $arguments; then touch "$passed/$name"; else failed+=("$name"); fi
 done

@@ -74,6 +74,8 @@ export class Agent {
       NO_COLOR: '1',
       // As in Namespace, for callers that start the program by other means.
       NODE_EXTRA_CA_CERTS: '',
+      // The long run repeats scenarios with the fast path on.
+      ...(process.env['TSFLANNEL_TEST_FAST_PATH'] === '1' && { TSFLANNEL_FAST_PATH: 'true' }),
       ...env,
     };
   }

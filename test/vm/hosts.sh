@@ -118,22 +118,3 @@ route add 10.5.0.0/16 dev flannel-wg
 route add fd05::/48 dev flannel-wg
 END
 }
-
-# serve_echo CONTAINER: answers each byte of a TCP connection to port 7.
-serve_echo() {
-  ip netns exec "$1" busybox nc -ll -p 7 -e cat >/dev/null 2>&1 &
-  await on "$1" sh -c 'ss -ltn | grep ":7 "'
-}
-
-# round_trips CONTAINER ADDRESS COUNT: prints the median nanoseconds of a round trip of one byte to serve_echo.
-round_trips() {
-  on "$1" perl -MIO::Socket::IP -e '
-    sub now { syscall(228, 1, my $time = "\0" x 16); my ($s, $ns) = unpack("q2", $time); $s * 1e9 + $ns } # clock_gettime
-    $socket = IO::Socket::IP->new(PeerHost => $ARGV[0], PeerPort => 7) or die $@;
-    for (1 .. $ARGV[1] / 10) {
-      $start = now();
-      syswrite($socket, "x") && sysread($socket, $byte, 1) or die $! for 1 .. 10;
-      push @times, (now() - $start) / 10;
-    }
-    print int((sort { $a <=> $b } @times)[@times / 2]), "\n"' "$2" "$3"
-}

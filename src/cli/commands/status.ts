@@ -4,6 +4,7 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { FastPathStatus } from '../../api/fast-path.ts';
 import { PATH_KINDS } from '../../api/path-kinds.ts';
 import { shownProblems } from '../../api/problems/explain.ts';
 import { pathInUse, relayInUse } from '../../api/relayed.ts';
@@ -176,7 +177,17 @@ function overview(status: Status, paint: Paint): string {
     ...(relayedBytes === undefined
       ? []
       : [['relay', `${byteSize(relayedBytes)} forwarded between other hosts`] as const]),
+    ...(status.fastPath ? [['fast path', fastPathText(status.fastPath)] as const] : []),
   ]);
+}
+
+function fastPathText({ fastPackets, ordinaryPackets, skipped }: FastPathStatus): string {
+  const total = fastPackets + ordinaryPackets;
+  const share =
+    total === 0 ? 'no packets yet' : `${Math.floor((100 * fastPackets) / total)}% of ${total} packets`;
+  const [first] = skipped;
+  if (first === undefined) return share;
+  return `${share}; skips ${first.name} (${first.reason})${skipped.length > 1 ? ` and ${skipped.length - 1} more` : ''}`;
 }
 
 function raftText({ role, term, leader, appliedIndex, commitIndex }: RaftStatus): string {
@@ -269,6 +280,7 @@ export function withoutFluctuation(status: Status): object {
   return {
     ...status,
     relayedBytes: null,
+    fastPath: status.fastPath?.skipped,
     raft: { ...raft, commitIndex: null, appliedIndex: null },
     lease: lease === null ? null : { ...lease, expiresAt: null },
     peers: peers.map((peer) => ({

@@ -7,7 +7,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { Worker } from '../../lib/worker.ts';
 import { IP_PROTOCOL, type Tuple } from '../../linux/netlink/conntrack.ts';
-import { type TcpTimeouts, TcpWindows } from '../../linux/netlink/tcp-windows.ts';
+import { TcpWindows } from '../../linux/netlink/tcp-windows.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
 import type { FlowCache } from './flow-cache.ts';
 import { ADMISSION_MS, REQUEST, tupleOf, VERDICT_MS } from './layout.ts';
@@ -36,7 +36,7 @@ export class Admission implements AsyncDisposable {
   constructor(cache: FlowCache, peers: PeerCounters, onError: (error: unknown) => void) {
     this.#cache = cache;
     this.#peers = peers;
-    this.#admitter = new Worker({ run: () => this.#cpu.charge(async () => this.#admitBatch()), onError });
+    this.#admitter = new Worker({ run: () => this.#cpu.charge(() => this.#admitBatch()), onError });
     this.#settler = new Worker({
       run: () => this.#cpu.charge(() => this.#settle(performance.now())),
       onError,
@@ -60,11 +60,12 @@ export class Admission implements AsyncDisposable {
     this.#cache.requests.whenReadable(() => this.#admitter.wake(this.#cpu.waitMs));
   }
 
-  #admitBatch(): void {
+  async #admitBatch(): Promise<void> {
     for (let count = 0; count < BATCH; count++) {
       const request = this.#cache.requests.take();
       if (request === null) break;
-      this.#admit(request);
+      if (request.readBigUInt64LE(REQUEST.requestedAt) === 0n) await this.#close(request);
+      else this.#admit(request);
     }
     this.#awaitRequests();
   }
@@ -83,9 +84,21 @@ export class Admission implements AsyncDisposable {
     this.#cache.admit(request, counter);
   }
 
+  async #close(request: Buffer): Promise<void> {
+    const key = request.toString('latin1', REQUEST.key);
+    const tuple = this.#unsettled.get(key)?.tuple;
+    if (tuple === undefined) return;
+    this.#unsettled.delete(key);
+    this.#windows.close(tuple, await readTimeout('close'));
+  }
+
   async #settle(untilMs: number): Promise<void> {
     if (this.#unsettled.size === 0) return;
-    const timeouts = await readTimeouts();
+    const timeouts = {
+      established: await readTimeout('established'),
+      unacknowledged: await readTimeout('unacknowledged'),
+      close: await readTimeout('close'),
+    };
     let count = 0;
     for (const [key, { tuple, dueAtMs }] of this.#unsettled) {
       if (dueAtMs > untilMs) return this.#settler.wake(Math.max(dueAtMs - untilMs, SETTLE_PAUSE_MS));
@@ -96,12 +109,6 @@ export class Admission implements AsyncDisposable {
   }
 }
 
-async function readTimeouts(): Promise<TcpTimeouts> {
-  const read = async (state: keyof TcpTimeouts): Promise<number> =>
-    Number(await procSysctls.read(`net/netfilter/nf_conntrack_tcp_timeout_${state}`));
-  return {
-    established: await read('established'),
-    unacknowledged: await read('unacknowledged'),
-    close: await read('close'),
-  };
+async function readTimeout(state: 'established' | 'unacknowledged' | 'close'): Promise<number> {
+  return Number(await procSysctls.read(`net/netfilter/nf_conntrack_tcp_timeout_${state}`));
 }

@@ -22,7 +22,7 @@ import {
   setToMapValue,
   store,
 } from '../../linux/syscalls/ebpf-assembler.ts';
-import { CONNECTION, DIRECTIONS, type Direction, type Maps, WORKSPACE } from './layout.ts';
+import { CONNECTION, DIRECTIONS, type Direction, type Maps, REQUEST, WORKSPACE } from './layout.ts';
 
 /** What one program is made for. */
 export interface Variant {
@@ -104,12 +104,21 @@ export function lookUp(map: number, key: Address): Code {
   return [setToMap('r1', map), setToAddress('r2', key), call('map_lookup_elem')];
 }
 
-/** Deletes the record of the connection whose key is in the workspace. */
-export function forgetConnection(maps: Maps): Code {
+/** Sets r8 to the record of the connection whose key is in the workspace, or jumps if it has none. */
+export function findRecord(maps: Maps, otherwise: string): Code {
+  return [lookUp(maps.connections, workspace('key')), jumpIf('r0', '==', 0, otherwise), set('r8', 'r0')];
+}
+
+export function deleteRecord(maps: Maps): Code {
+  return [setToMap('r1', maps.connections), setToAddress('r2', workspace('key')), call('map_delete_elem')];
+}
+
+/** Sends the agent a request about the connection. Sets r0 to 0 unless the ring is full. */
+export function sendRequest(maps: Maps, requestedAt: Operand): Code {
   return [
-    // A lookup takes no lock, and most connections have no record.
-    [lookUp(maps.connections, workspace('key')), jumpIf('r0', '==', 0, 'pass')],
-    [setToMap('r1', maps.connections), setToAddress('r2', workspace('key')), call('map_delete_elem')],
+    store(workspace('request', REQUEST.requestedAt), 'u64', requestedAt),
+    [setToMap('r1', maps.requests), setToAddress('r2', workspace('request')), set('r3', REQUEST.bytes)],
+    [set('r4', 0), call('ringbuf_output')],
   ];
 }
 
@@ -150,14 +159,14 @@ const PIECES = [
   ['u8', 1],
 ] as const;
 
-/** Covers two ranges of equal length with the fewest accesses. */
+/** Covers two ranges of equal length with the fewest aligned accesses. Some architectures allow no others. */
 function inPieces(
   one: Address,
   other: Address,
   bytes: number,
   access: (size: Size, one: Address, other: Address) => Code,
 ): Code {
-  const piece = PIECES.find(([, length]) => length <= bytes);
+  const piece = PIECES.find(([, length]) => length <= bytes && (one[1] | other[1]) % length === 0);
   if (piece === undefined) return [];
   const [size, length] = piece;
   const after = ([base, offset]: Address): Address => [base, offset + length];

@@ -29,8 +29,9 @@ import {
   add,
   connection,
   copy,
+  deleteRecord,
   FRAME,
-  forgetConnection,
+  findRecord,
   IP_HEADER_AT,
   lookUp,
   MACS_BYTES,
@@ -39,6 +40,7 @@ import {
   pass,
   readHeaders,
   readPacket,
+  sendRequest,
   type Variant,
   variantId,
   when,
@@ -82,7 +84,7 @@ export function forwardProgram(variant: Variant): Code {
     describeArrival(variant),
     measure(),
     decrementTtl(variant),
-    [lookUp(maps.connections, workspace('key')), jumpIf('r0', '==', 0, 'no record'), set('r8', 'r0')],
+    findRecord(maps, 'no record'),
     requireKnownFlow(variant),
     rewriteHeaders(variant),
     count(variant),
@@ -96,7 +98,7 @@ export function forwardProgram(variant: Variant): Code {
     // Conntrack must see what follows, and the ports may belong to a new connection now.
     label('opens or closes'),
     [findPacketCounter(variant), store(['r0', 0], 'u32', 0)],
-    forgetConnection(maps),
+    [findRecord(maps, 'pass'), reportReset(variant), deleteRecord(maps)],
     pass,
   ];
 }
@@ -238,6 +240,17 @@ function count({ maps, direction }: Variant): Code {
 
 function send(): Code {
   return [set('r1', 'r9'), set('r2', 0), call('redirect'), exit];
+}
+
+/** Tells the agent of a reset from the flow's own source, which conntrack may not recognise (tcp-windows.ts). */
+function reportReset({ maps, direction }: Variant): Code {
+  const arrival = (offset: number): Address => connection(direction, FLOW.arrival + offset);
+  return [
+    [load('r1', 'u8', workspace('tcp', 1)), compute('r1', '&=', TCP.rst), jumpIf('r1', '==', 0, 'reported')],
+    when(packet('interfaceIndex'), 'u32', '!=', arrival(ARRIVAL.interfaceIndex), 'reported'),
+    whenDifferent(received(), arrival(ARRIVAL.macs), MACS_BYTES, 'reported'),
+    [sendRequest(maps, 0), label('reported')],
+  ];
 }
 
 /** Passes the first packets of a TCP connection. UDP needs a record at once, because a receiver may reply only once. */

@@ -1,4 +1,7 @@
-/** The records that the fast path's eBPF programs and the agent share, as offsets in bytes, and their limits. Pure. */
+/**
+ * The records that the fast path's eBPF programs and the agent share, as offsets in bytes, and their limits. MAC addresses
+ * start two bytes into a word, as they do in front of an aligned IP header, so that they can be copied in large pieces. Pure.
+ */
 import { LEASES_MAX } from '../../config/limits.ts';
 import { type Family, ipBits, ipFromBytes } from '../../lib/net/ip.ts';
 import type { Tuple } from '../../linux/netlink/conntrack.ts';
@@ -37,7 +40,7 @@ export const KEY = {
 } as const;
 
 /** How a packet arrived, and under which generation of rules and routes. */
-export const ARRIVAL = { generation: 0, interfaceIndex: 4, macs: 8, dscp: 20, ttl: 22, bytes: 24 } as const;
+export const ARRIVAL = { dscp: 0, macs: 2, ttl: 14, generation: 16, interfaceIndex: 20, bytes: 24 } as const;
 
 /** The size of a packet: of its frame, or of each segment if it is yet to be segmented (GSO). The other field is 0. */
 export const SIZE = { frame: 0, segment: 4, bytes: 8 } as const;
@@ -51,8 +54,8 @@ export const FLOW = {
   expiresAt: 32,
   interfaceIndex: 40,
   priority: 44,
-  macs: 48,
-  hasPassed: 60,
+  hasPassed: 48,
+  macs: 50,
   bytes: 64,
 } as const;
 
@@ -68,7 +71,7 @@ export const CONNECTION = {
   bytes: 24 + 2 * FLOW.bytes,
 } as const;
 
-/** A program's request for admission, and the agent's response. */
+/** A program's request for admission, and the agent's response. A request with the time 0 reports a TCP reset instead. */
 export const REQUEST = { requestedAt: 0, key: 8, bytes: 8 + KEY.bytes } as const;
 export const ADMISSION = { requestedAt: 0, peer: 8, bytes: 16 } as const;
 

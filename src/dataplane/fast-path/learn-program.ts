@@ -27,7 +27,8 @@ import {
   add,
   connection,
   copy,
-  forgetConnection,
+  deleteRecord,
+  findRecord,
   headerBytes,
   IP_HEADER_AT,
   lookUp,
@@ -36,6 +37,7 @@ import {
   packet,
   pass,
   readHeaders,
+  sendRequest,
   type Variant,
   variantId,
   when,
@@ -50,7 +52,6 @@ import {
   DIRECTIONS,
   FLOW,
   PACKETS_BEFORE_REQUEST,
-  REQUEST,
   SIZE,
   VERDICT_MS,
 } from './layout.ts';
@@ -67,14 +68,14 @@ export function learnProgram(variant: Variant): Code {
     requireNotedPacket(variant),
     jumpIf('r9', '==', 0, 'not cacheable'),
     findOrCreateRecord(variant),
-    store(connection(direction, FLOW.hasPassed), 'u32', 1),
+    store(connection(direction, FLOW.hasPassed), 'u8', 1),
     // From here on r9 is the time.
     [call('ktime_get_ns'), set('r9', 'r0')],
     endExpiredAdmission(),
     requireContainersPort(variant),
     widenCurrentFlow(variant),
     recordFlow(variant),
-    DIRECTIONS.map((each) => when(connection(each, FLOW.hasPassed), 'u32', '==', 0, 'pass')),
+    DIRECTIONS.map((each) => when(connection(each, FLOW.hasPassed), 'u8', '==', 0, 'pass')),
     when(connection('requestedAt'), 'u64', '==', 0, 'not requested'),
     [activateIfAdmitted(variant), jump('pass')],
 
@@ -82,7 +83,8 @@ export function learnProgram(variant: Variant): Code {
     [requestAdmission(variant), jump('pass')],
 
     label('not cacheable'),
-    forgetConnection(maps),
+    // A lookup takes no lock, and most such connections have no record.
+    [findRecord(maps, 'pass'), deleteRecord(maps)],
     pass,
   ];
 }
@@ -193,9 +195,7 @@ function activateIfAdmitted({ maps, direction }: Variant): Code {
 function requestAdmission({ maps }: Variant): Code {
   return [
     [add(connection('ordinaryPackets'), 'u32', 1), jumpIf('r1', '<', PACKETS_BEFORE_REQUEST, 'pass')],
-    store(workspace('request', REQUEST.requestedAt), 'u64', 'r9'),
-    [setToMap('r1', maps.requests), setToAddress('r2', workspace('request')), set('r3', REQUEST.bytes)],
-    [set('r4', 0), call('ringbuf_output'), jumpIf('r0', '!=', 0, 'pass')],
+    [sendRequest(maps, 'r9'), jumpIf('r0', '!=', 0, 'pass')],
     store(connection('requestedAt'), 'u64', 'r9'),
   ];
 }

@@ -71,9 +71,9 @@ export class RunningFastPath {
     );
   }
 
-  /** Detaches and unloads the programs. */
+  /** Detaches and unloads the programs. Rejects with a KernelError. */
   close(): Promise<void> {
-    return this.#cleanup.run();
+    return this.#cleanup.run().catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
   }
 }
 

@@ -1,19 +1,21 @@
 /**
  * Prepares the conntrack entries of TCP connections whose packets partly bypass conntrack. Conntrack's record of their
- * sequence numbers goes stale, which would have three effects:
+ * sequence numbers goes stale, which would have four effects:
  *
  * - Later packets are outside the window, and so invalid. The flag `liberal` turns that check off for one connection.
  * - After 2 GiB a reset seems older than the last acknowledgement, and is invalid despite that flag.
+ * - A reset that does not match the last acknowledgement leaves the entry established.
  * - Data seems unacknowledged for good, so an idle connection expires after five minutes instead of five days.
  */
 import { constants } from 'node:os';
-import { decodeError, type Message, type MessageWriter, type Request } from './codec.ts';
+import { attributes, decodeError, type Message, type MessageWriter, type Request } from './codec.ts';
 import { CT_MSG, CTA, EntryDecoder, entryRequest, TCP_STATE, type Tuple } from './conntrack.ts';
-import { NLM_F, NLMSG } from './constants.ts';
+import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 
 const CTA_PROTOINFO_TCP = 1;
+const CTA_PROTOINFO_TCP_STATE = 1;
 /** The attributes for the flags of the original and of the reply direction (CTA_PROTOINFO_TCP_FLAGS_*). */
 const FLAG_ATTRIBUTES = [4, 5];
 /** IP_CT_TCP_FLAG_*. */
@@ -45,7 +47,7 @@ export class TcpWindows implements Disposable {
     const found = this.#ask(entryRequest(CT_MSG.get, 0, connection));
     if (found === null) return;
     const { tcpState, timeout } = new EntryDecoder().decode(found.data);
-    // After a reset that conntrack cannot place, the state is still `established`, but with the timeout of `close`.
+    // Some kernels give the timeout of `close` to an entry that a reset has left established.
     const expiresEarly =
       tcpState === TCP_STATE.established &&
       timeout !== null &&
@@ -55,6 +57,19 @@ export class TcpWindows implements Disposable {
       entryRequest(CT_MSG.new, NLM_F.ack, connection, (writer) => {
         writeFlags(writer, SETTLED);
         if (expiresEarly) writer.attributeU32be(CTA.timeout, timeouts.established);
+      }),
+    );
+  }
+
+  /** Closes the entry of a relaxed connection after a reset. It then expires in `timeout` seconds. */
+  close(connection: Tuple, timeout: number): void {
+    const found = this.#ask(entryRequest(CT_MSG.get, 0, connection));
+    // An entry that is not liberal belongs to a new connection on the same ports.
+    if (found === null || !isLiberal(found)) return;
+    this.#ask(
+      entryRequest(CT_MSG.new, NLM_F.ack, connection, (writer) => {
+        writeTcp(writer, () => writer.attributeU8(CTA_PROTOINFO_TCP_STATE, TCP_STATE.close));
+        writer.attributeU32be(CTA.timeout, timeout);
       }),
     );
   }
@@ -75,10 +90,19 @@ export class TcpWindows implements Disposable {
   }
 }
 
+function isLiberal({ data }: Message): boolean {
+  const info = attributes(data, NFGENMSG_BYTES).get(CTA.protocolInfo);
+  const tcp = info && attributes(info).get(CTA_PROTOINFO_TCP);
+  const fields = tcp && attributes(tcp);
+  return FLAG_ATTRIBUTES.every((type) => ((fields?.get(type)?.[0] ?? 0) & FLAG.liberal) !== 0);
+}
+
 function writeFlags(writer: MessageWriter, valueAndMask: Uint8Array): void {
-  writer.nested(CTA.protocolInfo, () =>
-    writer.nested(CTA_PROTOINFO_TCP, () => {
-      for (const type of FLAG_ATTRIBUTES) writer.attribute(type, valueAndMask);
-    }),
-  );
+  writeTcp(writer, () => {
+    for (const type of FLAG_ATTRIBUTES) writer.attribute(type, valueAndMask);
+  });
+}
+
+function writeTcp(writer: MessageWriter, writeFields: () => void): void {
+  writer.nested(CTA.protocolInfo, () => writer.nested(CTA_PROTOINFO_TCP, writeFields));
 }

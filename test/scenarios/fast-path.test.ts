@@ -1,0 +1,344 @@
+/**
+ * The fast path on host a, whose agent has only the capabilities of its service. Host b is on the same LAN, and d is
+ * reached through VXLAN. Both follow the switch in the network configuration.
+ */
+import { once } from 'node:events';
+import { dirname, join } from 'node:path';
+import { afterAll, describe, expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
+import {
+  addIpv6,
+  configFile,
+  containers,
+  DUAL_STACK,
+  directPaths,
+  fourHosts,
+  type Hosts,
+  type Named,
+  routed,
+  routeHas,
+} from '../lab/cluster.ts';
+import { connectPair, Echo, type EchoOptions } from '../lab/echo.ts';
+import { passes, until } from '../lab/eventually.ts';
+import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../lab/fast-path.ts';
+import type { Container, Lab } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { FakeEngine } from '../support/fake-engine.ts';
+
+const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+/** The first variants in the regular suite, and all in the long run. */
+const some = <T>(count: number, variants: readonly T[]): readonly T[] =>
+  IS_LONG ? variants : variants.slice(0, count);
+
+describe('the fast path', () => {
+  let lab: Lab;
+  let hosts: Hosts;
+  let a: Agent;
+  let b: Agent;
+  let box: Named<Container>;
+  const engines: FakeEngine[] = [];
+
+  useLab(async (made) => {
+    lab = made;
+    hosts = await fourHosts(lab);
+    await addIpv6(hosts);
+    engines.push(await FakeEngine.start(), await FakeEngine.start());
+    const [first, second] = engines.map(({ socket }) => ({ DOCKER_HOST: `unix://${socket}` }));
+    a = new ServiceAgent(hosts.a, undefined, first);
+    b = new Agent(hosts.b, undefined, second);
+    const d = new Agent(hosts.d);
+    await addAdminTable(hosts.a);
+    const config = configFile(hosts.a, { ...DUAL_STACK, FastPath: true });
+    const { token } = await a.init(['--config', config, '--healthz-port', '8099']);
+    await Promise.all([b, d].map((agent) => agent.join(token, [hosts.a.address], ['--learner'])));
+    await routed([a, b, d]);
+    box = await containers(lab, [a, b, d]);
+    await directPaths([a, b]);
+  });
+  afterAll(() => Promise.all(engines.map((engine) => engine[Symbol.asyncDispose]())));
+
+  const nft = (command: string): Promise<string> => hosts.a.run(['nft', command]);
+  const tc = (command: string): Promise<string> => hosts.a.run(['tc', ...command.split(' ')]);
+  const toB = (options?: EchoOptions): Promise<Echo> =>
+    Echo.open(box('a'), box('b'), box('b').address, options);
+  async function fastToB(options?: EchoOptions): Promise<Echo> {
+    const echo = await toB(options);
+    await becomesFast(hosts.a, echo);
+    return echo;
+  }
+  /** A rule that lasts until the result is disposed. */
+  async function rule(chain: string, text: string): Promise<AsyncDisposable> {
+    await nft(`add rule inet admin ${chain} ${text}`);
+    return { [Symbol.asyncDispose]: async () => void (await nft(`flush chain inet admin ${chain}`)) };
+  }
+  const veth = async (): Promise<string> =>
+    (await hosts.a.ip('-brief link show master docker0')).split('@')[0] ?? '';
+  const isCut = (echo: Echo): Promise<void> =>
+    until('the connection is cut', async () => !(await echo.echoes()));
+  const conntrackEntry = async (port: number): Promise<string | undefined> =>
+    (await hosts.a.run(['cat', '/proc/net/nf_conntrack']))
+      .split('\n')
+      .find((line) => line.includes(` dport=${port} `));
+
+  test.each([
+    ['tcp', 0, 'b'],
+    ['udp', 0, 'd'],
+    ['tcp', 1, 'd'],
+    ['udp', 1, 'b'],
+  ] as const)(
+    'carries %s to address %i of a container on %s, past the firewall',
+    async (protocol, family, to) => {
+      using echo = await Echo.open(box('a'), box(to), box(to).addresses[family] ?? '', { protocol });
+      await becomesFast(hosts.a, echo);
+    },
+  );
+
+  test('status and metrics count the packets of both paths', async () => {
+    const { fastPath, problems } = await a.status();
+    expect(problems.filter(({ code }) => /fast-path|firewall|foreign/.test(code))).toEqual([]);
+    expect(fastPath?.interfaces.toSorted()).toEqual(['eth0', 'flannel-v6.1', 'flannel.1', await veth()]);
+    expect(Math.min(fastPath?.fastPackets ?? 0, fastPath?.ordinaryPackets ?? 0)).toBeGreaterThan(40);
+    expect((await a.cli(['status'])).stdout).toMatch(/fast path +\d+% of \d+ packets/);
+    const metrics = await hosts.a.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:8099/metrics']);
+    expect(metrics).toContain(`tsflannel_fast_path_packets_total{path="fast"} ${fastPath?.fastPackets}\n`);
+  });
+
+  test('carries the connections of a named network', async () => {
+    await a.json(['network', 'create', 'back']);
+    const [client, server] = await Promise.all(
+      [a, b].map((agent, index) => namedContainer(lab, agent, engines[index], 'back')),
+    );
+    if (client === undefined || server === undefined) throw new Error('a container is missing');
+    using echo = await Echo.open(client, server, server.address);
+    await becomesFast(hosts.a, echo);
+  });
+
+  test.each([
+    ['early', 'saddr'],
+    ['late', 'daddr'],
+  ])('a new drop in the chain %s by %s cuts a cached connection', async (chain, side) => {
+    using echo = await fastToB({ protocol: 'udp' });
+    await using _ = await rule(chain, `ip ${side} ${box('b').address} drop`);
+    await isCut(echo);
+    expect(await echo.echoes()).toBe(false);
+  });
+
+  test('a drop that causes no event cuts a cached connection', async () => {
+    await nft('add set inet admin banned { type ipv4_addr; flags dynamic; }');
+    await using _ = await rule('early', 'ip saddr @banned drop');
+    await nft('add rule inet admin early icmp type echo-request add @banned { ip saddr }');
+    using echo = await fastToB({ protocol: 'udp' });
+    await box('a').tryRun(['ping', '-c1', '-W0.1', box('b').address]);
+    await isCut(echo);
+  });
+
+  test('a connection that has not passed the rules in one direction is not cached in the other', async () => {
+    await using _ = await rule('late', `ip saddr ${box('b').address} drop`);
+    const before = (await a.status()).fastPath?.fastPackets;
+    using echo = await toB({ protocol: 'udp' });
+    for (let round = 0; round < 4; round++) await Promise.all(Array.from({ length: 9 }, () => echo.echoes()));
+    expect((await a.status()).fastPath?.fastPackets).toBe(before);
+  });
+
+  test.each(
+    some(3, [
+      ['a packet mark in one direction', 'ct direction reply meta mark set 1'],
+      ["the fast path's own mark", 'meta mark set 0x04000000'],
+      ['a connection mark', 'ct mark set 1'],
+      ['a rewritten header', 'ip dscp set cs1'],
+    ]),
+  )('a connection with %s stays on the ordinary path', async (_, statement) => {
+    await using _rule = await rule('early', statement);
+    using echo = await toB();
+    expect(await staysOrdinary(hosts.a, echo)).toBe(true);
+  });
+
+  test('a connection with NAT stays on the ordinary path', async () => {
+    const via = box('b').address.replace(/2$/, '77');
+    await using _ = await rule('nat', `ip daddr ${via} dnat ip to ${box('b').address}`);
+    using echo = await toB({ via });
+    expect(await staysOrdinary(hosts.a, echo)).toBe(true);
+  });
+
+  test('the first packet of a cached connection from another MAC address is dropped', async () => {
+    using echo = await fastToB({ protocol: 'udp' });
+    const forge = `udp sport ${echo.port} ether saddr set 02:00:00:00:00:99`;
+    await hosts.near.run([
+      'nft',
+      `table netdev forge { chain c { type filter hook ingress device b-eth0 priority 0; ${forge}; }; }`,
+    ]);
+    expect([await echo.echoes(), await echo.echoes()]).toEqual([false, false]);
+  });
+
+  test('a stream is not invalid to conntrack, and its reset arrives and closes the entry', async () => {
+    const { port, client, server } = await connectPair(box('a'), box('b'), box('b').address);
+    // Beyond 2 GiB, conntrack would take the reset for an old one.
+    const chunks = IS_LONG ? 3_000 : 30;
+    const chunk = Buffer.alloc(1 << 20);
+    server.resume();
+    for (let sent = 0; sent < chunks; sent++) if (!client.write(chunk)) await once(client, 'drain');
+    await until('the stream has arrived', () => server.bytesRead === chunks * chunk.length);
+    const reset = once(server, 'error');
+    client.resetAndDestroy();
+    expect(await reset).toMatchObject([{ code: 'ECONNRESET' }]);
+    await passes('the entry is closed', async () =>
+      expect(await conntrackEntry(port)).toMatch(/ \d\d? CLOSE /),
+    );
+  });
+
+  test('many connections are cached at once', async () => {
+    const echoes = await Promise.all(Array.from({ length: IS_LONG ? 3_000 : 100 }, () => toB()));
+    await until('most packets take the fast path', async () => {
+      const before = (await a.status()).fastPath?.ordinaryPackets ?? 0;
+      for (const echo of echoes) await echo.echoesTimes(10);
+      return ((await a.status()).fastPath?.ordinaryPackets ?? 0) - before < 5 * echoes.length;
+    });
+    for (const echo of echoes) echo[Symbol.dispose]();
+  });
+
+  test('a foreign tc filter that is added later sees every packet', async () => {
+    const port = await veth();
+    using echo = await fastToB({ protocol: 'udp' });
+    await hosts.a.configure([
+      'link add tap type veth peer name tap-peer',
+      'link set tap up',
+      'link set tap-peer up',
+    ]);
+    await tc(`qdisc add dev ${port} clsact`);
+    await tc(
+      `filter add dev ${port} ingress protocol ip u32 match ip protocol 17 0xff action mirred egress mirror dev tap continue`,
+    );
+    await until('the programs are behind the filter', async () =>
+      (await tc(`filter show dev ${port} egress`)).includes('tsflannel'),
+    );
+    await becomesFast(hosts.a, echo);
+    const mirrored = async (): Promise<number> =>
+      Number(/Sent \d+ bytes (\d+) pkt/.exec(await tc(`-s filter show dev ${port} ingress`))?.[1]);
+    const before = await mirrored();
+    await echo.echoesTimes(30);
+    expect((await mirrored()) - before).toBe(30);
+    await tc(`qdisc delete dev ${port} clsact`);
+  });
+
+  test.each(
+    some(1, [
+      ['veth', 'root tbf rate 1gbit burst 1mb latency 10ms', 'root', 'tbf'],
+      ['docker0', 'root tbf rate 1gbit burst 1mb latency 10ms', 'root', 'tbf'],
+      ['eth0', 'ingress', 'ingress', 'ingress'],
+    ]),
+  )('%s is skipped while it has the qdisc "%s"', async (device, qdisc, parent, kind) => {
+    const name = device === 'veth' ? await veth() : device;
+    using echo = await fastToB();
+    await tc(`qdisc add dev ${name} ${qdisc}`);
+    await passes(`${name} is skipped`, async () =>
+      expect((await a.status()).fastPath?.skipped).toEqual([{ name, reason: `has the qdisc ${kind}` }]),
+    );
+    expect(await staysOrdinary(hosts.a, echo)).toBe(true);
+    await tc(`qdisc delete dev ${name} ${parent}`);
+  });
+
+  test('a container that is recreated with the same address is served again', async () => {
+    using _old = await fastToB();
+    await hosts.a.ip(`link delete ${await veth()}`);
+    const gateway = a.gateway;
+    const again = await lab.container('again', hosts.a, {
+      address: `${box('a').address}/24`,
+      gateway,
+      mtu: 1430,
+    });
+    const before = box;
+    box = (name) => (name === 'a' ? again : before(name));
+    using _new = await fastToB();
+  });
+
+  test('a cached connection follows its peer into the tunnel', async () => {
+    using echo = await fastToB({ protocol: 'udp' });
+    const drop =
+      'type filter hook ingress devices = { a-eth0, b-eth0 } priority 0; ip daddr 10.5.0.0/16 drop';
+    await hosts.near.run(['nft', `table netdev cloud { chain c { ${drop}; }; }`]);
+    await Promise.all([
+      routeHas(hosts.a, b.subnet, 'dev flannel.1'),
+      routeHas(hosts.b, a.subnet, 'dev flannel.1'),
+    ]);
+    await becomesFast(hosts.a, echo);
+  });
+
+  test("an idle connection keeps conntrack's timeout for established ones", async () => {
+    const { port, client, server } = await connectPair(box('a'), box('b'), box('b').address);
+    server.resume();
+    // Data that takes the ordinary path for its size is acknowledged on the fast path.
+    for (let bytes = 1; !/ (29\d|300) ESTABLISHED/.test((await conntrackEntry(port)) ?? ''); bytes++) {
+      client.write(Buffer.alloc(bytes));
+      await once(server, 'data');
+    }
+    if (!IS_LONG) await a.restart();
+    await passes('the timeout is five days', async () =>
+      expect(await conntrackEntry(port)).toMatch(/ 43\d{4} ESTABLISHED/),
+    );
+    for (const socket of [client, server]) socket.destroy();
+  });
+
+  test('after kill -9 connections continue on the ordinary path', async () => {
+    await tc('qdisc add dev eth0 clsact');
+    await until('eth0 has filters', async () =>
+      (await tc('filter show dev eth0 egress')).includes('tsflannel'),
+    );
+    await tc(`qdisc add dev ${await veth()} clsact`);
+    await until('the veth has filters', async () =>
+      (await tc(`filter show dev ${await veth()} egress`)).includes('tsflannel'),
+    );
+    using echo = await fastToB();
+    await a.kill();
+    await until('nothing is bypassed', () => staysOrdinary(hosts.a, echo));
+  });
+
+  test('counts every cached packet for its peer', async () => {
+    // The agent does not show these counts, so its part runs alone, on the rules that the killed agent has left.
+    const module = join(dirname(a.executable), 'dataplane/fast-path/running-fast-path.js');
+    const config = {
+      families: [{ network: '10.5.0.0/16', bridge: 'docker0' }],
+      peers: [{ subnet: b.subnet, iface: 'flannel.1' }],
+    };
+    const script = `const running = await (await import('${module}')).RunningFastPath.start();
+      running.configure(${JSON.stringify(config)});
+      process.on('SIGTERM', () => {
+        console.log(running.carried().get('${b.subnet}') + ' of ' + running.status().fastPackets);
+        process.exit();
+      });`;
+    const program = hosts.a.start([process.execPath, '--input-type=module', '-e', script]);
+    using echo = await fastToB({ protocol: 'udp' });
+    await echo.echoesTimes(200);
+    await program.stop('SIGTERM');
+    const [sent = 0, total = 0] = program.stdout.split(' of ').map(Number);
+    expect(sent).toBeGreaterThan(150);
+    expect(sent / total).toBeCloseTo(0.5, 1);
+  });
+
+  test('down leaves no trace of a killed agent', async () => {
+    await a.json(['down', '--yes']);
+    expect(await nft('list tables')).not.toContain('fast');
+    for (const side of ['ingress', 'egress']) expect(await tc(`filter show dev eth0 ${side}`)).toBe('');
+    expect(await tc('qdisc show dev eth0')).toContain('clsact');
+  });
+});
+
+/** A container on the bridge that the agent has had its engine create for a named network. */
+async function namedContainer(
+  lab: Lab,
+  agent: Agent,
+  engine: FakeEngine | undefined,
+  network: string,
+): Promise<Container> {
+  const spec = engine?.networks.find(({ Name }) => Name === network) as
+    | { IPAM: { Config: [{ Gateway: string; Subnet: string }] }; Options: Record<string, string> }
+    | undefined;
+  if (spec === undefined) throw new Error(`${agent.host.name} has no network ${network}`);
+  const [{ Gateway, Subnet }] = spec.IPAM.Config;
+  const length = Subnet.replace(/.*\//, '');
+  return lab.container(`n${agent.host.name}`, agent.host, {
+    address: `${Gateway.replace(/\d+$/, '2')}/${length}`,
+    gateway: `${Gateway}/${length}`,
+    bridge: spec.Options['com.docker.network.bridge.name'] ?? '',
+    mtu: 1430,
+  });
+}
