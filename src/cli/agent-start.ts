@@ -75,7 +75,7 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   {
     name: 'fast-path',
     hint: null,
-    help: 'let established TCP connections between containers skip the firewall',
+    help: 'let established connections between containers skip the firewall',
   },
   { name: 'relay', hint: null, help: 'relay traffic between hosts behind NAT (default true)' },
   { name: 'adopt-flannel', hint: null, help: "take over flannel's devices and routes on this host" },

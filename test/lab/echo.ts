@@ -7,6 +7,8 @@ import type { Namespace } from './namespace.ts';
 
 /** The wait for an echo that may be lost. The kernel carries a packet over all hops within the call that sends it. */
 const LOST_MS = 150;
+/** The wait for an echo that should come; it allows for a busy machine. */
+const ARRIVES_MS = 5_000;
 
 export interface EchoOptions {
   readonly protocol?: 'tcp' | 'udp';
@@ -63,12 +65,12 @@ export class Echo implements Disposable {
   }
 
   /** Sends a line and resolves to whether it comes back. */
-  async echoes(): Promise<boolean> {
+  async echoes(waitMs: number = LOST_MS): Promise<boolean> {
     const line = `<${++this.#sent}>`;
     this.#send(line);
     const lost = new AbortController();
     // An echo that is waiting when the time is over still counts: this process may have been busy.
-    const timer = setTimeout(() => setImmediate(() => setImmediate(() => lost.abort())), LOST_MS);
+    const timer = setTimeout(() => setImmediate(() => setImmediate(() => lost.abort())), waitMs);
     while (!this.#received.includes(line) && !lost.signal.aborted)
       await once(this.#client, 'echo', { signal: lost.signal }).catch(() => undefined);
     clearTimeout(timer);
@@ -77,7 +79,7 @@ export class Echo implements Disposable {
 
   /** Whether this many lines come back, one after the other. */
   async echoesTimes(count: number): Promise<boolean> {
-    for (let done = 0; done < count; done++) if (!(await this.echoes())) return false;
+    for (let done = 0; done < count; done++) if (!(await this.echoes(ARRIVES_MS))) return false;
     return true;
   }
 

@@ -19,7 +19,7 @@ import {
   routeHas,
 } from '../lab/cluster.ts';
 import { connectPair, Echo, type EchoOptions } from '../lab/echo.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
 import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../lab/fast-path.ts';
 import type { Container, Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -74,7 +74,7 @@ describe('the fast path', () => {
   const veth = async (): Promise<string> =>
     (await hosts.a.ip('-brief link show master docker0')).split('@')[0] ?? '';
   const isCut = (echo: Echo): Promise<void> =>
-    until('the connection is cut', async () => !(await echo.echoes()));
+    until('the connection is cut', async () => !(await echo.echoes()) && !(await echo.echoes()));
   const conntrackEntry = async (port: number): Promise<string | undefined> =>
     (await hosts.a.run(['cat', '/proc/net/nf_conntrack']))
       .split('\n')
@@ -120,7 +120,6 @@ describe('the fast path', () => {
     using echo = await fastToB({ protocol: 'udp' });
     await using _ = await rule(chain, `ip ${side} ${box('b').address} drop`);
     await isCut(echo);
-    expect(await echo.echoes()).toBe(false);
   });
 
   test('a drop that causes no event cuts a cached connection', async () => {
@@ -267,7 +266,11 @@ describe('the fast path', () => {
     const { port, client, server } = await connectPair(box('a'), box('b'), box('b').address);
     server.resume();
     // Data that takes the ordinary path for its size is acknowledged on the fast path.
-    for (let bytes = 1; !/ (29\d|300) ESTABLISHED/.test((await conntrackEntry(port)) ?? ''); bytes++) {
+    for (
+      let bytes = 1;
+      bytes < 60 || !/ (29\d|300) ESTABLISHED/.test((await conntrackEntry(port)) ?? '');
+      bytes++
+    ) {
       client.write(Buffer.alloc(bytes));
       await once(server, 'data');
     }
@@ -329,10 +332,12 @@ async function namedContainer(
   engine: FakeEngine | undefined,
   network: string,
 ): Promise<Container> {
-  const spec = engine?.networks.find(({ Name }) => Name === network) as
-    | { IPAM: { Config: [{ Gateway: string; Subnet: string }] }; Options: Record<string, string> }
-    | undefined;
-  if (spec === undefined) throw new Error(`${agent.host.name} has no network ${network}`);
+  const spec = (await eventually(`${agent.host.name} has the network`, () =>
+    engine?.networks.find(({ Name }) => Name === network),
+  )) as unknown as {
+    IPAM: { Config: [{ Gateway: string; Subnet: string }] };
+    Options: Record<string, string>;
+  };
   const [{ Gateway, Subnet }] = spec.IPAM.Config;
   const length = Subnet.replace(/.*\//, '');
   return lab.container(`n${agent.host.name}`, agent.host, {
