@@ -21,16 +21,17 @@ export async function readNetworkStatus(
   context: Context,
   askHost = (id: string): Promise<HostAnswer> => context.ask('hostStatus', { id }),
 ): Promise<NetworkStatus> {
-  const [{ cluster }, { data: members }] = await Promise.all([
-    context.ask('status', {}),
-    context.ask('members', {}),
-  ]);
+  const { data: members } = await context.ask('members', {});
   const waiting = members.entries();
   const answers: HostAnswer[] = [];
   const askNext = async (): Promise<void> => {
     for (const [at, { id }] of waiting) answers[at] = await askHost(id);
   };
-  await Promise.all(Array.from({ length: ASKED_AT_ONCE }, askNext));
+  // During an outage each status waits for an examination, so this host's is not read before the others.
+  const [{ cluster }] = await Promise.all([
+    context.ask('status', {}),
+    ...Array.from({ length: ASKED_AT_ONCE }, askNext),
+  ]);
   const silent: HostAnswer = { status: null, reason: 'silent' };
   return { cluster, hosts: members.map((member, at) => ({ ...member, ...(answers[at] ?? silent) })) };
 }

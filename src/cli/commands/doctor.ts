@@ -12,7 +12,7 @@ import { type Paint, problemList, wrap } from '../format.ts';
 import { type OptionHelp, SUBNET_FILE, switchOption, textOption } from '../options.ts';
 import { usageError } from '../usage-errors.ts';
 
-const OTHER_HOST_MS = 15_000;
+export const OTHER_HOST_MS = 15_000;
 
 const FIX = switchOption('fix', 'apply safe fixes and report them');
 const BUNDLE = textOption('bundle', 'FILE', 'write a support bundle, without secrets, to a file');

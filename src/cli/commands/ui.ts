@@ -13,7 +13,7 @@ import type { Context } from '../context.ts';
 import type { OptionSpec } from '../options.ts';
 import { networkHealth, problemsOnce, readNetworkStatus } from '../status-all.ts';
 import { askWhy } from '../why-target.ts';
-import { examineHost } from './doctor.ts';
+import { examineHost, OTHER_HOST_MS } from './doctor.ts';
 
 const LISTEN: OptionSpec<Address> = {
   name: 'listen',
@@ -89,7 +89,9 @@ function queries(context: Context): UiQueries {
     why: async (target, host, from) =>
       (await askWhy(context, target.trim(), parseIp(from) ?? null, host || undefined)).conclusion,
     checks: async (node) =>
-      node === '' ? (await examineHost(context)).results : await context.ask('hostChecks', { node }),
+      node === ''
+        ? (await examineHost(context)).results
+        : await context.ask('hostChecks', { node }, context.timeoutMs(OTHER_HOST_MS)),
   };
 }
 
