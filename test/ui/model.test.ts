@@ -44,6 +44,17 @@ test("why for an external client runs on the server's host, with an IPv6 address
   expect(flows.map(whyQuery)).toEqual([{ q: '[fd05::2]:443', host: db.node.id, from: '' }]);
 });
 
+test("why for a published port runs on the server's host, because the cluster does not route that connection", () => {
+  const attempt = connection(web, db, 80, 'refused');
+  const queries = [attempt, { ...attempt, publishedPort: 8080 }].flatMap((each) =>
+    describeCluster(applicationsOf([web, db], [each])).flows.map(whyQuery),
+  );
+  expect(queries).toMatchObject([
+    { host: web.node.id, from: attempt.client.address },
+    { host: db.node.id, from: '' },
+  ]);
+});
+
 test('a map of too many services is cut, but keeps the failing connection', () => {
   const clients = Array.from({ length: 200 }, (_, at) => container('shop', `job-${at}`, 0));
   const connections = clients.map((each, at) =>

@@ -93,16 +93,23 @@ export function fullName({ name, service }: Pick<Party, 'name' | 'service'>): st
   return project === null ? name : `${service?.app.name}/${name}`;
 }
 
-/** The arguments of `why` for the latest attempt of a flow. It runs on the client's host, if the client has one. */
-export function whyQuery({ connections }: Flow): { q: string; host: string; from: string } {
-  const { client, server, protocol, port } = connections.reduce((latest, each) =>
+/**
+ * The arguments of `why` for the latest attempt of a flow. It runs on the client's host. A connection that was not routed
+ * by the cluster, from outside or to a published port, is examined on the server's host instead.
+ */
+export function whyQuery(flow: Flow): { q: string; host: string; from: string } {
+  const { client, server, protocol, port, publishedPort } = flow.connections.reduce((latest, each) =>
     (each.ageSeconds ?? 0) < (latest.ageSeconds ?? 0) ? each : latest,
   );
   const address = server.address ?? '';
   const withPort = address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`;
+  const origin = publishedPort === null ? client.node : null;
+  const from = flow.client.service?.containers
+    .flatMap(({ networks }) => networks.flatMap(({ kind, addresses }) => (kind === 'local' ? [] : addresses)))
+    .find((each) => origin !== null && each === client.address);
   return {
     q: protocol === 'tcp' ? withPort : address,
-    host: (client.node ?? server.node)?.id ?? '',
-    from: client.kind === 'container' && client.node !== null ? (client.address ?? '') : '',
+    host: (origin ?? server.node)?.id ?? '',
+    from: from ?? '',
   };
 }

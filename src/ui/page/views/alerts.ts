@@ -64,7 +64,7 @@ function faultCard({ route, cluster }: Screen, fault: Fault): Content {
       h(
         'summary',
         {},
-        `What to do about ${hosts.length > 2 ? count(hosts.length, 'host') : hosts.join(' and ')}`,
+        `What to do (${hosts.length === 1 ? `host ${hosts[0]}` : count(hosts.length, 'host')})`,
       ),
       h('p', {}, fix),
       h('p', {}, h('b', {}, 'Open'), hostLinks),

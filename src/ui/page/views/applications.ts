@@ -28,7 +28,9 @@ import {
 import type { Screen } from './screen.ts';
 import { serviceMap } from './service-map.ts';
 
+/** Applications become tiles when they are more than this, and have more services than this. */
 const MAPS_MAX = 4;
+const MAPPED_SERVICES_MAX = 30;
 const TILES_MAX = 120;
 const NETWORK_LINKS_MAX = 6;
 
@@ -46,7 +48,7 @@ export function applicationsView(screen: Screen): Content {
         'No matching services',
         h('p', {}, h('a', { href: formatRoute({ ...route, ...NO_FILTER }) }, 'Show all applications')),
       ),
-    found.length > MAPS_MAX
+    found.length > MAPS_MAX && found.flatMap(({ services }) => services).length > MAPPED_SERVICES_MAX
       ? tiles(route, found, flowsOf)
       : found.map((application) => applicationCard(screen, application, flowsOf)),
     blindSpots(screen),

@@ -68,7 +68,7 @@ export function serviceMap(screen: Screen, { key, services }: Application): Cont
       h(
         'div',
         { key: 'idle', class: 'idle' },
-        h('p', {}, quiet('No connections with other services')),
+        h('p', {}, quiet('No connections seen with other services')),
         idle.map((node) => box(screen, node, NODE_WIDTH.max)),
       ),
   );
