@@ -1,19 +1,21 @@
 /**
  * Runs the commands of docs/guides/compose.md on three hosts, and checks that no connection or name crosses between its
  * staging and production. Host a, which asks, has Docker 28 and dnsmasq on loopback; the long run adds the other engines and
- * a resolver on the router.
+ * a resolver on the router. Host c is behind the router. The last tests watch this application in the web UI.
  */
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { describe, expect, test } from 'vitest';
+import type { Browser, Page } from 'playwright-core';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { type Agent, executable } from '../lab/agent.ts';
-import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
+import { byName, type Named, startCluster } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { COMPOSE, dnsmasq } from '../support/compose.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { openUi } from '../ui/browser.ts';
 
 const GUIDE = readFileSync(new URL('../../docs/guides/compose.md', import.meta.url), 'utf8');
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
@@ -35,7 +37,16 @@ describe.each(variants)(
     let host: Named<{ agent: Agent; engine: Engine; shell: (line: string) => Promise<string> }>;
 
     useLab(async (lab) => {
-      const { router, a, b, c } = await fourHosts(lab);
+      const [near, far] = await Promise.all([lab.l2('near'), lab.l2('far')]);
+      const router = await lab.router('router', [
+        { l2: near, address: `${ROUTER}/24` },
+        { l2: far, address: '10.99.2.1/24' },
+      ]);
+      const [a, b, c] = await Promise.all([
+        lab.host('a', { l2: near, address: '10.99.1.11/24', gateway: ROUTER }),
+        lab.host('b', { l2: near, address: '10.99.1.12/24', gateway: ROUTER }),
+        lab.host('c', { l2: far, address: '10.99.2.13/24', gateway: '10.99.2.1' }),
+      ]);
       writeFileSync(join(lab.directory, 'compose.yaml'), /```yaml\n(.*?)```/s.exec(GUIDE)?.[1] ?? '');
       const bin = join(lab.directory, 'bin');
       mkdirSync(bin);
@@ -184,6 +195,82 @@ describe.each(variants)(
       await reaches('staging', 'staging database');
       for (const stage of STAGES)
         expect(new Set(await reached(stage)).add('none')).toEqual(new Set(['none', `${stage} database`]));
+    });
+
+    describe('in the web UI', () => {
+      const SERVICE = '<img src=x><b>';
+      let browser: Browser;
+      let page: Page;
+      beforeAll(async () => {
+        const labels = ['project=probe', `service=${SERVICE}`].flatMap((label) => [
+          '--label',
+          `com.docker.compose.${label}`,
+        ]);
+        [{ browser, page }] = await Promise.all([
+          openUi(host('a').agent),
+          host('b').engine.runContainer('client', ['--network', 'production', ...labels]),
+        ]);
+      });
+      afterAll(() => browser?.close());
+
+      const application = (name: string) => page.getByRole('region', { name, exact: true });
+      const connect = (address: string): Promise<string> =>
+        host('b').engine.docker(['exec', 'client', 'sh', '-c', `nc -w 1 ${address} 5432 || true`]);
+
+      test('a label that contains HTML stays text', async () => {
+        expect(await application('probe').locator('.node b').textContent()).toBe(SERVICE);
+        expect(await page.locator('img, b b').count()).toBe(0);
+      });
+
+      test('a new connection between two other hosts appears with its port', async () => {
+        await connect(await addressOf('db.production'));
+        expect(await application('probe').locator('.flow.good title').textContent()).toMatch(
+          /<b> → production.*\/db:5432, established$/,
+        );
+      });
+
+      test("a drop between networks appears, and one click runs why on the client's host", async () => {
+        await connect(await addressOf('db.staging'));
+        const failure = page.locator('.failure', { hasText: SERVICE });
+        await failure.getByText('dropped between networks').waitFor({ state: 'attached' });
+        await application('probe').locator('.placed', { hasText: 'in staging' }).locator('.port.bad').click();
+        expect(await page.locator('.why .note').textContent()).toMatch(/production.*staging/);
+      });
+
+      test('a stopped container appears as stopped', async () => {
+        await application('staging').locator('.node.good', { hasText: 'db' }).waitFor();
+        await host('b').engine.docker(['kill', 'staging-db-1']);
+        await application('staging')
+          .getByRole('row', { name: /^db stopped/ })
+          .waitFor();
+      });
+
+      test('another host opens with its paths, and runs why for a name', async () => {
+        await page.goto(new URL('#/hosts?host=c', page.url()).href);
+        await page
+          .locator('aside')
+          .getByRole('row', { name: /^a VXLAN [\d.]+ ms/ })
+          .waitFor();
+        await page.getByLabel('Name or address').fill('db.production:5432');
+        await page.keyboard.press('Enter');
+        expect(await page.locator('.why .note').textContent()).toContain(
+          'accepts connections to TCP port 5432',
+        );
+      });
+
+      test('a closed tunnel port is one fault, with the services that it affects', async () => {
+        await connect(await addressOf('db.production'));
+        await host('c').shell(
+          'nft add table inet closed "{ chain input { type filter hook input priority 0; udp dport 8472 drop; }; }"',
+        );
+        const fault = page.locator('.fault.bad');
+        await fault
+          .filter({ hasText: 'No path between c and 2 other hosts' })
+          .filter({ hasText: 'UDP port 8472' })
+          .waitFor();
+        await fault.locator('.affected', { hasText: SERVICE }).waitFor();
+        await expect.poll(() => fault.count(), { timeout: 60_000 }).toBe(1);
+      });
     });
   },
 );
