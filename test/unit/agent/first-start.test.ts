@@ -68,6 +68,7 @@ async function fakeHostResources(start: StartOptions): Promise<HostResources> {
     firewall: {
       ...{ problems: [], onChange: () => () => undefined, check: async () => undefined },
       ...{ apply: async () => false, carried: () => null, remove: async () => undefined },
+      removeFastPath: async () => undefined,
     },
     previous: { of: () => [] },
     saveOptions: async () => undefined,

@@ -8,7 +8,7 @@ const document = readFileSync(`${root}docs/reference/logs.md`, 'utf8');
 
 /** Matches a call that logs an event, directly or through a helper. Captures its name, or both names of a `? :`. */
 const EVENT =
-  /(?:(?:\b[lL]og\.(?:error|warn|info|debug)|(?:#|options\.)log|#warn|#report)\(\s*|reportTo\(\s*log,\s*)(?:[\w ]+=== null \? '([a-z-]+)' : )?'([a-z-]+)'/g;
+  /(?:(?:\b[lL]og\.(?:error|warn|info|debug)|(?:#|options\.)log|#warn|#report)\(\s*|reportTo\(\s*[\w.#]*log,\s*)(?:[\w ]+=== null \? '([a-z-]+)' : )?'([a-z-]+)'/g;
 
 function eventsIn(text: string): readonly string[] {
   return [...text.matchAll(EVENT)].flatMap(([, first, second]) =>
