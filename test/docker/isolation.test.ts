@@ -11,7 +11,7 @@ import { describe, expect, test } from 'vitest';
 import type { Conclusion } from '../../src/api/why.ts';
 import { NetworksBootFilter } from '../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { Agent } from '../lab/agent.ts';
-import { directPaths, fourHosts, startCluster } from '../lab/cluster.ts';
+import { directPaths, fourHosts, startCluster, voters } from '../lab/cluster.ts';
 import { passes, until } from '../lab/eventually.ts';
 import { isBlocked, listen, PORT, seenAs } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
@@ -298,6 +298,52 @@ describe('named networks on Docker 20.10 and 28', () => {
       { code: 'port-closed' },
       { code: 'firewall-there', text: expect.stringContaining('--dport 5432 -j DROP') },
     ]);
+  });
+
+  test('ps and connections name the containers of all hosts, a drop between networks and a stopped container', async () => {
+    const [shop, blog, server] = [a.container('shop'), a.container('blog'), d.container('shop')];
+    await voters([a.agent, b.agent, d.agent], 3);
+    await b.engine.docker([
+      'run',
+      '-d',
+      '--name',
+      'job',
+      '--network',
+      'blog',
+      'busybox',
+      'sh',
+      '-c',
+      'exit 1',
+    ]);
+    await listen(server.namespace, [6000]);
+    await seenAs(shop.namespace, server.address, 6000);
+    await seenAs(b.container('other').namespace, d.host.address, PUBLISHED);
+    expect(await isBlocked(blog.namespace, server.address, 6000)).toBe(true);
+    await passes('the lists', async () => {
+      const { containers, connections } = await a.agent.ask('applications', { withConnections: true });
+      const lines = connections.map(
+        ({ client, server: to, port, outcome }) =>
+          `${client.name}@${client.node?.name} > ${to.name}@${to.node?.name}:${port} ${outcome}`,
+      );
+      expect(lines.filter((line) => line.includes(':6000 '))).toEqual([
+        'blog@a > shop@d:6000 dropped',
+        'shop@a > shop@d:6000 established',
+      ]);
+      expect(lines).toContain(`other@b > shop@d:${PORT} established`);
+      expect(
+        containers.filter(({ node, name }) => node.name === 'b' && /job|shop|other/.test(name)),
+      ).toMatchObject([
+        { name: 'job', state: 'stopped', exitCode: 1, networks: [{ name: 'blog', addresses: [] }] },
+        { name: 'other', state: 'running', networks: [{ name: 'other', kind: 'local', names: [] }] },
+        {
+          name: 'shop',
+          image: 'busybox',
+          ports: [{ protocol: 'tcp', port: PORT, hostPort: PUBLISHED }],
+          networks: [{ name: 'shop', kind: 'named', addresses: [b.container('shop').address] }],
+        },
+      ]);
+    });
+    await b.engine.docker(['rm', 'job']);
   });
 
   test('doctor finds no fault with the routes and containers of named networks', async () => {

@@ -111,7 +111,9 @@ export function inListOrder(connections: readonly Connection[]): readonly Connec
       const order = [
         OUTCOMES.indexOf(one.outcome),
         endName(one.client),
+        one.client.node?.name,
         endName(one.server),
+        one.server.node?.name,
         port,
         keyOf(one),
       ];
