@@ -4,7 +4,6 @@
  * A mistake is planted in a copy of the compiled modules, and the run ends with the first seed that finds it.
  */
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { PathTable } from '../../src/dataplane/paths/path-table.ts';
@@ -21,24 +20,21 @@ export interface PathSums {
 }
 
 const SECONDS = 120;
-const PATHS = 'dataplane/paths';
-const source = fileURLToPath(new URL('../../src/', import.meta.url));
+const PATHS = fileURLToPath(new URL('../../src/dataplane/paths', import.meta.url));
 
 async function mistaken({ name, file, find, replace }: PathMistake): Promise<typeof PathTable> {
-  const directory = mkdtempSync(join(tmpdir(), 'path-mistake-'));
+  // Beside the original, the copy finds every module that it imports.
+  const directory = mkdtempSync(`${PATHS}-mistake-`);
   try {
-    const filter = (path: string): boolean => !/\.(d\.ts|map)$/.test(path);
-    for (const part of [PATHS, 'lib/net', 'api/path-kinds.js', 'linux/ownership.js'])
-      cpSync(join(source, part), join(directory, part), { recursive: true, filter });
-    writeFileSync(join(directory, 'package.json'), '{"type":"module"}');
-    const path = join(directory, PATHS, file);
+    cpSync(PATHS, directory, { recursive: true, filter: (path) => !/\.(d\.ts|map)$/.test(path) });
+    const path = join(directory, file);
     const text = readFileSync(path, 'utf8');
     if (text.split(find).length !== 2) throw new Error(`${file} has not one place for "${name}"`);
     writeFileSync(
       path,
       text.replace(find, () => replace),
     );
-    const { PathTable: table } = await import(pathToFileURL(join(directory, PATHS, 'path-table.js')).href);
+    const { PathTable: table } = await import(pathToFileURL(join(directory, 'path-table.js')).href);
     return table;
   } finally {
     rmSync(directory, { recursive: true });
