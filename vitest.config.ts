@@ -79,7 +79,7 @@ export default defineConfig({
       project('ui', 60_000, THEN),
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),
-      project('lab', 60_000, THEN),
+      project('lab', 60_000, { ...THEN, exclude: IS_LONG ? [] : ['test/lab/lab.test.ts'] }),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })] : []),
     ],

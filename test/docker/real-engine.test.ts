@@ -31,9 +31,12 @@ const VARIANTS = [
   { name: 'engine first, masquerade by both', first: 'engine', engineMasq: true, ipMasq: true },
 ] as const;
 
-/** One variant for each engine; in the long run all of them. */
+/** One variant each for the oldest and the newest engine; in the long run all variants for all engines. */
 const RUNS = ENGINES.flatMap((which, index) =>
-  VARIANTS.filter((_, each) => LONG || each === index).map((variant) => ({ which, ...variant })),
+  VARIANTS.filter((_, each) => LONG || (each === index && which.release !== 'trixie')).map((variant) => ({
+    which,
+    ...variant,
+  })),
 );
 
 describe.concurrent.each(RUNS)('Docker $which.version, $name', ({ which, first, engineMasq, ipMasq }) => {

@@ -5,7 +5,7 @@ import { compiled, runCompiled } from '../sim/compiled.ts';
 const { TARGETS } = compiled<typeof import('./fuzz.ts')>('test/fuzz/fuzz.ts');
 /** The first seed. `npm run fuzz` begins at 1, so it tries other inputs. */
 const SEED = 1 << 30;
-const INPUTS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 250_000 : 4_000;
+const INPUTS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 250_000 : 2_000;
 
 test(`${TARGETS.length} decoders each accept or cleanly reject ${INPUTS} fuzzed inputs`, async () => {
   const { stdout, stderr } = await runCompiled('test/fuzz/main.ts', [

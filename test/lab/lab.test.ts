@@ -1,3 +1,4 @@
+/** Tests the lab itself. Runs only with TSFLANNEL_TEST_LONG, because every test that uses a lab exercises it. */
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';

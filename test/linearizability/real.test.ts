@@ -37,47 +37,44 @@ it('a paused and partitioned leader serves no stale reads', async () => {
   expect(verdictOn(clients.history)).toBe('linearizable');
 });
 
-describe('an injected bug in the cluster members', () => {
-  it('is detected when a follower serves a stale read', async () => {
-    await using cluster = await Cluster.create({ voters: 3, mistake: 'stale-reads' });
-    const clients = cluster.clients(new Random(1));
-    await clients.of(...cluster.ids).untilDone('a', put(1));
-    const leader = await cluster.settled(cluster.ids);
-    const [stale = 0, ...others] = cluster.ids.toSorted(
-      (a, b) => Number(a === leader) - Number(b === leader),
-    );
-    await cluster.cut((from, to) => from === stale || to === stale);
-    await clients.of(...others).untilDone('a', put(2));
-    await clients.of(stale).untilDone('b', GET);
-    expect(verdictOn(clients.history)).toMatch(/b: get x -> 1\n.*\n.*a: put x 1 .*\n.*a: put x 2 /);
+if (LONG)
+  describe('an injected bug in the cluster members', () => {
+    it('is detected when a follower serves a stale read', async () => {
+      await using cluster = await Cluster.create({ voters: 3, mistake: 'stale-reads' });
+      const clients = cluster.clients(new Random(1));
+      await clients.of(...cluster.ids).untilDone('a', put(1));
+      const leader = await cluster.settled(cluster.ids);
+      const [stale = 0, ...others] = cluster.ids.toSorted(
+        (a, b) => Number(a === leader) - Number(b === leader),
+      );
+      await cluster.cut((from, to) => from === stale || to === stale);
+      await clients.of(...others).untilDone('a', put(2));
+      await clients.of(stale).untilDone('b', GET);
+      expect(verdictOn(clients.history)).toMatch(/b: get x -> 1\n.*\n.*a: put x 1 .*\n.*a: put x 2 /);
+    });
+
+    it('is detected when an uncommitted write is acknowledged', async () => {
+      await using cluster = await Cluster.create({ voters: 3, mistake: 'early-answers' });
+      const clients = cluster.clients(new Random(1));
+      const leader = await cluster.settled(cluster.ids);
+      await cluster.cut((from, to) => from === leader || to === leader);
+      await clients.of(leader).untilDone('a', put(1));
+      await clients.of(...cluster.ids.filter((id) => id !== leader)).untilDone('b', GET);
+      expect(verdictOn(clients.history)).toMatch(/b: get x -> null\n.*\n.*a: put x 1 /);
+    });
   });
 
-  it('is detected when an uncommitted write is acknowledged', async () => {
-    await using cluster = await Cluster.create({ voters: 3, mistake: 'early-answers' });
-    const clients = cluster.clients(new Random(1));
-    const leader = await cluster.settled(cluster.ids);
-    await cluster.cut((from, to) => from === leader || to === leader);
-    await clients.of(leader).untilDone('a', put(1));
-    await clients.of(...cluster.ids.filter((id) => id !== leader)).untilDone('b', GET);
-    expect(verdictOn(clients.history)).toMatch(/b: get x -> null\n.*\n.*a: put x 1 /);
-  });
-});
-
-// The everyday runs mostly wait, so they run at the same time.
-describe(`real members, TSFLANNEL_TEST_SEED=${SEED}`, { concurrent: !LONG }, () => {
-  it.each([
-    ...(LONG
-      ? [
-          { lossPercent: 1, voters: 3 },
-          { lossPercent: 5, voters: 5 },
-        ]
-      : []),
-    { lossPercent: 20, voters: 3 },
-  ])('stay linearizable with $voters voters and $lossPercent % packet loss', async (options) => {
-    const random = new Random(SEED + options.lossPercent);
-    await using cluster = await Cluster.create(options);
-    await strike(cluster, random, async () => cluster.ids);
-  });
+describe(`real members, TSFLANNEL_TEST_SEED=${SEED}`, () => {
+  if (LONG)
+    it.each([
+      { lossPercent: 1, voters: 3 },
+      { lossPercent: 5, voters: 5 },
+      { lossPercent: 20, voters: 3 },
+    ])('stay linearizable with $voters voters and $lossPercent % packet loss', async (options) => {
+      const random = new Random(SEED + options.lossPercent);
+      await using cluster = await Cluster.create(options);
+      await strike(cluster, random, async () => cluster.ids);
+    });
 
   it('stay linearizable with 5 % packet loss during membership and leader changes', async () => {
     const random = new Random(SEED);

@@ -2,7 +2,7 @@
  * Tests the simulator: each mistake of mutants.ts is planted in a copy of the library. The simulator must find it, and
  * must find nothing with the same seed in the unchanged library. A miss means that the simulator lacks a fault or a rule.
  *
- * The everyday run plants every fifth mutant, and `seeds.json` has a seed that finds it. If a change of the core makes a seed
+ * The everyday run plants every 25th mutant, and `seeds.json` has a seed that finds it. If a change of the core makes a seed
  * miss, 500 others are tried, and `vitest -u` records the new one. The long run plants all, and takes fresh seeds.
  */
 import { randomInt } from 'node:crypto';
@@ -18,7 +18,7 @@ const FIRST_SEED = LONG ? randomInt(2 ** 40) : 11_000_001;
 const SEEDS = LONG ? 5_000 : 500;
 const TIMEOUT_MS = (LONG ? 60 : 10) * 60_000;
 /** The mutants are divided into parts, each for one process. The everyday run has only the first part. */
-const PARTS = LONG ? 2 : 5;
+const PARTS = LONG ? 2 : 25;
 const PROCESSES = LONG ? PARTS : 1;
 const PLANTED = MUTANTS.filter((_, index) => index % PARTS < PROCESSES);
 

@@ -9,8 +9,9 @@ import { until } from '../lab/eventually.ts';
 import { listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** How often two hosts initialise at once; each time another one may be first. */
-const ROUNDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 5 : 1;
+const ROUNDS = LONG ? 5 : 1;
 
 describe('init and join', () => {
   let hosts: Hosts;
@@ -103,10 +104,14 @@ describe('init and join', () => {
     const { token } = await a.init();
     const file = join(hosts.b.directory, 'token');
     writeFileSync(file, `${token}\n`);
-    const sources = [
+    // In the everyday run, test/unit/cli/start.test.ts covers these two.
+    const further = [
       { words: ['join', `@${file}`, hosts.a.address], options: {} },
-      { words: ['join', '-', hosts.a.address], options: { input: `${token}\n` } },
       { words: ['join', hosts.a.address], options: { env: { TSFLANNEL_TOKEN: token } } },
+    ];
+    const sources = [
+      ...(LONG ? further : []),
+      { words: ['join', '-', hosts.a.address], options: { input: `${token}\n` } },
       { words: ['join', token, hosts.a.address], options: {} },
     ];
     for (const { words, options } of sources) {

@@ -9,6 +9,8 @@ import type { Host } from '../lab/lab.ts';
 import { KernelWatch, listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+
 /** Every file below a directory with its content, so that a refusal can be seen to have written nothing. */
 function contents(directory: string): readonly string[] {
   if (!existsSync(directory)) return [];
@@ -74,7 +76,7 @@ describe('errors on a standalone host', () => {
     await refused(2, []);
   });
 
-  test.each([
+  const invalidOptions: readonly (readonly [readonly string[], string])[] = [
     [['--network', 'fc00::/48'], 'invalid IPv4 CIDR format'],
     [['--network', '10.5.0.0/30'], 'network is too small. Minimum useful network prefix is /28'],
     [['--network', '10.5.0.0/16', '--subnet-len', '31'], 'SubnetLen must be less than /31'],
@@ -85,9 +87,14 @@ describe('errors on a standalone host', () => {
     [['--subnet-min', '10.6.0.0'], 'SubnetMin is not in the range of the Network'],
     [['--subnet-max', '10.5.7.9'], 'SubnetMax is not on a SubnetLen boundary: 10.5.7.9'],
     [['--backend', 'udp'], 'unknown backend type: udp'],
-  ])("init %j exits 2 with flannel's error message", async (args, words) => {
-    expect(await refused(2, ['init', ...args])).toContain(words);
-  });
+  ];
+  // In the everyday run, test/unit/config/network-config.test.ts covers the other messages.
+  test.each(LONG ? invalidOptions : invalidOptions.filter(([args]) => args.includes('--subnet-max')))(
+    "init %j exits 2 with flannel's error message",
+    async (args, words) => {
+      expect(await refused(2, ['init', ...args])).toContain(words);
+    },
+  );
 
   test('an invalid configuration file exits 2 and is named in the error', async () => {
     const file = join(host.directory, 'config.json');

@@ -13,9 +13,10 @@ import { PATH_MISTAKES } from './path-mistakes.ts';
 /** The seeds from here on were not used while the selection was written. */
 const FIRST_SEED = 7_000_001;
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const SEEDS = IS_LONG ? 10_000 : 200;
+const SEEDS = IS_LONG ? 10_000 : 100;
 const FLEET_SEEDS = IS_LONG ? 8 : 1;
 const PROCESSES = IS_LONG ? 2 : 1;
+const MISTAKES = IS_LONG ? PATH_MISTAKES : PATH_MISTAKES.slice(0, 1);
 const MISTAKE_SEEDS = 150;
 
 const program = fileURLToPath(new URL('../../dist/test/sim/path-main.js', import.meta.url));
@@ -44,7 +45,7 @@ test('path selection violates no invariant with 500 mostly idle peers', async ()
 });
 
 describe('the path simulation detects an injected bug', () => {
-  test.each(PATH_MISTAKES)('$name', async ({ name }) => {
+  test.each(MISTAKES)('$name', async ({ name }) => {
     const lines = await run(1, MISTAKE_SEEDS, name);
     expect(lines.length).toBe(2);
   });

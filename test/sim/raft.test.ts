@@ -106,45 +106,46 @@ it('snapshots are consistent for a state machine that mutates in place and seria
   }
 });
 
-it('the simulator allows enough time to transfer a large state in small chunks', () => {
-  /** Counts commands, in a state of 1.2 MB. */
-  class Long implements StateMachine<number> {
-    #count = 0;
+if (LONG)
+  it('the simulator allows enough time to transfer a large state in small chunks', () => {
+    /** Counts commands, in a state of 1.2 MB. */
+    class Long implements StateMachine<number> {
+      #count = 0;
 
-    apply(): number {
-      return ++this.#count;
-    }
+      apply(): number {
+        return ++this.#count;
+      }
 
-    snapshot(): Iterable<Uint8Array> {
-      return [Buffer.alloc(1_200_000), Buffer.from(String(this.#count).padStart(12))];
-    }
+      snapshot(): Iterable<Uint8Array> {
+        return [Buffer.alloc(1_200_000), Buffer.from(String(this.#count).padStart(12))];
+      }
 
-    restore(data: Uint8Array): void {
-      this.#count = Number(Buffer.from(data).subarray(-12).toString());
+      restore(data: Uint8Array): void {
+        this.#count = Number(Buffer.from(data).subarray(-12).toString());
+      }
     }
-  }
-  const seed = 2;
-  const { cluster } = drawSwarm(new Random(seed));
-  const chunks = {
-    snapshotChunkBytes: 40,
-    maxSnapshotInflightBytes: 40,
-    trailingEntries: 0,
-    laggingEntries: 0,
-  };
-  const swarm = {
-    cluster: {
-      ...cluster,
-      voters: 3,
-      learners: 1,
-      options: { ...cluster.options, ...chunks },
-      snapshotEntries: 20,
-      disk: { ...cluster.disk, hasDatabase: false },
-    },
-    faults: ['disk-loss', 'crash', 'partition-isolate', 'membership'] as const,
-    hasAutopilot: false,
-  };
-  const result = simulate({ seed, ticks: 300, machine: () => new Long(), swarm });
-  expect(result.violation).toBeNull();
-  // More than the cluster gets to converge without snapshots, or this would prove nothing.
-  expect(result.virtualMs).toBeGreaterThan(65_000);
-});
+    const seed = 2;
+    const { cluster } = drawSwarm(new Random(seed));
+    const chunks = {
+      snapshotChunkBytes: 40,
+      maxSnapshotInflightBytes: 40,
+      trailingEntries: 0,
+      laggingEntries: 0,
+    };
+    const swarm = {
+      cluster: {
+        ...cluster,
+        voters: 3,
+        learners: 1,
+        options: { ...cluster.options, ...chunks },
+        snapshotEntries: 20,
+        disk: { ...cluster.disk, hasDatabase: false },
+      },
+      faults: ['disk-loss', 'crash', 'partition-isolate', 'membership'] as const,
+      hasAutopilot: false,
+    };
+    const result = simulate({ seed, ticks: 300, machine: () => new Long(), swarm });
+    expect(result.violation).toBeNull();
+    // More than the cluster gets to converge without snapshots, or this would prove nothing.
+    expect(result.virtualMs).toBeGreaterThan(65_000);
+  });

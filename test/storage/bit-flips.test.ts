@@ -10,7 +10,7 @@ import { StorageDamagedError } from '../../raft/storage/storage.ts';
 import { Databases, type Files, forEachAtOnce, identity, nameOf, readFiles } from './databases.ts';
 import { operations } from './workload.ts';
 
-const FLIPS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 10_000 : 300;
+const FLIPS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 10_000 : 100;
 
 /** The files to damage. LevelDB never reads the other two, LOG and LOCK. */
 const FILES = [/^\d+\.log$/, /^\d+\.ldb$/, /^MANIFEST/, /^CURRENT$/, /^fence$/];

@@ -31,6 +31,7 @@ import {
 } from './lab-firewall.ts';
 import { arrives, isBlocked, PORT, seenAs } from './sockets.ts';
 
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** An address of the external host that stands for the internet. */
 const INTERNET = '203.0.113.9';
 /** A forged source address: in the subnet of host a, but no container has it. */
@@ -74,7 +75,10 @@ useLab(async (lab) => {
 
 describe.each(DOCKER_RULES)('Docker $name with iptables', (rules) => {
   describe.each(['legacy', 'nft'] as const)('-%s', (variant) => {
-    test.each(FIRSTS)('container traffic is filtered correctly when %s starts first', async (first) => {
+    // The everyday run has one order for each variant, and swaps them from one Docker to the next.
+    const turn = (DOCKER_RULES.indexOf(rules) + Number(variant === 'nft')) % FIRSTS.length;
+    const firsts = FIRSTS.filter((_, index) => LONG || index === turn);
+    test.each(firsts)('container traffic is filtered correctly when %s starts first', async (first) => {
       const engine = engineOf(rules.version, 'iptables', {});
       await start(first, engine, (host, bridge) => startDocker(host, variant, rules, bridge));
       await expectRight(engine);

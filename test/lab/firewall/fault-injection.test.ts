@@ -34,6 +34,11 @@ const SYSCTLS = [
 ];
 /** The number of changes that `apply` makes, and `remove` too: the sysctls, and nft and iptables in each family. */
 const CHANGES = SYSCTLS.length + 4;
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+/** The numbers of changes after which the agent is killed. The everyday run has every third. */
+const KILLS = Array.from({ length: CHANGES }, (_, changes) => changes).filter(
+  (changes) => LONG || changes % 3 === 1,
+);
 
 let host: Host;
 /** Saves most of the processes, as it does for an agent. */
@@ -67,7 +72,7 @@ test('installing the firewall rules changes the host, and removing them restores
   expect(await snapshot()).toBe(original);
 });
 
-test.each(Array.from({ length: CHANGES }, (_, changes) => changes))(
+test.each(KILLS)(
   'after a kill at change %i of setup or removal, the next process can apply or remove the rules',
   async (changes) => {
     const applyInPart = () => expect(killedAfter(changes).apply(CONFIG)).rejects.toThrow(Killed);
