@@ -246,7 +246,9 @@ function send(): Code {
 function reportReset({ maps, direction }: Variant): Code {
   const arrival = (offset: number): Address => connection(direction, FLOW.arrival + offset);
   return [
-    [load('r1', 'u8', workspace('tcp', 1)), compute('r1', '&=', TCP.rst), jumpIf('r1', '==', 0, 'reported')],
+    // With any of these other flags the segment is invalid, and conntrack ignores it.
+    [load('r1', 'u8', workspace('tcp', 1)), compute('r1', '&=', TCP.rst | TCP.syn | TCP.fin | TCP.urg)],
+    jumpIf('r1', '!=', TCP.rst, 'reported'),
     when(packet('interfaceIndex'), 'u32', '!=', arrival(ARRIVAL.interfaceIndex), 'reported'),
     whenDifferent(received(), arrival(ARRIVAL.macs), MACS_BYTES, 'reported'),
     [sendRequest(maps, 0), label('reported')],
