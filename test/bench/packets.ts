@@ -116,7 +116,7 @@ async function iperfCosts(pairs: readonly Pair[], rounds: number): Promise<reado
   await Promise.all(pairs.map(({ server }) => serveIperf(server)));
   return inTurns(pairs, rounds, async ({ client, server }) => {
     // On one core, so that the cost does not depend on where the scheduler puts the two processes.
-    const options = ['--bytes', '100M', '--affinity', '0,0', '--json'];
+    const options = ['--bytes', '300M', '--affinity', '0,0', '--json'];
     const { end }: IperfReport = JSON.parse(
       await client.run(['iperf3', '--client', server.address, ...options]),
     );
