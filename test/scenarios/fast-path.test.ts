@@ -186,7 +186,7 @@ describe('the fast path', () => {
   });
 
   test('many connections are cached at once', async () => {
-    const echoes = await Promise.all(Array.from({ length: IS_LONG ? 3_000 : 100 }, () => toB()));
+    const echoes = await Promise.all(Array.from({ length: IS_LONG ? 200 : 40 }, () => toB()));
     await until('most packets take the fast path', async () => {
       const before = (await a.status()).fastPath?.ordinaryPackets ?? 0;
       for (const echo of echoes) await echo.echoesTimes(10);

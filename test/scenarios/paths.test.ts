@@ -23,7 +23,8 @@ describe('two hosts on one L2 and one behind a router', () => {
       address: '10.99.1.66/24',
       gateway: '10.99.1.1',
     });
-    const cluster = await startCluster([hosts.a, hosts.b, hosts.d]);
+    // Host a has the fast path on, and the others do not.
+    const cluster = await startCluster([hosts.a, hosts.b, hosts.d], ['--fast-path']);
     ({ agents, agent } = cluster);
     box = await containers(lab, agents);
     await directPaths(agents);
