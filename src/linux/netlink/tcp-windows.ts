@@ -8,8 +8,9 @@
  * - Data seems unacknowledged for good, so an idle connection expires after five minutes instead of five days.
  */
 import { constants } from 'node:os';
+import { toIp } from '../../lib/net/ip.ts';
 import { attributes, decodeError, type Message, type MessageWriter, type Request } from './codec.ts';
-import { CT_MSG, CTA, EntryDecoder, entryRequest, TCP_STATE, type Tuple } from './conntrack.ts';
+import { CT_MSG, CTA, EntryDecoder, entryRequest, IP_PROTOCOL, TCP_STATE, type Tuple } from './conntrack.ts';
 import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
@@ -24,6 +25,14 @@ const FLAG = { liberal: 0x08, unacknowledged: 0x10, hasLastAck: 0x20 };
 const RELAXED = Uint8Array.of(FLAG.liberal, FLAG.liberal | FLAG.unacknowledged | FLAG.hasLastAck);
 const SETTLED = Uint8Array.of(0, FLAG.unacknowledged | FLAG.hasLastAck);
 const OP = 'update a conntrack entry';
+const LOOPBACK = toIp('127.0.0.1');
+const NO_CONNECTION: Tuple = {
+  protocol: IP_PROTOCOL.tcp,
+  src: LOOPBACK,
+  dst: LOOPBACK,
+  srcPort: 0,
+  dstPort: 0,
+};
 
 /** The host's conntrack timeouts for TCP, in seconds. */
 export interface TcpTimeouts {
@@ -35,6 +44,16 @@ export interface TcpTimeouts {
 /** The constructor and the methods throw a NetlinkError. */
 export class TcpWindows implements Disposable {
   readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
+
+  /** Fails on a kernel without nf_conntrack_netlink, which only a request reveals. */
+  constructor() {
+    try {
+      this.#ask(entryRequest(CT_MSG.get, 0, NO_CONNECTION));
+    } catch (error) {
+      this.#socket.close();
+      throw error;
+    }
+  }
 
   /** Makes it safe for the next 2 GiB of each direction to bypass conntrack. Returns false if there is no such entry. */
   relax(connection: Tuple): boolean {
