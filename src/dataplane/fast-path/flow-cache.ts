@@ -1,5 +1,5 @@
 /** The fast path's eBPF maps and programs in the kernel, and the agent's access to them. */
-import { type Cidr, cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrLength, netmask, toCidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, ipToBytes } from '../../lib/net/ip.ts';
 import { BpfMap, BpfProgram, type MapDefinition, type Side } from '../../linux/syscalls/ebpf.ts';
 import { BpfRing } from '../../linux/syscalls/ebpf-ring.ts';
@@ -17,6 +17,7 @@ import {
   NEW_CONNECTION_COUNTERS,
   PEER_COUNTERS,
   RANGE,
+  RANGES,
   REQUEST,
   SETTINGS,
   WORKSPACE,
@@ -25,6 +26,8 @@ import { learnProgram } from './learn-program.ts';
 
 /** Room for about 18,000 requests. */
 const RING_BYTES = 1 << 20;
+/** Fills the place of a missing range, where zeros would match every address. */
+const UNROUTABLE: Readonly<Record<Family, Cidr>> = { 4: toCidr('0.0.0.0/32'), 6: toCidr('::/64') };
 
 const byNumber = (name: string, type: MapDefinition['type'], entries: number, valueBytes: number) =>
   ({ name, type, keyBytes: 4, valueBytes, entries }) satisfies MapDefinition;
@@ -119,13 +122,14 @@ export class FlowCache implements Disposable {
     this.#settings.update(u32(0), this.#settingsValue);
   }
 
-  /** Sets the ranges within which the programs look at packets. */
-  setRanges(family: Family, [first, second = first]: readonly [Cidr, Cidr?]): void {
-    [first, second].forEach((range, index) => {
+  /** Sets the ranges within which the programs look at packets. They ignore a family that has none. */
+  setRanges(family: Family, ranges: readonly Cidr[]): void {
+    for (let index = 0; index < RANGES; index++) {
+      const range = ranges[index] ?? UNROUTABLE[family];
       const at = SETTINGS.ranges[family] + index * RANGE.bytes;
       this.#settingsValue.set(ipToBytes(cidrBase(range)).subarray(0, 8), at + RANGE.base);
       this.#settingsValue.set(ipToBytes(netmask(family, cidrLength(range))).subarray(0, 8), at + RANGE.mask);
-    });
+    }
     this.#settings.update(u32(0), this.#settingsValue);
   }
 

@@ -5,6 +5,7 @@
 import type { FastPathStatus } from '../../api/fast-path.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import { FAMILIES } from '../../lib/net/ip.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { BpfError } from '../../linux/syscalls/ebpf.ts';
 import { type FirewallConfig, familyOf, localNetworks } from '../firewall/rules/config.ts';
@@ -59,7 +60,8 @@ export class RunningFastPath {
 
   configure(config: FirewallConfig): void {
     this.#peers.configure(config);
-    for (const family of config.families) this.#cache.setRanges(familyOf(family), containerRanges(family));
+    for (const f of FAMILIES)
+      this.#cache.setRanges(f, config.families.filter((one) => familyOf(one) === f).flatMap(containerRanges));
     const bridges = [...config.families, ...localNetworks(config)].flatMap(({ bridge }) => bridge ?? []);
     this.#attachments.want({ uplinks: [...new Set(config.peers.map(({ iface }) => iface))], bridges });
   }
