@@ -174,9 +174,7 @@ function overview(status: Status, paint: Paint): string {
     ],
     ['routes', `${installed} of ${desired} installed, ${repaired} repaired, ${foreign} foreign`],
     ...(encryption ? [['traffic', ENCRYPTION_TEXTS[encryption]] as const] : []),
-    ...(relayedBytes === undefined
-      ? []
-      : [['relay', `${byteSize(relayedBytes)} forwarded between other hosts`] as const]),
+    ...(relayedBytes ? [['relay', `${byteSize(relayedBytes)} forwarded between other hosts`] as const] : []),
     ...(status.fastPath ? [['fast path', fastPathText(status.fastPath)] as const] : []),
   ]);
 }

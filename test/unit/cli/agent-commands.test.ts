@@ -55,6 +55,11 @@ host-b  10.0.0.12  10.5.23.0/24  direct  0.31 ms  0 %   1500
     expect(await text('paths')).toContain('host-b is behind NAT; the tunnel is relayed by vps');
   });
 
+  test('does not mention relaying on a host that has relayed nothing', async () => {
+    await agent(withFacts({ relayedBytes: 0 }));
+    expect(await text('status')).not.toContain('forwarded between other hosts');
+  });
+
   test("--json prints the agent's status document", async () => {
     await agent();
     expect(await json('status')).toEqual(buildStatus(healthy));
