@@ -21,6 +21,20 @@ export async function askMember(
   query: MemberQuery,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
+  const wasConnected = replica.hears(target);
+  const response = await askOverOpenSessions(replica, target, query, signal);
+  if (wasConnected || (response !== undefined && errorOf(response) !== 'not-understood')) return response;
+  // A session with the target may be about to open. Between two learners this fails at once.
+  return (await replica.ask(target, query, signal)) ?? (isPeer(replica, target) ? undefined : response);
+}
+
+/** Like `askMember`, but does not wait for a session to open, so a host that is down causes no delay. */
+export async function askOverOpenSessions(
+  replica: AskingReplica,
+  target: ReplicaId,
+  query: MemberQuery,
+  signal: AbortSignal,
+): Promise<RpcAnswer | undefined> {
   if (replica.hears(target)) return await replica.ask(target, query, signal);
   let outdated: RpcAnswer | undefined;
   for (const voter of connectedVoters(replica)) {
@@ -28,8 +42,7 @@ export async function askMember(
     if (errorOf(response) === 'not-understood') outdated = response;
     else if (response !== undefined && !NOT_FORWARDED.includes(errorOf(response))) return response;
   }
-  // A session with the target may be about to open. Between two learners this fails at once.
-  return (await replica.ask(target, query, signal)) ?? (isPeer(replica, target) ? undefined : outdated);
+  return outdated;
 }
 
 /** The errors of a voter that has not reached the target. An older voter sends the second for a `host-view`. */

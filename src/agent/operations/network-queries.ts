@@ -24,6 +24,7 @@ import {
   unlessMalformed,
 } from '../../lib/strict-json.ts';
 import { DOCKER_TIMEOUT_MS } from '../docker-networks.ts';
+import { askOverOpenSessions } from './ask-member.ts';
 import { RANGES_MAX, type RangeInUse, rangesInUseHere } from './network-ranges.ts';
 import { nodeRef, type Operation, type RunningAgent } from './operation.ts';
 
@@ -129,7 +130,12 @@ async function query<T>(
 ): Promise<T | undefined> {
   if (nodeId === agent.nodeId) return parse(await respondToNetworkQuery(agent, request));
   const member = replica.state?.members.get(nodeId);
-  if (member === undefined || !replica.hears(member.replicaId)) return undefined;
-  const response = await replica.ask(member.replicaId, request, deadline(QUERY_TIMEOUT_MS, signal));
+  if (member === undefined) return undefined;
+  const response = await askOverOpenSessions(
+    replica,
+    member.replicaId,
+    request,
+    deadline(QUERY_TIMEOUT_MS, signal),
+  );
   return response?.kind === 'host-view' ? unlessMalformed(() => parse(response.view)) : undefined;
 }

@@ -2,9 +2,17 @@
 import { expect, test } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../raft/index.ts';
 import { askMember } from '../../../../src/agent/operations/ask-member.ts';
-import { FORWARDS_MAX, FORWARDS_PER_SENDER_MAX, Forwarder } from '../../../../src/cluster/forwarding.ts';
+import { queryRangesInUse } from '../../../../src/agent/operations/network-queries.ts';
+import {
+  FORWARDS_MAX,
+  FORWARDS_PER_SENDER_MAX,
+  Forwarder,
+  notResponding,
+} from '../../../../src/cluster/forwarding.ts';
 import { type MemberQuery, type RpcAnswer, type RpcRequest, refused } from '../../../../src/cluster/rpc.ts';
 import { userError } from '../../../../src/lib/errors.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { cluster, member, node } from '../../cluster/state/samples.ts';
 
 const signal = new AbortController().signal;
 const TARGET = toReplicaId(5);
@@ -50,6 +58,23 @@ test('an older voter gets the queries that it passes on by itself, and is skippe
   expect((await route(4, '24 25', status, [2])).steps).toEqual(['4>2 forward', '4>2 status']);
   expect((await route(4, '14 24 15 25', check, [2])).response).toEqual(view);
   expect((await route(4, '24 25', check, [2])).response).toEqual(notUnderstood);
+});
+
+test('a query about named networks is forwarded too, and does not wait for a host that is down', async () => {
+  const range = toCidr('10.9.0.0/16');
+  const members = new Map([4, 5].map((id) => [node(id), member(id, { name: `host-${id}` })]));
+  const state = { ...cluster(1).state, members };
+  const asked: ReplicaId[] = [];
+  const ask = async (to: ReplicaId, request: RpcRequest): Promise<RpcAnswer> => {
+    asked.push(to);
+    return request.method === 'forward' && request.to === TARGET
+      ? { kind: 'host-view', view: { ranges: [{ range, by: 'a route' }] } }
+      : refused(notResponding());
+  };
+  const replica = { id: 1, raft, state, ask, hears: (id: number) => id === 2 };
+  const found = await queryRangesInUse(Object({ agent: { nodeId: node(1) }, replica, signal }), state, range);
+  expect(found).toEqual([{ range, by: 'a route on host host-5' }]);
+  expect(asked).toEqual([2, 2]);
 });
 
 test('only a voter forwards, and only a limited number of queries at a time', async () => {
