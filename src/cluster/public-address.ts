@@ -4,6 +4,7 @@
  * Members disagree: a neighbour sees the local address, a remote voter the router's, and any of them may be disconnected.
  * So the record changes only on evidence against it, never for lack of evidence.
  */
+import { groupBy } from '../lib/group-by.ts';
 import { compareIp, type Ip } from '../lib/net/ip.ts';
 import { inSamePrivateRange, isPrivate } from '../lib/net/private-ranges.ts';
 import type { Location } from './state/member.ts';
@@ -35,14 +36,18 @@ export function natAddress(evidence: Evidence): Ip | null {
   const isMoved = hasNewLocalAddress(recorded, local);
   const translated = sightings.filter((one) => one.isTranslated).map(({ address }) => address);
   const direct = sightings.filter((one) => !one.isTranslated).map(({ witness }) => witness);
-  if (known !== null && translated.includes(known)) return known;
+  // The most often seen address comes first, so that one member cannot overrule several.
+  const seen = groupBy(translated, (ip) => ip);
+  const count = (ip: Ip | undefined): number => (ip === undefined ? 0 : (seen.get(ip)?.length ?? 0));
+  const ranked = [...seen.keys()].sort((a, b) => count(b) - count(a) || compareIp(a, b));
+  const outer = ranked.find((ip) => !isPrivate(ip));
+  if (known !== null && count(known) >= Math.max(1, count(outer))) return known;
   // Without encryption peers use only the public address, which neighbours may be unable to reach.
   if (known === null && !isEncrypted && (direct.length > 0 || (isNeededLocally && !isMoved))) return null;
 
-  const [outer] = translated.filter((ip) => !isPrivate(ip)).sort(compareIp);
   if (outer !== undefined && (isPrivate(local) || direct.length === 0)) return outer;
   // A private address may just be that of a router doing hairpin NAT, or of a proxy in front of the witness.
-  const [inner] = translated.filter(isPrivate).sort(compareIp);
+  const inner = ranked.find(isPrivate);
   const hasBetter =
     direct.length > 0 || !isPrivate(local) || (known !== null && !isPrivate(known) && !isMoved);
   if (inner !== undefined && !hasBetter) return inner;

@@ -22,6 +22,8 @@ const neighbour = (witness: Location = translated(ROUTER, '192.168.1.51')): Sigh
   address: toIp(LOCAL),
   isTranslated: false,
 });
+const FALSE = '192.0.2.2';
+const TWO_AGAINST_ONE = [remote(FALSE), remote(ROUTER), remote(ROUTER)];
 const UNENCRYPTED = { isEncrypted: false };
 
 it.each<[string, Location, readonly Sighting[], string | null, Partial<Evidence>?]>([
@@ -31,6 +33,8 @@ it.each<[string, Location, readonly Sighting[], string | null, Partial<Evidence>
   ['a neighbour that knows of no NAT changes nothing', AT_HOME, [neighbour(plain('192.168.1.51'))], ROUTER],
   ['hairpin NAT changes nothing', AT_HOME, [remote('192.168.1.1')], ROUTER],
   ['of two uplinks the recorded one stays', AT_HOME, [remote('192.0.2.1'), remote(ROUTER)], ROUTER],
+  ['one witness cannot keep a false address', translated(FALSE, LOCAL), TWO_AGAINST_ONE, ROUTER],
+  ['one witness cannot introduce a false address', plain(LOCAL), TWO_AGAINST_ONE, ROUTER],
   ['a remote voter reveals NAT', plain(LOCAL), [neighbour(), remote(ROUTER)], ROUTER],
   ['NAT inside a private network counts', plain(LOCAL), [remote('10.0.0.9')], '10.0.0.9'],
   ['a proxy before one voter does not count', plain(LOCAL), [neighbour(), remote('172.17.0.1')], null],
