@@ -11,6 +11,7 @@ import { type Log, reportTo } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
 import { keyOf } from './certificates/credentials.ts';
 import type { Membership } from './cluster-file.ts';
+import { endpointsFrom } from './member-endpoints.ts';
 import { probe } from './probe.ts';
 import type { Replica } from './replica.ts';
 import type { Member } from './state/member.ts';
@@ -22,7 +23,7 @@ const PROBE_MS = 1_000;
 /** While there is a leader, a member is asked again after a quarter of the time that it has been away, or after this. */
 const PAUSE_MS_MAX = 600_000;
 
-interface WatchingReplica extends Pick<Replica, 'peers' | 'state'> {
+interface WatchingReplica extends Pick<Replica, 'id' | 'peers' | 'state'> {
   readonly raft: Pick<Replica['raft'], 'leader'>;
 }
 
@@ -66,13 +67,13 @@ export class EpochWatch implements AsyncDisposable {
     const member = this.#problem === null ? this.#takeTurn() : undefined;
     if (member === undefined) return;
     const { clusterId, epoch } = this.#membership;
-    const { name, publicKey, address, port } = member;
-    const answer = await probe(
-      { host: address, port },
-      (leaf) => keyOf(leaf) === publicKey,
-      deadline(PROBE_MS, signal),
+    const { name, publicKey } = member;
+    const own = memberByReplica(this.#replica.state, this.#replica.id);
+    const answers = endpointsFrom(own, member).map((endpoint) =>
+      probe(endpoint, (leaf) => keyOf(leaf) === publicKey, deadline(PROBE_MS, signal)),
     );
-    if (answer === null || answer.clusterId !== clusterId || answer.epoch <= epoch) return;
+    const answer = (await Promise.all(answers)).find((one) => one !== null);
+    if (answer === undefined || answer.clusterId !== clusterId || answer.epoch <= epoch) return;
     this.#problem = newerEpoch(name, answer.epoch, epoch);
     this.#log.error('newer-epoch', this.#problem.text, { fix: this.#problem.fix });
   }

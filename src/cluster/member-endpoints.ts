@@ -20,8 +20,9 @@ export function endpointsFrom(own: Location | undefined, peer: Location): readon
   const outer = isPlaceholder(address) ? [] : [{ host: address, port }];
   if (own === undefined || localAddress === undefined) return outer;
   const inner = { host: localAddress, port };
-  if (own.address === address) return [inner, ...outer];
   const ownLocal = own.localAddress ?? own.address;
+  // Two homes behind one carrier-grade NAT may have both addresses in common.
+  if (own.address === address && ownLocal !== localAddress) return [inner, ...outer];
   if (!mayBeNeighbours(ownLocal, localAddress)) return outer;
   const site = cidrOf(ownLocal, SITE_LENGTH[ipFamily(ownLocal)]);
   const isLikely = cidrContains(site, localAddress) && !cidrContains(HOME_RANGE, localAddress);

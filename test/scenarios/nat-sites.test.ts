@@ -63,6 +63,7 @@ test('a neighbour with --public-ip joins and reconnects by local addresses, with
   await hasQuorum(b);
   await recorded('b', { publicIp: '192.0.2.31', localAddress: '10.0.0.6' });
   await recorded('a', { publicIp: cloud.publicIp, behindNat: true });
+  expect((await b.doctor()).problems.filter((code) => /tcp-blocked|host-unreached/.test(code))).toEqual([]);
 });
 
 test('a laptop moves from a public address to a home and back, changing its interface', async () => {

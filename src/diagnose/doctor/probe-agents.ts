@@ -6,11 +6,12 @@
 import { connect } from 'node:net';
 import type { Member } from '../../api/answers.ts';
 import type { KnownMember } from '../../cluster/cluster-file.ts';
+import { knownEndpoints } from '../../cluster/member-endpoints.ts';
 import { probe } from '../../cluster/probe.ts';
 import { isPlaceholder } from '../../cluster/state/address-claims.ts';
 import { nodeIdOf } from '../../cluster/state/member.ts';
 import { deadline } from '../../lib/deadline.ts';
-import { parseIp } from '../../lib/net/ip.ts';
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import type { Contact } from './host-record.ts';
 
 const CONTACT_MS = 1_000;
@@ -19,27 +20,42 @@ const CONTACTS_MAX = 32;
 
 type Target = Pick<Contact, 'nodeId' | 'name' | 'ip' | 'port'>;
 
-/** Probes the members in cluster.json (`known`) and those that the agent lists. `ownPort` stands in for an unknown port. */
+interface ProbingHost {
+  readonly nodeId: string | null;
+  /** Stands in for a member's unknown port. */
+  readonly port: number;
+  readonly addresses: readonly (Ip | null)[];
+}
+
+/** Probes the members in cluster.json (`known`) and those that the agent lists. */
 export async function probeAgents(
-  ownId: string | null,
+  own: ProbingHost,
   known: readonly KnownMember[],
   members: readonly Member[],
-  ownPort: number,
 ): Promise<readonly Contact[]> {
-  const stored = known.map(({ nodeId, endpoint }) => ({ nodeId, ...endpoint }));
   const listed = members
     .filter(({ id }) => known.every(({ nodeId }) => nodeId !== id))
-    .map(({ id, publicIp, publicIpv6, port = ownPort }) => ({
+    .map(({ id, publicIp, publicIpv6, localAddress, port = own.port }) => ({
       nodeId: id,
-      host: publicIp ?? publicIpv6 ?? '',
-      port,
+      endpoint: { host: publicIp ?? publicIpv6 ?? '', port },
+      localAddress: parseIp(localAddress ?? ''),
     }));
-  const targets = [...stored, ...listed].flatMap(({ nodeId, host, port }) => {
-    const ip = parseIp(host);
+  const hosts = [...known, ...listed].flatMap((host) => {
+    const { nodeId } = host;
     const name = members.find(({ id }) => id === nodeId)?.name ?? nodeId.slice(0, 8);
-    return ip === undefined || isPlaceholder(ip) || nodeId === ownId ? [] : [{ nodeId, name, ip, port }];
+    const [first, ...others] = knownEndpoints([host], own.addresses).flatMap(({ host, port }) => {
+      const ip = parseIp(host);
+      return ip === undefined || isPlaceholder(ip) ? [] : [{ nodeId, name, ip, port }];
+    });
+    return first === undefined || nodeId === own.nodeId ? [] : [{ first, others }];
   });
-  return await Promise.all(targets.slice(0, CONTACTS_MAX).map(probeAgent));
+  return await Promise.all(hosts.slice(0, CONTACTS_MAX).map(({ first, others }) => probeHost(first, others)));
+}
+
+/** A local address may lead to a foreign machine, so its result counts only if the member's key responds there. */
+async function probeHost(announced: Target, local: readonly Target[]): Promise<Contact> {
+  const results = await Promise.all([probeAgent(announced), ...local.map(probeAgent)]);
+  return results.find(({ featureLevel }) => featureLevel !== null) ?? results[0];
 }
 
 async function probeAgent(member: Target): Promise<Contact> {

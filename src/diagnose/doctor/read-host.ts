@@ -67,6 +67,8 @@ export async function readHostRecord({
   const needs = expectedNeeds({ snapshot, membership, interface: kernel.interface, options });
   const nodeId = membership.state === 'member' ? membership.nodeId : null;
   const members = agent.state === 'running' ? (agent.members ?? []) : [];
+  const host = 'value' in kernel.interface ? kernel.interface.value.host : null;
+  const addresses = host === null ? [] : [host.address, host.address6];
   return {
     takenAt: new Date().toISOString(),
     version: programVersion(),
@@ -85,7 +87,7 @@ export async function readHostRecord({
       needs === null
         ? { unknown: 'this host has no subnet to check' }
         : { value: await readHostSettings(new HostFiles(), needs) },
-    contacts: await probeAgents(nodeId, known, members, port),
+    contacts: await probeAgents({ nodeId, port, addresses }, known, members),
   };
 }
 

@@ -4,6 +4,7 @@ import { EpochWatch } from '../../../src/cluster/epoch-watch.ts';
 import { encodeRpc } from '../../../src/cluster/rpc.ts';
 import type { Member } from '../../../src/cluster/state/member.ts';
 import type { NodeId } from '../../../src/cluster/state/node-id.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { Cluster } from '../raft/transport/members.ts';
 import { LOOPBACK, probeAnswer, useFakeTime } from './fixtures.ts';
@@ -35,7 +36,7 @@ test("a newer epoch is accepted only for the same cluster, and only from a membe
   const silent = { connected: false, lastHeardMs: null, endpoint: null, datagrams: 'ok' } as const;
   const peers = () => hosts.ids.map((replica) => ({ replica, ...silent }));
   await using watch = new EpochWatch(
-    { peers, raft: { leader: null }, state: { ...cluster(1).state, members } },
+    { id: toReplicaId(9), peers, raft: { leader: null }, state: { ...cluster(1).state, members } },
     OURS,
     recordingLog().log,
   );
@@ -47,4 +48,23 @@ test("a newer epoch is accepted only for the same cluster, and only from a membe
     code: 'newer-epoch',
     text: expect.stringContaining('the-right-one is in epoch 5, this host is in epoch 4'),
   });
+});
+
+test('a recovered neighbour is asked at its local address, because the router may do no hairpin NAT', async () => {
+  await using hosts = await Cluster.of(1);
+  const [neighbour, id] = [toReplicaId(1), toReplicaId(2)];
+  const onRequest = async () => encodeRpc(probeAnswer({ ...OURS, epoch: 5 }));
+  const { port } = (await hosts.start(neighbour, { onRequest })).transport;
+  const home = { address: toIp('127.0.0.9'), port, behindNat: true } as const;
+  const publicKey = hosts.publicKeys.get(neighbour) ?? '';
+  const members = new Map([
+    [node(neighbour), member(neighbour, { ...home, publicKey, localAddress: LOOPBACK })],
+    [node(id), member(id, { ...home, localAddress: toIp('127.0.0.2') })],
+  ]);
+  const peers = () =>
+    [{ replica: neighbour, connected: false, lastHeardMs: null, endpoint: null, datagrams: 'ok' }] as const;
+  const state = { ...cluster(1).state, members };
+  await using watch = new EpochWatch({ id, peers, raft: { leader: null }, state }, OURS, recordingLog().log);
+  await watch.askNext(new AbortController().signal);
+  expect(watch.problem?.code).toBe('newer-epoch');
 });
