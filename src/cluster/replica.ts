@@ -414,8 +414,8 @@ export class Replica implements AsyncDisposable {
   #changed(): void {
     if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
     this.clock.observeLog();
-    const isTranslated = memberByReplica(this.state, this.id)?.localAddress !== undefined;
-    this.#transport.silenceMsMax = isTranslated ? NAT_SILENCE_MS : undefined;
+    const isBehindNat = memberByReplica(this.state, this.id)?.behindNat === true;
+    this.#transport.silenceMsMax = isBehindNat ? NAT_SILENCE_MS : undefined;
     this.#leaderSearch.update();
     const wanted = this.#wantedPeers();
     this.#transport.setPeers([...new Set([...wanted, ...this.#lingering])]);
