@@ -12,10 +12,12 @@ export function nextHop({ subnet, publicIp }: LeaseSide, localAddresses?: LocalA
   return localAddresses?.get(subnet) ?? publicIp;
 }
 
-/** Whether the next hop would be the peer's NAT router. That must get no container traffic, even if it is on our L2. */
-export function leadsToRouter(peer: Lease, side: LeaseSide, localAddresses: LocalAddresses): boolean {
-  const { behindNat, interfaceIp } = peer.attributes;
-  return behindNat === true && side.family === 4 && nextHop(side, localAddresses) !== interfaceIp;
+/**
+ * True for a peer behind NAT that has proved no local address, and so gets no direct path in either family. Its announced
+ * addresses need not be unique: they may be those of its router, or of another member on our L2.
+ */
+export function lacksLocalProof({ subnet, attributes }: Lease, localAddresses: LocalAddresses): boolean {
+  return attributes.behindNat === true && (subnet === null || !localAddresses.has(subnet));
 }
 
 /** The local addresses that our routes in the kernel use as next hops. An agent made those routes after a proof. */

@@ -14,7 +14,7 @@ import type { Route } from '../../linux/desired-state.ts';
 import { PROBE_ROUTING, type ProbeRouting } from '../../linux/ownership.ts';
 import { relayOverhead } from '../tunnels/relay-address.ts';
 import type { Endpoint, Tunnel } from '../tunnels/tunnel.ts';
-import { type LocalAddresses, leadsToRouter, nextHop } from './next-hop.ts';
+import { type LocalAddresses, lacksLocalProof, nextHop } from './next-hop.ts';
 
 interface PathTraits {
   /** What messages call the path, after "the". */
@@ -137,7 +137,7 @@ function directPath({
   if (tunnel?.isMandatory) return unwanted(kind, 'the network configuration encrypts every packet');
   if (backend.Type === 'vxlan' && !backend.DirectRouting)
     return unwanted(kind, 'the network configuration sends every packet through the tunnel');
-  if (leadsToRouter(peer, side, localAddresses))
+  if (lacksLocalProof(peer, localAddresses))
     return impossible(kind, 'the peer is behind NAT, and has not responded at a local address');
   if (!lookup?.direct)
     return impossible(kind, lookup?.reason ?? 'the route to the peer has not been looked up yet');

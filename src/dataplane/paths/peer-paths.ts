@@ -19,7 +19,7 @@ import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { type TunnelProbes, tunnelState } from '../endpoints/tunnel-health.ts';
 import type { HostInterface } from '../interface/interface-selection.ts';
 import { tunnelOf } from '../tunnels/tunnel-of.ts';
-import { leadsToRouter, nextHop } from './next-hop.ts';
+import { lacksLocalProof, nextHop } from './next-hop.ts';
 import { isProvisional, type PathSelection } from './path-selection.ts';
 import {
   type InheritedPath,
@@ -194,7 +194,7 @@ export class PeerPaths implements AsyncDisposable {
           {
             side,
             peer,
-            hop: leadsToRouter(peer, side, localAddresses) ? null : nextHop(side, localAddresses),
+            hop: lacksLocalProof(peer, localAddresses) ? null : nextHop(side, localAddresses),
           },
         ];
       }),

@@ -12,7 +12,7 @@ import {
 import { render } from '../../../../src/dataplane/render.ts';
 import { tunnelOf } from '../../../../src/dataplane/tunnels/tunnel-of.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { toIp } from '../../../../src/lib/net/ip.ts';
+import { type Family, toIp } from '../../../../src/lib/net/ip.ts';
 import { ROUTE_PROTOCOL } from '../../../../src/linux/ownership.ts';
 import { ENCRYPTED, siteLease } from '../../../support/sites.ts';
 
@@ -22,16 +22,23 @@ const peer = siteLease({ number: 2, publicIp: '203.0.113.1', localIp: '192.168.1
 const [subnet, local] = [toCidr('10.5.2.0/24'), toIp('192.168.1.51')];
 const localAddresses = new Map([[subnet, local]]);
 
-function pathsWith(reach: Partial<Reach>): readonly PathSetup[] {
-  const side = leaseSide(peer, 4);
+function pathsWith(reach: Partial<Reach>, to: Lease = peer, family: Family = 4): readonly PathSetup[] {
+  const side = leaseSide(to, family);
   if (side === null) return [];
-  const input = { config, tunnel: tunnelOf(config), linkMtu: 1500, peer, side };
+  const input = { config, tunnel: tunnelOf(config), linkMtu: 1500, peer: to, side };
   return pathTarget({ ...input, lookup: { direct: true }, reach: { ...PUBLIC_REACH, ...reach } }).paths;
 }
 
 test('the direct path to a peer behind NAT leads to its proved local address, and never to its router', () => {
   expect(pathsWith({})[0]).toMatchObject({ possible: false, reason: expect.stringContaining('behind NAT') });
   expect(pathsWith({ localAddresses })[0]).toMatchObject({ possible: true, via: local });
+});
+
+test.each([4, 6] as const)('an IPv%i address that a peer behind NAT only claims is no next hop', (family) => {
+  const attributes = { ...peer.attributes, publicIp: local, publicIpv6: toIp('2001:db8::51') };
+  const claimant = { ...peer, ipv6Subnet: toCidr('fd05:0:0:2::/64'), attributes };
+  expect(pathsWith({}, claimant, family)[0]).toMatchObject({ possible: false });
+  expect(pathsWith({ localAddresses }, claimant, family)[0]).toMatchObject({ possible: true });
 });
 
 test('a relayed packet fits into the narrower leg with its padding', () => {
