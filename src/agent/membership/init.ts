@@ -85,7 +85,7 @@ async function requireFreeHost(
   { network, flannelHosts }: InitOptions,
   { nodeId }: Identity,
 ): Promise<void> {
-  resources.watcher.requireAll();
+  resources.watcher.requireAll(network);
   await resources.firewall.check();
   const known = leasesOf(network, flannelHosts, toClusterTime(0));
   await requireNoConflicts(resources, network, nodeId, [...known.values()]);

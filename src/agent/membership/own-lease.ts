@@ -35,7 +35,7 @@ export async function takeFirstLease(
   );
   const { watcher } = resources;
   watcher.setFamilies(networkFamilies(state.config));
-  watcher.requireAll();
+  watcher.requireAll(state.config);
   const leases = [...state.leases.values()];
   const taken = await requireNoConflicts(resources, state.config, nodeId, leases);
   const { dataDir } = resources.start;
@@ -44,7 +44,7 @@ export async function takeFirstLease(
   if (key !== null) await writeFileAtomic(dataFiles(dataDir).flannelKey, `${key}\n`, { mode: 0o600 });
   const keys = await loadKeys(dataDir, identity);
   // The interface or the membership may have gone during the waits above.
-  watcher.requireAll();
+  watcher.requireAll(state.config);
   const host = leaseHolderOptions(resources, nodeId, replica, keys, { taken });
   const self = host.describe(false);
   if (self === null) throw new TsflannelError(notAMember(state, nodeId));

@@ -4,7 +4,9 @@
  * because at boot it may appear later. Only `init` and `join` need the interface at once.
  */
 
+import { randomBytes } from 'node:crypto';
 import type { AgentOptions } from '../../config/agent-options.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
@@ -124,10 +126,11 @@ export class InterfaceWatcher {
   }
 
   /** Throws TsflannelError (exit 2) if there is no interface, or it lacks an address of a family of the network. */
-  requireAll(): void {
+  requireAll({ WireGuard }: Pick<NetworkConfig, 'WireGuard'>): void {
     const { host } = this.require();
     const [family] = this.missing;
-    if (family !== undefined) throw new TsflannelError(addressMissing(host.iface, family));
+    if (family !== undefined)
+      throw new TsflannelError(addressMissing(host.iface, family, WireGuard?.Mode === 'ipv4'));
   }
 
   /**
@@ -224,13 +227,23 @@ export function bridgesOn(addresses: readonly LinkAddress[], subnets: readonly C
   return [...new Set(found.map(({ iface }) => iface))].sort();
 }
 
-export function addressMissing(iface: string, family: Family): UserError {
+export function addressMissing(iface: string, family: Family, isTunnelIpv4: boolean): UserError {
   return userError(
     'no-address',
     EXIT.usage,
     `Interface ${iface} has no usable IPv${family} address, but the network uses IPv${family}.`,
-    'Add an address to it, or select another interface with --iface.',
+    family === 6 && isTunnelIpv4
+      ? `WireGuard carries IPv6 over IPv4, so a private address is enough. Run "ip address add ${uniqueLocalAddress()}/64 ` +
+          `dev ${iface}", add that address to the host's network configuration so that it survives a reboot, and try again.`
+      : 'Add an address to it, or select another interface with --iface.',
   );
+}
+
+/** An address in a random unique local prefix (RFC 4193), because two hosts must not announce the same one. */
+function uniqueLocalAddress(): string {
+  return `fd${randomBytes(5)
+    .toString('hex')
+    .replace(/(..)(....)(....)/, '$1:$2:$3')}::1`;
 }
 
 function criteriaOf({ options, joins, peers, families, last }: InterfaceWatcherOptions): InterfaceCriteria {
