@@ -139,7 +139,8 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D11',
     title: 'TCP between agents',
-    looksAt: 'whether the agents of other hosts respond, and which ports firewalld and ufw allow',
+    looksAt:
+      'whether the agents of other hosts respond (a learner may only dial out), and which ports firewalld and ufw allow',
     evaluate: evaluateTcp,
   },
   {
@@ -187,7 +188,8 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D19',
     title: 'voters',
-    looksAt: 'whether the number of voters is odd, and at least three in a cluster of three or more hosts',
+    looksAt:
+      'whether the number of voters is odd and, if three hosts can vote, at least three; whether the voters can connect to each other',
     evaluate: evaluateVoters,
   },
   {
