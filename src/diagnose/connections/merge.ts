@@ -24,7 +24,9 @@ export function mergeFlows(
 ): readonly Connection[] {
   const seen = [...reports].flatMap(([nodeId, flows]) => {
     const endOf = endResolver(nodeId, directory);
-    return flows.map((flow) => sighting(nodeId, flow, endOf));
+    return flows
+      .filter((flow) => isOwnFlow(nodeId, flow, directory.book))
+      .map((flow) => sighting(nodeId, flow, endOf, directory.book));
   });
   const leaving = new Set(seen.flatMap(({ leavesAs }) => leavesAs));
   const arriving = new Map(seen.flatMap((one) => (one.arrivesAs === null ? [] : [[one.arrivesAs, one]])));
@@ -42,6 +44,19 @@ export function mergeFlows(
   return [...merged.values()].filter((one) => !isExplained(one));
 }
 
+/** A host speaks only for itself: one end must be on it, and that end must not have the address of another host's container. */
+function isOwnFlow(reporter: NodeId, flow: Flow, book: AddressBook): boolean {
+  const isForeign = (address: Ip | null): boolean => {
+    const { kind, nodeId } = address === null ? { kind: null, nodeId: null } : book.locate(address);
+    return kind === 'container' && nodeId !== null && nodeId !== reporter;
+  };
+  const claimed = [
+    ...(flow.localClient === null ? [] : [flow.client]),
+    ...(flow.localServer === null ? [] : [flow.server]),
+  ];
+  return claimed.length > 0 && !claimed.some(isForeign);
+}
+
 /** A flow with its ends resolved, and the keys by which the two hosts recognise it. */
 interface Sighting {
   readonly connection: Connection;
@@ -53,7 +68,7 @@ interface Sighting {
 
 type EndResolver = (address: Ip | null, local: LocalKind) => ConnectionEnd;
 
-function sighting(reporter: NodeId, flow: Flow, endOf: EndResolver): Sighting {
+function sighting(reporter: NodeId, flow: Flow, endOf: EndResolver, book: AddressBook): Sighting {
   const { protocol, port, published, outcome, count, ageSeconds } = flow;
   const [client, server] = [endOf(flow.client, flow.localClient), endOf(flow.server, flow.localServer)];
   const publishedPort = published?.port ?? null;
@@ -61,7 +76,9 @@ function sighting(reporter: NodeId, flow: Flow, endOf: EndResolver): Sighting {
   const target = `${published === null ? wireName(server) : reporter} ${protocol} ${publishedPort ?? port}`;
   if (flow.localClient === null)
     return { connection, leavesAs: [], arrivesAs: `${wireName(client)} ${target}` };
-  const sources = flow.localServer === null ? [wireName(client), reporter] : [];
+  // With any other address, a host could hide the external clients that the server's host reports.
+  const isLeased = client.address !== null && book.locate(client.address).nodeId === reporter;
+  const sources = flow.localServer === null ? [...(isLeased ? [wireName(client)] : []), reporter] : [];
   return { connection, leavesAs: sources.map((source) => `${source} ${target}`), arrivesAs: null };
 }
 

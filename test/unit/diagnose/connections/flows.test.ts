@@ -139,3 +139,24 @@ describe('the connections of a cluster', () => {
     ]);
   });
 });
+
+describe('a false report', () => {
+  const [visit] = tableOf(1, [entry('203.0.113.9', '10.5.1.2', 80)]).flows as [Flow];
+  const clientsWith = (claim: Partial<Flow>): readonly string[] =>
+    mergeFlows(
+      new Map([
+        [nodeIdOf(1), [visit]],
+        [nodeIdOf(2), [{ ...visit, localServer: null, ...claim }]],
+      ]),
+      { book, nodeOf: (id) => ({ id, name: id }), containerAt: () => null },
+    ).map(({ client }) => `${client.kind} ${client.address}`);
+
+  test("cannot add a connection in the name of another host's container", () => {
+    for (const localClient of [null, 'container'] as const)
+      expect(clientsWith({ client: toIp('10.5.1.3'), localClient })).toEqual(['external 203.0.113.9']);
+  });
+
+  test('cannot hide an external client of another host', () => {
+    expect(clientsWith({ localClient: 'container' })).toContain('external 203.0.113.9');
+  });
+});
