@@ -188,7 +188,7 @@ export class Agent implements RunningAgent {
     );
     this.#cleanup.add({ close: dataPlane.networks.onChange(() => this.networks.wake()) });
     const observe = async (): Promise<Observer> =>
-      new (await import('./applications/observer.ts')).Observer(this);
+      new (await import('./applications/observer.ts')).Observer(this, OBSERVER_IDLE_MS);
     this.observer = this.#cleanup.add(new OnDemand(observe, OBSERVER_IDLE_MS));
     this.diagnoses = new Diagnoses(this, start);
     this.#cache = this.#cleanup.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));

@@ -100,6 +100,8 @@ const applicationHost = looseObject({
   truncated: boolean,
   /** Sentences that say what the host cannot read, such as its container runtime or conntrack. */
   warnings: array(string),
+  /** Whether containers share a bridge whose traffic conntrack does not see. False unless connections were requested. */
+  hidesBridgeTraffic: boolean,
 });
 export type ApplicationHost = Parsed<typeof applicationHost>;
 

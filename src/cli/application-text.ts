@@ -8,6 +8,7 @@ import {
   endName,
   type Outcome,
 } from '../api/applications.ts';
+import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../api/bridge-traffic.ts';
 import { groupBy } from '../lib/group-by.ts';
 import { ipFamily } from '../lib/net/ip.ts';
 import { type Column, fittedTable } from './fitted-table.ts';
@@ -171,14 +172,28 @@ export function whyHint(connections: readonly Connection[], restricted: boolean)
 /** What the lists lack, and why. Hosts with the same note share it. */
 export function hostNotes({ hosts, truncated }: Applications): readonly string[] {
   const notes = hosts.flatMap((host) => notesOf(host).map((note) => ({ note, name: host.name })));
-  const lines = [...groupBy(notes, ({ note }) => note)].map(([note, all]) => {
-    const names = all.slice(0, NAMED_HOSTS_MAX).map(({ name }) => name);
-    return `${names.join(', ')}${all.length > names.length ? ` and ${all.length - names.length} more` : ''}: ${note}`;
-  });
+  const lines = [...groupBy(notes, ({ note }) => note)].map(([note, all]) => `${hostNames(all)}: ${note}`);
   const isCutHere = truncated && !hosts.some((host) => host.truncated);
   return [...lines, ...(isCutHere ? ['The list has reached its size limit, and is incomplete.'] : [])].map(
     (line) => wrap(line),
   );
+}
+
+/** Says on which hosts the traffic of the `chosen` containers is partly invisible, and how to see it. */
+export function bridgeNote(all: Applications, chosen: readonly Container[]): readonly string[] {
+  const hosts = hostsHidingTraffic(all, chosen);
+  if (hosts.length === 0) return [];
+  const { text, fix, commands, sideEffects } = BRIDGE_TRAFFIC;
+  return [
+    wrap(`${hostNames(hosts)}: ${text} ${fix}`),
+    ...commands.map((line) => `  ${line}`),
+    wrap(sideEffects),
+  ];
+}
+
+function hostNames(hosts: readonly { readonly name: string }[]): string {
+  const names = hosts.slice(0, NAMED_HOSTS_MAX).map(({ name }) => name);
+  return `${names.join(', ')}${hosts.length > names.length ? ` and ${hosts.length - names.length} more` : ''}`;
 }
 
 function notesOf({ state, lastSeen, truncated, warnings }: ApplicationHost): readonly string[] {

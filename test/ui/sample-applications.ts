@@ -74,6 +74,7 @@ export function applicationsOf(
       lastSeen: stale ? LAST_SEEN : null,
       truncated: false,
       warnings: [],
+      hidesBridgeTraffic: false,
     }),
   );
   return { hosts, containers, connections, truncated: false, restricted: false };

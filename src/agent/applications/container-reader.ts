@@ -4,9 +4,14 @@ import { subnetsOf } from '../../cluster/state/lease.ts';
 import { hostNetworks } from '../../dataplane/dns/host-networks.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { describeContainers, forLearners } from './container-list.ts';
-import { CONTAINERS_MAX, type ContainerReport, type HostContainer, withinBytes } from './reports.ts';
+import {
+  CONTAINER_BYTES_MAX,
+  CONTAINERS_MAX,
+  type ContainerReport,
+  type HostContainer,
+  withinBytes,
+} from './reports.ts';
 
-const BYTES_MAX: number = 1 << 20;
 /** A member that this host has not heard from for this long is reported as lost. */
 const LOST_MS = 1_000;
 
@@ -62,7 +67,7 @@ export class ContainerReader {
 }
 
 function listing(all: readonly HostContainer[]): Listing {
-  const containers = withinBytes(all.slice(0, CONTAINERS_MAX), BYTES_MAX);
+  const containers = withinBytes(all.slice(0, CONTAINERS_MAX), CONTAINER_BYTES_MAX);
   const version = createHash('sha256').update(JSON.stringify(containers)).digest('base64url').slice(0, 22);
   return { version, containers, truncated: containers.length < all.length };
 }

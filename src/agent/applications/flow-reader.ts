@@ -29,6 +29,7 @@ const STILL_READING: FlowReport = {
   flows: [],
   truncated: true,
   warnings: ['The conntrack table is large, and is still being read.'],
+  hidesBridgeTraffic: false,
 };
 
 export class FlowReader implements Disposable {
@@ -47,11 +48,11 @@ export class FlowReader implements Disposable {
 
   /** A report with at most `flowsMax` flows. */
   async report(flowsMax: number): Promise<FlowReport> {
-    const { flows, truncated, warnings } = await this.#newest();
+    const { flows, truncated, ...notes } = await this.#newest();
     return {
+      ...notes,
       flows: mostImportant(flows, flowsMax),
       truncated: truncated || flows.length > flowsMax,
-      warnings,
     };
   }
 
@@ -89,7 +90,8 @@ export class FlowReader implements Disposable {
       for (const drop of drops) flows.addDrop(drop);
       const hasAllRefusals = signal.aborted || this.#addRefused(flows);
       const hasAllEntries = await scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
-      return reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, await blindSpots(this.#agent));
+      const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
+      return { ...report, hidesBridgeTraffic: await hidesBridgeTraffic(this.#agent) };
     } catch (error) {
       if (!(error instanceof KernelError)) throw error;
       const advice = 'Check that the kernel has the module nf_conntrack_netlink.';
@@ -115,18 +117,15 @@ export class FlowReader implements Disposable {
 function reportOf(table: FlowTable | null, isComplete: boolean, warnings: readonly string[]): FlowReport {
   const flows = table?.flows ?? [];
   const truncated = !isComplete || table?.isComplete === false || flows.length > FLOWS_MAX;
-  return { flows: mostImportant(flows, FLOWS_MAX), truncated, warnings };
+  return { flows: mostImportant(flows, FLOWS_MAX), truncated, warnings, hidesBridgeTraffic: false };
 }
 
-/** Warns if this host has containers that share a bridge, and conntrack does not see the traffic between them. */
-async function blindSpots({ engine }: RunningAgent): Promise<readonly string[]> {
+/** Whether this host has containers that share a bridge, and conntrack does not see the traffic between them. */
+async function hidesBridgeTraffic({ engine }: RunningAgent): Promise<boolean> {
   const isShared = engine.state?.networks.some(
     ({ device, containers }) => device !== null && containers.length > 1,
   );
-  if (!isShared || (await procSysctls.read('net/bridge/bridge-nf-call-iptables')) === '1') return [];
-  return [
-    'Connections between containers of the same network on this host are not visible without br_netfilter.',
-  ];
+  return isShared === true && (await procSysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
 }
 
 async function hostAddresses({ dataPlane, engine, kernel, replica }: RunningAgent): Promise<HostAddresses> {

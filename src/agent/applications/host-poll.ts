@@ -7,7 +7,7 @@ export type NoReport = 'unreachable' | 'old' | 'busy';
 const REQUEST_MS = 3_000;
 /** A result of this age is reused. */
 const FRESH_MS = 200;
-/** Up to this age a result stands in for one that takes longer than WAIT_MS. */
+/** Up to this age a result stands in for one that takes longer than WAIT_MS. `unreachable` does at any age. */
 const USABLE_MS = 3_000;
 const WAIT_MS = 700;
 
@@ -29,7 +29,8 @@ export class HostPoll<T extends object> {
         this.#request = null;
       });
       // All viewers share the wait, so a later one does not wait again for a request that is overdue.
-      this.#request = ageMs < USABLE_MS ? untilAborted(sent, deadline(WAIT_MS)) : sent;
+      const isUsable = ageMs < USABLE_MS || this.failure === 'unreachable';
+      this.#request = isUsable ? untilAborted(sent, deadline(WAIT_MS)) : sent;
     }
     await this.#request;
   }

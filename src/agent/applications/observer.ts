@@ -3,6 +3,7 @@ import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { Applications } from '../../api/applications.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { TsflannelError } from '../../lib/errors.ts';
+import { OnDemand } from '../../lib/on-demand.ts';
 import { rateLimited } from '../operations/host-view.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { ContainerReader } from './container-reader.ts';
@@ -14,16 +15,17 @@ const LEARNER_RATE = { burst: 50, intervalMs: 20 } as const;
 
 export class Observer implements Disposable {
   readonly #containers: ContainerReader;
-  readonly #flows: FlowReader;
-  readonly #survey: Survey;
+  /** These two end on their own. Other requests would keep them, and their old results would pass for recent ones. */
+  readonly #flows: OnDemand<FlowReader>;
+  readonly #survey: OnDemand<Survey>;
   readonly #learners = new TokenBucket(LEARNER_RATE);
   /** The surveys under way, by whether they include connections. */
   readonly #running = new Map<boolean, Promise<Applications>>();
 
-  constructor(agent: RunningAgent) {
+  constructor(agent: RunningAgent, idleMs: number) {
     this.#containers = new ContainerReader(agent);
-    this.#flows = new FlowReader(agent);
-    this.#survey = new Survey(agent, (query) => this.respond(query));
+    this.#flows = new OnDemand(async () => new FlowReader(agent), idleMs);
+    this.#survey = new OnDemand(async () => new Survey(agent, (query) => this.respond(query)), idleMs);
   }
 
   /** Throws TsflannelError. */
@@ -31,7 +33,8 @@ export class Observer implements Disposable {
     const running =
       this.#running.get(withConnections) ??
       this.#survey
-        .applications(replica, withConnections)
+        .get()
+        .then((survey) => survey.applications(replica, withConnections))
         .finally(() => this.#running.delete(withConnections));
     this.#running.set(withConnections, running);
     return running;
@@ -39,13 +42,14 @@ export class Observer implements Disposable {
 
   /** Reports on this host. The RPC server lets only voters send other queries than `containers`. Throws TsflannelError. */
   async respond(query: ApplicationQuery): Promise<object> {
-    if (query.method === 'flows') return await this.#flows.report(query.max);
+    if (query.method === 'flows') return await (await this.#flows.get()).report(query.max);
     if (query.method === 'all-containers') return this.#containers.report('voter', query.known);
     if (!this.#learners.tryTake(performance.now())) throw new TsflannelError(rateLimited());
     return this.#containers.report('learner', query.known);
   }
 
   [Symbol.dispose](): void {
-    this.#flows[Symbol.dispose]();
+    void this.#flows.close();
+    void this.#survey.close();
   }
 }

@@ -20,6 +20,8 @@ import { PORTS_PER_CONTAINER_MAX } from '../../runtime/container-summary.ts';
 /** The most containers and flows of one host. */
 export const CONTAINERS_MAX = 2_000;
 export const FLOWS_MAX = 2_000;
+/** The size limit of one host's containers, as JSON. */
+export const CONTAINER_BYTES_MAX: number = 1 << 20;
 export const NETWORKS_PER_CONTAINER_MAX = 32;
 export const ADDRESSES_PER_NETWORK_MAX = 4;
 
@@ -63,7 +65,12 @@ export const containerReport = openObject({
 });
 export type ContainerReport = Parsed<typeof containerReport>;
 
-export const flowReport = openObject({ flows: list(flow, FLOWS_MAX), truncated: boolean, warnings });
+export const flowReport = openObject({
+  flows: list(flow, FLOWS_MAX),
+  truncated: boolean,
+  warnings,
+  hidesBridgeTraffic: boolean,
+});
 export type FlowReport = Parsed<typeof flowReport>;
 
 /** The first items that fit into `bytesMax` as JSON. */

@@ -13,12 +13,14 @@ import { announcedContainers } from './container-list.ts';
 import { applicationsDocument, type SurveyedHost } from './document.ts';
 import { HostPoll, type NoReport } from './host-poll.ts';
 import {
+  CONTAINER_BYTES_MAX,
   type ContainerReport,
   containerReport,
   FLOWS_MAX,
   type FlowReport,
   flowReport,
   type HostContainer,
+  withinBytes,
 } from './reports.ts';
 
 export type ApplicationQuery = RequestOf<'containers' | 'all-containers' | 'flows'>;
@@ -36,6 +38,8 @@ class Host {
   readonly flows = new HostPoll<FlowReport>();
   /** The last list from the host's runtime; null if there was none yet. */
   list: readonly HostContainer[] | null = null;
+  /** Whether the host has sent a longer list than it may. */
+  isCut = false;
   /** The last container at each address. Connections outlast a container, and clients keep trying its address. */
   readonly names = new Map<Ip, string>();
   /** Unix time in ms. */
@@ -48,10 +52,11 @@ class Host {
   }
 }
 
-export class Survey {
+export class Survey implements Disposable {
   readonly #agent: RunningAgent;
   readonly #respond: (query: ApplicationQuery) => Promise<object>;
   readonly #hosts = new Map<NodeId, Host>();
+  #wasVoter = false;
 
   /** `respond` gives the report of this host. */
   constructor(agent: RunningAgent, respond: (query: ApplicationQuery) => Promise<object>) {
@@ -64,6 +69,9 @@ export class Survey {
     const state = localState(replica);
     const members = [...state.members.values()];
     const isVoter = replica.raft.configuration.voters.includes(replica.id);
+    // A learner must not show the lists that it got as a voter.
+    if (this.#wasVoter && !isVoter) this.#hosts.clear();
+    this.#wasVoter = isVoter;
     for (const nodeId of this.#hosts.keys()) if (!state.members.has(nodeId)) this.#hosts.delete(nodeId);
     const flowsMax = Math.min(FLOWS_MAX, Math.ceil(CLUSTER_FLOWS_MAX / (isVoter ? members.length : 1)));
     const isTrusted = ({ replicaId }: Member): boolean => isVoter || replicaId === replica.id;
@@ -87,6 +95,10 @@ export class Survey {
     });
   }
 
+  [Symbol.dispose](): void {
+    this.#hosts.clear();
+  }
+
   #host(nodeId: NodeId): Host {
     const host = this.#hosts.get(nodeId) ?? new Host();
     this.#hosts.set(nodeId, host);
@@ -98,14 +110,17 @@ export class Survey {
     return host.containers.refresh(async (signal) => {
       const known = host.list === null ? null : (host.containers.report?.version ?? null);
       const report = await this.#ask(replica, member, { method, known }, containerReport, signal);
+      // The error may be a forwarding voter's, so it does not tell when the host was seen.
+      if (report === 'old' || report === 'busy') host.lastSeenMs = null;
       if (typeof report === 'string') return report;
       host.lastSeenMs = Date.now();
-      if (!report.isKnown) return { ...report, version: '' };
+      if (!report.isKnown) return { ...report, containers: null, version: '' };
       if (report.containers !== null) {
-        host.list = report.containers;
-        host.remember(report.containers);
+        host.list = withinBytes(report.containers, CONTAINER_BYTES_MAX);
+        host.isCut = host.list.length < report.containers.length;
+        host.remember(host.list);
       }
-      return report;
+      return { ...report, containers: null, truncated: report.truncated || host.isCut };
     });
   }
 
@@ -159,8 +174,10 @@ export class Survey {
         warnings: [
           ...(current?.warnings ?? []),
           ...(current?.warnings.length === 0 && stale && containers.length > 0 ? [NO_RUNTIME] : []),
+          ...(state === 'ok' && report === null ? [NO_CONTAINERS] : []),
           ...(flows?.warnings ?? (asksFlows ? [NO_FLOWS] : [])),
         ],
+        hidesBridgeTraffic: flows?.hidesBridgeTraffic === true,
       },
       containers,
       stale,
@@ -168,17 +185,21 @@ export class Survey {
     };
   }
 
-  /** When any host last heard from this member, as Unix time in ms. */
+  /** When this host or a voter last heard from this member, as Unix time in ms. A learner could make the time up. */
   #lastHeard(replica: Replica, { replicaId }: Member): number | null {
-    const own = replica.peers().find((peer) => peer.replica === replicaId)?.lastHeardMs ?? [];
-    const reported = [...this.#hosts.values()]
-      .flatMap(({ containers }) => (containers.failure === null ? (containers.report?.lost ?? []) : []))
-      .filter((lost) => lost.replica === replicaId)
-      .map(({ agoMs }) => agoMs);
-    const agoMs = Math.min(...[own, reported].flat());
-    return Number.isFinite(agoMs) ? Math.round(Date.now() - agoMs) : null;
+    const ownAgoMs = replica.peers().find((peer) => peer.replica === replicaId)?.lastHeardMs ?? null;
+    const times = ownAgoMs === null ? [] : [Date.now() - ownAgoMs];
+    for (const member of localState(replica).members.values()) {
+      if (!replica.raft.configuration.voters.includes(member.replicaId)) continue;
+      const { containers, lastSeenMs: reportedAtMs } = this.#host(member.nodeId);
+      const lost = containers.report?.lost.find((each) => each.replica === replicaId);
+      if (lost !== undefined && containers.failure === null && reportedAtMs !== null)
+        times.push(reportedAtMs - lost.agoMs);
+    }
+    return times.length === 0 ? null : Math.round(Math.max(...times));
   }
 }
 
 const NO_RUNTIME = 'The container runtime is not running.';
+const NO_CONTAINERS = 'The host is too busy to report its containers. Try again.';
 const NO_FLOWS = 'The host did not report its connections in time.';

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Applications } from '../../api/applications.ts';
 import { EXIT, type ExitCode } from '../../lib/errors.ts';
 import {
+  bridgeNote,
   connectionTable,
   containerCount,
   containerTable,
@@ -91,6 +92,7 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const none = selected === null ? notFound(name) : 'No connections.';
   const text = layOut(context, shown.length === 0 ? none : connectionTable(shown, context.output.paint), [
     ...hostNotes(all),
+    ...bridgeNote(all, name === undefined ? all.containers : selectContainers(all.containers, name)),
     ...learnerNote(all),
     ...whyHint(shown, all.restricted),
   ]);

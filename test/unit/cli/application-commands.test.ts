@@ -1,7 +1,12 @@
 /** `ps` and `connections` against a fake agent. */
 import { describe, expect, test } from 'vitest';
 import type { Applications, Connection, ConnectionEnd, Container } from '../../../src/api/applications.ts';
-import { connectionTable, selectConnections, whyHint } from '../../../src/cli/application-text.ts';
+import {
+  bridgeNote,
+  connectionTable,
+  selectConnections,
+  whyHint,
+} from '../../../src/cli/application-text.ts';
 import { forTerminal, PAINT } from '../../../src/cli/paint.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { hostA, hostB } from '../agent/control/fake-agent.ts';
@@ -53,7 +58,7 @@ const visitors: Connection = {
   outcome: 'established',
   ageSeconds: null,
 };
-const fine = { lastSeen: null, truncated: false, warnings: [] };
+const fine = { lastSeen: null, truncated: false, warnings: [], hidesBridgeTraffic: false };
 const shop: Applications = {
   hosts: [
     { ...hostA, ...fine, state: 'ok' },
@@ -125,8 +130,40 @@ To see why shop-web-1 cannot reach shop-db-1, run:
   tsflannel why 10.6.2.2:5432 --from 10.6.1.2 --host host-a`);
   });
 
+  test('names the hosts that hide traffic of the chosen containers, with the commands and their side effects', () => {
+    const cache = container('cache', '10.6.1.4');
+    const hosts = shop.hosts.map((host) => ({ ...host, hidesBridgeTraffic: true }));
+    const all = { ...shop, hosts, containers: [...shop.containers, cache] };
+    const note = bridgeNote(all, all.containers).join('\n');
+    expect(note).toMatch(/^host-a: .*\n {2}sudo modprobe br_netfilter\n.*cut\soff\svirtual\smachines/s);
+    expect(note.split('\n').filter((line) => line.length > 80)).toEqual([]);
+    expect([bridgeNote(all, [db, job]), bridgeNote({ ...all, hosts: shop.hosts }, [web])]).toEqual([[], []]);
+  });
+
   test('selects by either end, and tells an idle container from an unknown name', () => {
     const selected = ['db', 'host-b', '10.6.1.2', 'job', 'mail'].map((name) => selectConnections(shop, name));
     expect(selected).toEqual([[failing], [failing], [failing, visitors], [], null]);
   });
+});
+
+test('ps --watch and connections --watch print each change until they are interrupted', async () => {
+  const before = process.listeners('SIGINT');
+  const later: Applications = {
+    ...shop,
+    hosts: shop.hosts.map((host) => ({ ...host, hidesBridgeTraffic: true })),
+    containers: [...shop.containers, container('cache', '10.6.1.4')],
+  };
+  const polls = { ps: 0, connections: 0 };
+  await agent({
+    applications: async ({ withConnections }) => {
+      const poll = ++polls[withConnections ? 'connections' : 'ps'];
+      if (polls.ps > 1 && polls.connections > 1)
+        for (const stop of process.listeners('SIGINT')) if (!before.includes(stop)) stop('SIGINT');
+      return poll === 1 ? shop : later;
+    },
+  });
+  const [ps, connections] = await Promise.all([run('ps --watch'), run('connections --watch')]);
+  expect([ps.code, connections.code]).toEqual([0, 0]);
+  expect(ps.stdout.match(/^\d containers/gm)).toEqual(['3 containers', '4 containers']);
+  expect(connections.stdout.match(/^CLIENT|modprobe/gm)).toEqual(['CLIENT', 'CLIENT', 'modprobe']);
 });

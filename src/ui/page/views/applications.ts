@@ -1,4 +1,5 @@
 /** The first screen: a map and a table for each application, or a tile for each if there are many. */
+import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../../api/bridge-traffic.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, fullName, isFailing, OUTCOME_WORDS } from '../model/flows.ts';
@@ -49,7 +50,13 @@ export function applicationsView(screen: Screen): Content {
         h('p', {}, h('a', { href: formatRoute({ ...route, ...NO_FILTER }) }, 'Show all applications')),
       ),
     found.length > MAPS_MAX && found.flatMap(({ services }) => services).length > MAPPED_SERVICES_MAX
-      ? tiles(route, found, flowsOf)
+      ? [
+          tiles(route, found, flowsOf),
+          bridgeNote(
+            screen,
+            found.flatMap(({ services }) => services),
+          ),
+        ]
       : found.map((application) => applicationCard(screen, application, flowsOf)),
     blindSpots(screen),
   ];
@@ -130,7 +137,28 @@ function applicationCard(screen: Screen, application: Application, flowsOf: Flow
       h('span', { class: 'quiet total' }, sizeText(services)),
     ),
     serviceMap(screen, application),
+    bridgeNote(screen, services),
     serviceTable(screen, services, flowsOf),
+  );
+}
+
+/** Says that lines may be missing between these services, where, and how to see them. */
+function bridgeNote({ cluster }: Screen, services: readonly Service[]): Content {
+  const hosts = hostsHidingTraffic(cluster, containersOf(services));
+  if (hosts.length === 0) return null;
+  const names = hosts.map(({ name }) => name).join(', ');
+  const { text, fix, commands, sideEffects } = BRIDGE_TRAFFIC;
+  return h(
+    'details',
+    { key: 'bridge', class: 'more bridge-note' },
+    h(
+      'summary',
+      {},
+      `Connections within ${hosts.length > 3 ? count(hosts.length, 'host') : names} are not shown`,
+    ),
+    h('p', {}, `${names}: ${text} ${fix}`),
+    h('pre', {}, commands.join('\n')),
+    h('p', {}, sideEffects),
   );
 }
 

@@ -43,3 +43,13 @@ test('a resource on demand exists from its first use until it has been idle, and
   await vi.advanceTimersByTimeAsync(1_000);
   expect([events, vi.getTimerCount()]).toEqual([['created', 'disposed'], 0]);
 });
+
+test('a viewer that polls rarely does not wait again for the timeout of an unreachable host', async () => {
+  const poll = new HostPoll<object>();
+  await poll.refresh(async () => 'unreachable');
+  await vi.advanceTimersByTimeAsync(5_000);
+  const ended = vi.fn();
+  void poll.refresh(() => new Promise(() => undefined)).then(ended);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(ended).toHaveBeenCalled();
+});

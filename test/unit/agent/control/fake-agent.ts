@@ -122,7 +122,9 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
     hostWhy: (params, call) => fakeAgent().why(params, call),
     hostChecks: async () => [],
     applications: async () => ({
-      hosts: [{ ...hostA, state: 'ok', lastSeen: null, truncated: false, warnings: [] }],
+      hosts: [
+        { ...hostA, state: 'ok', lastSeen: null, truncated: false, warnings: [], hidesBridgeTraffic: false },
+      ],
       containers: [],
       connections: [],
       truncated: false,
