@@ -29,7 +29,7 @@ interface Search {
 const NEVER = Number.NEGATIVE_INFINITY;
 
 export class PathMtu {
-  readonly #min: number;
+  readonly #family: 4 | 6;
   #linkMtu: number;
   #verified: number | null = null;
   /** The path MTU that a search found; null if packets as long as the link MTU pass, or no search has run yet. */
@@ -42,9 +42,14 @@ export class PathMtu {
 
   /** `inherited` is the MTU of the route that an earlier process left. It holds until a probe shows otherwise. */
   constructor(family: 4 | 6, linkMtu: number, inherited: number | null = null) {
-    this.#min = Math.min(MTU_MIN[family], linkMtu);
+    this.#family = family;
     this.#linkMtu = linkMtu;
     if (inherited !== null && this.#min <= inherited && inherited < linkMtu) this.#limit = inherited;
+  }
+
+  /** The length that passes without a probe. */
+  get #min(): number {
+    return Math.min(MTU_MIN[this.#family], this.#linkMtu);
   }
 
   /** The longest packet to send on this path, as far as is known. */

@@ -38,6 +38,13 @@ describe('the path MTU', () => {
     for (const nonsense of [0, 575, 1500, 9000]) expect(new PathMtu(4, 1500, nonsense).mtu).toBe(1500);
   });
 
+  test("is never below the family's minimum, also on a path that was impossible at first", () => {
+    const mtu = new PathMtu(6, 0);
+    mtu.setLinkMtu(1440);
+    settle(mtu, 0);
+    expect(mtu.mtu).toBe(1280);
+  });
+
   test('does not change during a search', () => {
     const mtu = new PathMtu(4, 1500);
     for (let probes = 0; probes < 8; probes++) mtu.lost(mtu.next(0), 0, 0);
