@@ -37,16 +37,17 @@ describe('the demo', () => {
       expect([code, lastLine(stdout)]).toEqual([3, 'NOT SHOWN: Docker']);
     });
 
-  test('uses plain namespaces with --no-docker, and keeps the hosts and prints instructions with --keep', async () => {
-    const { code, stdout } = await demo([], ['--keep', '--no-docker']);
-    expect([code, stdout]).toEqual([0, expect.not.stringContaining('of a Docker engine')]);
-    const [, enter = '', directory = ''] = /((\/\S+)\/enter) a tsflannel status/.exec(stdout) ?? [];
-    try {
-      const status = await tryRun([enter, 'd', 'tsflannel', 'status', '--json']);
-      expect([status.code, JSON.parse(status.stdout)]).toMatchObject([0, { health: 'healthy' }]);
-    } finally {
-      await run([`${directory}/remove`]);
-    }
-    expect(await namespacesOf(stdout)).toEqual([]);
-  });
+  if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+    test('uses plain namespaces with --no-docker, and keeps the hosts and prints instructions with --keep', async () => {
+      const { code, stdout } = await demo([], ['--keep', '--no-docker']);
+      expect([code, stdout]).toEqual([0, expect.not.stringContaining('of a Docker engine')]);
+      const [, enter = '', directory = ''] = /((\/\S+)\/enter) a tsflannel status/.exec(stdout) ?? [];
+      try {
+        const status = await tryRun([enter, 'd', 'tsflannel', 'status', '--json']);
+        expect([status.code, JSON.parse(status.stdout)]).toMatchObject([0, { health: 'healthy' }]);
+      } finally {
+        await run([`${directory}/remove`]);
+      }
+      expect(await namespacesOf(stdout)).toEqual([]);
+    });
 });

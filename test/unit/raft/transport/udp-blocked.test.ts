@@ -136,9 +136,11 @@ describe.concurrent('a pair of peers', patience, () => {
     await network.reaches('ok');
     network.block({ there: true, back: true });
     for (const relay of network.relays) relay.isFrozen = true;
+    // What the peer has already sent must arrive first, or the peer would seem to speak after our first heartbeat.
+    await vi.waitFor(() => expect(a.transport.peers()[0]?.lastHeardMs).toBeGreaterThan(500), patience);
     await vi.waitFor(() => {
       a.transport.send(heartbeat(one, two, 1));
-      expect(a.transport.peers()[0]?.lastHeardMs).toBeGreaterThan(2_500);
+      expect(a.transport.peers()[0]?.lastHeardMs).toBeGreaterThan(3_000);
     }, patience);
     expect(datagramsTo(a, two)).toBe('ok');
     expect(events(a)).toEqual([]);
