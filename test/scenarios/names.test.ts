@@ -325,7 +325,7 @@ describe('container DNS', () => {
     const rule = ['OUTPUT', '-p', 'udp', '--dport', '53', '-d', RESOLVER, '-j', 'DROP'];
     await agent.host.run(['iptables', '-I', ...rule]);
     await agent.ask('names', { name: 'plain' });
-    expect(await resolve(boxes[0], 'plain.a')).toBe(addressOn(0, 93));
+    expect(await known('plain.a')).toBe(addressOn(0, 93));
     expect(await resolve(boxes[0], 'www.example.org')).toBe('192.0.2.1');
     expect((await agent.doctor()).problems).toContain('D24 names-resolver-closed');
     await agent.host.run(['iptables', '-D', ...rule]);
