@@ -4,7 +4,7 @@ import { compiled } from './compiled.ts';
 
 /** The seeds from here on were not used while the choice was written. */
 const FIRST_SEED = 5_000_001;
-const SEEDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 1_000 : 4;
+const SEEDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 1_000 : 12;
 
 const { FAULT_NAMES, runSeed } = compiled<typeof import('./nat/episodes.ts')>('test/sim/nat/episodes.ts');
 

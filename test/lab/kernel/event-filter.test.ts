@@ -12,6 +12,8 @@ describe('the netlink event filter', () => {
   let kernel: NetlinkKernel;
   const told: KernelEvent[] = [];
 
+  let markers = 0;
+
   useLab(async (lab) => {
     host = await loneHost(await lab.namespace('a'), [
       'link add flannel.1 type vxlan id 1 dstport 8472 local 10.99.1.11',
@@ -29,16 +31,18 @@ describe('the netlink event filter', () => {
   /** Runs commands and returns their events. Events keep their order, so that of a final marker route is the last one. */
   async function toldOf(lines: readonly string[]): Promise<readonly string[]> {
     told.length = 0;
-    const last = nextEvent(kernel, (event) => event.kind === 'route' && event.protocol === 139);
+    // Each call has a marker of its own, because the deletion of the previous one may still be on its way.
+    const marker = `11.1.1.${++markers}/32`;
+    const last = nextEvent(kernel, (event) => event.kind === 'route' && event.dst === marker);
     await host.configure([
       ...lines,
-      'route add 11.1.1.1/32 dev eth0 proto 139',
-      'route delete 11.1.1.1/32 proto 139',
+      `route add ${marker} dev eth0 proto 139`,
+      `route delete ${marker} proto 139`,
     ]);
     await last;
     return told.flatMap((event) => {
       if (event.kind === 'neighbour') return [`neighbour on ${event.iface}`];
-      return event.kind === 'route' && event.dst !== '11.1.1.1/32' ? [event.dst] : [];
+      return event.kind === 'route' && !event.dst.startsWith('11.1.1.') ? [event.dst] : [];
     });
   }
 
