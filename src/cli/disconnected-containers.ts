@@ -47,7 +47,7 @@ function list(affected: readonly Disconnected[]): string {
   return [...shown, ...(others > 0 ? [count(others, 'other subnet')] : [])].join(', ');
 }
 
-/** The containers on the lease of this host and on its named networks. Needs no agent. */
+/** The containers in the subnet of this host and on its named networks. Needs no agent. */
 export async function ownContainers(context: Context): Promise<readonly Disconnected[]> {
   const [{ leaseContainers, namedNetworkContainers }, { parseSubnetFile }, { text = '' }] = await Promise.all(
     [

@@ -64,12 +64,12 @@ export async function measureIdleAgent(peers: number, settleMs: number, idleMs: 
     const path = join(lone.dataDir, 'dataplane.json');
     const cache = await readLeaseCache(path);
     if (cache === undefined) throw new Error(`${path} is missing`);
-    const strangers = Array.from({ length: count }, (_, place) => nonMember(place, cache.snapshot.own));
-    const memberIps = strangers.map(({ attributes }) => attributes.publicIp).filter((ip) => ip !== null);
+    const nonMembers = Array.from({ length: count }, (_, place) => nonMember(place, cache.snapshot.own));
+    const memberIps = nonMembers.map(({ attributes }) => attributes.publicIp).filter((ip) => ip !== null);
     const snapshot = {
       ...cache.snapshot,
       index: Number.MAX_SAFE_INTEGER,
-      peers: strangers,
+      peers: nonMembers,
       memberIps: [...cache.snapshot.memberIps, ...memberIps],
     };
     await writeLeaseCache(path, { ...cache, snapshot });

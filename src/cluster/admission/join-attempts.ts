@@ -1,6 +1,6 @@
 /**
  * Limits the rate of refused joins for each source address. While an address has to wait, its requests are refused
- * without being checked; other addresses are not affected. Strangers may share an address through NAT, so requests that name a real token
+ * without being checked; other addresses are not affected. Non-members may share an address through NAT, so requests that name a real token
  * or member are counted apart. Refusals are logged, also at a limited rate.
  */
 import { TokenBucket, TokenBuckets } from '../../../raft/token-bucket.ts';

@@ -197,7 +197,7 @@ function routedPart(lease: Lease, { EnableIPv4, EnableIPv6 }: NetworkConfig): re
 /**
  * The addresses of all hosts with a lease: the address that a host connects from, and those on which it receives vxlan
  * packets; they may differ. A host without a lease has no containers, so it is listed only once it has a lease.
- * The address of a NAT router is left out, because strangers may share it.
+ * The address of a NAT router is left out, because non-members may share it.
  */
 function memberIps({ members, leases }: ClusterState): readonly Ip[] {
   const ips = new Set<Ip>();

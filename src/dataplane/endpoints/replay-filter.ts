@@ -6,7 +6,7 @@
 /** How many ids are remembered. Anything below the lowest of them is rejected. */
 const IDS_KEPT = 32;
 /**
- * After this long without an accepted probe, any id is accepted: the peer may have restarted with its clock set back. A
+ * After this long without an accepted probe, any id is accepted: the peer may have restarted with an earlier clock. A
  * replay can then cause a reply and a round of probes, but it moves no traffic.
  */
 const FORGET_MS = 60_000;

@@ -8,15 +8,13 @@ import { type Cidr, cidrBase, cidrSize } from '../../lib/net/cidr.ts';
 import { compareIp, type Family, type Ip, ipFamily, ipToBigInt } from '../../lib/net/ip.ts';
 import type { WireguardPeer } from '../../linux/desired-state.ts';
 import type { FirewallRelay } from '../firewall/rules/config.ts';
+import { OVERHEAD_BYTES } from './wireguard-overhead.ts';
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
 type Endpoint = NonNullable<WireguardPeer['endpoint']>;
 
 /** The relay ports: twice as many as a cluster can have leases, and below Linux's ephemeral ports. */
 export const RELAY_PORTS = { first: 16_384, count: 16_384 } as const;
-
-/** The bytes that WireGuard adds to a packet: outer IP header (20 or 40), UDP (8), its own header and tag (32). */
-const OVERHEAD_BYTES = { 4: 60, 6: 80 } as const;
 
 /** The relay addresses of one snapshot. */
 export interface RelayAddresses {

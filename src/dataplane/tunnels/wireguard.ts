@@ -8,9 +8,7 @@ import { formatAddress } from '../../config/user-input.ts';
 import { WIREGUARD_DEVICE, type WireguardDevice, type WireguardPeer } from '../../linux/desired-state.ts';
 import { directEndpoints } from '../endpoints/addresses.ts';
 import type { Tunnel, TunnelInput } from './tunnel.ts';
-
-/** The bytes that the tunnel adds to a packet: outer IP header (20 or 40), UDP (8), WireGuard's header and tag (32). */
-const OVERHEAD_BYTES = { ipv4: 60, ipv6: 80 } as const;
+import { OVERHEAD_BYTES } from './wireguard-overhead.ts';
 
 /** The seconds between the keepalives of a host behind NAT. They keep its router's mappings open, also without an agent. */
 const KEEPALIVE_SECONDS = 20;
@@ -49,7 +47,7 @@ export function wireguardTunnel({ WireGuard: config, Encryption: encryption }: N
 
 /** The longest packet that fits through the tunnel between links with these MTUs. */
 function wireguardMtu(config: WireguardConfig, ownMtu: number, peerMtu: number = ownMtu): number {
-  return Math.min(config.MTU || ownMtu, ownMtu, peerMtu) - OVERHEAD_BYTES[config.Mode];
+  return Math.min(config.MTU || ownMtu, ownMtu, peerMtu) - OVERHEAD_BYTES[config.Mode === 'ipv4' ? 4 : 6];
 }
 
 export function wireguardDevice(

@@ -5,7 +5,7 @@
  * - Later packets are outside the window, and so invalid. The flag `liberal` turns that check off for one connection.
  * - After 2 GiB a reset seems older than the last acknowledgement, and is invalid despite that flag.
  * - A reset that does not match the last acknowledgement leaves the entry established.
- * - Data seems unacknowledged for good, so an idle connection expires after five minutes instead of five days.
+ * - Data seems permanently unacknowledged, so an idle connection expires after five minutes instead of five days.
  */
 import { constants } from 'node:os';
 import { toIp } from '../../lib/net/ip.ts';

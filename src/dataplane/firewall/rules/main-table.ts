@@ -206,8 +206,8 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain
   if (family.tunnel?.membersOnly !== undefined) {
     const { vni, port } = family.tunnel.membersOnly;
     const senders = family.natAddresses ? ['@members', '@nat-addresses'] : ['@members'];
-    const isStranger = senders.map((set) => `${ip} saddr != ${set}`).join(' ');
-    rules.push(`udp dport ${port} ${isStranger} @th,96,24 0x${vni.toString(16)} drop`);
+    const isNonMember = senders.map((set) => `${ip} saddr != ${set}`).join(' ');
+    rules.push(`udp dport ${port} ${isNonMember} @th,96,24 0x${vni.toString(16)} drop`);
   }
   if (config.probes !== null) {
     const { directMark, tunnelMark, mask } = config.probes;
