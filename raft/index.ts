@@ -42,6 +42,7 @@ export { RolledBackError, TransportError, type TransportErrorCode } from './tran
 export { issuersOf } from './transport/issuers.ts';
 export { MemoryNetwork } from './transport/memory-network.ts';
 export type { PeerStatus } from './transport/peer-link.ts';
-export { PeerTransport, type PeerTransportOptions } from './transport/peer-transport.ts';
+export { PeerTransport } from './transport/peer-transport.ts';
+export type { PeerTransportOptions } from './transport/peer-transport-options.ts';
 export type { Caller } from './transport/session.ts';
 export type { Endpoint, Transport } from './transport/transport.ts';

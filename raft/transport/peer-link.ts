@@ -1,38 +1,23 @@
-/** The state that the transport keeps for each peer, and the status that it reports. */
+/**
+ * Everything that connects this replica with one other: it keeps a session open, hands that session's keys to the
+ * datagrams, and sends each message as a datagram or on the session's stream.
+ */
 import type { X509Certificate } from 'node:crypto';
+import type { Message } from '../core/messages.ts';
 import type { ReplicaId } from '../core/types.ts';
-import type { DatagramKeys } from './datagram-keys.ts';
+import { STREAM_AFFINITY_MS } from '../limits.ts';
+import type { TransportLog } from './acceptor.ts';
+import type { Connector } from './connector.ts';
 import type { DatagramState } from './datagram-path.ts';
+import type { DatagramAddress } from './datagram-socket.ts';
+import { TransportError } from './errors.ts';
+import { encodeMessage } from './message-codec.ts';
+import { type KeyedSession, PairSessions } from './pair-sessions.ts';
 import type { Redialer } from './redial.ts';
+import type { SealedDatagrams } from './sealed-datagrams.ts';
 import type { Session } from './session.ts';
+import { SessionWaiters } from './session-waiters.ts';
 import type { Endpoint } from './transport.ts';
-
-/** A session together with the datagram keys derived from it. Keys must be derived only once for each session. */
-export interface KeyedSession {
-  readonly session: Session;
-  readonly keys: DatagramKeys;
-}
-
-export interface PeerLink {
-  readonly replica: ReplicaId;
-  /**
-   * Reconnects to the peer. Null for a member that connected to us but was not named in `setPeers`; its session stays
-   * open until the next call of `setPeers`.
-   */
-  dialler: Redialer | null;
-  current: KeyedSession | null;
-  /**
-   * A session that `current` has replaced. It stays open for REPLACED_GRACE_MS and becomes current again if `current`
-   * ends in this time.
-   */
-  replaced: KeyedSession | null;
-  /** The certificate of the newest session. Kept because the datagram keys outlive the session. */
-  certificate: X509Certificate | null;
-  /** Until this time append requests take the TLS stream, so that they cannot overtake a large request sent there. */
-  streamUntilMs: number;
-  /** Requests that wait for a session. */
-  readonly waiting: Set<(session: Session) => void>;
-}
 
 export interface PeerStatus {
   readonly replica: ReplicaId;
@@ -46,14 +31,190 @@ export interface PeerStatus {
   readonly datagrams: DatagramState;
 }
 
-export function newPeerLink(replica: ReplicaId): PeerLink {
-  return {
-    replica,
-    dialler: null,
-    current: null,
-    replaced: null,
-    certificate: null,
-    streamUntilMs: 0,
-    waiting: new Set(),
-  };
+export interface PeerLinkOptions {
+  readonly self: ReplicaId;
+  readonly connector: Connector;
+  readonly datagrams: SealedDatagrams;
+  /** The possible addresses of the other replica. */
+  readonly endpoints: () => readonly Endpoint[];
+  /** Called whenever another session has become the current one. */
+  readonly onReachable: () => void;
+  /** Called when the last session of a replica that is not a peer has ended. */
+  readonly onUnused: () => void;
+  readonly log: TransportLog;
+}
+
+export class PeerLink {
+  readonly replica: ReplicaId;
+  readonly #options: PeerLinkOptions;
+  readonly #sessions: PairSessions;
+  readonly #waiters: SessionWaiters;
+  /** Null until `keepConnected`. */
+  #redialer: Redialer | null = null;
+  #certificate: X509Certificate | null = null;
+  /** Until this time append requests take the TLS stream, so that they cannot overtake a large request sent there. */
+  #streamUntilMs = 0;
+  #isClosed = false;
+
+  constructor(replica: ReplicaId, options: PeerLinkOptions) {
+    this.replica = replica;
+    this.#options = options;
+    this.#sessions = new PairSessions(options.self < replica);
+    this.#waiters = new SessionWaiters(replica);
+  }
+
+  /** The current session, if there is one. */
+  get session(): Session | undefined {
+    return this.#sessions.current?.session;
+  }
+
+  /** The certificate of the newest session. Kept because the datagram keys outlive the session. */
+  get certificate(): X509Certificate | null {
+    return this.#certificate;
+  }
+
+  /**
+   * False for a member that connected to us but was not named in `setPeers`. It is never dialled, and its session stays
+   * open until the next call of `setPeers`.
+   */
+  get isPeer(): boolean {
+    return this.#redialer !== null;
+  }
+
+  status(nowMs: number): PeerStatus {
+    const { replica, session } = this;
+    const { datagrams, address, heardMs } = this.#options.datagrams.status(replica);
+    const heard = Math.max(heardMs ?? -1, session?.lastHeardMs ?? -1);
+    return {
+      replica,
+      connected: session !== undefined,
+      lastHeardMs: heard < 0 ? null : nowMs - heard,
+      endpoint: address === null ? null : { host: address.address, port: address.port },
+      datagrams,
+    };
+  }
+
+  /** Makes the replica a peer, which is dialled whenever it needs a session. Idempotent. */
+  keepConnected(): void {
+    if (this.#redialer !== null) return;
+    this.#redialer = this.#options.connector.redialerFor(this.replica, () => this.#needsSession());
+    this.#planDial();
+  }
+
+  /** The current session. If there is none, dials at once and waits for it. Rejects with a TransportError. */
+  connect(signal: AbortSignal | undefined): Promise<Session> {
+    const [session, redialer] = [this.session, this.#redialer];
+    if (session !== undefined) return Promise.resolve(session);
+    if (redialer === null) return Promise.reject(notAPeer(this.replica));
+    return this.#waiters.wait(() => redialer.now(), signal);
+  }
+
+  /** Takes over a new session, whoever dialled. */
+  adopt(keyed: KeyedSession): void {
+    keyed.session.onClose = (error) => this.#onSessionEnd(keyed.session, error);
+    if (this.#sessions.add(keyed) === 'current') this.#use(keyed);
+    else this.#options.datagrams.accept(this.replica, keyed.keys);
+  }
+
+  send(message: Message): void {
+    const bytes = encodeMessage(message);
+    const { session } = this;
+    if (message.kind === 'snapshot-chunk') session?.sendBulk(bytes);
+    else if (!this.#sendDatagram(message, bytes)) session?.sendMessage(bytes);
+  }
+
+  tick(nowMs: number, silenceMsMax: number | undefined): void {
+    this.session?.tick(nowMs, silenceMsMax);
+    if (this.isPeer && this.#needsSession()) this.#planDial();
+  }
+
+  /** Closes the sessions whose local address is not among `addresses`, and dials without backoff if none is left. */
+  readdress(addresses: ReadonlySet<string>): void {
+    this.#sessions.closeUnlessAt(addresses);
+    if (this.session?.isClosed !== false) this.#redialer?.soon();
+  }
+
+  /** Closes the sessions and drops the keys. A peer is dialled again. */
+  disconnect(): void {
+    this.#options.datagrams.forget(this.replica);
+    this.#sessions.closeAll();
+  }
+
+  /** Disconnects for good. */
+  close(): void {
+    this.#isClosed = true;
+    this.#redialer?.stop();
+    this.disconnect();
+  }
+
+  /**
+   * Sends a message as a datagram. Returns false if the message must take the TLS stream instead. Append requests that
+   * follow an oversized append request also take the stream for a while, so that they arrive in order.
+   */
+  #sendDatagram(message: Message, bytes: Uint8Array): boolean {
+    const { datagrams } = this.#options;
+    const nowMs = performance.now();
+    const hasEntries = message.kind === 'append-request' && message.entries.length > 0;
+    if (!datagrams.fits(bytes)) {
+      if (hasEntries) this.#streamUntilMs = nowMs + STREAM_AFFINITY_MS;
+      return false;
+    }
+    const mustFollow = hasEntries && nowMs < this.#streamUntilMs;
+    const carries = !mustFollow && datagrams.carries(this.replica, nowMs);
+    return (carries || this.session === undefined) && datagrams.send(this.replica, bytes, nowMs);
+  }
+
+  /** The side that dialled also renews the datagram keys, which takes a new session. */
+  #needsSession(): boolean {
+    const { session } = this;
+    return session === undefined || (session.dialled && this.#options.datagrams.isRenewalDue(this.replica));
+  }
+
+  #planDial(): void {
+    this.#redialer?.start(this.#options.connector.delayMs(this.replica));
+  }
+
+  /** Starts to use the session that has just become the current one. */
+  #use({ session, keys }: KeyedSession): void {
+    const { replica } = this;
+    const { datagrams, log, onReachable } = this.#options;
+    this.#certificate = session.certificate;
+    // If we dialled, the peer already has the keys, because it derives them when it sends its hello. If the peer
+    // dialled, our hello may not have reached it yet, so the stream carries all messages until a datagram is acknowledged.
+    datagrams.install(replica, keys, this.#datagramAddress(session), { peerHasKeys: session.dialled });
+    log('session-opened', { replica, dialled: session.dialled, address: session.remoteAddress });
+    this.#waiters.resolveAll(session);
+    onReachable();
+  }
+
+  /** The peer's UDP address. If the peer dialled, its TCP source port is arbitrary, so the UDP port is looked up. */
+  #datagramAddress({ dialled, remoteAddress, remotePort }: Session): DatagramAddress | null {
+    if (dialled) return { address: remoteAddress, port: remotePort };
+    const known = this.#options.datagrams.status(this.replica).address;
+    if (known?.address === remoteAddress) return known;
+    const endpoints = this.#options.endpoints();
+    const hint = endpoints.find(({ host }) => host === remoteAddress) ?? endpoints[0];
+    return hint === undefined ? null : { address: remoteAddress, port: hint.port };
+  }
+
+  #onSessionEnd(session: Session, error: Error | null): void {
+    if (this.#isClosed) return;
+    const wasCurrent = session === this.session;
+    this.#sessions.remove(session);
+    if (!wasCurrent) return;
+    this.#options.log('session-closed', { replica: this.replica, error });
+    const successor = this.#sessions.current;
+    if (successor !== null) {
+      this.#use(successor);
+    } else if (this.#redialer === null) {
+      this.#options.onUnused();
+    } else {
+      this.#redialer.lost(performance.now() - session.openedMs);
+      this.#planDial();
+    }
+  }
+}
+
+export function notAPeer(replica: ReplicaId): TransportError {
+  return new TransportError('unreachable', `replica ${replica}: it is not a peer`);
 }

@@ -1,6 +1,6 @@
 /**
  * The encrypted datagrams of one replica. Owns the UDP socket and keeps, for each peer, the keys, the address, and
- * whether datagrams arrive there. Sessions provide the keys (peer-transport.ts), and the caller decides what to do with
+ * whether datagrams arrive there. Sessions provide the keys (peer-link.ts), and the caller decides what to do with
  * a message that no datagram can carry.
  *
  * Messages to one peer that are sent in the same turn of the event loop share datagrams. Each datagram also

@@ -11,7 +11,8 @@ import { MAX_DATAGRAM_BYTES, MAX_SNAPSHOT_BYTES } from '../../../../raft/limits.
 import type { TransportLog } from '../../../../raft/transport/acceptor.ts';
 import { MAX_SEALED_BYTES } from '../../../../raft/transport/datagram-keys.ts';
 import type { DatagramState } from '../../../../raft/transport/datagram-path.ts';
-import { PeerTransport, type PeerTransportOptions } from '../../../../raft/transport/peer-transport.ts';
+import { PeerTransport } from '../../../../raft/transport/peer-transport.ts';
+import type { PeerTransportOptions } from '../../../../raft/transport/peer-transport-options.ts';
 import type { Endpoint } from '../../../../raft/transport/transport.ts';
 import { createTestAuthority, type TestAuthority, type TestNode } from '../../../support/certificates.ts';
 

@@ -1,7 +1,7 @@
 /** Pairs of members, and conditions to wait for. The members are closed when the test ends. */
 import { expect, onTestFinished, vi } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../raft/core/types.ts';
-import type { PeerTransportOptions } from '../../../../raft/transport/peer-transport.ts';
+import type { PeerTransportOptions } from '../../../../raft/transport/peer-transport-options.ts';
 import { Cluster, datagramsTo, isConnected, type Member } from './members.ts';
 import { Relay } from './relay.ts';
 

@@ -1,0 +1,118 @@
+/**
+ * The counterpart of the Acceptor: connects to peers, and checks that the expected replica has responded with a disk that
+ * was not rolled back. dial.ts performs the handshake, and redial.ts schedules the attempts.
+ */
+import type { X509Certificate } from 'node:crypto';
+import { createSecureContext, type SecureContext } from 'node:tls';
+import type { ReplicaId } from '../core/types.ts';
+import { DIAL_DELAY_MS, DIALS } from '../limits.ts';
+import { DecodeError } from '../storage/bytes.ts';
+import { TokenBucket } from '../token-bucket.ts';
+import { type AcceptorOptions, contextOptions, type TlsIdentity } from './acceptor.ts';
+import { dial } from './dial.ts';
+import { RolledBackError, TransportError } from './errors.ts';
+import type { Refusal } from './frame.ts';
+import type { PeerTransportOptions } from './peer-transport-options.ts';
+import { Redialer } from './redial.ts';
+import { describeRollback, isBehind, type SeenPositions } from './rollback-detection.ts';
+import type { FrameStream } from './stream.ts';
+
+type Settings = Pick<
+  PeerTransportOptions,
+  'self' | 'bind' | 'tls' | 'endpointsOf' | 'connectsByItself' | 'onDisowned'
+>;
+
+/** What the Connector needs of its transport. */
+export interface ConnectorOwner
+  extends Pick<AcceptorOptions, 'hello' | 'authenticate' | 'mayConnect' | 'log'> {
+  readonly seen: SeenPositions;
+  /** Takes over the stream after both hellos. */
+  readonly open: (stream: FrameStream, replica: ReplicaId, certificate: X509Certificate) => void;
+  /** Called when a peer proves that this replica's disk was rolled back. */
+  readonly onRolledBack: (error: RolledBackError) => void;
+}
+
+export class Connector {
+  readonly #settings: Settings;
+  readonly #owner: ConnectorOwner;
+  readonly #rate = new TokenBucket(DIALS);
+  #secureContext: SecureContext;
+  #startedMs = 0;
+
+  constructor(settings: Settings, owner: ConnectorOwner) {
+    this.#settings = settings;
+    this.#owner = owner;
+    this.#secureContext = createSecureContext(contextOptions(settings.tls));
+  }
+
+  setTls(tls: TlsIdentity): void {
+    this.#secureContext = createSecureContext(contextOptions(tls));
+  }
+
+  /** To be called when the replica has begun to listen. */
+  markStart(): void {
+    this.#startedMs = performance.now();
+  }
+
+  /**
+   * The delay before dialling a peer: the replica with the higher id waits, so that usually only one side dials. There
+   * is no delay just after our own start, because the peers cannot know that we are back.
+   */
+  delayMs(replica: ReplicaId): number {
+    const isNew = performance.now() - this.#startedMs < DIAL_DELAY_MS;
+    return isNew || this.#settings.self < replica ? 0 : DIAL_DELAY_MS;
+  }
+
+  /** Creates the schedule of the attempts to connect to one peer. */
+  redialerFor(replica: ReplicaId, isNeeded: () => boolean): Redialer {
+    return new Redialer({
+      isNeeded,
+      dial: (attempt, signal) => this.#dial(replica, attempt, signal),
+      connectsByItself: () => this.#settings.connectsByItself?.(replica) === true,
+      onFailure: (error) => this.#owner.log('dial-failed', { replica, error }),
+      rate: this.#rate,
+    });
+  }
+
+  async #dial(replica: ReplicaId, attempt: number, signal: AbortSignal): Promise<void> {
+    const owner = this.#owner;
+    const endpoints = this.#settings.endpointsOf(replica);
+    const endpoint = endpoints[attempt % Math.max(endpoints.length, 1)];
+    if (endpoint === undefined)
+      throw new TransportError('unreachable', `no address of replica ${replica} is known`);
+    const { host } = this.#settings.bind;
+    // Read the peer's known disk position before connecting. Its hello is written later, so a lower position in the
+    // hello proves a rollback.
+    const seen = owner.seen.entries().get(replica);
+    await dial({
+      endpoint,
+      secureContext: this.#secureContext,
+      localAddress: host === '0.0.0.0' || host === '::' ? undefined : host,
+      hello: owner.hello,
+      trust: (certificate) =>
+        owner.authenticate(certificate, replica) && owner.mayConnect(replica, endpoint.host),
+      open: (stream, hello, certificate) => {
+        const isSameCluster = Buffer.from(hello.contextHash).equals(owner.hello().contextHash);
+        if (!isSameCluster || hello.replica !== replica)
+          throw new DecodeError('the hello came from a different replica');
+        if (!owner.mayConnect(replica, endpoint.host))
+          throw new TransportError('unreachable', 'new sessions are not accepted right now');
+        if (seen !== undefined && isBehind(hello.position, seen))
+          throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
+        owner.seen.observe(replica, hello.position);
+        owner.open(stream, replica, certificate);
+      },
+      onRefusal: (refusal) => this.#onRefusal(replica, refusal),
+      signal,
+    });
+  }
+
+  #onRefusal(by: ReplicaId, refusal: Refusal): void {
+    if (refusal.reason === 'identity') this.#settings.onDisowned?.(by);
+    const { position } = this.#owner.hello();
+    if (refusal.reason !== 'rolled-back' || !isBehind(position, refusal.seen)) return;
+    const error = new RolledBackError(this.#settings.self, position, refusal.seen);
+    this.#owner.log('rolled-back', { by, error });
+    this.#owner.onRolledBack(error);
+  }
+}

@@ -1,0 +1,42 @@
+/** What an application tells its PeerTransport: who and where the replica is, and whom it trusts. */
+import type { X509Certificate } from 'node:crypto';
+import type { ReplicaId } from '../core/types.ts';
+import type { TlsIdentity, TransportLog } from './acceptor.ts';
+import type { Caller } from './session.ts';
+import type { Endpoint } from './transport.ts';
+
+export interface PeerTransportOptions {
+  readonly self: ReplicaId;
+  /** Identifies the cluster. Replicas with different contexts refuse each other. */
+  readonly context: Uint8Array;
+  /** The port for both TCP and UDP; 0 chooses a free one. A wildcard address listens on all addresses. */
+  readonly bind: Endpoint;
+  readonly tls: TlsIdentity;
+  /** The possible addresses of a replica. Called before each attempt; the addresses are tried in turn. */
+  readonly endpointsOf: (replica: ReplicaId) => readonly Endpoint[];
+  /**
+   * True for a replica that dials this one whenever it can; by default none does. As long as such a replica has never
+   * accepted a connection, as behind NAT, the pause between attempts grows to minutes instead of seconds.
+   */
+  readonly connectsByItself?: (replica: ReplicaId) => boolean;
+  /**
+   * Decides whether the certificate belongs to the replica that the other side claims to be. Called for each new
+   * session and by `reauthenticate`.
+   */
+  readonly authenticate: (certificate: X509Certificate, claimed: ReplicaId) => boolean;
+  /**
+   * Decides whether a session with an authentic replica at this address may open now; by default it may. After `false`
+   * the replica learns nothing about this one, and both sides try again. Anonymous callers are not affected.
+   */
+  readonly mayConnect?: (replica: ReplicaId, address: string) => boolean;
+  /**
+   * Answers the requests of members and of anonymous callers. Without it all are refused. The caller sees a rejection as a
+   * TransportError `remote`; only members see its message.
+   */
+  readonly onRequest?: (caller: Caller, payload: Uint8Array) => Promise<Uint8Array>;
+  /** Interval between renewals of the datagram keys; default REKEY_MS. */
+  readonly rekeyMs?: number;
+  /** Called when an authentic peer reports that it does not accept this replica as a member. */
+  readonly onDisowned?: (by: ReplicaId) => void;
+  readonly log?: TransportLog;
+}
