@@ -58,8 +58,12 @@ export async function removeFilters(netlink: NetlinkHandle, index: number): Prom
 export async function removeAllFilters(): Promise<void> {
   const netlink = new NetlinkHandle();
   try {
-    for (const { index, kind } of await netlink.list(QDISCS))
-      if (kind === 'clsact') await removeFilters(netlink, index);
+    const qdiscs = await netlink.list(QDISCS).catch((error: unknown) => {
+      // A kernel that was built without traffic control (CONFIG_NET_SCHED) has no filters.
+      if (error instanceof KernelError && error.code === 'EOPNOTSUPP') return [];
+      throw error;
+    });
+    for (const { index, kind } of qdiscs) if (kind === 'clsact') await removeFilters(netlink, index);
   } finally {
     netlink.close();
   }
