@@ -117,8 +117,3 @@ export const applications = looseObject({
   restricted: boolean,
 });
 export type Applications = Parsed<typeof applications>;
-
-/** A short name for an end of a connection. */
-export function endName({ name, address }: ConnectionEnd): string {
-  return name ?? address ?? 'other addresses';
-}

@@ -1,14 +1,14 @@
 /** The text of `ps` and `connections`, and the selection by their argument. Pure. */
-import {
-  type ApplicationHost,
-  type Applications,
-  type Connection,
-  type ConnectionEnd,
-  type Container,
-  endName,
-  type Outcome,
+import type {
+  ApplicationHost,
+  Applications,
+  Connection,
+  ConnectionEnd,
+  Container,
+  Outcome,
 } from '../api/applications.ts';
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../api/bridge-traffic.ts';
+import { endName, isFailing } from '../api/connections.ts';
 import { groupBy } from '../lib/group-by.ts';
 import { ipFamily } from '../lib/net/ip.ts';
 import { type Column, fittedTable } from './fitted-table.ts';
@@ -106,7 +106,7 @@ const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
 
 export function connectionTable(connections: readonly Connection[], paint: Paint): string {
   const colour = (one: Connection): keyof Paint =>
-    one.outcome === 'established' ? 'good' : isFault(one) ? 'bad' : 'warn';
+    one.outcome === 'established' ? 'good' : isFailing(one) ? 'bad' : 'warn';
   return fittedTable(
     [
       { title: 'CLIENT', lines: ({ client }) => [endText(client)], shrinks: 'cut' },
@@ -131,11 +131,6 @@ const LAST_ATTEMPT: Column<Connection> = {
   shrinks: 'extra',
 };
 
-/** Many UDP protocols never reply. */
-function isFault({ outcome, protocol }: Connection): boolean {
-  return outcome !== 'established' && (outcome !== 'no-reply' || protocol !== 'udp');
-}
-
 function endText(end: ConnectionEnd): string {
   if (end.kind === 'host') return `host ${endName(end)}`;
   return end.node === null ? endName(end) : `${endName(end)}@${end.node.name}`;
@@ -151,7 +146,7 @@ function portText({ protocol, port, publishedPort }: Connection): string {
 export function whyHint(connections: readonly Connection[], restricted: boolean): readonly string[] {
   const failed = connections.find(
     (one) =>
-      isFault(one) &&
+      isFailing(one) &&
       one.client.kind === 'container' &&
       one.server.kind === 'container' &&
       !one.publishedPort,

@@ -1,7 +1,8 @@
 /** `connections`, `ps`, and `why` and `doctor` for another host, on real kernels. Host a votes, d is a learner behind VXLAN. */
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
-import { type Applications, type Connection, endName } from '../../src/api/applications.ts';
+import type { Applications, Connection } from '../../src/api/applications.ts';
 import type { ReportedCheck } from '../../src/api/checks.ts';
+import { endName } from '../../src/api/connections.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import {

@@ -1,8 +1,9 @@
 /** How the web UI groups containers and connections. Needs no browser. */
 import { expect, test } from 'vitest';
+import { isFailing } from '../../src/api/connections.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { describeCluster } from '../../src/ui/page/model/cluster.ts';
-import { isFailing, whyQuery } from '../../src/ui/page/model/flows.ts';
+import { whyQuery } from '../../src/ui/page/model/flows.ts';
 import { unexplainedFailures } from '../../src/ui/page/model/impact.ts';
 import { serviceGraph } from '../../src/ui/page/model/service-graph.ts';
 import { applicationsOf, connection, container } from './sample-applications.ts';

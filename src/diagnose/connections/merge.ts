@@ -5,7 +5,8 @@
  * attempts that never arrive. The server's host adds which container is behind a published port, and the connections that the
  * client's host has not reported.
  */
-import { type Connection, type ConnectionEnd, endName, OUTCOMES } from '../../api/applications.ts';
+import { type Connection, type ConnectionEnd, OUTCOMES } from '../../api/applications.ts';
+import { endName } from '../../api/connections.ts';
 import type { NodeRef } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { Ip } from '../../lib/net/ip.ts';

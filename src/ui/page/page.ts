@@ -3,11 +3,12 @@
  * redraws after every change. model/ has the logic and views/ the appearance, both without state.
  */
 import type { Applications } from '../../api/applications.ts';
+import { isFailing } from '../../api/connections.ts';
 import type { NetworkView } from '../network-view.ts';
 import { byId, render } from './dom.ts';
 import { h } from './element.ts';
 import { type Cluster, describeCluster } from './model/cluster.ts';
-import { isFailing, whyQuery } from './model/flows.ts';
+import { whyQuery } from './model/flows.ts';
 import type { Condition } from './model/health.ts';
 import { overallCondition } from './model/impact.ts';
 import { EMPTY_LAYOUT, type Layout, layOut } from './model/layout.ts';

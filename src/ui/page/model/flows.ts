@@ -1,5 +1,6 @@
 /** Groups the connections between containers into flows between services. Pure. */
 import type { Connection, ConnectionEnd, Outcome } from '../../../api/applications.ts';
+import { endName, isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import type { Condition } from './health.ts';
 import { containerKey, type Service } from './services.ts';
@@ -29,11 +30,6 @@ export const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
   dropped: 'dropped between networks',
 };
 
-/** UDP without a reply is no failure: metrics and logs are often sent that way. */
-export function isFailing({ protocol, outcome }: Pick<Connection, 'protocol' | 'outcome'>): boolean {
-  return outcome !== 'established' && !(protocol === 'udp' && outcome === 'no-reply');
-}
-
 export function flowCondition(flow: Pick<Connection, 'protocol' | 'outcome'>): Condition {
   const tone = isFailing(flow) ? 'bad' : flow.outcome === 'established' ? 'good' : 'warn';
   return { tone, text: OUTCOME_WORDS[flow.outcome] };
@@ -48,7 +44,7 @@ export function groupFlows(
     const { kind } = end;
     const service = serviceOf.get(endKey(end));
     if (service !== undefined) return { key: service.key, name: service.name, kind, service };
-    const name = kind === 'external' ? 'External' : endText(end);
+    const name = kind === 'external' ? 'External' : endName(end);
     // As a client and as a server such a party is two nodes, so that a map reads from left to right.
     return { key: `${kind}-${side}:${name}`, name, kind, service: null };
   };
@@ -70,10 +66,6 @@ export function groupFlows(
       return { ...flow, connections: [connection, ...more.map((each) => each.connection)] };
     })
     .sort((a, b) => compareNames(a.key, b.key));
-}
-
-export function endText({ name, address }: ConnectionEnd): string {
-  return name ?? address ?? 'other addresses';
 }
 
 /** The key of the container at an end; '' if there is none. */

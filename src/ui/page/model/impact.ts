@@ -1,9 +1,10 @@
 /** Relates faults to applications: which services a fault affects, and which failed connections it explains. Pure. */
 import type { Connection } from '../../../api/applications.ts';
+import { isFailing } from '../../../api/connections.ts';
 import type { Fault, Impact } from '../../faults.ts';
 import type { NetworkView } from '../../network-view.ts';
 import type { Cluster } from './cluster.ts';
-import { type Flow, isFailing } from './flows.ts';
+import type { Flow } from './flows.ts';
 import { type Condition, containerCondition } from './health.ts';
 import type { Service } from './services.ts';
 import { count, distinct } from './words.ts';

@@ -1,8 +1,9 @@
 /** The first screen: a map and a table for each application, or a tile for each if there are many. */
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../../api/bridge-traffic.ts';
+import { isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Content, h } from '../element.ts';
-import { type Flow, fullName, isFailing, OUTCOME_WORDS } from '../model/flows.ts';
+import { type Flow, fullName, OUTCOME_WORDS } from '../model/flows.ts';
 import { type Condition, groupCondition, rank } from '../model/health.ts';
 import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
 import {

@@ -1,13 +1,12 @@
 /** The panel beside the view, with the details of the host, container, service or flow that the URL names. */
 import type { Connection, ConnectionEnd, Container } from '../../../api/applications.ts';
+import { endName, isFailing } from '../../../api/connections.ts';
 import { type Content, h } from '../element.ts';
 import {
   endKey,
-  endText,
   type Flow,
   flowCondition,
   fullName,
-  isFailing,
   type Party,
   portText,
   whyQuery,
@@ -186,7 +185,7 @@ function connectionTable(route: Route, connections: readonly Connection[]): Cont
   const end = (each: ConnectionEnd): Content => {
     const key = endKey(each);
     const name =
-      key === '' ? endText(each) : h('a', { href: detailsUrl(route, 'container', key) }, endText(each));
+      key === '' ? endName(each) : h('a', { href: detailsUrl(route, 'container', key) }, endName(each));
     return [name, h('div', {}, quiet(each.node?.name ?? null))];
   };
   const keyOf = (each: Connection): string =>

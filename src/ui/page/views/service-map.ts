@@ -1,6 +1,8 @@
 /** The map of an application: a box for each service, and a line from each client to the port that it uses. */
+
+import { isFailing } from '../../../api/connections.ts';
 import { type Content, h } from '../element.ts';
-import { type Flow, flowCondition, fullName, isFailing, OUTCOME_WORDS } from '../model/flows.ts';
+import { type Flow, flowCondition, fullName, OUTCOME_WORDS } from '../model/flows.ts';
 import { type Grid, gridOf, NODE_HEIGHT, NODE_WIDTH, portOffset } from '../model/geometry.ts';
 import type { Cell } from '../model/layout.ts';
 import { detailsUrl, type Route } from '../model/route.ts';

@@ -1,6 +1,6 @@
 /** How conntrack entries become flows, and the flows of several hosts connections, in the cases that a lab cannot reach cheaply. */
 import { describe, expect, test } from 'vitest';
-import { endName } from '../../../../src/api/applications.ts';
+import { endName } from '../../../../src/api/connections.ts';
 import { AddressBook } from '../../../../src/diagnose/connections/address-book.ts';
 import { type Flow, mostImportant } from '../../../../src/diagnose/connections/flow.ts';
 import {
