@@ -307,9 +307,8 @@ export class Agent implements RunningAgent {
     cleanup.add(startLeaderDuties(replica, log));
     const { watcher, dataPlane } = this;
     if (watcher.isDetected) cleanup.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
-    const seen = new Sightings(replica, this.#resources, () => this.#holder?.wake());
-    this.#sightings = seen;
-    const sightings = seen.update.bind(seen);
+    this.#sightings = new Sightings(replica, this.#resources, () => this.#holder?.wake());
+    const sightings = this.#sightings.update.bind(this.#sightings);
     this.#holder = cleanup.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),
     );

@@ -46,8 +46,9 @@ export class Forwarder {
   }
 }
 
-export function notResponding(): UserError {
-  const text = 'The requested host is not responding.';
+/** `host` is the host's name, where that is known. */
+export function notResponding(host?: string): UserError {
+  const text = `${host === undefined ? 'The requested host' : `Host ${host}`} is not responding.`;
   return userError('no-answer', EXIT.timeout, text, 'Check that it is up and that its agent is running.');
 }
 

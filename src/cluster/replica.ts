@@ -53,7 +53,7 @@ export interface ReplicaOptions extends RpcServerOptions {
 
 /** How long sessions with former peers stay open, so that a host that leaves gets the answer to its request. */
 const LINGER_MS = 500;
-/** How soon a host behind NAT replaces a silent session. A router that gets a new address ends all sessions without a word. */
+/** How soon a host behind NAT replaces a silent session. A router that gets a new address drops all sessions without notice. */
 const NAT_SILENCE_MS = 6_000;
 /**
  * Raft's options for hundreds of hosts, nearly all of them learners. The log is kept short: applying a command takes time in

@@ -68,7 +68,7 @@ const SIGNED = {
 
 /** Read-only requests about the host that receives them, which a voter forwards. The response is a `host-view`. */
 const QUERIES = {
-  /** Asks a host how it routes and filters packets between `src` and `dst`, one of which is in its lease. Read-only. */
+  /** Asks a host how it routes and filters packets between `src` and `dst`, one of which is its container's address. */
   'host-view': {
     version: oneOf(HOST_VIEW_VERSION),
     src: address,

@@ -31,8 +31,10 @@ export const DEFAULT_PORT = 6473;
 /** The bounds of an MTU. Every IPv4 host accepts 576 bytes (RFC 791); the kernel's devices allow at most 65535. */
 export const MTU_MIN = 576;
 export const MTU_MAX = 65_535;
-/** The lowest outer MTU with IPv6: the tunnel takes 70 bytes, and the kernel runs no IPv6 below 1280 (RFC 8200). */
-export const TUNNEL_MTU_IPV6_MIN = 1_280 + 70;
+/** Every IPv6 link carries packets of this length (RFC 8200), and the kernel runs no IPv6 below it. */
+export const IPV6_MTU_MIN = 1_280;
+/** The lowest outer MTU with IPv6, of which the tunnel takes 70 bytes. */
+export const TUNNEL_MTU_IPV6_MIN: number = IPV6_MTU_MIN + 70;
 /** The kernel's default UDP port for vxlan. */
 export const VXLAN_PORT = 8472;
 

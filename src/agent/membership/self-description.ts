@@ -34,7 +34,7 @@ export interface Describing {
   readonly keys: WireguardKeys;
   /** The MACs of the devices taken over from flannel, which are announced with the first lease. */
   readonly taken: TakenDevices;
-  /** Where other members see a host with this local address; null while they have yet to say. */
+  /** Where other members see a host with this local address; null until one has responded. */
   readonly sightings: (local: Ip) => readonly Sighting[] | null;
   readonly mayRaiseLevel: boolean;
 }

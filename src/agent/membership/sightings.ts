@@ -1,6 +1,6 @@
 /**
- * Asks other members at which address they see this host. A session keeps its addresses, so each is asked once; after a
- * router has changed its address, the old sessions die and the new ones tell.
+ * Asks other members at which address they see this host. A session keeps its addresses, so one query for each session
+ * is enough. When a router gets another address, the old sessions end, and the new ones show that address.
  *
  * A learner must not be able to redirect another host's traffic, so only voters are asked. The exception is an only voter
  * with a private address, which has nobody else to learn its public address from.
@@ -22,7 +22,7 @@ const ASK_MS = 5_000;
 interface Query {
   /** Identifies the session that the query was sent on. */
   readonly openedMs: number;
-  /** Undefined until the response arrives; null if the member is too old to say. */
+  /** Undefined until the response arrives; null if the member runs an older version, which reports no address. */
   seen?: Omit<Sighting, 'witness'> | null;
 }
 

@@ -6,6 +6,7 @@ import { TokenBucket } from '../../../raft/token-bucket.ts';
 import { type WhyAnswer, whyAnswer } from '../../api/answers.ts';
 import { type ReportedCheck, reportedCheck } from '../../api/checks.ts';
 import type { Params } from '../../api/protocol.ts';
+import { notResponding } from '../../cluster/forwarding.ts';
 import type { RequestOf } from '../../cluster/rpc.ts';
 import { matchMember } from '../../cluster/state/member-match.ts';
 import { deadline } from '../../lib/deadline.ts';
@@ -109,10 +110,7 @@ function onlyVoters(host: string, command: string): UserError {
 }
 
 function failure(host: string, command: string, error: UserError | null): UserError {
-  if (error === null || error.code === 'no-answer') {
-    const fix = 'Check that it is up and that its agent is running.';
-    return userError('no-answer', EXIT.timeout, `Host ${host} is not responding.`, fix);
-  }
+  if (error === null || error.code === 'no-answer') return notResponding(host);
   if (error.code !== 'not-understood') return { ...error, text: `${host}: ${error.text}` };
   const text = `Host ${host} runs an older version, which cannot be examined from another host.`;
   return userError(

@@ -57,8 +57,7 @@ export function agentState(agent: RunningAgent): AgentState {
   const config = dataPlane.snapshot?.config;
   const [node, peers] = [nodeStatus(agent), peerStates(agent)];
   const { stats } = dataPlane.reconciler;
-  const { relayedBytes } = dataPlane;
-  const { fastPath } = dataPlane;
+  const { relayedBytes, fastPath } = dataPlane;
   return {
     version: programVersion(),
     clusterId: membership.clusterId,

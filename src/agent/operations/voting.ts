@@ -81,14 +81,16 @@ async function blockedHosts(replica: Replica): Promise<Blocked> {
   return new Map(hosts.map((host) => [host.replica, host.from]));
 }
 
+/** The voters' reports. If running voters are disconnected from each other, they are asked again after SETTLE_MS. */
 async function settledSessions(replica: Replica, voters: readonly ReplicaId[]): Promise<SessionReports> {
   const reports = await sessions(replica, voters);
-  const isSilent = [...reports.values()].some((connected) => connected.length === 0);
-  if (isSilent || disconnectedPairs(voters, reports).length === 0) return reports;
+  const isAnyDown = [...reports.values()].some((connected) => connected.length === 0);
+  if (isAnyDown || disconnectedPairs(voters, reports).length === 0) return reports;
   await delay(SETTLE_MS);
   return await sessions(replica, voters);
 }
 
+/** Asks each connected voter which voters it is connected to. */
 async function sessions(replica: Replica, voters: readonly ReplicaId[]): Promise<SessionReports> {
   const connected = voters.filter((voter) => replica.hears(voter));
   const reports = await Promise.all(

@@ -12,6 +12,7 @@ import { type Paint, problemList, wrap } from '../format.ts';
 import { type OptionHelp, SUBNET_FILE, switchOption, textOption } from '../options.ts';
 import { usageError } from '../usage-errors.ts';
 
+/** The default timeout for the checks of another host. It exceeds the agent's own, so that the agent's error is shown. */
 export const OTHER_HOST_MS = 15_000;
 
 const FIX = switchOption('fix', 'apply safe fixes and report them');

@@ -11,7 +11,7 @@ export class BlindSearch {
   #passes = 0;
   #triedAtMs = Number.NEGATIVE_INFINITY;
 
-  /** When the endpoint in the kernel has had its time. */
+  /** When the trial of the endpoint in the kernel ends. */
   dueMs(isBusy: boolean): number {
     const isInPass = this.#untried.length > 0;
     return this.#triedAtMs + (isInPass ? trialMs(this.#passes) : passPauseMs(this.#passes, isBusy));

@@ -100,7 +100,7 @@ export class EndpointTable {
     this.#wantsProofs = config.Encryption === 'sites';
     this.#relays.setCluster(own, usesRelays(snapshot) ? relayAddresses(snapshot) : null);
     // A host that changes its subnet has two leases with one key. The draining one counts only if it is the only one.
-    for (const lease of snapshot.peers.toSorted((a, b) => isDraining(a) - isDraining(b))) {
+    for (const lease of snapshot.peers.toSorted((a, b) => drainingRank(a) - drainingRank(b))) {
       const publicKey = lease.attributes.wireguard?.publicKey;
       const direct = directEndpoints(config.WireGuard, own, lease);
       if (publicKey === undefined || direct === null || peers.has(publicKey)) continue;
@@ -210,6 +210,6 @@ export class EndpointTable {
   }
 }
 
-function isDraining({ state }: Lease): number {
+function drainingRank({ state }: Lease): number {
   return Number(state === 'draining');
 }

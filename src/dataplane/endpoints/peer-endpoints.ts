@@ -1,5 +1,5 @@
 /**
- * Looks after the WireGuard endpoints of all peers. The reconciler gives a new peer its first endpoint; after that only
+ * Maintains the WireGuard endpoints of all peers. The reconciler gives a new peer its first endpoint; after that only
  * WireGuard and this class change it. It owns the timer and the clock, and the endpoint table decides. A cluster without
  * NAT has no probes and no polling: there, a dead tunnel just gets the announced endpoint back.
  */
@@ -67,7 +67,7 @@ export class PeerEndpoints implements AsyncDisposable {
     this.#worker = new Worker({
       run: () => this.#step(),
       onError: (error) => {
-        // The reconciler reports a kernel that does not answer.
+        // The reconciler reports a kernel that cannot be read.
         if (!(error instanceof KernelError)) throw error;
       },
     });
@@ -145,7 +145,7 @@ export class PeerEndpoints implements AsyncDisposable {
     );
     const port = this.#snapshot?.config.WireGuard?.ListenPort;
     for (const move of moves) {
-      // The probe also shows the new way to the peer's WireGuard, which follows without its agent.
+      // The probe also makes the peer's WireGuard move to the new path, without help from its agent.
       const lease = this.#peers.get(move.publicKey)?.lease;
       if (lease !== undefined) tunnel.probeTunnel(subnetsOf(lease));
       if (!move.isContested || tables === undefined || port === undefined) continue;

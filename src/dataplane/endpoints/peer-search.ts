@@ -1,6 +1,7 @@
 /**
  * The search for the best endpoint of one peer: which endpoints a round of probes goes to, and when the endpoint in the
- * kernel is changed. The kernel has the last word, because WireGuard moves to wherever the peer's packets come from. Pure.
+ * kernel is changed. The kernel's endpoint is the current one, because WireGuard moves to wherever the peer's packets
+ * come from. Pure.
  */
 import type { EndpointKind } from '../../api/status.ts';
 import type { Lease } from '../../cluster/state/lease.ts';
@@ -33,7 +34,7 @@ export interface Relays {
   isUsable(endpoint: UdpEndpoint): boolean;
   /** The endpoints of `target` at all usable relays, the most promising first. */
   usable(target: Lease): readonly UdpEndpoint[];
-  /** Whether this relay would never try to relay blindly through this host, so that the opposite makes no loop. */
+  /** Whether this host may try the relay without probes. Of two hosts only one outranks the other, so no loop forms. */
   outranksUs(endpoint: UdpEndpoint): boolean;
 }
 
@@ -120,7 +121,7 @@ export class PeerSearch {
     if (this.kind === 'local') this.candidates.noteLocal();
   }
 
-  /** Judges the current endpoint. To be called when all peers have been observed, since one of them may be its relay. */
+  /** Evaluates the current endpoint. To be called when all peers have been observed, since one of them may be its relay. */
   review(): void {
     const works = this.health.state !== 'dead' && this.#isAllowed(this.current);
     if (works !== this.#works) this.hurry();

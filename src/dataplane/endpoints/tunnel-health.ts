@@ -1,4 +1,4 @@
-/** Whether the endpoint that a peer has in the kernel works, judged by path probes and by WireGuard's counter. Pure. */
+/** Whether the endpoint that a peer has in the kernel works, according to path probes and WireGuard's counter. Pure. */
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import type { Evidence, EvidenceState } from '../paths/evidence.ts';
 import { isSameEndpoint } from './addresses.ts';

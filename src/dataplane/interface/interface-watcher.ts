@@ -241,9 +241,8 @@ export function addressMissing(iface: string, family: Family, isTunnelIpv4: bool
 
 /** An address in a random unique local prefix (RFC 4193), because two hosts must not announce the same one. */
 function uniqueLocalAddress(): string {
-  return `fd${randomBytes(5)
-    .toString('hex')
-    .replace(/(..)(....)(....)/, '$1:$2:$3')}::1`;
+  const id = randomBytes(5).toString('hex');
+  return `fd${id.slice(0, 2)}:${id.slice(2, 6)}:${id.slice(6)}::1`;
 }
 
 function criteriaOf({ options, joins, peers, families, last }: InterfaceWatcherOptions): InterfaceCriteria {

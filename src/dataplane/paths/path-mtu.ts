@@ -6,6 +6,7 @@
  * may shrink at any time, so the caller probes the length in use again and again. The result changes only when a search
  * has ended, because the kernel of a container remembers a smaller MTU for ten minutes.
  */
+import { IPV6_MTU_MIN, MTU_MIN } from '../../config/limits.ts';
 import { lossesBeyondChance } from './evidence.ts';
 
 /** The interval at which the link MTU is probed again after a search has found a smaller path MTU. */
@@ -18,7 +19,7 @@ const LOSSES_MAX = 9;
  */
 const FEWER_LOSSES_IN_SEARCH = 2;
 /** The smallest MTU that every path is assumed to have. For IPv6 the protocol guarantees it. */
-const MTU_MIN = { 4: 576, 6: 1280 } as const;
+const ASSUMED_MTU = { 4: MTU_MIN, 6: IPV6_MTU_MIN } as const;
 
 /** The longest packet known to pass, and the shortest known to be lost. */
 interface Search {
@@ -49,7 +50,7 @@ export class PathMtu {
 
   /** The length that passes without a probe. */
   get #min(): number {
-    return Math.min(MTU_MIN[this.#family], this.#linkMtu);
+    return Math.min(ASSUMED_MTU[this.#family], this.#linkMtu);
   }
 
   /** The longest packet to send on this path, as far as is known. */

@@ -7,6 +7,7 @@
 import { type ByKind, type PathKind, TUNNEL_KINDS, type TunnelKind } from '../../api/path-kinds.ts';
 import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
+import { IPV6_MTU_MIN } from '../../config/limits.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Link } from '../../lib/net/link.ts';
@@ -110,7 +111,6 @@ export interface PathInput {
 
 /** WireGuard pads packets to a multiple of this many bytes. */
 const WIREGUARD_PADDING = 16;
-const IPV6_MTU_MIN = 1_280;
 const ALLOC = 'the alloc backend sets up no paths';
 
 /** The entries of a peer's list, in the order of `PATH_KINDS`. All tunnels share one entry. */

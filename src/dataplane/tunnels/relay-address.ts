@@ -6,12 +6,11 @@ import { type Lease, type LeaseSnapshot, leaseKey } from '../../cluster/state/le
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrBase, cidrSize } from '../../lib/net/cidr.ts';
 import { compareIp, type Family, type Ip, ipFamily, ipToBigInt } from '../../lib/net/ip.ts';
-import type { WireguardPeer } from '../../linux/desired-state.ts';
+import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import type { FirewallRelay } from '../firewall/rules/config.ts';
 import { OVERHEAD_BYTES } from './wireguard-overhead.ts';
 
 type Snapshot = LeaseSnapshot<NetworkConfig>;
-type Endpoint = NonNullable<WireguardPeer['endpoint']>;
 
 /** The relay ports: twice as many as a cluster can have leases, and below Linux's ephemeral ports. */
 export const RELAY_PORTS = { first: 16_384, count: 16_384 } as const;
@@ -21,9 +20,9 @@ export interface RelayAddresses {
   /** The relay port of a lease of the snapshot. */
   port(lease: Lease): number;
   /** The WireGuard endpoint at which `relay` forwards packets to `target`. */
-  endpoint(relay: Lease, target: Lease): Endpoint;
+  endpoint(relay: Lease, target: Lease): UdpEndpoint;
   /** The relay that an endpoint belongs to; null if the endpoint is not a relay's. */
-  relayOf(endpoint: Endpoint): Lease | null;
+  relayOf(endpoint: UdpEndpoint): Lease | null;
 }
 
 /** True if the cluster is encrypted and has a host whose public address is not its local one. */
@@ -52,7 +51,7 @@ export function relayOverhead(relay: Lease): number {
   return OVERHEAD_BYTES[ipFamily(relayBase(relay))];
 }
 
-export function allLeases({ own, draining = [], peers }: Snapshot): readonly Lease[] {
+function allLeases({ own, draining = [], peers }: Snapshot): readonly Lease[] {
   return [...(own === null ? [] : [own]), ...draining, ...peers];
 }
 

@@ -83,7 +83,7 @@ function wireguardPeer(config: WireguardConfig, lease: Lease): WireguardPeer | n
   };
 }
 
-/** The entry for a peer on the host that holds `own`, with what NAT asks for. */
+/** The entry for a peer on the host that holds `own`, with the endpoint and the keepalives that a host behind NAT needs. */
 function peerOf(config: WireguardConfig, own: Lease, lease: Lease, peerCount: number): WireguardPeer | null {
   const peer = wireguardPeer(config, lease);
   if (peer === null || own.attributes.behindNat !== true) return peer;

@@ -102,7 +102,7 @@ export class NftablesCounters {
 
   /** The count of each element; null if there is no such set, or the kernel gives no usable answer. */
   read(
-    family: Family | 'netdev',
+    family: Family,
     table: string,
     set: string,
     unit: CounterUnit = 'packets',

@@ -10,13 +10,21 @@
 import { constants } from 'node:os';
 import { toIp } from '../../lib/net/ip.ts';
 import { attributes, decodeError, type Message, type MessageWriter, type Request } from './codec.ts';
-import { CT_MSG, CTA, EntryDecoder, entryRequest, IP_PROTOCOL, TCP_STATE, type Tuple } from './conntrack.ts';
+import {
+  CT_MSG,
+  CTA,
+  CTA_PROTOINFO_TCP,
+  CTA_PROTOINFO_TCP_STATE,
+  EntryDecoder,
+  entryRequest,
+  IP_PROTOCOL,
+  TCP_STATE,
+  type Tuple,
+} from './conntrack.ts';
 import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 
-const CTA_PROTOINFO_TCP = 1;
-const CTA_PROTOINFO_TCP_STATE = 1;
 /** The attributes for the flags of the original and of the reply direction (CTA_PROTOINFO_TCP_FLAGS_*). */
 const FLAG_ATTRIBUTES = [4, 5];
 /** IP_CT_TCP_FLAG_*. */

@@ -28,6 +28,7 @@ export class FastPath {
   #refusal: { readonly problem: Problem; readonly retryAtMs: number } | null = null;
 
   constructor(tables: NftTables, watch: Watch) {
+    // Nothing is written in the family netdev. The claim removes the tables that an earlier version has left there.
     this.#claims = new Map(
       FAMILIES.map((f) => [f, tables.claim(FAST_PATH_TABLE[f], [FAMILY_WORDS[f].ip, 'netdev'])]),
     );

@@ -10,7 +10,7 @@ import { FAMILY_WORDS, hex } from '../../../linux/firewall/nft-text.ts';
 import { type FirewallFamily, familyOf } from './config.ts';
 import { SAME_NETWORK_MARK } from './isolation-tables.ts';
 
-/** Earlier versions had a flowtable in tables of these names, and further tables in the family netdev. */
+/** Earlier versions kept a flowtable under these names, so writing or removing the table also removes that. */
 export const FAST_PATH_TABLE: Readonly<Record<Family, TableName>> = {
   4: 'tsflannel-fast',
   6: 'tsflannel-fast6',

@@ -101,7 +101,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
 }
 
 /** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
-export function sourceLookups(config: FirewallConfig, family: FirewallFamily): readonly SetLookup[] {
+function sourceLookups(config: FirewallConfig, family: FirewallFamily): readonly SetLookup[] {
   const all = peerSources(config, family);
   return prefixLengths(all.map(({ subnet }) => subnet)).flatMap((length) =>
     [true, false].flatMap((hasMac) => {

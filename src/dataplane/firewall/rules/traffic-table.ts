@@ -44,7 +44,7 @@ export function trafficTables(config: FirewallConfig, family: FirewallFamily): r
 }
 
 /** The sets with a counter for each peer, and the rules that count in them. */
-export function trafficCounters(config: FirewallConfig, { network }: FirewallFamily): readonly SetLookup[] {
+function trafficCounters(config: FirewallConfig, { network }: FirewallFamily): readonly SetLookup[] {
   const family = cidrFamily(network);
   const { ip, type } = FAMILY_WORDS[family];
   const unmarked = withoutProbes(config);
