@@ -32,18 +32,20 @@ export function selectContainers(containers: readonly Container[], text: string)
   );
 }
 
+export function hasHost({ hosts }: Applications, text: string): boolean {
+  return hosts.some(({ name }) => name.toLowerCase() === text.toLowerCase());
+}
+
 /** The connections of the containers that `selectContainers` finds, or of the host or address; null if nothing has that name. */
-export function selectConnections(
-  { hosts, containers, connections }: Applications,
-  text: string,
-): readonly Connection[] | null {
+export function selectConnections(all: Applications, text: string): readonly Connection[] | null {
+  const { containers, connections } = all;
   const wanted = text.toLowerCase();
   const keys = new Set(selectContainers(containers, text).map(({ node, name }) => `${node.id} ${name}`));
   const isWanted = ({ kind, node, name, address }: ConnectionEnd): boolean =>
     [name, node?.name, address].some((each) => each?.toLowerCase() === wanted) ||
     (kind === 'container' && keys.has(`${node?.id} ${name}`));
   const selected = connections.filter(({ client, server }) => isWanted(client) || isWanted(server));
-  const isKnown = keys.size > 0 || hosts.some(({ name }) => name.toLowerCase() === wanted);
+  const isKnown = keys.size > 0 || hasHost(all, text);
   return isKnown || selected.length > 0 ? selected : null;
 }
 

@@ -7,6 +7,7 @@ import {
   connectionTable,
   containerCount,
   containerTable,
+  hasHost,
   hostNotes,
   selectConnections,
   selectContainers,
@@ -72,7 +73,7 @@ async function show(context: Context, list: () => Promise<Listing>): Promise<Exi
 async function listContainers(context: Context, name: string | undefined): Promise<Listing> {
   const all = await context.ask('applications', { withConnections: false });
   const containers = name === undefined ? all.containers : selectContainers(all.containers, name);
-  const isFound = name === undefined || containers.length > 0 || all.hosts.some((host) => host.name === name);
+  const isFound = name === undefined || containers.length > 0 || hasHost(all, name);
   const { connections: _, ...document } = { ...all, containers };
   const text =
     containers.length === 0

@@ -97,6 +97,14 @@ host-b: Not responding, last seen 3 h ago.
     expect(await run('ps mail')).toMatchObject({ code: 1, stdout: expect.stringContaining('named "mail"') });
   });
 
+  test('a host without containers is found, in any letter case', async () => {
+    await serve({ containers: [] });
+    expect(await run('ps HOST-A')).toMatchObject({
+      code: 0,
+      stdout: expect.stringContaining('No containers.'),
+    });
+  });
+
   test('keeps 2,000 containers with long names and control characters within 80 columns', async () => {
     const long = `\u001b[2J\n${'x'.repeat(100)}`;
     const node = { ...hostA, name: long };
