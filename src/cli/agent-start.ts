@@ -191,6 +191,8 @@ export function readyText(ready: Ready): string {
 /** What a host behind NAT needs in an unencrypted network. */
 function natAdvice({ Backend: backend, Encryption }: NetworkConfig): readonly [string, string][] {
   if (Encryption !== undefined || backend.Type === 'alloc') return [];
+  if (backend.Type === 'host-gw' && backend.Fallback === 'none')
+    return [['NAT', `Without a tunnel, containers are not reachable through NAT. ${ENCRYPT_FOR_NAT}`]];
   const port = `UDP port ${backend.Port}`;
   return [['NAT', `Containers are reachable only if ${port} is forwarded to this host. ${ENCRYPT_FOR_NAT}`]];
 }

@@ -50,7 +50,7 @@ export const initReady: InitReady = {
   joinCommand: 'tsflannel join tsf1.0123456789.digest.secret 192.168.19.120',
 };
 
-function configOf(text: string): Ready['network'] {
+export function configOf(text: string): Ready['network'] {
   const result = parseNetworkConfig(text);
   if (!result.ok) throw new Error(result.refusal.text);
   return result.config;

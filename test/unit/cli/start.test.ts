@@ -2,12 +2,13 @@
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { InitReady, Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
+import { readyText } from '../../../src/cli/agent-start.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';
-import { initReady, ready, token } from './samples.ts';
+import { configOf, initReady, ready, token } from './samples.ts';
 
 /** An agent that is ready at once and then stops by itself with 0, unless `changes` say otherwise. */
 function running<R extends Ready>(report: R, changes: Partial<Running<R>> = {}): Running<R> {
@@ -385,4 +386,12 @@ describe('an agent in the foreground', () => {
     expect((await run('init')).code).toBe(0);
     expect(existsSync(pidFile)).toBe(false);
   });
+});
+
+test.each([
+  ['vxlan', 'only if UDP port 8472 is forwarded'],
+  ['none', 'not reachable through NAT'],
+])('a host behind NAT is told what it needs without encryption, with the fallback %s', (fallback, advice) => {
+  const network = configOf(`{"Network":"10.2.0.0/16","Backend":{"Type":"host-gw","Fallback":"${fallback}"}}`);
+  expect(readyText({ ...ready, network, node: { ...ready.node, behindNat: true } })).toContain(advice);
 });
