@@ -169,7 +169,7 @@ export const AGENT_PROBLEMS = {
     text: ({ path }) =>
       `${path} belongs to another program, such as k3s or flanneld, and is left as it is. If Docker reads it, it gets the wrong subnet.`,
     fix: ({ ownPath }) =>
-      `Stop the agent and start it once with "tsflannel agent --detach --subnet-file ${ownPath}". If Docker has tsflannel's drop-in, then run "tsflannel docker-opts --format dropin --apply". If no program uses the file, remove it instead.`,
+      `Restart the agent with "--subnet-file ${ownPath}"; for the service, set TSFLANNEL_SUBNET_FILE in /etc/default/tsflannel. If Docker has tsflannel's drop-in, then run "tsflannel docker-opts --format dropin --apply". If no program uses the file, remove it instead.`,
   }),
   'subnet-file-missing': define({
     title: 'subnet.env is missing',

@@ -20,7 +20,7 @@ import { switchOption, YES } from '../options.ts';
 import { agentPid, isAgent } from '../run-directory.ts';
 import { isService } from '../service-manager.ts';
 
-const PURGE = switchOption('purge', 'also delete the data directory');
+const PURGE = switchOption('purge', "also delete this host's identity and data");
 
 export const down: CommandSpec = {
   usage: 'down',
