@@ -155,7 +155,7 @@ function bridgeNote({ cluster }: Screen, services: readonly Service[]): Content 
     h(
       'summary',
       {},
-      `Connections within ${hosts.length > 3 ? count(hosts.length, 'host') : names} are not shown`,
+      `Connections within ${hosts.length === 1 ? `host ${names}` : count(hosts.length, 'host')} are not shown`,
     ),
     h('p', {}, `${names}: ${text} ${fix}`),
     h('pre', {}, commands.join('\n')),

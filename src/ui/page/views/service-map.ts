@@ -144,6 +144,7 @@ function box(
   }
   const { containers } = service;
   const hosts = hostsOf(containers);
+  const where = hosts.length > 2 ? count(hosts.length, 'host') : hosts.join(', ');
   const isGone = containers.every(({ stale }) => stale);
   const seen = isGone ? lastSeenText(cluster, containers) : null;
   return h(
@@ -157,8 +158,6 @@ function box(
     },
     h('b', {}, shorten(name, Math.floor((width - NODE_PADDING) / LETTER_WIDTH))),
     condition({ ...service.condition, text: seen ?? service.condition.text }),
-    quiet(
-      isOwn ? (hosts.length > 2 ? count(hosts.length, 'host') : hosts.join(', ')) : `in ${service.app.name}`,
-    ),
+    quiet(isOwn || containers[0]?.project === null ? where : `in ${service.app.name}`),
   );
 }
