@@ -90,6 +90,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
     const { text, fix } = await problem(a, 'containers-outside-lease');
     expect(text).toMatch(/^1 container runs on other Docker networks \(shop_default\).* shop\.$/);
     expect(fix).toContain('docker-opts --apply');
+    await healthy([a]);
     const { code, stdout } = await a.cli(['status']);
     expect([code, stdout]).toEqual([0, expect.stringContaining('docker-opts --apply')]);
     await engineA.docker(['rm', '--force', 'plain', 'shop']);

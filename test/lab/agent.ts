@@ -139,6 +139,8 @@ export class Agent {
   /** Starts a command that runs the agent, without waiting until it is ready. */
   start(args: readonly string[], options: RunOptions = {}): Program {
     this.#program = this.host.start(this.commandLine(args), {
+      // Otherwise all agents of a run together get the share of one Docker engine, and miss their heartbeats.
+      ownSession: true,
       ...options,
       env: { ...this.env, ...options.env },
     });

@@ -14,6 +14,8 @@ export interface RunOptions {
   readonly input?: string;
   readonly timeoutMs?: number;
   readonly cwd?: string;
+  /** Starts the program in a session of its own. Linux divides the CPU between sessions before it looks at processes. */
+  readonly ownSession?: boolean;
 }
 
 export interface RunResult {
@@ -75,6 +77,7 @@ export class Program {
       env: { ...process.env, ...options.env },
       cwd: options.cwd,
       stdio: 'pipe',
+      detached: options.ownSession === true,
     });
     const { stdin, stdout, stderr } = this.#child;
     // A program that does not read its input closes the pipe; its exit code tells the rest.

@@ -1,6 +1,5 @@
 /** Whatever a non-member sends to its port, an agent stays up and small, and the cluster does not notice. */
 import { readFileSync } from 'node:fs';
-import { setPriority } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describe, expect, test } from 'vitest';
@@ -90,9 +89,6 @@ describe('hostile traffic from a non-member on the L2', () => {
     const { a, b, c, d, near } = await fourHosts(lab);
     late = d;
     cluster = await startVoters([a, b, c]);
-    // A real agent does not share its processor with the non-member and with other tests. With a tenth of a core the leader
-    // needs longer than an election timeout for one burst of handshakes.
-    for (const { program } of cluster.agents) setPriority(program.pid, -10);
     nonMember = await lab.host('stranger', { l2: near, address: '10.99.1.66/24' });
   });
 
