@@ -13,7 +13,7 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  'docker --project docker --exclude test/docker/compose.test.ts --exclude test/docker/podman.test.ts'
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name podman.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'packages --project packages'
