@@ -3,23 +3,15 @@
  * staging and production. Host a, which asks, has Docker 28 and dnsmasq on loopback; the long run adds the other engines and
  * a resolver on the router. Host c is behind the router. The last tests watch this application in the web UI.
  */
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { type Agent, executable } from '../lab/agent.ts';
-import { byName, type Named, startCluster } from '../lab/cluster.ts';
+import type { Named } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
-import { COMPOSE, dnsmasq } from '../support/compose.ts';
-import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
+import { followComposeGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { ENGINES } from '../support/docker-engine.ts';
 import { openUi } from '../ui/browser.ts';
 
-const GUIDE = readFileSync(new URL('../../docs/guides/compose.md', import.meta.url), 'utf8');
-const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
-const ROUTER = '10.99.1.1';
 const STAGES = ['staging', 'production'] as const;
 /** The host that the guide starts each stage's db on. */
 const DB_HOST = { staging: 'b', production: 'c' } as const;
@@ -34,50 +26,9 @@ const variants = ENGINES.flatMap((engine) =>
 describe.each(variants)(
   'the Compose guide on Docker $version, resolver $resolver',
   ({ engine: which, resolver }) => {
-    let host: Named<{ agent: Agent; engine: Engine; shell: (line: string) => Promise<string> }>;
-
+    let host: Named<GuideHost>;
     useLab(async (lab) => {
-      const [near, far] = await Promise.all([lab.l2('near'), lab.l2('far')]);
-      const router = await lab.router('router', [
-        { l2: near, address: `${ROUTER}/24` },
-        { l2: far, address: '10.99.2.1/24' },
-      ]);
-      const [a, b, c] = await Promise.all([
-        lab.host('a', { l2: near, address: '10.99.1.11/24', gateway: ROUTER }),
-        lab.host('b', { l2: near, address: '10.99.1.12/24', gateway: ROUTER }),
-        lab.host('c', { l2: far, address: '10.99.2.13/24', gateway: '10.99.2.1' }),
-      ]);
-      writeFileSync(join(lab.directory, 'compose.yaml'), /```yaml\n(.*?)```/s.exec(GUIDE)?.[1] ?? '');
-      const bin = join(lab.directory, 'bin');
-      mkdirSync(bin);
-      symlinkSync(executable(), join(bin, 'tsflannel'));
-      await router.start([process.execPath, SERVER]).line(/listening/);
-      await a.start(dnsmasq(ROUTER)).line(/started/);
-      for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
-      const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);
-      const started = agents.map(async (agent, place) => {
-        const { name, netns, directory } = agent.host;
-        const engine = await startEngine(netns, directory, [], place === 0 ? which : ENGINES[place - 1]);
-        const client = `case $1 in compose) shift; exec ${COMPOSE} "$@";; *) exec ${engine.client} "$@";; esac`;
-        mkdirSync(join(directory, 'bin'));
-        writeFileSync(join(directory, 'bin/docker'), `#!/bin/sh\n${client}\n`, { mode: 0o755 });
-        const env = {
-          ...agent.env,
-          DOCKER_HOST: engine.socket,
-          PATH: `${directory}/bin:${bin}:${process.env['PATH']}`,
-        };
-        const shell = (line: string): Promise<string> =>
-          agent.host.run(['sh', '-c', line], { env, cwd: lab.directory });
-        return [name, { agent, engine, shell }] as const;
-      });
-      host = byName(await Promise.all(started));
-      for (const [, on = '', line = '', shown = ''] of GUIDE.matchAll(
-        /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm,
-      )) {
-        // A name appears shortly after its container has started.
-        if (shown === '') await host(on).shell(line);
-        else expect(await eventually(line, () => host(on).shell(line))).toBe(shown);
-      }
+      host = await followComposeGuide(lab, which, resolver);
     });
 
     const inside = (container: string, script: string): Promise<string> =>
@@ -256,6 +207,11 @@ describe.each(variants)(
         expect(await page.locator('.why .note').textContent()).toContain(
           'accepts connections to TCP port 5432',
         );
+      });
+
+      test('doctor runs on that host', async () => {
+        await page.getByRole('button', { name: 'Run doctor' }).click();
+        expect(await page.locator('.checks .note.good').textContent()).toMatch(/[1-9]\d checks passed/);
       });
 
       test('a closed tunnel port is one fault, with the services that it affects', async () => {

@@ -1,0 +1,73 @@
+/**
+ * Builds the application of docs/guides/compose.md by running that page's commands on three hosts with real engines. Hosts a
+ * and b share a LAN, and c is behind a router. The router has a DNS server, and host a has dnsmasq on loopback.
+ */
+import { strictEqual } from 'node:assert/strict';
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type Agent, executable, repositoryRoot } from '../lab/agent.ts';
+import { byName, type Named, startCluster } from '../lab/cluster.ts';
+import { eventually } from '../lab/eventually.ts';
+import type { Lab } from '../lab/lab.ts';
+import { AgentWithCgroups } from './agent-with-cgroups.ts';
+import { COMPOSE, dnsmasq } from './compose.ts';
+import { type DebianEngine, ENGINES, type Engine, startEngine } from './docker-engine.ts';
+
+const ROOT = repositoryRoot(import.meta.dirname);
+export const ROUTER = '10.99.1.1';
+
+export interface GuideHost {
+  readonly agent: Agent;
+  readonly engine: Engine;
+  /** Runs a line of the shell, in which `docker`, `docker compose` and `tsflannel` act on this host. */
+  readonly shell: (line: string) => Promise<string>;
+}
+
+/** Host a gets the engine `which`, and uses `resolver`. Rejects if a command prints something other than the guide shows. */
+export async function followComposeGuide(
+  lab: Lab,
+  which: DebianEngine | undefined,
+  resolver: string,
+): Promise<Named<GuideHost>> {
+  const guide = readFileSync(join(ROOT, 'docs/guides/compose.md'), 'utf8');
+  const [near, far] = await Promise.all([lab.l2('near'), lab.l2('far')]);
+  const router = await lab.router('router', [
+    { l2: near, address: `${ROUTER}/24` },
+    { l2: far, address: '10.99.2.1/24' },
+  ]);
+  const [a, b, c] = await Promise.all([
+    lab.host('a', { l2: near, address: '10.99.1.11/24', gateway: ROUTER }),
+    lab.host('b', { l2: near, address: '10.99.1.12/24', gateway: ROUTER }),
+    lab.host('c', { l2: far, address: '10.99.2.13/24', gateway: '10.99.2.1' }),
+  ]);
+  writeFileSync(join(lab.directory, 'compose.yaml'), /```yaml\n(.*?)```/s.exec(guide)?.[1] ?? '');
+  await router.start([process.execPath, join(ROOT, 'dist/test/support/dns-server.js')]).line(/listening/);
+  await a.start(dnsmasq(ROUTER)).line(/started/);
+  for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
+  const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);
+  const started = agents.map(async (agent, place) => {
+    const guideHost = await withEngine(agent, place === 0 ? which : ENGINES[place - 1], lab.directory);
+    return [agent.host.name, guideHost] as const;
+  });
+  const host = byName(await Promise.all(started));
+  for (const [, on = '', line = '', shown = ''] of guide.matchAll(
+    /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm,
+  )) {
+    // A name appears shortly after its container has started.
+    if (shown === '') await host(on).shell(line);
+    else strictEqual(await eventually(line, () => host(on).shell(line)), shown);
+  }
+  return host;
+}
+
+async function withEngine(agent: Agent, which: DebianEngine | undefined, cwd: string): Promise<GuideHost> {
+  const { netns, directory } = agent.host;
+  const engine = await startEngine(netns, directory, [], which);
+  const bin = join(directory, 'bin');
+  const client = `case $1 in compose) shift; exec ${COMPOSE} "$@";; *) exec ${engine.client} "$@";; esac`;
+  mkdirSync(bin);
+  writeFileSync(join(bin, 'docker'), `#!/bin/sh\n${client}\n`, { mode: 0o755 });
+  symlinkSync(executable(), join(bin, 'tsflannel'));
+  const env = { ...agent.env, DOCKER_HOST: engine.socket, PATH: `${bin}:${process.env['PATH']}` };
+  return { agent, engine, shell: (line) => agent.host.run(['sh', '-c', line], { env, cwd }) };
+}
