@@ -1,6 +1,7 @@
 /**
- * Learns this host's endpoint on its NAT router, as STUN does: a peer's reply says from where it saw the probe. The same
- * peer is asked for as long as it replies, because some routers show each peer another port. Pure.
+ * Learns this host's endpoint on its NAT router, as STUN does: a peer's reply says from where it saw the probe. Each time a
+ * random peer is asked, because peers may see different ports of which only one is used for new destinations. Linux routers do
+ * that when two hosts behind them send from the same port. Pure.
  */
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import { isSameEndpoint } from './addresses.ts';
@@ -9,11 +10,12 @@ import type { PeerSearch } from './peer-search.ts';
 const ASK_PAUSE_MS = 2_000;
 
 export class OwnMapping {
-  /** Null until a peer has replied. */
+  /** The endpoint in the last reply; null until a peer has replied. */
   endpoint: UdpEndpoint | null = null;
   #asked: PeerSearch | null = null;
   #askedAtMs = Number.NEGATIVE_INFINITY;
-  #hasReplied = false;
+  /** What each peer has seen since the last change. */
+  #seenBy = new WeakMap<PeerSearch, UdpEndpoint>();
 
   /** The peer to probe at its current endpoint now, if any. */
   ask(peers: Iterable<PeerSearch>, random: () => number, nowMs: number): PeerSearch | null {
@@ -22,18 +24,18 @@ export class OwnMapping {
       ({ health, kind, candidates }) =>
         health.state === 'up' && kind === 'public' && !candidates.direct.sharesRouter,
     );
-    const kept = outside.find((peer) => peer === this.#asked && this.#hasReplied);
-    this.#asked = kept ?? outside[Math.floor(random() * outside.length)] ?? null;
-    this.#hasReplied = false;
+    this.#asked = outside[Math.floor(random() * outside.length)] ?? null;
     if (this.#asked !== null) this.#askedAtMs = nowMs;
     return this.#asked;
   }
 
-  /** Takes note of a reply from a public endpoint. Returns whether the mapping has changed. */
+  /** Takes note of a reply from a public endpoint. Returns whether the mapping has changed; two peers that disagree are no change. */
   replied(peer: PeerSearch, seen: UdpEndpoint | null): boolean {
-    if (peer !== this.#asked) return false;
-    const hasChanged = !isSameEndpoint(seen, this.endpoint);
-    this.#hasReplied = true;
+    if (peer !== this.#asked || seen === null) return false;
+    const before = this.#seenBy.get(peer);
+    const hasChanged = before === undefined ? this.endpoint === null : !isSameEndpoint(seen, before);
+    if (hasChanged) this.#seenBy = new WeakMap();
+    this.#seenBy.set(peer, seen);
     this.endpoint = seen;
     return hasChanged;
   }

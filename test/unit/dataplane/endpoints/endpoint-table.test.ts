@@ -1,5 +1,6 @@
 /** The endpoint table of one host with scripted peers. test/sim/endpoints.test.ts runs whole clusters. */
 import { describe, expect, test } from 'vitest';
+import { Random } from '../../../../raft/sim/random.ts';
 import type { Lease } from '../../../../src/cluster/state/lease.ts';
 import { EndpointTable, type Outgoing } from '../../../../src/dataplane/endpoints/endpoint-table.ts';
 import type { Move } from '../../../../src/dataplane/endpoints/peer-search.ts';
@@ -29,13 +30,10 @@ class Host {
   nowMs = 0;
   readonly #own: Lease;
 
-  constructor(own: Lease, peers: readonly Lease[]) {
+  constructor(own: Lease, peers: readonly Lease[], random = (): number => 0) {
     let id = 0;
     this.#own = own;
-    this.table = new EndpointTable(
-      () => 0,
-      () => id++,
-    );
+    this.table = new EndpointTable(random, () => id++);
     this.setPeers(peers);
     for (const { publicKey, endpoint } of this.table.peers)
       this.kernel.set(publicKey, { endpoint, receivedBytes: 0, state: 'up', rttMs: 10, isBusy: true });
@@ -177,6 +175,25 @@ describe('a relay', () => {
     const probe = { type: 'probe', id: 1, endpoint: null } as const;
     const replies = [3, 5].map((relay) => host.table.receive('host-2', through(relay, 2), probe, host.nowMs));
     expect(replies).toMatchObject([{ to: through(3, 2) }, null]);
+  });
+
+  test('carries each port that the router shows to public hosts, and the probes still back off', () => {
+    const random = new Random(1);
+    const host = new Host(home(1), [home(2), open(3), open(4)], () => random.next());
+    host.set(2, { endpoint: through(3, 2) });
+    // Linux keeps the port for the first destination, and takes another where a neighbour already uses that one.
+    const ports = new Map([
+      ['203.0.113.3', PORT],
+      ['203.0.113.4', 1_231],
+    ]);
+    host.respond = ({ to, isRelayed }) =>
+      isRelayed || ports.has(to.ip) ? { rttMs: 20, seen: at('203.0.113.1', ports.get(to.ip)) } : null;
+    host.run(60);
+    host.probes.length = 0;
+    host.run(300);
+    const relayed = host.probes.filter(({ to }) => to.ip === '10.5.3.0');
+    expect(new Set(relayed.map(({ message }) => message.endpoint?.port))).toEqual(new Set([PORT, 1_231]));
+    expect(relayed).toHaveLength(30);
   });
 
   test('is tried blindly by only one of two hosts that could relay for each other', () => {
