@@ -8,7 +8,7 @@ const document = readFileSync(`${root}docs/reference/logs.md`, 'utf8');
 
 /** Matches a call that logs an event, directly or through a helper. Captures its name, or both names of a `? :`. */
 const EVENT =
-  /(?:(?:\b[lL]og\.(?:error|warn|info|debug)|(?:#|options\.)log|#warn|#report)\(\s*|reportTo\(\s*[\w.#]*log,\s*)(?:[\w ]+=== null \? '([a-z-]+)' : )?'([a-z-]+)'/g;
+  /(?:(?:\b[lL]og\.(?:error|warn|info|debug)|(?:#|options\.|owner\.|(?<![\w.]))log|#warn|#report)\(\s*|reportTo\(\s*[\w.#]*log,\s*)(?:[\w ]+=== null \? '([a-z-]+)' : )?'([a-z-]+)'/g;
 
 function eventsIn(text: string): readonly string[] {
   return [...text.matchAll(EVENT)].flatMap(([, first, second]) =>
@@ -33,7 +33,7 @@ test('the documented list of log events matches the events in the source', () =>
 test('the source scanner finds every form in which log events are named', () => {
   expect(
     eventsIn(`log.info('a-b', x); this.#log.warn(\n 'c'); options.log('d', {}); this.#report('e', lane);
-      this.#log.info(key === null ? 'f' : 'g', x); other('h'); context.log('i'); reportTo(
+      this.#log.info(key === null ? 'f' : 'g', x); other('h'); context.log('i'); log('l'); reportTo(
  log, 'j', 'k')`),
-  ).toEqual(['a-b', 'c', 'd', 'e', 'f', 'g', 'j']);
+  ).toEqual(['a-b', 'c', 'd', 'e', 'f', 'g', 'l', 'j']);
 });
