@@ -24,6 +24,11 @@ const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: tru
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
 
+/** The paths of these files of a layer, for its `exclude`. The long run excludes none. */
+function longOnly(layer: string, ...names: readonly string[]): string[] {
+  return IS_LONG ? [] : names.map((name) => `test/${layer}/${name}.test.ts`);
+}
+
 /** One layer of tests, by default those in the folder of its name. Its files share processes, which load the source once. */
 function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
   const include = [`test/${name}/**/*.test.ts`];
@@ -59,7 +64,7 @@ export default defineConfig({
       }),
       project('unit-mocking', 20_000, { ...FIRST, include: MOCKING, isolate: true }),
       // Layers with long files start first, so that short files keep the cores busy until the end.
-      project('packages', 300_000, { ...THEN, env: {} }),
+      project('packages', 300_000, { ...THEN, env: {}, exclude: longOnly('packages', 'archive', 'debian') }),
       ...RELEASES.map((release) =>
         project(`upgrade-${release}`, 180_000, {
           ...THEN,
@@ -69,17 +74,17 @@ export default defineConfig({
         }),
       ),
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
-      project('docker', 180_000, { ...THEN, exclude: IS_LONG ? [] : ['test/docker/podman.test.ts'] }),
+      project('docker', 180_000, { ...THEN, exclude: longOnly('docker', 'podman') }),
       project('scenarios', 180_000, {
         ...THEN,
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
-        exclude: IS_LONG ? [] : ['test/scenarios/nat-sites.test.ts'],
+        exclude: longOnly('scenarios', 'nat-sites', 'hostile-traffic'),
       }),
       project('linearizability', 600_000, THEN),
       project('ui', 60_000, THEN),
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),
-      project('lab', 60_000, { ...THEN, exclude: IS_LONG ? [] : ['test/lab/lab.test.ts'] }),
+      project('lab', 60_000, { ...THEN, exclude: longOnly('lab', 'lab') }),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })] : []),
     ],

@@ -4,15 +4,13 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { Agent, repositoryRoot } from '../lab/agent.ts';
-import { type Cluster, fourHosts, healthy, leaderOf, startVoters } from '../lab/cluster.ts';
+import { type Cluster, fourHosts, healthy, startVoters } from '../lab/cluster.ts';
 import { until } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const PORT = 6473;
 const GROWTH_BYTES_MAX = 15 * 1024 * 1024;
-/** The long run aims at each agent in turn, the everyday run at the leader alone. */
-const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
 /** A program for the non-member's host. Its bytes are a hash chain from a seed, so that a failure can be replayed. */
 const prelude = (seed: string): string => `
@@ -101,7 +99,7 @@ describe('hostile traffic from a non-member on the L2', () => {
     ['1,000 garbage TLS connections', connections, 1_000],
   ])('%s: every agent stays up with low memory use, and no election is held', async (_, program, count) => {
     const terms = () => Promise.all(cluster.agents.map(async (each) => (await each.status()).raft.term));
-    for (const agent of LONG ? cluster.agents : [await leaderOf(cluster.agents)]) {
+    for (const agent of cluster.agents) {
       const target = agent.host.address;
       await attack(program(`warm-up ${target}`, target, count));
       const termsBefore = await terms();

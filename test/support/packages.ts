@@ -44,13 +44,8 @@ async function npmPack(directory: string, ...options: readonly string[]): Promis
 }
 
 /** Builds the Debian package and returns its path. What npm has fetched before comes from its cache. */
-export async function buildDeb(
-  tarball: string,
-  directory: string,
-  architecture = '',
-  compressor = '',
-): Promise<string> {
-  const env = { DPKG_DEB_COMPRESSOR_TYPE: compressor, npm_config_prefer_offline: 'true' };
+export async function buildDeb(tarball: string, directory: string, architecture = ''): Promise<string> {
+  const env = { npm_config_prefer_offline: 'true' };
   const script = join(repository, 'deploy/debian/build.sh');
   return (await run([script, tarball, directory, architecture], { env, timeoutMs: TIMEOUT_MS })).trim();
 }

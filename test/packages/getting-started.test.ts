@@ -1,0 +1,95 @@
+/** Follows docs/getting-started.md from the archive to the first ping, on two hosts with a real systemd and Docker. */
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { eventually } from '../lab/eventually.ts';
+import type { Host } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { DebianRoot } from '../support/debian-root.ts';
+import { buildArchive, packBuilt, repository } from '../support/packages.ts';
+import { follow, runbook, runbookTitles, type Shell } from '../support/runbook.ts';
+
+const directory = mkdtempSync(join(tmpdir(), 'tsflannel-archive-'));
+let built: string;
+beforeAll(async () => {
+  built = await buildArchive(await packBuilt(join(directory, 'tree')), directory, process.arch);
+});
+afterAll(() => rmSync(directory, { recursive: true }));
+
+describe('docs/getting-started.md', () => {
+  const page = readFileSync(join(repository, 'docs/getting-started.md'), 'utf8');
+  let a: DebianRoot;
+  let b: DebianRoot;
+
+  useLab(async (lab) => {
+    const l2 = await lab.l2('lan');
+    const start = async (name: string, address: string): Promise<DebianRoot> =>
+      startDockerHost(await lab.host(name, { l2, address, gateway: '10.0.0.1' }));
+    [a, b] = await Promise.all([start('host-a', '10.0.0.11/24'), start('host-b', '10.0.0.12/24')]);
+  });
+
+  /** Boots a host that runs Docker, has the image busybox, and has the release files in /srv. */
+  async function startDockerHost(host: Host): Promise<DebianRoot> {
+    const root = await DebianRoot.on(host);
+    for (const file of [built, join(repository, 'deploy/install.sh')]) await root.put(file, '/srv');
+    await root.shell(`
+      cd /srv
+      sha256sum *.tar.gz >SHA256SUMS
+      hostname ${host.name}
+      rm -rf /etc/hostname /etc/resolv.conf /etc/docker /var/lib/docker /var/lib/containerd
+      echo ${host.name} >/etc/hostname
+      echo nameserver 10.0.0.1 >/etc/resolv.conf
+      systemctl --quiet enable --now docker
+      mkdir -p image/bin
+      cp /bin/busybox image/bin
+      for applet in sh ping; do ln -s busybox image/bin/$applet; done
+      tar -cC image bin | docker import --change 'CMD ["sh"]' - busybox`);
+    return root;
+  }
+
+  /** Names take a moment to reach other hosts, so a command in a container is awaited. All others must succeed at once. */
+  const shellOf = (name: string): Shell => ({
+    sh(script) {
+      const type = (): Promise<string> => (name === 'host-a' ? a : b).shell(`cd /srv\n${script}`);
+      return script.startsWith('docker exec') ? eventually(script, type) : type();
+    },
+  });
+  const dockerPids = (): Promise<readonly string[]> =>
+    Promise.all([a, b].map((root) => root.shell('systemctl show --property MainPID docker')));
+  const replies = (text: string): readonly string[] => text.match(/^64 bytes from [\d.]+/gm) ?? [];
+
+  test('its commands lead to containers that ping each other by name, without a Docker restart', async () => {
+    const before = await dockerPids();
+    let output = '';
+    for (const title of runbookTitles(page)) output += (await follow(title, shellOf, page)).join('');
+    const [joinLine = ''] = /tsflannel join TOKEN .*/.exec(page) ?? [];
+    for (const printed of [output, await a.shell('tsflannel token create')])
+      expect(printed.replaceAll(/tsf1\.\S+/g, 'TOKEN')).toContain(`  ${joinLine}\n`);
+    expect(replies(output)).toEqual(replies(page));
+    expect(await dockerPids()).toEqual(before);
+    expect(output).toMatch(/^Docker is ready/m);
+    expect(await a.tryRun(['docker', 'exec', 'web', 'ping', '-c1', '-W1', '10.6.2.2'])).toMatchObject({
+      code: 1,
+      stdout: expect.stringContaining('0 packets received'),
+    });
+  });
+
+  test('after both hosts have rebooted, the containers ping each other by name again', async () => {
+    await Promise.all([a.powerCycle(), b.powerCycle()]);
+    for (const step of runbookTitles(page).flatMap((title) => runbook(title, page)))
+      if (step.script.startsWith('docker exec'))
+        expect(replies(await shellOf(step.host).sh(step.script))).toHaveLength(1);
+    expect(await shellOf('host-b').sh('docker exec db ping -c 1 web')).toContain('from 10.5.1.2:');
+  });
+
+  test('a repeated init --docker --if-needed changes nothing, and fails if Docker is stopped', async () => {
+    expect(JSON.parse(await a.shell('tsflannel init --docker --if-needed --json'))).toMatchObject({
+      changed: false,
+      docker: { applied: 'network', changed: false },
+    });
+    await a.shell('docker rm --force $(docker ps --quiet); systemctl stop docker.socket docker');
+    const { code, stdout } = await a.tryRun(['tsflannel', 'init', '--docker', '--if-needed', '--json']);
+    expect([code, JSON.parse(stdout)]).toMatchObject([1, { error: { code: 'docker-stopped' } }]);
+  });
+});
