@@ -140,7 +140,7 @@ export class PeerLink {
     this.#sessions.closeAll();
   }
 
-  /** Disconnects for good. */
+  /** Disconnects, and stops dialling. */
   close(): void {
     this.#isClosed = true;
     this.#redialer?.stop();
