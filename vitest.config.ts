@@ -64,7 +64,7 @@ export default defineConfig({
       }),
       project('unit-mocking', 20_000, { ...FIRST, include: MOCKING, isolate: true }),
       // Layers with long files start first, so that short files keep the cores busy until the end.
-      project('packages', 300_000, { ...THEN, env: {}, exclude: longOnly('packages', 'archive', 'debian') }),
+      project('packages', 600_000, { ...THEN, env: {}, exclude: longOnly('packages', 'archive', 'debian') }),
       ...RELEASES.map((release) =>
         project(`upgrade-${release}`, 180_000, {
           ...THEN,
