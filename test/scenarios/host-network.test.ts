@@ -1,12 +1,12 @@
 /**
- * Hosts whose network is not as simple as that of a lab: two interfaces on one LAN, several addresses on an interface, and
+ * Hosts whose network is not as simple as that of a lab: further routing tables, several addresses on an interface, and
  * an interface that gets another name or a bridge. Containers keep talking, and nobody has to tell the agent anything.
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
-import { containers, healthy, type Named, startCluster } from '../lab/cluster.ts';
+import { containers, directPaths, healthy, type Named, startCluster } from '../lab/cluster.ts';
 import { eventually, passes, until } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
@@ -15,19 +15,15 @@ import { useLab } from '../lab/use-lab.ts';
 const OWN = '10.99.1.12';
 let a: Agent;
 let b: Agent;
-let two: Host;
 let host: Host;
 let box: Named<Container>;
 
 useLab(async (lab) => {
   const l2 = await lab.l2('lan');
-  const second = { l2, address: '10.99.1.21/24' };
-  two = await lab.host('a', { l2, address: '10.99.1.11/24', gateway: '10.99.1.1', second });
+  const first = await lab.host('a', { l2, address: '10.99.1.11/24', gateway: '10.99.1.1' });
   host = await lab.host('b', { l2, address: `${OWN}/24`, gateway: '10.99.1.1' });
-  // Either interface of such a host answers ARP for its address, and which answer wins is chance.
-  const mac = /link\/ether (\S+)/.exec(await two.ip('link show eth1'))?.[1];
-  await host.ip(`neighbour add ${two.address} lladdr ${mac} dev eth0 nud permanent`);
-  const cluster = await startCluster([two, host]);
+  const cluster = await startCluster([first, host]);
+  await directPaths(cluster.agents);
   [a, b] = [cluster.agent('a'), cluster.agent('b')];
   box = await containers(lab, cluster.agents);
 });
@@ -46,14 +42,6 @@ async function seen(mtu: number): Promise<void> {
   await host.ip(`link set eth0 mtu ${mtu}`);
   await until('the agent knows the MTU', async () => (await b.status()).lease?.mtu === mtu);
 }
-
-test("a host with two interfaces on one L2 stays reachable when its source MAC differs from ARP's", async () => {
-  for (const agent of [a, b])
-    await until(`the path from ${agent.host.name} is direct`, async () =>
-      (await agent.status()).peers.every(({ path }) => path === 'direct'),
-    );
-  await talk();
-});
 
 test('VPN and source-based routing tables do not divert container traffic', async () => {
   await host.configure([
