@@ -128,7 +128,7 @@ export class DataPlane implements AsyncDisposable {
       kernel,
       log,
     });
-    this.#macs = new PeerMacs(kernel);
+    this.#macs = new PeerMacs(kernel, firewall);
     this.#networks = new HostNetworks(kernel, nodeId);
     this.networks = this.#networks;
     this.reconciler = new Reconciler({
@@ -414,6 +414,7 @@ export class DataPlane implements AsyncDisposable {
     if (this.#networks.markIsolated()) this.#updateRoutes();
     await this.#subnetFile.update(subnetFile);
     this.#isFirewallSet = true;
+    await this.#macs.save();
   }
 
   /** Decides which named networks this host takes part in. One that it has left loses its routes before its rules. */

@@ -2,7 +2,7 @@
 import type { FastPathStatus } from '../../api/fast-path.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Family } from '../../lib/net/ip.ts';
+import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { FirewallConfig } from './rules/config.ts';
 
 export interface Firewall {
@@ -26,10 +26,20 @@ export interface Firewall {
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** The bytes that this host has relayed since its relay rules were written; null if it has none. */
   relayedBytes(): number | null;
+  /** The peers that were last given to `storeVaryingPeers`, also by an earlier process; none after a reboot or `remove`. */
+  readVaryingPeers(): Promise<readonly VaryingPeer[]>;
+  storeVaryingPeers(peers: readonly VaryingPeer[]): Promise<void>;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
   /** Removes our rules and restores the settings that we changed, except those that containers still rely on. */
   remove(): Promise<FirewallRemains>;
+}
+
+/** A peer that sends from other MACs than ARP gives for its address. */
+export interface VaryingPeer {
+  readonly address: Ip;
+  /** Whether it showed that while its tunnel responded, so that a short outage of the host is ruled out. */
+  readonly isCertain: boolean;
 }
 
 /** The changes that stay after `remove`, so that the host is neither cut off nor more exposed than originally. */

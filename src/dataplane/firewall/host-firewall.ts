@@ -36,13 +36,14 @@ import { Isolation } from './drivers/isolation.ts';
 import {
   NOTHING_OBSERVED,
   OBSERVED_FILE,
+  type Observations,
   type Observed,
   readObserved,
   writeObserved,
 } from './drivers/observed-file.ts';
 import { readRuleset } from './drivers/read-ruleset.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
-import type { Firewall, FirewallRemains } from './firewall.ts';
+import type { Firewall, FirewallRemains, VaryingPeer } from './firewall.ts';
 import { foreignDrop } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
 import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from './rules/config.ts';
@@ -165,6 +166,14 @@ export class HostFirewall implements Firewall {
     return this.#counters && this.#config && readRelayedBytes(this.#counters, this.#config);
   }
 
+  async readVaryingPeers(): Promise<readonly VaryingPeer[]> {
+    return (await this.#readObserved()).varyingPeers;
+  }
+
+  storeVaryingPeers(varyingPeers: readonly VaryingPeer[]): Promise<void> {
+    return this.#enqueue(() => this.#storeObserved({ varyingPeers }));
+  }
+
   onChange(listener: () => void): () => void {
     const watch = this.#watch;
     if (watch === null) return () => undefined;
@@ -227,12 +236,12 @@ export class HostFirewall implements Firewall {
       const isOn = (await this.#sysctls.read(FORWARDING[f])) !== '0';
       const store = (filter: FilterFound): Promise<void> =>
         this.#storeFound({ sysctls, filters: { ...filters, [f]: filter } });
-      const storeObserved = (observed: Observed): Promise<void> => this.#storeObserved(f, observed);
+      const storeObserved = (observed: Observed): Promise<void> => this.#storeObserved({ [f]: observed });
       const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
       const applied = await this.#families[f].apply(
         config,
         family,
-        { forwardingBy, interfaces, observed: await this.#readObserved(f) },
+        { forwardingBy, interfaces, observed: (await this.#readObserved())[f] },
         { found: filters[f] ?? NOTHING_MISSING, store, storeObserved },
       );
       wrote ||= applied.wrote;
@@ -299,6 +308,7 @@ export class HostFirewall implements Firewall {
     const four = await this.#removeFamily(4, rulesFour);
     const rulesSix = await this.#readIpv6(before);
     const six = rulesSix === null ? null : await this.#removeFamily(6, rulesSix);
+    await this.#storeObserved({ varyingPeers: [] });
     const { sysctls, filters } = await this.#readFound();
     if (Object.keys({ ...sysctls, ...filters }).length === 0) await removeFound(this.#foundFile);
     return {
@@ -325,7 +335,7 @@ export class HostFirewall implements Firewall {
     const { sysctls, filters } = await this.#readFound();
     const own = Object.entries(sysctls).filter(([key]) => key.startsWith(`net/ipv${f}/`));
     const interfaces = await this.#interfaces();
-    const before = await this.#readObserved(f);
+    const before = (await this.#readObserved())[f];
     const baseline = before.baseline ?? assumedBaseline(interfaces);
     const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, rules.tables, baseline, f);
     const observed = forwards ? { ...before, baseline } : NOTHING_OBSERVED;
@@ -340,7 +350,7 @@ export class HostFirewall implements Firewall {
       interfaces,
       observed,
     );
-    await this.#storeObserved(f, observed);
+    await this.#storeObserved({ [f]: observed });
     const others = Object.entries(sysctls).filter((entry) => !own.some(([key]) => key === entry[0]));
     const { [f]: filter, ...otherFilters } = filters;
     await this.#storeFound({
@@ -358,15 +368,15 @@ export class HostFirewall implements Firewall {
     await writeFound(this.#foundFile, await this.#bootId(), found);
   }
 
-  async #readObserved(f: Family): Promise<Observed> {
-    return (await readObserved(this.#observedFile, await this.#bootId()))[f];
+  async #readObserved(): Promise<Observations> {
+    return readObserved(this.#observedFile, await this.#bootId());
   }
 
-  async #storeObserved(f: Family, observed: Observed): Promise<void> {
-    const bootId = await this.#bootId();
-    const families = await readObserved(this.#observedFile, bootId);
-    if (!isDeepStrictEqual(families[f], observed))
-      await writeObserved(this.#observedFile, bootId, { ...families, [f]: observed });
+  async #storeObserved(changes: Partial<Observations>): Promise<void> {
+    const before = await this.#readObserved();
+    const after = { ...before, ...changes };
+    if (!isDeepStrictEqual(before, after))
+      await writeObserved(this.#observedFile, await this.#bootId(), after);
   }
 
   async #bootId(): Promise<string> {

@@ -6,12 +6,15 @@
  * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one LAN, and bonds that
  * balance what they send. So a peer's packets are accepted from any MAC while its direct path is dead. If the path
  * then replies promptly, the MAC was the cause, and any MAC is accepted from then on. A peer whose tunnel was dead as
- * well may only have been slow to start, so for such a peer this has to happen twice.
+ * well may only have been slow to start, so for such a peer this has to happen twice. The result is stored until the next
+ * reboot, because finding it again would interrupt the peer's traffic at each restart of the agent.
  */
+import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
+import type { Firewall, VaryingPeer } from './firewall.ts';
 
 /** How many changes of peers' MACs update the firewall without delay. Further changes are limited to one a second. */
 const CHANGED_AT_ONCE = 5;
@@ -25,8 +28,11 @@ const RECOVERY_MS = 10_000;
  */
 const REPEAT_MS = 600_000;
 
+type Store = Pick<Firewall, 'readVaryingPeers' | 'storeVaryingPeers'>;
+
 export class PeerMacs {
   readonly #kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>;
+  readonly #store: Store;
   readonly #throttle = new TokenBucket({ burst: CHANGED_AT_ONCE, intervalMs: 1_000 });
   #peers: ReadonlySet<Ip> = new Set();
   /**
@@ -39,10 +45,10 @@ export class PeerMacs {
    * the peer may just be starting, so that a quick recovery says nothing about its MAC.
    */
   readonly #directDead = new Map<Ip, number | null>();
-  /** Peers that send from other MACs than ARP gives. */
-  readonly #varying = new Set<Ip>();
-  /** Those of them that showed it while their tunnel responded, so that a short outage of the host is ruled out. */
-  readonly #surelyVarying = new Set<Ip>();
+  /** The peers that send from other MACs than ARP gives. */
+  readonly #varying = new Map<Ip, VaryingPeer>();
+  /** What the store holds of them; null until it was read. */
+  #stored: readonly VaryingPeer[] | null = null;
   /** The peers in `#directDead` whose tunnel stopped responding too. */
   readonly #allDead = new Set<Ip>();
   /**
@@ -53,8 +59,9 @@ export class PeerMacs {
   /** True while `learn` is running or scheduled. It will see any MAC that changes meanwhile, so events can be ignored. */
   #isLearning = false;
 
-  constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>) {
+  constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>, store: Store) {
     this.#kernel = kernel;
+    this.#store = store;
   }
 
   /** Each peer's MAC, by its public address; null if the peer's packets are accepted from any MAC. */
@@ -69,16 +76,16 @@ export class PeerMacs {
    */
   get confirmed(): ReadonlyMap<Ip, Mac | null> {
     const resolved = [...this.#macs].filter(([, mac]) => mac !== null);
-    return new Map(resolved.map(([ip, mac]) => [ip, this.#surelyVarying.has(ip) ? null : mac]));
+    return new Map(resolved.map(([ip, mac]) => [ip, this.#varying.get(ip)?.isCertain ? null : mac]));
   }
 
   /**
    * Sets the peers whose direct path does not respond to probes (`directDead`), and those whose tunnel does not respond either
-   * (`allDead`). Returns whether the MACs in `known` or `confirmed` have changed.
+   * (`allDead`). Returns whether `known` or `confirmed` has changed, or there is something to `save`.
    */
   setUnresponsive(directDead: ReadonlySet<Ip>, allDead: ReadonlySet<Ip> = new Set()): boolean {
     const nowMs = performance.now();
-    const surelyBefore = this.#surelyVarying.size;
+    let hasFound = false;
     const changed = new Set([...directDead].filter((ip) => !this.#directDead.has(ip)));
     for (const ip of changed) {
       const isExcused = allDead.has(ip) && nowMs >= (this.#excused.get(ip) ?? 0);
@@ -90,14 +97,13 @@ export class PeerMacs {
       if (directDead.has(ip)) continue;
       this.#directDead.delete(ip);
       const wasAllDead = this.#allDead.delete(ip);
-      if (sinceMs !== null && nowMs - sinceMs < RECOVERY_MS) {
-        this.#varying.add(ip);
-        if (!wasAllDead) this.#surelyVarying.add(ip);
+      if (sinceMs !== null && nowMs - sinceMs < RECOVERY_MS && !this.#varying.get(ip)?.isCertain) {
+        this.#varying.set(ip, { address: ip, isCertain: !wasAllDead });
+        hasFound = true;
       }
       changed.add(ip);
     }
-    if (this.#surelyVarying.size > surelyBefore) return true;
-    return [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
+    return hasFound || [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
   }
 
   /**
@@ -105,8 +111,12 @@ export class PeerMacs {
    * MACs would appear only with their first packets, and the firewall rules would have to be written again.
    */
   async learn(iface: string, peers: readonly Ip[], onLink: readonly Ip[]): Promise<void> {
+    if (this.#stored === null) {
+      this.#stored = await this.#store.readVaryingPeers();
+      for (const peer of this.#stored) this.#varying.set(peer.address, peer);
+    }
     this.#peers = new Set(peers);
-    for (const known of [this.#varying, this.#surelyVarying, this.#excused])
+    for (const known of [this.#varying, this.#excused])
       for (const ip of known.keys()) if (!this.#peers.has(ip)) known.delete(ip);
     const asked = onLink.filter((peer) => !this.#macs.has(peer)).slice(0, RESOLVED_AT_ONCE);
     this.#kernel.watchMacsOn(iface);
@@ -117,6 +127,14 @@ export class PeerMacs {
     const unresolved = asked.map((peer) => [peer, null] as const);
     const known = new Map<Ip, Mac | null>([...unresolved, ...this.#macs, ...found]);
     this.#macs = new Map([...known].filter(([ip]) => this.#peers.has(ip)));
+  }
+
+  /** Stores the peers that send from other MACs, if they have changed. Does nothing before the first `learn`. */
+  async save(): Promise<void> {
+    const peers = [...this.#varying.values()];
+    if (this.#stored === null || isDeepStrictEqual(peers, this.#stored)) return;
+    await this.#store.storeVaryingPeers(peers);
+    this.#stored = peers;
   }
 
   /**

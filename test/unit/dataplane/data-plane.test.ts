@@ -28,6 +28,8 @@ const firewall: Firewall = {
   apply: async () => false,
   carried: () => null,
   relayedBytes: () => null,
+  readVaryingPeers: async () => [],
+  storeVaryingPeers: async () => undefined,
   fastPath: () => null,
   remove: async () => NOTHING_REMAINS,
 };

@@ -53,6 +53,8 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => false)
       removeFastPath: async () => undefined,
       carried: () => null,
       relayedBytes: () => null,
+      readVaryingPeers: async () => [],
+      storeVaryingPeers: async () => undefined,
       fastPath: () => null,
       remove: async () => ({ forwards: [], openBridges: [], hasPolicy: false }),
     },

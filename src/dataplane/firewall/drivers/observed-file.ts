@@ -3,18 +3,23 @@
  * kernel, and is ignored after a reboot. It is apart from found.json, in which earlier versions accept no further keys.
  */
 import { rm } from 'node:fs/promises';
+import { MEMBERS_MAX } from '../../../config/limits.ts';
 import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
-import type { Family } from '../../../lib/net/ip.ts';
+import { FAMILIES } from '../../../lib/net/ip.ts';
 import {
+  boolean,
   canonicalJson,
+  ip,
   list,
   nullable,
   oneOf,
   openObject,
+  optional,
   parseJsonBytes,
   string,
   unlessMalformed,
 } from '../../../lib/strict-json.ts';
+import type { VaryingPeer } from '../firewall.ts';
 import { RULE_PLACES, type SeenRules } from '../inspection/docker-rules.ts';
 import { BASELINE_ENTRIES_MAX, type Baseline } from '../inspection/routing-zones.ts';
 
@@ -31,7 +36,12 @@ export interface Observed {
   readonly docker: SeenRules | null;
 }
 
-export type ObservedFamilies = Readonly<Record<Family, Observed>>;
+/** The content of the file. */
+export interface Observations {
+  readonly 4: Observed;
+  readonly 6: Observed;
+  readonly varyingPeers: readonly VaryingPeer[];
+}
 
 export const NOTHING_OBSERVED: Observed = { baseline: null, docker: null };
 
@@ -45,19 +55,23 @@ const observedFile = openObject({
   bootId: string,
   4: observed,
   6: observed,
+  varyingPeers: optional(
+    list(openObject({ address: ip, isCertain: boolean }), FAMILIES.length * MEMBERS_MAX),
+  ),
 });
 
 /** Reads observed.json. A file that is missing, malformed or older than the last boot counts as empty. */
-export async function readObserved(path: string, bootId: string): Promise<ObservedFamilies> {
+export async function readObserved(path: string, bootId: string): Promise<Observations> {
   const bytes = await readFileBounded(path, FILE_BYTES_MAX);
   const file = bytes && unlessMalformed(() => observedFile(parseJsonBytes(bytes, FILE_BYTES_MAX)));
-  return file?.bootId === bootId ? { 4: file[4], 6: file[6] } : { 4: NOTHING_OBSERVED, 6: NOTHING_OBSERVED };
+  if (file?.bootId !== bootId) return { 4: NOTHING_OBSERVED, 6: NOTHING_OBSERVED, varyingPeers: [] };
+  return { 4: file[4], 6: file[6], varyingPeers: file.varyingPeers ?? [] };
 }
 
 /** Writes observed.json, or removes it if nothing is observed. */
-export async function writeObserved(path: string, bootId: string, families: ObservedFamilies): Promise<void> {
-  if (Object.values(families).every(({ baseline, docker }) => baseline === null && docker === null))
-    return await rm(path, { force: true });
-  const content = `${canonicalJson({ formatVersion: FORMAT_VERSION, bootId, ...families })}\n`;
+export async function writeObserved(path: string, bootId: string, all: Observations): Promise<void> {
+  const isEmpty = FAMILIES.every((f) => all[f].baseline === null && all[f].docker === null);
+  if (isEmpty && all.varyingPeers.length === 0) return await rm(path, { force: true });
+  const content = `${canonicalJson({ formatVersion: FORMAT_VERSION, bootId, ...all })}\n`;
   await writeFileAtomic(path, content, { mode: 0o600, parentMode: 0o755 });
 }

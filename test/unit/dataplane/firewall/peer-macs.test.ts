@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import type { VaryingPeer } from '../../../../src/dataplane/firewall/firewall.ts';
 import { PeerMacs } from '../../../../src/dataplane/firewall/peer-macs.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { localMac } from '../../../../src/lib/net/mac.ts';
@@ -9,10 +10,26 @@ const silent = new Set([peer]);
 const none = new Set<never>();
 
 let macs: PeerMacs;
+let stored: readonly VaryingPeer[];
+
+/** Replaces `macs`, as a new process does. */
+async function start(): Promise<void> {
+  macs = new PeerMacs(
+    { watchMacsOn: () => undefined, neighboursOn: async () => new Map([[peer, mac]]) },
+    {
+      readVaryingPeers: async () => stored,
+      storeVaryingPeers: async (peers) => {
+        stored = peers;
+      },
+    },
+  );
+  await macs.learn('eth0', [peer], [peer]);
+}
+
 beforeEach(async () => {
   vi.useFakeTimers({ toFake: ['performance'] });
-  macs = new PeerMacs({ watchMacsOn: () => undefined, neighboursOn: async () => new Map([[peer, mac]]) });
-  await macs.learn('eth0', [peer], [peer]);
+  stored = [];
+  await start();
 });
 afterEach(() => vi.useRealTimers());
 
@@ -48,4 +65,27 @@ test('a peer whose tunnel was also down must show twice that it has several MACs
   }
   // Two restarts of the host look the same, so named networks stay closed to other MACs.
   expect(macs.confirmed.get(peer)).toBe(mac);
+});
+
+test('a restart accepts no more and no less than was found, and nothing of a peer that has left', async () => {
+  const afterRestart = async () => {
+    await macs.save();
+    await start();
+    return [macs.known.get(peer), macs.confirmed.get(peer)];
+  };
+  macs.setUnresponsive(silent);
+  expect(await afterRestart()).toEqual([mac, mac]);
+
+  for (let outage = 0; outage < 2; outage++) {
+    macs.setUnresponsive(silent, silent);
+    expect(macs.setUnresponsive(none)).toBe(true);
+  }
+  expect(await afterRestart()).toEqual([null, mac]);
+
+  macs.setUnresponsive(silent);
+  macs.setUnresponsive(none);
+  expect(await afterRestart()).toEqual([null, null]);
+
+  await macs.learn('eth0', [], []);
+  expect(await afterRestart()).toEqual([mac, mac]);
 });
