@@ -9,6 +9,8 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** Set by test/guest/run.sh. */
 const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
+/** In the long run, a property among the unit tests tries ten or more times as many cases. */
+const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 20_000;
 const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
 const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
@@ -57,12 +59,12 @@ export default defineConfig({
       thresholds: { branches: 95 },
     },
     projects: [
-      project('unit', 20_000, {
+      project('unit', UNIT_TIMEOUT_MS, {
         ...FIRST,
         include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/released/{surface,log}.test.ts'],
         exclude: MOCKING,
       }),
-      project('unit-mocking', 20_000, { ...FIRST, include: MOCKING, isolate: true }),
+      project('unit-mocking', UNIT_TIMEOUT_MS, { ...FIRST, include: MOCKING, isolate: true }),
       // Layers with long files start first, so that short files keep the cores busy until the end.
       project('packages', 600_000, { ...THEN, env: {}, exclude: longOnly('packages', 'archive', 'debian') }),
       ...RELEASES.map((release) =>
