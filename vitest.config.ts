@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
-import { FIRST_RELEASE, RELEASES } from './test/released/releases.ts';
+import { LEVEL_6_RELEASE, LEVEL_7_RELEASE, RELEASES } from './test/released/releases.ts';
 import { ProjectOrder } from './test/support/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
@@ -70,8 +70,11 @@ export default defineConfig({
       ...RELEASES.map((release) =>
         project(`upgrade-${release}`, 180_000, {
           ...THEN,
-          include: ['test/upgrade/**/*.test.ts'],
-          exclude: release === FIRST_RELEASE ? ['test/upgrade/level-6.test.ts'] : [],
+          include: [
+            'test/upgrade/upgrade.test.ts',
+            ...(release === LEVEL_6_RELEASE ? ['test/upgrade/level-6.test.ts'] : []),
+            ...(release === LEVEL_7_RELEASE ? ['test/upgrade/level-7.test.ts'] : []),
+          ],
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),

@@ -10,6 +10,8 @@ import { describe, expect, test } from 'vitest';
 import { type Command, type CommandResult, encodeCommand } from '../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../src/cluster/state/lease.ts';
 import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
+import { toCidr } from '../../src/lib/net/cidr.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 import { run, type Step } from '../unit/cluster/state/arbitraries.ts';
 import {
   acquireCommand,
@@ -24,7 +26,7 @@ import {
   node,
   Replica,
 } from '../unit/cluster/state/samples.ts';
-import { FIRST_RELEASE, RELEASES, releasePath } from './releases.ts';
+import { FIRST_RELEASE, LEVEL_6_RELEASE, RELEASES, releasePath } from './releases.ts';
 import { RECORDED } from './surface.ts';
 
 interface Log {
@@ -36,6 +38,14 @@ interface Log {
 
 const FILE = 'logs.json.gz';
 const RANDOM_LOGS = 60;
+const LEVEL_6_FIELDS = ['"names":', '"Names":', '"Encryption":', '"PSK":', '"salt":'];
+const LEVEL_7_FIELDS = [
+  '"removingOn":["',
+  '"project":"shop"',
+  '"healthy":false',
+  '"behindNat":',
+  '"services":',
+];
 
 if (RECORDED !== undefined)
   writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(sampleLogs())));
@@ -53,7 +63,7 @@ describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))(
 
     test('have snapshots that restore without loss, including DNS records, encryption and keys', () => {
       const snapshots = logs.map(({ snapshot }) => snapshot);
-      for (const field of ['"names":', '"Names":', '"Encryption":', '"PSK":', '"salt":'])
+      for (const field of [...LEVEL_6_FIELDS, ...(release === LEVEL_6_RELEASE ? [] : LEVEL_7_FIELDS)])
         expect(snapshots.join().includes(field), field).toBe(true);
       for (const snapshot of snapshots) {
         const machine = new ClusterStateMachine();
@@ -85,7 +95,37 @@ function sampleLogs(): readonly Log[] {
     .map(({ config, flannelHosts, steps }) =>
       logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
     );
-  return [encryptedLog(), ...random];
+  return [encryptedLog(), applicationsLog(), ...random];
+}
+
+/** A cluster with named networks, one of them half removed, Compose projects, and a host behind NAT. */
+function applicationsLog(): Log {
+  const time = toClusterTime(0);
+  const settings = { AllowedSources: ['192.168.1.0/24'], NetworkPool: '10.64.0.0/12', FastPath: true };
+  const config = configOf(JSON.stringify({ Network: '10.5.0.0/16', ...settings }));
+  const [shop, blog] = ['00000000a1', '00000000b2'];
+  const db = { names: ['shop-db-1', 'db'], project: 'shop' };
+  const commands: readonly Command[] = [
+    acquireCommand(1, { wanted: toCidr('10.5.1.0/24') }),
+    acquireCommand(2, { attributes: { ...attributes(2), behindNat: true, noRelay: true } }),
+    { kind: 'network-create', time, id: shop, name: 'shop', range: toCidr('10.64.0.0/16'), internal: false },
+    { kind: 'network-create', time, id: blog, name: 'blog', range: toCidr('10.65.0.0/20'), internal: true },
+    {
+      kind: 'set-names',
+      time,
+      nodeId: node(1),
+      containers: [
+        { ...db, addresses: [toIp('10.5.1.2')], healthy: false },
+        { ...db, addresses: [toIp('10.64.1.2')], network: shop },
+      ],
+      gone: [],
+      services: ['db.shop', `db.shop.${shop}`],
+    },
+    { kind: 'network-remove', time, id: blog },
+    { kind: 'network-confirm-removal', time, id: blog, nodeId: node(1) },
+  ];
+  const steps = commands.map((command) => () => command);
+  return logOf(bootstrapCommand({ config, featureLevel: 7 }), steps);
 }
 
 /** A cluster that starts encrypted, replaces a host's key, and changes its configuration. */

@@ -7,6 +7,10 @@ const DIRECTORY = fileURLToPath(new URL('releases/', import.meta.url));
 export const RELEASES: readonly string[] = readdirSync(DIRECTORY).sort();
 /** The only release of feature level 5: it has neither container names nor encryption. */
 export const FIRST_RELEASE = '08b84b3';
+/** 0.1.0, the only release of feature level 6. */
+export const LEVEL_6_RELEASE = '7afa099';
+/** 0.2.0, the first release of feature level 7: it has named networks. */
+export const LEVEL_7_RELEASE = '6bb5e76';
 
 export function releasePath(release: string, file: string): string {
   return `${DIRECTORY}${release}/${file}`;

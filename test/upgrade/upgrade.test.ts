@@ -12,7 +12,7 @@ import type { Container, Host, Lab } from '../lab/lab.ts';
 import { ping, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
-import { FIRST_RELEASE, releaseUnderTest } from '../released/releases.ts';
+import { FIRST_RELEASE, LEVEL_6_RELEASE, releaseUnderTest } from '../released/releases.ts';
 import { commits, documentedCheck, exchange } from './rolling.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
@@ -86,8 +86,8 @@ describe('an upgrade, host by host', () => {
     expect(history.map(({ by }) => by.name)).toEqual(['a', 'a']);
   });
 
-  // For the first release, the everyday run ends with the upgrade.
-  if (!LONG && releaseUnderTest() === FIRST_RELEASE) return;
+  // For the older releases, the everyday run ends with the upgrade.
+  if (!LONG && [FIRST_RELEASE, LEVEL_6_RELEASE].includes(releaseUnderTest())) return;
 
   test('can be rolled back while no new feature is in use', async () => {
     await roll(released.executable);
