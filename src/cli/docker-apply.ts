@@ -2,6 +2,7 @@
  * `docker-opts --apply`: makes a network in the running Docker engine, or writes the drop-in that puts docker0 on the lease.
  * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
  */
+
 import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { parseCidr } from '../lib/net/cidr.ts';
@@ -14,6 +15,7 @@ import { type NetworkPlan, type NetworkSpec, planNetwork } from '../runtime/mana
 import { NETWORK_DEVICE, NETWORK_NAME } from '../runtime/names.ts';
 import { type DockerOptions, routesDirectly, setInDaemonJson } from '../runtime/options.ts';
 import { inTermsOf, runtimeOf } from '../runtime/runtimes.ts';
+import { SNAP_UNIT } from '../runtime/snap.ts';
 import type { Environment } from './options.ts';
 
 export interface Applied {
@@ -56,7 +58,7 @@ export async function applyNetwork(
   let runtime = runtimeOf(found);
   try {
     using client = await EngineClient.connect(socket);
-    runtime = runtimeOf(client);
+    runtime = runtimeOf({ ...found, runtime: client.runtime });
     const plan = planNetwork(await readNetworks(client, 'all'), client.apiMinor, networkSettings(options));
     // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
     if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
@@ -87,7 +89,6 @@ function engineFailure(error: EngineError, socket: string): UserError {
  * protect those bridges while it runs; the boot filter protects them from a boot until the agent starts.
  */
 async function filterAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
-  if ((await unit.texts()).length === 0) return;
   const bootFilter = new BootFilter(unit.root);
   await bootFilter
     .write(openBridges)
@@ -130,6 +131,7 @@ export async function applyDropIn(
   unit: DockerUnit,
   environment: Environment,
 ): Promise<Applied> {
+  const text = await dropInText(places, unit);
   const ours = await ourNetwork(environment);
   if (ours !== undefined)
     throw conflict(
@@ -137,7 +139,6 @@ export async function applyDropIn(
       `The Docker network ${NETWORK_NAME} has the subnet of this host, so docker0 cannot have it.`,
       `Remove it first: "docker network rm ${NETWORK_NAME}".`,
     );
-  const text = await dropInText(places, unit);
   const path = unit.dropInPath;
   const before = await unit.readDropIn();
   // The first release's drop-in is compared with its own command, because an update of Docker may have changed the unit's.
@@ -161,6 +162,15 @@ export async function applyDropIn(
 }
 
 export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise<string> {
+  if (unit.name === SNAP_UNIT)
+    throw new TsflannelError(
+      userError(
+        'no-docker-unit',
+        EXIT.failed,
+        'Cannot create the drop-in: Docker is installed as a snap, which takes its options from daemon.json.',
+        `Use a Docker network ("tsflannel docker-opts --apply"), or add the output of "tsflannel docker-opts --format json" to ${unit.daemonJsonPath}.`,
+      ),
+    );
   const command = execStart(await unit.texts());
   if (command !== undefined) return dropIn(command, places);
   throw new TsflannelError(

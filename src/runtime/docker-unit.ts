@@ -1,13 +1,13 @@
 /**
- * Reads Docker's unit as systemd would (the first docker.service in systemd's directories, then all drop-ins by name), and
+ * Reads Docker's unit as systemd would (the first unit file in systemd's directories, then all drop-ins by name), and
  * writes and removes our drop-in. Uses files only, so it works where systemd does not run.
  */
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
 import { execStart, isAsWritten, readsFile, type UnitTexts } from './drop-in.ts';
+import { daemonJsonPath, SNAP_UNIT, usesSnap } from './snap.ts';
 
-const UNIT = 'docker.service';
 /** The directories of systemd's units. A file hides those of the same name in later directories. */
 const DIRECTORIES = ['etc', 'run', 'usr/local/lib', 'usr/lib', 'lib'].map((root) => `${root}/systemd/system`);
 const UNIT_BYTES_MAX: number = 256 << 10;
@@ -19,14 +19,16 @@ interface UnitFile {
 }
 
 export class DockerUnit {
+  readonly name: 'docker.service' | typeof SNAP_UNIT;
   readonly dropInPath: string;
   readonly daemonJsonPath: string;
   readonly root: string;
 
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
-    this.dropInPath = join(root, 'etc/systemd/system', `${UNIT}.d`, 'tsflannel.conf');
-    this.daemonJsonPath = join(root, 'etc/docker/daemon.json');
+    this.name = usesSnap(root) ? SNAP_UNIT : 'docker.service';
+    this.dropInPath = join(root, 'etc/systemd/system', `${this.name}.d`, 'tsflannel.conf');
+    this.daemonJsonPath = daemonJsonPath(root);
     this.root = root;
   }
 
@@ -67,7 +69,7 @@ export class DockerUnit {
   /** Docker's unit and its drop-ins, in the order in which systemd applies them. Empty if Docker has no unit. */
   async #files(): Promise<readonly UnitFile[]> {
     for (const directory of DIRECTORIES) {
-      const unit = await this.#file(`${directory}/${UNIT}`);
+      const unit = await this.#file(`${directory}/${this.name}`);
       if (unit !== undefined) return [unit, ...(await this.#dropIns())];
     }
     return [];
@@ -76,8 +78,8 @@ export class DockerUnit {
   async #dropIns(): Promise<readonly UnitFile[]> {
     const paths = new Map<string, string>();
     for (const directory of [...DIRECTORIES].reverse())
-      for (const name of await this.#names(`${directory}/${UNIT}.d`))
-        paths.set(name, `${directory}/${UNIT}.d/${name}`);
+      for (const name of await this.#names(`${directory}/${this.name}.d`))
+        paths.set(name, `${directory}/${this.name}.d/${name}`);
     const sorted = [...paths].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, path]) => path);
     const files = await Promise.all(sorted.map((path) => this.#file(path)));
     return files.filter((file) => file !== undefined);

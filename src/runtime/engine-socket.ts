@@ -3,10 +3,10 @@
  * start a stopped Docker, because systemd keeps listening at its socket. A living process is not proof enough either: an
  * engine that is stopping closes its API first, and then waits for its containers.
  */
-import { execFile } from 'node:child_process';
+import { type ExecFileException, execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, realpathSync } from 'node:fs';
-import { stat } from 'node:fs/promises';
+import { readlink, stat } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
@@ -15,18 +15,19 @@ import { DockerUnit } from './docker-unit.ts';
 import type { RuntimeName } from './names.ts';
 import type { Runtime } from './runtime.ts';
 import { runtimeOf } from './runtimes.ts';
+import { DOCKERD_PROGRAMS, SNAP_PID_FILE, usesSnap } from './snap.ts';
 
 export interface EngineSocket {
   readonly path: string;
-  /** Whether it is another socket than that of docker.service by default. No pid file is required then. */
-  readonly isNamed: boolean;
   /** Set for the socket of podman.socket. Only a connection tells the runtime of other sockets. */
   readonly runtime?: RuntimeName;
+  /** Set if Ubuntu's Docker snap serves the default socket. */
+  readonly isSnap?: true;
 }
 
 /** Identifies one start of an engine. */
 export interface EngineStart {
-  /** Identifies the process in docker.pid; null if that process has ended or cannot be seen from here. */
+  /** Identifies the run of docker.service, or else the process in docker.pid; null if neither can be seen from here. */
   readonly process: string | null;
   /** Identifies the socket file. An engine without systemd makes a new one at each start; systemd keeps the same. */
   readonly socket: string;
@@ -36,13 +37,10 @@ export interface EngineStart {
 export const DEFAULT_SOCKET = '/run/docker.sock';
 const PODMAN_SOCKET = '/run/podman/podman.sock';
 /** The files that show a runtime to be installed while it has no socket. */
-const DOCKER_PROGRAMS = [
-  '/usr/bin/dockerd',
-  '/usr/sbin/dockerd',
-  '/usr/local/bin/dockerd',
-  '/snap/bin/docker',
-];
+const DOCKER_PROGRAMS = [...DOCKERD_PROGRAMS, '/snap/bin/docker'];
 const PODMAN_PROGRAM = '/usr/bin/podman';
+/** systemd links this to the id of the unit's current run, from its start until it has stopped. */
+const INVOCATION_LINK = '/run/systemd/units/invocation:docker.service';
 const PID_BYTES_MAX = 16;
 const SYSTEMCTL_TIMEOUT_MS = 5_000;
 
@@ -56,8 +54,9 @@ export function engineSocket(
 ): EngineSocket {
   const [, path] = /^unix:\/\/(?:\/var(?=\/run\/))?(\/.+)$/.exec(environment['DOCKER_HOST'] ?? '') ?? [];
   if (path === undefined ? hasOnlyPodman(root) : path === PODMAN_SOCKET)
-    return { path: PODMAN_SOCKET, isNamed: true, runtime: 'Podman' };
-  return { path: path ?? DEFAULT_SOCKET, isNamed: path !== undefined };
+    return { path: PODMAN_SOCKET, runtime: 'Podman' };
+  if (path !== undefined && path !== DEFAULT_SOCKET) return { path };
+  return { path: DEFAULT_SOCKET, ...(usesSnap(root) && { isSnap: true }) };
 }
 
 function hasOnlyPodman(root: string): boolean {
@@ -71,7 +70,7 @@ function hasOnlyPodman(root: string): boolean {
   }
 }
 
-/** Whether systemd runs this host, and the environment names the engine of docker.service. */
+/** Whether systemd runs this host, and the environment names Docker's default socket. */
 export function isStartedBySystemd(environment: Readonly<Record<string, string | undefined>>): boolean {
   return engineSocket(environment).path === DEFAULT_SOCKET && existsSync('/run/systemd/system');
 }
@@ -83,23 +82,24 @@ export function serviceRuntime(environment: Readonly<Record<string, string | und
   return isUsual && existsSync('/run/systemd/system') ? runtimeOf(socket) : null;
 }
 
-/** Identifies the most recent start of the Docker engine, which may have exited since. Null if there was none. */
-export async function lastStart({ path, isNamed }: EngineSocket): Promise<EngineStart | null> {
+/**
+ * Identifies the most recent start of the Docker engine, which may have exited since. Null if there is no socket. A pid
+ * file is not required, because dockerd's command line can put it anywhere.
+ */
+export async function lastStart(engine: EngineSocket): Promise<EngineStart | null> {
   // This runs twice a second while there is no engine, and the synchronous check is the cheapest.
-  if (!existsSync(path)) return null;
-  const pidFile = await pidFileOf(path);
-  const [socket, written] = await Promise.all([socketIdentity(path), stat(pidFile).catch(() => null)]);
-  if (socket === null || (written === null && !isNamed)) return null;
-  const pid = await livingPid(pidFile);
-  // The pid file's write time is included, because the pid alone may belong to another process by now.
-  return { socket, process: pid === null ? null : `${pid} ${written?.mtimeMs}` };
+  const socket = existsSync(engine.path) ? await socketIdentity(engine.path) : null;
+  if (socket === null) return null;
+  const invocation =
+    engine.path === DEFAULT_SOCKET ? await readlink(INVOCATION_LINK).catch(() => null) : null;
+  return { socket, process: invocation ?? (await processIdentity(engine)) };
 }
 
 export function isAnotherStart(found: EngineStart, known: EngineStart | null): boolean {
   return found.socket !== known?.socket || (found.process !== null && found.process !== known.process);
 }
 
-/** Whether an engine runs now and accepts connections. */
+/** Whether a connection is harmless and may reach an engine. The socket file of a killed engine refuses it. */
 export async function isEngineRunning(socket: EngineSocket): Promise<boolean> {
   const start = await lastStart(socket);
   return start !== null && (await accepts(start)) === 'yes';
@@ -112,40 +112,45 @@ export async function engineCondition(
   environment: Readonly<Record<string, string | undefined>>,
 ): Promise<EngineCondition> {
   const socket = engineSocket(environment);
-  if (runtimeOf(socket).startsOnDemand) return (await isListening(socket.path)) ? 'running' : 'stopped';
-  const start = await lastStart(socket);
-  const hasProcess = (await livingPid(await pidFileOf(socket.path))) !== null;
-  if (start !== null && (hasProcess || socket.isNamed) && (await accepts(start)) === 'yes') return 'running';
+  const { startsOnDemand, bootUnit } = runtimeOf(socket);
+  if (startsOnDemand) return (await isListening(socket.path)) ? 'running' : 'stopped';
+  if ((await isEngineRunning(socket)) && (await isListening(socket.path))) return 'running';
   if (isStartedBySystemd(environment)) {
-    const query = ['show', '--property=LoadState,ActiveState,Job', 'docker.service'];
+    const query = ['show', '--property=LoadState,ActiveState,Job', bootUnit];
     const unit = await promisify(execFile)('systemctl', query, { timeout: SYSTEMCTL_TIMEOUT_MS }).then(
       ({ stdout }) => stdout,
       () => '',
     );
     const isQueued = /^ActiveState=inactive$/m.test(unit) && /^Job=[1-9]/m.test(unit);
     if (isQueued || /^ActiveState=activating$/m.test(unit)) return 'starting';
+    // The snap's unit is active before its dockerd listens.
+    if (socket.isSnap && /^ActiveState=active$/m.test(unit)) return 'starting';
     if (/^LoadState=(loaded|masked)$/m.test(unit)) return 'stopped';
   }
-  if (hasProcess) return 'starting';
+  if ((await processIdentity(socket)) !== null) return 'starting';
   const isInstalled = (environment['PATH'] ?? '')
     .split(':')
     .some((path) => existsSync(join(path, 'dockerd')));
-  return isInstalled || existsSync(socket.path) ? 'stopped' : 'missing';
+  return isInstalled || socket.isSnap || existsSync(socket.path) ? 'stopped' : 'missing';
 }
 
 /**
  * Whether this engine accepts connections. If systemd holds the socket, docker.service must be running, neither
  * starting nor stopping: a connection queued at that socket cannot be withdrawn, and restarts a stopped engine.
  */
-export async function accepts({ socket }: EngineStart): Promise<'yes' | 'not yet' | 'no'> {
+export async function accepts({ socket, process }: EngineStart): Promise<'yes' | 'not yet' | 'no'> {
   const question = ['show', '--property=Listen,ActiveState', 'docker.socket', 'docker.service'];
-  const answer = await promisify(execFile)('systemctl', question, { timeout: SYSTEMCTL_TIMEOUT_MS }).catch(
-    () => null, // without systemd, Docker listens on its socket itself
+  const answer = await promisify(execFile)('systemctl', question, { timeout: SYSTEMCTL_TIMEOUT_MS }).then(
+    ({ stdout }) => stdout,
+    // Without systemd, Docker listens on its socket itself.
+    (error: ExecFileException) => (error.killed === true ? null : ''),
   );
-  const [listener = '', service = ''] = answer?.stdout.split('\n\n') ?? [];
+  if (answer === null) return process === null ? 'not yet' : 'yes';
+  const [listener = '', service = ''] = answer.split('\n\n');
   const paths = [...listener.matchAll(/^Listen\w*=(\S+)/gm)].map(([, path = '']) => path);
   const isHeldBySystemd =
-    /=active$/m.test(listener) && (await Promise.all(paths.map(socketIdentity))).includes(socket);
+    /=(active|activating|deactivating)$/m.test(listener) &&
+    (await Promise.all(paths.map(socketIdentity))).includes(socket);
   if (!isHeldBySystemd || /=(active|reloading)$/m.test(service)) return 'yes';
   return /=activating$/m.test(service) ? 'not yet' : 'no';
 }
@@ -162,7 +167,8 @@ function isListening(path: string): Promise<boolean> {
 }
 
 /** The path of docker.pid: beside the socket, unless daemon.json names another place. */
-async function pidFileOf(path: string): Promise<string> {
+async function pidFileOf({ path, isSnap }: EngineSocket): Promise<string> {
+  if (isSnap) return SNAP_PID_FILE;
   const configuration =
     path === DEFAULT_SOCKET ? await new DockerUnit().readDaemonJson().catch(() => '') : '';
   const [, configured] = /"pidfile"\s*:\s*"(\/[^"\\]+)"/.exec(configuration ?? '') ?? [];
@@ -175,10 +181,14 @@ async function socketIdentity(path: string): Promise<string | null> {
   return file && `${file.dev} ${file.ino} ${file.birthtimeMs}`;
 }
 
-async function livingPid(pidFile: string): Promise<number | null> {
+/** Identifies the living process in the engine's pid file; null if there is none. */
+async function processIdentity(engine: EngineSocket): Promise<string | null> {
+  const pidFile = await pidFileOf(engine);
   const bytes = await readFileBounded(pidFile, PID_BYTES_MAX).catch(() => undefined);
   const [pid] = /^[1-9]\d{0,6}(?=\n?$)/.exec(Buffer.from(bytes ?? []).toString()) ?? [];
-  return pid !== undefined && isAlive(Number(pid)) ? Number(pid) : null;
+  if (pid === undefined || !isAlive(Number(pid))) return null;
+  // The pid file's write time is included, because the pid alone may belong to another process by now.
+  return `${pid} ${(await stat(pidFile).catch(() => null))?.mtimeMs}`;
 }
 
 /** Whether a process exists, even one that we may not signal. Sends no signal. */

@@ -156,7 +156,7 @@ export class EngineWatcher implements AsyncDisposable {
   async #follow(socket: EngineSocket, signal: AbortSignal): Promise<void> {
     const { log } = this.#options;
     using client = await this.#reportIfLate(EngineClient.connect(socket.path, signal), START_LIMIT_MS);
-    const runtime = runtimeOf(client);
+    const runtime = runtimeOf({ ...socket, runtime: client.runtime });
     this.#connectedRuntime = runtime;
     const tracker = new ContainerTracker(client);
     let info: EngineInfo | undefined;

@@ -3,6 +3,7 @@ import { toCidr } from '../lib/net/cidr.ts';
 import { DEFAULT_BRIDGE, type RuntimeName } from './names.ts';
 import { PODMAN } from './podman.ts';
 import type { Runtime } from './runtime.ts';
+import { rewordForSnap, SNAP_UNIT } from './snap.ts';
 
 export const DOCKER: Runtime = {
   name: 'Docker',
@@ -28,9 +29,14 @@ export const DOCKER: Runtime = {
   reword: (text) => text,
 };
 
+export const DOCKER_SNAP: Runtime = { ...DOCKER, bootUnit: SNAP_UNIT, reword: rewordForSnap };
+
 /** The runtime that a socket, a client or an engine's state belongs to. Docker is left unnamed. */
-export function runtimeOf(source: { readonly runtime?: RuntimeName } | null): Runtime {
-  return source?.runtime === 'Podman' ? PODMAN : DOCKER;
+export function runtimeOf(
+  source: { readonly runtime?: RuntimeName; readonly isSnap?: true } | null,
+): Runtime {
+  if (source?.runtime === 'Podman') return PODMAN;
+  return source?.isSnap ? DOCKER_SNAP : DOCKER;
 }
 
 /** A problem or an error about Docker, in the terms of `runtime`. */

@@ -50,7 +50,7 @@ StartLimitIntervalSec=0
 [Service]
 Environment=PATH=${pathOf(engine)}
 ExecStart=
-ExecStart=/usr/bin/env dockerd --host fd:// --data-root /var/lib/docker-${engine.release}
+ExecStart=/usr/bin/env dockerd --host fd:// --pidfile /run/elsewhere.pid --data-root /var/lib/docker-${engine.release}
 Restart=no
 END
       systemctl daemon-reload

@@ -30,7 +30,7 @@ import { DockerUnit } from '../../runtime/docker-unit.ts';
 import { DEFAULT_SOCKET, engineSocket } from '../../runtime/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
 import type { Runtime } from '../../runtime/runtime.ts';
-import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
+import { runtimeOf } from '../../runtime/runtimes.ts';
 import { readSubnetFile } from '../../runtime/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
 import type { TeardownOptions, TeardownResult } from '../control/local-api.ts';
@@ -213,7 +213,7 @@ async function keepBridgeFilter(
     ];
   }
   if (!isService || !bootFilter.exists()) return [];
-  if (runtime === DOCKER && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
+  if (runtime.name === 'Docker' && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
     return [
       `Kept ${bootFilter.path}: Docker has not started since the last boot and may still have ` +
         'named networks. Start Docker and run "tsflannel down" again.',

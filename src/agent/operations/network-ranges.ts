@@ -1,4 +1,5 @@
 /** Finds the addresses that this host uses or reaches, and that a new named network must therefore leave alone. */
+
 import { POOL_RANGE_LENGTH } from '../../config/network-pool.ts';
 import { parseResolverSettings } from '../../dataplane/dns/resolver-settings.ts';
 import { occupiedRanges } from '../../dataplane/networks/placement.ts';
@@ -6,6 +7,7 @@ import { readFileBounded } from '../../lib/atomic-file.ts';
 import { type Cidr, cidrBase, cidrLength, cidrOf, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { array, openObject, parseJsonBytes, string, unlessMalformed } from '../../lib/strict-json.ts';
+import { daemonJsonPath } from '../../runtime/snap.ts';
 import type { RunningAgent } from './operation.ts';
 
 export interface RangeInUse {
@@ -18,7 +20,6 @@ export interface RangeInUse {
 export const RANGES_MAX = 512;
 /** With systemd-resolved, the first file has only a loopback address and the second the real resolvers. */
 const RESOLV_CONFS = ['/etc/resolv.conf', '/run/systemd/resolve/resolv.conf'];
-const DAEMON_JSON = '/etc/docker/daemon.json';
 const FILE_BYTES_MAX: number = 64 << 10;
 
 /** The ranges in use that overlap `within`. Of those in one /16 only the first is listed, because a host may have many routes. */
@@ -48,7 +49,7 @@ async function readResolvers(): Promise<readonly Ip[]> {
   const read = async (path: string): Promise<Uint8Array> =>
     (await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined)) ?? new Uint8Array();
   const texts = (await Promise.all(RESOLV_CONFS.map(read))).map((bytes) => new TextDecoder().decode(bytes));
-  const daemonJson = await read(DAEMON_JSON);
+  const daemonJson = await read(daemonJsonPath());
   const docker = unlessMalformed(() =>
     openObject({ dns: array(string) })(parseJsonBytes(daemonJson, FILE_BYTES_MAX)),
   );

@@ -25,6 +25,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { programVersion } from '../../lib/version.ts';
+import { inTermsOf } from '../../runtime/runtimes.ts';
 import { networkStatuses } from './network-queries.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from './operation.ts';
 import { votingState } from './voting.ts';
@@ -79,7 +80,11 @@ export function agentState(agent: RunningAgent): AgentState {
     isTrafficExposed: config !== undefined && isTrafficExposed(config, watcher.link, node, peers),
     ...(relayedBytes !== null && { relayedBytes }),
     peers,
-    problems: [...agent.problems, ...dataPlane.problems, ...interfaceProblems(agent.watcher)],
+    problems: [
+      ...agent.problems,
+      ...dataPlane.problems.map((one) => inTermsOf(agent.engine.runtime, one)),
+      ...interfaceProblems(agent.watcher),
+    ],
   };
 }
 

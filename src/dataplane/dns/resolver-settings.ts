@@ -1,6 +1,8 @@
 /** Reads the resolver settings that Docker passes on to containers: those of the host, unless daemon.json overrides them. */
+
 import { readFileSync, statSync } from 'node:fs';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { daemonJsonPath } from '../../runtime/snap.ts';
 
 export interface ResolverSettings {
   /** The resolvers in /etc/resolv.conf. */
@@ -11,6 +13,7 @@ export interface ResolverSettings {
 }
 
 const RESOLV_CONF = '/etc/resolv.conf';
+/** For messages, which are reworded for the snap. */
 const DAEMON_JSON = '/etc/docker/daemon.json';
 const FILE_BYTES_MAX: number = 64 << 10;
 const RESOLVERS_MAX = 16;
@@ -19,7 +22,7 @@ const SEARCH_DOMAINS_MAX = 16;
 const SEARCH_DOMAIN: RegExp = /^(?=.{1,189}$)([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}$/;
 
 export function readResolverSettings(): ResolverSettings {
-  return parseResolverSettings(readText(RESOLV_CONF), readText(DAEMON_JSON));
+  return parseResolverSettings(readText(RESOLV_CONF), readText(daemonJsonPath()));
 }
 
 /** Parses the texts of resolv.conf and daemon.json, each of which may be empty or damaged. Pure. */

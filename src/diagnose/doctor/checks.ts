@@ -13,6 +13,7 @@ import { markExplained } from '../../api/problems/explain.ts';
 import { HOST_SETTING_PROBLEMS } from '../../api/problems/host-settings.ts';
 import type { Problem } from '../../api/status.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/problems.ts';
+import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
 import { checkHostSettings } from '../host/checks.ts';
 import {
   evaluateAgent,
@@ -235,7 +236,7 @@ export function examine(record: HostRecord): readonly CheckResult[] {
     const findings = [
       ...reported.filter(({ code }) => own.every((finding) => finding.code !== code)),
       ...own,
-    ];
+    ].map((finding) => inTermsOf(runtimeOf(record), finding));
     const reason = findings.length === 0 && 'skipped' in verdict ? verdict.skipped : null;
     const state = reason === null ? stateOf(findings) : 'skipped';
     const notes = findNotes?.(record) ?? [];

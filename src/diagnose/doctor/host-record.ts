@@ -46,6 +46,8 @@ export interface HostRecord {
   readonly hostSettings: Part<HostSettings>;
   /** The version, settings and networks of the Docker engine; null if none runs. */
   readonly engine: Part<EngineState | null>;
+  /** Set if Docker is Ubuntu's snap, whose paths and commands differ. */
+  readonly isSnap?: true;
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
 }

@@ -80,6 +80,7 @@ export async function readHostRecord({
     snapshot,
     firewall,
     engine,
+    ...(engineSocket(environment).isSnap && { isSnap: true }),
     ...kernel,
     options,
     subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),

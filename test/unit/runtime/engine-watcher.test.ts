@@ -23,11 +23,11 @@ afterEach(async () => {
   await engine[Symbol.asyncDispose]();
 });
 
-function startWatcher(isNamed = true): void {
+function startWatcher(): void {
   const { log, events } = recordingLog();
   [changes, logged] = [0, () => events.map(({ event }) => event)];
   watcher = new EngineWatcher({
-    socket: () => ({ path: engine.socket, isNamed }),
+    socket: () => ({ path: engine.socket }),
     log,
     onChange: () => void changes++,
   });
@@ -96,11 +96,9 @@ test('the watcher sends no requests while idle, and reads once per event burst o
 describe('a socket-activated Docker', () => {
   const started = (pid: number): void => writeFileSync(join(engine.directory, 'docker.pid'), `${pid}`);
 
-  test('is not contacted before it starts or while it stops', async () => {
-    startWatcher(false);
-    await idle();
-    expect(engine.connections).toBe(0);
+  test('is not contacted while it stops', async () => {
     started(process.pid);
+    startWatcher();
     await found();
     expect(engine.connections).toBe(2);
 
@@ -118,7 +116,7 @@ describe('a socket-activated Docker', () => {
 
   test('is not reconnected to after it closes the idle connection, even if events continue', async () => {
     started(process.pid);
-    startWatcher(false);
+    startWatcher();
     await found();
     engine.closeIdle();
     engine.emit({ Type: 'container', Action: 'die' });
