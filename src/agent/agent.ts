@@ -23,7 +23,7 @@ import { type NetworkConfig, networkFamilies } from '../config/network-config.ts
 import { DataPlane } from '../dataplane/data-plane.ts';
 import { hostNetworks } from '../dataplane/dns/host-networks.ts';
 import { NameService } from '../dataplane/dns/name-service.ts';
-import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
+import { BootFilter, updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
 import { Cleanup } from '../lib/cleanup.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
@@ -31,7 +31,7 @@ import type { ProcessLog } from '../lib/log.ts';
 import { OnDemand } from '../lib/on-demand.ts';
 import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
 import { defaultRouteProblems } from '../runtime/default-route.ts';
-import { engineSocket, isStartedBySystemd } from '../runtime/engine-socket.ts';
+import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/engine-socket.ts';
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
 import { inTermsOf } from '../runtime/runtimes.ts';
@@ -115,6 +115,10 @@ export class Agent implements RunningAgent {
         { err: error },
       );
     });
+    if (serviceRuntime(process.env) !== null)
+      await updateBootFilters().catch((err: unknown) => {
+        log.warn('boot-filter-outdated', 'Cannot update the boot filter in /etc/systemd/system.', { err });
+      });
     const agent = new Agent(resources, member, await loadKeys(dataDir, member.identity));
     try {
       await agent.#start();

@@ -6,9 +6,12 @@ import { expect, test } from 'vitest';
 import { eventually } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
+import { ENGINES, pathOf } from '../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
+const SNAP = 'snap.docker.dockerd.service';
+const SNAP_DROP_INS = `/etc/systemd/system/${SNAP}.d`;
 const ON_LEASE = '--bip=10.5.1.1/24 --mtu=1500';
 
 let root: DebianRoot;
@@ -94,4 +97,70 @@ test('the drop-in of the first release still works, and is removed when the leas
   expect([await docker(), await isActive('tsflannel')]).toEqual(['', false]);
   await root.boot();
   expect([await docker(), await isActive('tsflannel')]).toEqual(['', false]);
+});
+
+test('stopping the service logs no error and leaves no directory of drop-ins', async () => {
+  expect(await root.shell('journalctl --quiet --unit tsflannel')).not.toContain('rmdir');
+  expect(await root.shell('find /etc/systemd/system -name "*.d"')).toBe('');
+});
+
+test("Ubuntu's Docker snap is found, gets its networks and both boot filters, and starts after the agent", async () => {
+  const [newest] = ENGINES.slice(-1).map(pathOf);
+  await root.shell(`
+    systemctl --quiet disable --now docker.socket docker
+    rm -r /usr/sbin/dockerd /var/lib/docker /run/docker.sock
+    ip link delete docker0
+    cat >/etc/systemd/system/${SNAP} <<END
+[Service]
+Environment=PATH=${newest}
+ExecStart=/usr/bin/env dockerd --exec-root=/run/snap.docker --pidfile=/run/snap.docker/docker.pid
+RuntimeDirectory=snap.docker
+KillSignal=SIGKILL
+[Install]
+WantedBy=multi-user.target
+END`);
+  expect((await root.tryRun(['tsflannel', 'init', '--docker'])).stderr).toContain(
+    'snap start --enable docker',
+  );
+  await root.shell(`systemctl --quiet enable --now ${SNAP}; tsflannel init --iface eth0 --docker`);
+  expect(await root.shell('tsflannel network create shop')).toContain('ready on 1 of 1 host');
+  expect(await root.shell(`ls ${SNAP_DROP_INS}`)).toBe('tsflannel-guard.conf\ntsflannel-networks.conf\n');
+  expect(await root.shell(`systemctl show --property=After ${SNAP}`)).toContain('tsflannel.service');
+});
+
+test('the boot filters of 0.2.0 are rewritten, and load after a boot without the program', async () => {
+  await root.shell(`
+    systemctl stop tsflannel
+    cd ${SNAP_DROP_INS}
+    for name in guard networks; do printf '[Service]\nExecStartPre=-nft -f %s\n' $PWD/tsflannel-$name.nft >tsflannel-$name.conf; done
+    cat >tsflannel-guard.nft <<'END'
+oifname { "a'$b%n", "tsfl0" } iifname != { "a'$b%n", "tsfl0" } ct state new ct status ! dnat drop
+END
+    touch tsflannel-networks.nft
+    mkdir ../podman.socket.d
+    systemctl start tsflannel
+    rm /usr/local/bin/tsflannel`);
+  expect(await root.shell('find /etc/systemd/system -name "*.nft" -o -name "podman*"')).toBe('');
+  await root.powerCycle();
+  expect(await root.shell('nft list table ip6 tsflannel')).toMatch(/oifname \{ .*"a'\$b%n".* drop/);
+  expect(await root.shell('nft list table ip tsflannel-networks')).toContain('iifname "tsfl-*"');
+});
+
+test('a purge of the Debian package loads the same rules', async () => {
+  const tables = 'nft list table ip tsflannel; nft list table ip tsflannel-networks';
+  const atBoot = await root.shell(tables);
+  await root.shell('sh /usr/local/lib/node_modules/tsflannel/deploy/debian/postrm purge');
+  expect(await root.shell(tables)).toBe(atBoot);
+});
+
+test('a boot filter that cannot be loaded is logged as an error, and Docker starts', async () => {
+  await root.shell(`rm /usr/sbin/nft; systemctl restart ${SNAP}; journalctl --sync`);
+  expect(await isActive(SNAP)).toBe(true);
+  await eventually(
+    'the error is in the journal',
+    async () =>
+      (await root.shell('journalctl --quiet --priority=err')).match(
+        /Cannot load the nftables table tsflannel-networks/,
+      ) ?? undefined,
+  );
 });

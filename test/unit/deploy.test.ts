@@ -85,7 +85,7 @@ describe('tsflannel.service', () => {
   test('has the settings that the agent requires', () => {
     const wanted: Record<string, string> = {
       Type: 'notify',
-      Before: 'docker.service',
+      Before: 'docker.service snap.docker.dockerd.service',
       After: 'network-online.target remote-fs.target modprobe@ip_tables.service modprobe@ip6_tables.service',
       Wants: 'network-online.target modprobe@ip_tables.service modprobe@ip6_tables.service',
       CPUWeight: '1000',

@@ -38,6 +38,11 @@ const install: CommandSpec = {
       ...(await installHostFiles(packagePath('deploy/host'))),
       ...(await ownerWarnings(node, program)),
     ];
+    const { updateBootFilters } = await import('../../dataplane/firewall/drivers/boot-filter.ts');
+    // A host that has left its cluster may still have these, and no agent to update them.
+    await updateBootFilters().catch((error: unknown) => {
+      notes.push(`Warning: cannot update the boot filter in ${dirname(UNIT_FILE)}: ${systemReason(error)}.`);
+    });
     await services.reload();
     const restarted = await services.restartIfRunning();
     const next = restarted ? 'Restarted the agent.' : await nextStep();

@@ -10,6 +10,7 @@ const HEAD = `# Written by "tsflannel service install". Do not edit: use "system
 const RELEASED: ReadonlySet<string> = new Set([
   '8990e57fcfed9ca429d94438e54dfbae5134f3566c704cd2151407bbe7c9e1e9',
   '2cd25e6f20f2472a818ab883df3aa6befaa20e3006c5e00548fbd11c753d2c24',
+  '59ffb3c5f2ef04188dfe6db54c0ff1e60bd729a2997a1846d17ef8f9e7977a39',
 ]);
 
 /** The ExecStart setting, with the comment above it and its continuation lines. */

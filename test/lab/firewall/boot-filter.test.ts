@@ -1,6 +1,6 @@
 /** The boot filter on a real kernel: Docker's open network `tsflannel` on a host that has booted without an agent. */
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { execArguments, parseUnit } from '../../support/unit-file.ts';
@@ -19,6 +19,8 @@ useLab(async (lab) => {
   box = await lab.container('box', host, { address: '10.5.1.2/24', gateway: '10.5.1.1/24', bridge: 'tsfl0' });
   await host.sysctl('net.ipv4.ip_forward', 1);
   await listen(box);
+  mkdirSync(join(host.directory, 'etc/systemd/system'), { recursive: true });
+  writeFileSync(join(host.directory, 'etc/systemd/system/docker.service'), '[Service]\n');
   guard = new BootFilter(host.directory);
   await guard.write(['tsfl0']);
 });
@@ -52,9 +54,8 @@ test('the boot filter leaves the table of a running agent unchanged', async () =
   expect(await host.run(['nft', 'list', 'ruleset'])).toBe('table ip tsflannel {\n}\n');
 });
 
-test('both files of the boot filter are removed together', async () => {
+test('the boot filter is removed with its directory', async () => {
   expect([guard.exists(), await guard.remove(), guard.exists()]).toEqual([true, true, false]);
-  expect(await guard.remove()).toBe(false);
-  expect(await host.run(['ls', join(guard.path, '..')])).toBe('');
+  expect([await guard.remove(), existsSync(dirname(guard.path))]).toEqual([false, false]);
   await guard.write(['tsfl0']);
 });

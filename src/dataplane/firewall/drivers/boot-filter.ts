@@ -1,96 +1,145 @@
 /**
- * Blocks outside traffic to Docker's bridges after a boot without an agent. A drop-in of Docker's unit loads an nftables
- * table before Docker starts, unless an agent has created that table already. The drop-in works without this program, and
+ * Blocks outside traffic to Docker's bridges after a boot without an agent. A drop-in of Docker's unit loads nftables
+ * tables before Docker starts, unless an agent has created them already. The drop-in works without this program, and
  * stays for as long as Docker has a bridge that needs it.
  */
 
 import { existsSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
-import { join } from 'node:path';
-import { writeFileAtomic } from '../../../lib/atomic-file.ts';
+import { rm, rmdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import { tableText } from '../../../linux/firewall/nft-text.ts';
 import { DockerUnit } from '../../../runtime/docker-unit.ts';
+import { PODMAN } from '../../../runtime/podman.ts';
+import { type RulesetDropIn, rulesetDropInText, rulesetIn } from '../../../runtime/ruleset-drop-in.ts';
 import type { Runtime } from '../../../runtime/runtime.ts';
-import { DOCKER } from '../../../runtime/runtimes.ts';
+import { DOCKER, DOCKER_SNAP } from '../../../runtime/runtimes.ts';
+import { usesSnap } from '../../../runtime/snap.ts';
 import { BRIDGE_FILTER, ISOLATION_TABLE } from '../rules/bridge-filter.ts';
 import { ingressFilterRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';
 
-/** A drop-in, and the file beside it that has its rules. */
-abstract class RulesetDropIn {
-  /** The path of the drop-in. */
-  readonly path: string;
-  readonly #rulesetPath: string;
-  readonly #section: string;
+const FILE_BYTES_MAX: number = 256 << 10;
 
-  protected constructor(root: string, name: string, unit: Runtime['bootUnit']) {
-    const directory = join(root, `etc/systemd/system/${unit}.d`);
-    this.#section = unit.endsWith('.socket') ? 'Socket' : 'Service';
-    this.path = join(directory, `${name}.conf`);
-    this.#rulesetPath = join(directory, `${name}.nft`);
+abstract class DropInFile {
+  readonly #root: string;
+  readonly #name: string;
+  readonly #isPodman: boolean;
+
+  protected constructor(root: string, name: string, runtime: Runtime) {
+    this.#root = root;
+    this.#name = name;
+    this.#isPodman = runtime === PODMAN;
+  }
+
+  /** The path of the drop-in. */
+  get path(): string {
+    return join(dropInDirectory(this.#root, this.#runtime), `${this.#name}.conf`);
   }
 
   exists(): boolean {
     return existsSync(this.path);
   }
 
-  /** Removes the drop-in and its rules, and resolves to whether they existed. */
+  /** Removes the drop-in, and resolves to whether it existed. */
   async remove(): Promise<boolean> {
-    const existed = this.exists();
-    for (const path of [this.path, this.#rulesetPath]) await rm(path, { force: true });
-    return existed;
+    if (!this.exists()) return false;
+    for (const path of [this.path, this.#oldRulesetPath]) await rm(path, { force: true });
+    await removeIfEmpty(dirname(this.path));
+    return true;
   }
 
-  /** Writes both files. A failure to load the rules does not keep Docker from starting: the "-" makes systemd continue. */
-  protected async install(comment: string, table: string, ruleset: string): Promise<void> {
-    const command = `nft list table ip ${table} >/dev/null 2>&1 || exec nft -f ${this.#rulesetPath}`;
-    const options = { mode: 0o644, parentMode: 0o755 };
-    await writeFileAtomic(this.#rulesetPath, ruleset, options);
-    await writeFileAtomic(
-      this.path,
-      `${comment}\n\n[${this.#section}]\nExecStartPre=-/bin/sh -c '${command}'\n`,
-      options,
-    );
+  /** The rules that the installed drop-in loads; empty if there is none. */
+  protected async readRuleset(): Promise<string> {
+    return rulesetIn(await readText(this.path)) || (await readText(this.#oldRulesetPath));
+  }
+
+  /** Writes the drop-in, unless it is up to date or Docker has no unit. */
+  protected async install(dropIn: RulesetDropIn): Promise<void> {
+    const { bootUnit, reword } = this.#runtime;
+    const text = rulesetDropInText(bootUnit, { ...dropIn, comment: reword(dropIn.comment) });
+    if (text !== (await readText(this.path))) {
+      if (!this.#isPodman && (await new DockerUnit(this.#root).texts()).length === 0) return;
+      await writeFileAtomic(this.path, text, { mode: 0o644, parentMode: 0o755 });
+    }
+    if (existsSync(this.#oldRulesetPath)) await rm(this.#oldRulesetPath, { force: true });
+  }
+
+  /** Looked up each time, because the snap may be installed while the agent runs. */
+  get #runtime(): Runtime {
+    if (this.#isPodman) return PODMAN;
+    return usesSnap(this.#root) ? DOCKER_SNAP : DOCKER;
+  }
+
+  /** Up to version 0.2.0 the rules were in this file. */
+  get #oldRulesetPath(): string {
+    return this.path.replace(/\.conf$/, '.nft');
   }
 }
 
 /** Loads the ingress filter, for bridges on which Docker accepts any sender. */
-export class BootFilter extends RulesetDropIn {
+export class BootFilter extends DropInFile {
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/') {
-    super(root, 'tsflannel-guard', DOCKER.bootUnit);
+    super(root, 'tsflannel-guard', DOCKER);
   }
 
-  /** Writes the drop-in and its rules. Idempotent. */
+  /** Idempotent. */
   write(openBridges: readonly string[]): Promise<void> {
-    const comment = `# Created by tsflannel: blocks external hosts from the Docker network "tsflannel" while no agent runs, because Docker
-# accepts any sender there. To remove it: "docker network rm tsflannel", then "tsflannel down" or remove tsflannel-guard.* here.`;
-    const ruleset = FAMILIES.map((family) => ingressFilterRuleset(family, openBridges)).join('');
-    return this.install(comment, NFT_TABLE, ruleset);
+    return this.install({
+      comment: `# Created by tsflannel: blocks external hosts from the Docker network "tsflannel" while no agent runs, because Docker
+# accepts any sender there. To remove it: "docker network rm tsflannel", then "tsflannel down" or delete this file.`,
+      table: NFT_TABLE,
+      ruleset: FAMILIES.map((family) => ingressFilterRuleset(family, openBridges)).join(''),
+    });
+  }
+
+  /** The bridges that the installed drop-in protects. */
+  async readBridges(): Promise<readonly string[]> {
+    const [, names = ''] = /\boifname (.*?) iifname /.exec(await this.readRuleset()) ?? [];
+    return [...names.matchAll(/"([^"]+)"/g)].map(([, name = '']) => name.replace(/\\\*$/, '*'));
   }
 }
 
 /** Loads the bridge filter, for the bridges of all named networks. */
-export class NetworksBootFilter extends RulesetDropIn {
-  readonly #unit: DockerUnit;
-  readonly #runtime: Runtime;
-
+export class NetworksBootFilter extends DropInFile {
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/', runtime: Runtime = DOCKER) {
-    super(root, ISOLATION_TABLE, runtime.bootUnit);
-    this.#runtime = runtime;
-    this.#unit = new DockerUnit(root);
+    super(root, ISOLATION_TABLE, runtime);
   }
 
-  /** Writes the drop-in and its rules, unless Docker has no unit. Idempotent. */
-  async write(): Promise<void> {
-    if (this.#runtime === DOCKER && (await this.#unit.texts()).length === 0) return;
-    const comment = `# Created by tsflannel: keeps the networks of "tsflannel network create" closed while no agent runs.
-# To remove it: "docker network rm" for each of them, then "tsflannel down" or remove ${ISOLATION_TABLE}.* here.`;
-    await this.install(
-      this.#runtime.reword(comment),
-      ISOLATION_TABLE,
-      tableText(ISOLATION_TABLE, BRIDGE_FILTER),
-    );
+  /** Idempotent. */
+  write(): Promise<void> {
+    return this.install({
+      comment: `# Created by tsflannel: keeps the networks of "tsflannel network create" closed while no agent runs.
+# To remove it: "docker network rm" for each of them, then "tsflannel down" or delete this file.`,
+      table: ISOLATION_TABLE,
+      ruleset: tableText(ISOLATION_TABLE, BRIDGE_FILTER),
+    });
   }
+}
+
+/** Rewrites the drop-ins that another version has written, and removes the empty directories that 0.2.0 left behind. */
+export async function updateBootFilters(root = '/'): Promise<void> {
+  const ingress = new BootFilter(root);
+  const bridges = ingress.exists() ? await ingress.readBridges() : [];
+  if (bridges.length > 0) await ingress.write(bridges);
+  for (const runtime of [DOCKER, PODMAN]) {
+    const networks = new NetworksBootFilter(root, runtime);
+    if (networks.exists()) await networks.write();
+    else await removeIfEmpty(dropInDirectory(root, runtime));
+  }
+}
+
+function dropInDirectory(root: string, { bootUnit }: Runtime): string {
+  return join(root, `etc/systemd/system/${bootUnit}.d`);
+}
+
+async function removeIfEmpty(directory: string): Promise<void> {
+  await rmdir(directory).catch(() => undefined);
+}
+
+/** Empty for a file that is missing or cannot be read, which is then replaced. */
+async function readText(path: string): Promise<string> {
+  return new TextDecoder().decode(await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined));
 }

@@ -85,7 +85,7 @@ export class Isolation {
 
   async #keepBootFilter({ engine }: FirewallConfig, isNeeded: boolean): Promise<readonly Problem[]> {
     const filter = this.#bootFilter;
-    if (filter === null || filter.exists() === isNeeded) return [];
+    if (filter === null) return [];
     try {
       if (isNeeded) await filter.write();
       // Docker creates its bridges when it starts. Until then it may have networks that no bridge shows.
