@@ -102,7 +102,7 @@ export class Acceptor {
     return new Promise((resolve, reject) => {
       this.#server.once('error', reject);
       this.#server.listen({ host, port }, () => {
-        this.#server.off('error', reject);
+        this.#server.removeAllListeners('error');
         // An error here, such as running out of file descriptors, loses one connection, but the server keeps listening.
         this.#server.on('error', (error) => this.#options.log('accept-failed', { error }));
         resolve(portOf(this.#server.address()));

@@ -26,6 +26,9 @@ import { Session } from './session.ts';
 import type { FrameStream } from './stream.ts';
 import { Traffic, type Transport } from './transport.ts';
 
+/** How many ports `listen` tries for port 0. Even if UDP has nine in ten, it fails less than once in 10^11 times. */
+const PORT_ATTEMPTS_MAX = 256;
+
 export class PeerTransport implements Transport {
   onMessage: (message: Message) => void = () => undefined;
   onReachable: (peer: ReplicaId) => void = () => undefined;
@@ -90,8 +93,7 @@ export class PeerTransport implements Transport {
   async listen(): Promise<void> {
     const { host, port } = this.#options.bind;
     try {
-      this.#port = await this.#acceptor.listen(host, port);
-      await this.#datagrams.bind(host, this.#port);
+      this.#port = await this.#bind(host, port);
     } catch (cause) {
       await this.close();
       throw new Error(`cannot listen on port ${port} of ${host} for TCP and UDP`, { cause });
@@ -202,6 +204,21 @@ export class PeerTransport implements Transport {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
+  }
+
+  /** Binds TCP and UDP to one port. For port 0 the system chooses a free TCP port, which may be in use for UDP. */
+  async #bind(host: string, port: number): Promise<number> {
+    for (let attempt = 1; ; attempt += 1) {
+      const chosen = await this.#acceptor.listen(host, port);
+      try {
+        await this.#datagrams.bind(host, chosen);
+        return chosen;
+      } catch (error) {
+        await this.#acceptor.close();
+        const isInUse = error instanceof Error && 'code' in error && error.code === 'EADDRINUSE';
+        if (port !== 0 || !isInUse || attempt === PORT_ATTEMPTS_MAX || this.#isClosed) throw error;
+      }
+    }
   }
 
   /**

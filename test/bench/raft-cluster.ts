@@ -2,11 +2,10 @@
  * A cluster of three replicas on 127.0.0.1, each in a process of its own, which the benchmark starts, kills and
  * queries.
  */
-import { once } from 'node:events';
-import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { createTestAuthority } from '../support/certificates.ts';
+import { freePorts } from '../support/free-port.ts';
 import type { Address, MemberCalls, MemberConfig, MemberState } from './raft-calls.ts';
 import { Worker } from './worker.ts';
 
@@ -15,13 +14,7 @@ const POLL_MS = 5;
 
 /** Finds a free port for each replica. Another process could take one before it is used, which a benchmark can accept. */
 export async function freeAddresses(): Promise<Address[]> {
-  const servers = REPLICAS.map(() => createServer().listen(0, '127.0.0.1'));
-  await Promise.all(servers.map((server) => once(server, 'listening')));
-  const ports = servers.map((server) => {
-    const address = server.address();
-    return typeof address === 'object' && address !== null ? address.port : 0;
-  });
-  for (const server of servers) server.close();
+  const ports = await freePorts(REPLICAS.length);
   return REPLICAS.map((replica, i) => ({ replica, port: ports[i] ?? 0 }));
 }
 

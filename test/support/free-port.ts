@@ -1,13 +1,46 @@
-/** Finds a TCP port that is free on every address of this machine. */
+/** Finds a port that is free for both TCP and UDP. The system chooses for one protocol only. */
+import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
-import { createServer } from 'node:net';
+import { type AddressInfo, createServer, type Server } from 'node:net';
+
+const ATTEMPTS_MAX = 256;
+
+export interface BoundPort {
+  readonly port: number;
+  readonly tcp: Server;
+  readonly udp: Socket;
+}
+
+/** Listens on one free port of `host` with both protocols. */
+export async function bindFreePort(host: string): Promise<BoundPort> {
+  for (let attempt = 1; ; attempt += 1) {
+    const tcp = createServer().listen(0, host);
+    await once(tcp, 'listening');
+    const { port } = tcp.address() as AddressInfo;
+    const udp = createSocket(host.includes(':') ? 'udp6' : 'udp4');
+    try {
+      await once(udp.bind(port, host), 'listening');
+      return { port, tcp, udp };
+    } catch (error) {
+      await release({ port, tcp, udp });
+      if ((error as NodeJS.ErrnoException).code !== 'EADDRINUSE' || attempt === ATTEMPTS_MAX) throw error;
+    }
+  }
+}
+
+/** Different ports that are free on every address of this machine. */
+export async function freePorts(count: number): Promise<number[]> {
+  const bound = await Promise.all(Array.from({ length: count }, () => bindFreePort('::')));
+  await Promise.all(bound.map(release));
+  return bound.map(({ port }) => port);
+}
 
 export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '::');
-  await once(server, 'listening');
-  const address = server.address();
-  server.close();
-  await once(server, 'close');
-  if (address === null || typeof address === 'string') throw new Error('a TCP server has a port');
-  return address.port;
+  const bound = await bindFreePort('::');
+  await release(bound);
+  return bound.port;
+}
+
+async function release({ tcp, udp }: BoundPort): Promise<void> {
+  await Promise.all([once(tcp.close(), 'close'), once(udp.close(), 'close')]);
 }

@@ -5,7 +5,7 @@ import { basename, join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import { run } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
-import { freePort } from '../support/free-port.ts';
+import { freePorts } from '../support/free-port.ts';
 import { buildArchive, pack, repository } from '../support/packages.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { type Cable, Machine } from './machine.ts';
@@ -21,7 +21,7 @@ testsAreSteps();
 beforeAll(async () => {
   archive = await buildArchive(await pack(join(directory, 'tree')), directory, 'x64');
   await run(['sh', '-c', 'sha256sum *.tar.gz >SHA256SUMS'], { cwd: directory });
-  const [first, second] = [await freePort(), await freePort()];
+  const [first = 0, second = 0] = await freePorts(2);
   // One after the other: two machines that boot at once take several times as long.
   a = await startHost('host-a', { number: 1, port: first, peerPort: second });
   b = await startHost('host-b', { number: 2, port: second, peerPort: first });

@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { SETUP_MS } from '../../../../raft/limits.ts';
+import { DatagramSocket } from '../../../../raft/transport/datagram-socket.ts';
 import { TransportError } from '../../../../raft/transport/errors.ts';
 import { append, authority, heartbeat, isConnected, loaded, type Member } from './members.ts';
 import { cluster, connected, connectedPair, events, eventually, pair, relayedPair } from './pairs.ts';
@@ -419,6 +420,28 @@ describe('certificates', () => {
 });
 
 describe('listen', () => {
+  it('tries another port when the one chosen for port 0 is in use for UDP, and releases the first', async () => {
+    const both = await cluster(2);
+    const { bind } = DatagramSocket.prototype;
+    const rival = new DatagramSocket();
+    let taken = 0;
+    const spy = vi.spyOn(DatagramSocket.prototype, 'bind');
+    onTestFinished(() => {
+      spy.mockRestore();
+      return rival.close();
+    });
+    spy.mockImplementationOnce(async function (this: DatagramSocket, host, port) {
+      taken = port;
+      await bind.call(rival, host, port);
+      await bind.call(this, host, port);
+    });
+    const { transport } = await both.start(one);
+    expect(transport.port).not.toBe(taken);
+    expect(spy).toHaveBeenLastCalledWith('127.0.0.1', transport.port);
+    await rival.close();
+    expect((await both.start(two, { bind: { host: '127.0.0.1', port: taken } })).transport.port).toBe(taken);
+  });
+
   it.each(['tcp', 'udp'])('gives a clear error when the %s port is in use', async (protocol) => {
     const both = await cluster(2);
     const a = await both.start(one);

@@ -4,7 +4,8 @@
  */
 import { createSocket, type Socket as UdpSocket } from 'node:dgram';
 import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
+import { type AddressInfo, connect, type Server, type Socket } from 'node:net';
+import { bindFreePort } from '../../../support/free-port.ts';
 
 export class Relay implements AsyncDisposable {
   /** Datagrams from the dialling side, oldest first. */
@@ -43,11 +44,9 @@ export class Relay implements AsyncDisposable {
   }
 
   static async start(targetPort: number): Promise<Relay> {
-    const server = createServer().listen(0, '127.0.0.1');
-    await once(server, 'listening');
-    const front = createSocket('udp4').bind(portOf(server), '127.0.0.1');
+    const { tcp: server, udp: front } = await bindFreePort('127.0.0.1');
     const back = createSocket('udp4').bind(0, '127.0.0.1');
-    await Promise.all([once(front, 'listening'), once(back, 'listening')]);
+    await once(back, 'listening');
     return new Relay(server, front, back, targetPort);
   }
 
