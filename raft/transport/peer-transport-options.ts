@@ -38,5 +38,7 @@ export interface PeerTransportOptions {
   readonly rekeyMs?: number;
   /** Called when an authentic peer reports that it does not accept this replica as a member. */
   readonly onDisowned?: (by: ReplicaId) => void;
+  /** Called when a new session with a replica is ready for requests, as after each restart of that replica. */
+  readonly onSession?: (replica: ReplicaId) => void;
   readonly log?: TransportLog;
 }

@@ -266,7 +266,10 @@ export class PeerTransport implements Transport {
       connector: this.#connector,
       datagrams: this.#datagrams,
       endpoints: () => this.#options.endpointsOf(replica),
-      onReachable: () => this.onReachable(replica),
+      onReachable: () => {
+        this.onReachable(replica);
+        this.#options.onSession?.(replica);
+      },
       onUnused: () => this.#forget(link),
       log: this.#log,
     });

@@ -306,6 +306,7 @@ export class Agent implements RunningAgent {
     this.#epochWatch = cleanup.add(new EpochWatch(replica, membership, log));
     this.backups = cleanup.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
     cleanup.add(keepVoterAddresses(replica, dataDir, log));
+    cleanup.add(replica.levels.keep(dataDir, log));
     cleanup.add(startCertificateRenewal(replica, dataDir, log));
     cleanup.add(keepClock(replica, dataDir, membership.clusterId, log));
     cleanup.add(startLeaderDuties(replica, log));

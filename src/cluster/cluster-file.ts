@@ -1,5 +1,5 @@
 /**
- * cluster.json: this host's cluster, epoch and replica id, its certificate, and the addresses of the voters. `init` and
+ * cluster.json: this host's cluster, epoch and replica id, its certificate, and what it knows of other members. `init` and
  * `join` write the file as `unfinished` before their first step that another host can see, so that an interrupted
  * command resumes with the same ids.
  *
@@ -14,6 +14,7 @@ import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import {
   boolean,
   Fields,
+  integer,
   ip,
   list,
   number,
@@ -40,6 +41,11 @@ const knownMember = openObject({ replicaId, nodeId, endpoint, localAddress: opti
 export type KnownMember = Parsed<typeof knownMember>;
 export const knownMembers = list(knownMember, KNOWN_MEMBERS_MAX);
 
+/** The highest feature level that a member supported at the cluster time `seenAt` (member-levels.ts). */
+const levelRecord = openObject({ replicaId, level: integer(0), seenAt: integer(0) });
+export type LevelRecord = Parsed<typeof levelRecord>;
+export const levelRecords = list(levelRecord, KNOWN_MEMBERS_MAX);
+
 /** The fields of cluster.json in each `state`. */
 const STATES = {
   /** An `init` or `join` has begun but not finished. Repeating the command reuses the request id. */
@@ -52,6 +58,12 @@ const STATES = {
     caCert: string,
     nodeCert: string,
     known: knownMembers,
+    /**
+     * Malformed records count as missing. Older versions drop this field when they start, so records do not outlive a time
+     * in which nobody updated them.
+     */
+    levels: (value: unknown): readonly LevelRecord[] | undefined =>
+      unlessMalformed(() => levelRecords(value)),
     /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */
     announced: boolean,
   },

@@ -11,6 +11,8 @@ import { type Log, reportTo } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
 import { handOverAddresses } from './admission/address-handover.ts';
 import type { ClusterClock } from './cluster-clock.ts';
+import { type LevelObstacle, levelError, requestedFeature } from './level-error.ts';
+import type { MemberLevels } from './member-levels.ts';
 import { type AnswerOf, isAnswer, type RequestOf, type RpcAnswer, type RpcRequest, refused } from './rpc.ts';
 import {
   type Command,
@@ -18,7 +20,6 @@ import {
   commandVersion,
   decodeCommand,
   encodeCommand,
-  FEATURE_LEVEL,
   type Proposal,
   UnknownCommandError,
 } from './state/command.ts';
@@ -48,10 +49,8 @@ const RETRY_MS = 50;
  * timeout, because another host may have become the leader by then.
  */
 const ATTEMPT_MS = 2_000;
-/** The minimum pause between two attempts to raise the feature level, each of which asks all members. */
+/** The minimum pause before an agent's own proposal causes another attempt to raise the level, which asks all members. */
 const RAISE_PAUSE_MS = 10_000;
-/** The timeout for a member to report the highest feature level that it supports. */
-const LEVEL_TIMEOUT_MS = 1_000;
 /** The polling interval of the leader's duties, for changes without an event: a learner catches up, a lease expires. */
 const DUTIES_INTERVAL_MS = 1_000;
 
@@ -106,6 +105,7 @@ export function startLeaderDuties(
 /** The part of a replica that `Leadership` uses. */
 export interface LeadingReplica extends ObservingReplica, Witness {
   readonly clock: Pick<ClusterClock, 'leaderTime'>;
+  readonly levels: Pick<MemberLevels, 'obstacles'>;
 }
 
 /** Serves requests while this replica leads. On any other replica each request is answered with `not-leader`. */
@@ -117,7 +117,7 @@ export class Leadership {
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
-  #raises: Promise<void> = Promise.resolve();
+  #raises: Promise<unknown> = Promise.resolve();
   /** For each feature level, the earliest `performance.now` time at which the members may be asked for it again. */
   readonly #raiseAgainAtMs = new Map<number, number>();
   /** The last term in which this replica led, and the cluster time at which it took up its duties. */
@@ -236,10 +236,14 @@ export class Leadership {
 
   async #append(proposal: Proposal): Promise<AnswerOf<'applied' | 'uncertain'>> {
     if (isAboveLevel(proposal, this.#replica.state)) {
+      const isRequested = requestedFeature(proposal) !== null;
       // Hosts often need a new level at the same moment. Each waits for the attempt before it, which may succeed.
-      const raised = this.#raises.then(() => this.#raiseLevel(commandVersion(proposal)));
+      const raised = this.#raises.then(() => this.#raiseLevel(commandVersion(proposal), isRequested));
       this.#raises = raised.catch(() => undefined);
-      await raised;
+      const obstacles = await raised;
+      if (isRequested && obstacles.length > 0) throw new TsflannelError(levelError(proposal, obstacles));
+      // No host is in the way, so a change of leader has interrupted the attempt.
+      if (isRequested && isAboveLevel(proposal, this.#replica.state)) return { kind: 'uncertain' };
     }
     const time = await this.#replica.clock.leaderTime();
     const { state } = this.#replica;
@@ -252,45 +256,36 @@ export class Leadership {
 
   /**
    * Raises the feature level of the cluster when a command first needs a higher one, but only if all members support
-   * that level. A member with an older version would stop at such a command, again at every start.
+   * that level. A member with an older version would stop at such a command, again at every start. Resolves with the
+   * members that were found to be in the way.
+   *
+   * A host that is switched off may have been rolled back since it was last seen. Only a user's command (`isRequested`)
+   * takes that risk; the agents' own proposals wait until every member responds.
    */
-  async #raiseLevel(level: number): Promise<void> {
+  async #raiseLevel(level: number, isRequested: boolean): Promise<readonly LevelObstacle[]> {
     const { state } = this.#replica;
-    if (
-      state === null ||
-      state.featureLevel >= level ||
-      performance.now() < (this.#raiseAgainAtMs.get(level) ?? 0)
-    )
-      return;
+    if (state === null || state.featureLevel >= level) return [];
+    if (!isRequested && performance.now() < (this.#raiseAgainAtMs.get(level) ?? 0)) return [];
     this.#raiseAgainAtMs.set(level, performance.now() + RAISE_PAUSE_MS);
     this.#raisingTo = level;
     try {
       const { term } = this.#node.status();
       // A barrier: this command changes nothing, but once it is applied, all joins proposed earlier are applied too.
       const barrier = await this.#append({ kind: 'raise-level', featureLevel: state.featureLevel });
-      if (barrier.kind !== 'applied') return;
-      const members = [...(this.#replica.state?.members.values() ?? [])];
-      const known = await Promise.all(members.map(({ replicaId }) => this.#levelOf(replicaId)));
-      const hosts = members.filter((_, index) => (known[index] ?? 0) < level).map(({ name }) => name);
-      if (hosts.length > 0) {
+      if (barrier.kind !== 'applied') return [];
+      const obstacles = await this.#replica.levels.obstacles(level, isRequested);
+      if (obstacles.length > 0) {
         const message =
           'New features stay disabled because some hosts run an older version or are unreachable.';
-        this.#log.info('level-kept', message, { hosts });
-        return;
+        this.#log.info('level-kept', message, { hosts: obstacles.map(({ name }) => name) });
+        return obstacles;
       }
       // Raise the level only if the term is unchanged: another leader may have admitted a host that was not asked.
       if (this.#node.status().term === term) await this.#append({ kind: 'raise-level', featureLevel: level });
+      return [];
     } finally {
       this.#raisingTo = null;
     }
-  }
-
-  /** The highest feature level that a member supports; null if the member cannot be asked. */
-  async #levelOf(member: ReplicaId): Promise<number | null> {
-    if (member === this.#replica.id) return FEATURE_LEVEL;
-    if (!this.#replica.hears(member)) return null;
-    const answer = await this.#replica.ask(member, { method: 'probe' }, deadline(LEVEL_TIMEOUT_MS));
-    return answer?.kind === 'probe' ? answer.featureLevel : null;
   }
 
   /**

@@ -26,6 +26,7 @@ import { askLeader, Leadership } from './leader.ts';
 import { LeaderSearch } from './leader-search.ts';
 import { AddressSearch } from './member-addresses.ts';
 import { endpointsFrom } from './member-endpoints.ts';
+import { MemberLevels } from './member-levels.ts';
 import { PresenceServer } from './presence.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
 import { type HostViewer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
@@ -71,6 +72,7 @@ export class Replica implements AsyncDisposable {
   readonly clock: ClusterClock;
   /** Serves requests while this replica leads. */
   readonly leadership: Leadership;
+  readonly levels: MemberLevels;
   readonly presence: PresenceServer;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;
@@ -113,6 +115,7 @@ export class Replica implements AsyncDisposable {
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },
+      onSession: (peer) => void replica?.levels.probe(peer),
       authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
       mayConnect: (_, address) => {
         if (replica !== undefined) replica.#onContact?.(address);
@@ -164,6 +167,7 @@ export class Replica implements AsyncDisposable {
     this.#node = node;
     this.#lingering = options.membership.known.map(({ replicaId }) => replicaId);
     this.clock = new ClusterClock(this, reading, options.log);
+    this.levels = new MemberLevels(this, options.membership.levels);
     this.leadership = new Leadership(node, this, options.log);
     this.#onContact = options.isHeld ? () => undefined : null;
     this.presence = new PresenceServer(this, options.log);

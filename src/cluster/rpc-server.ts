@@ -16,6 +16,7 @@ import type { Membership } from './cluster-file.ts';
 import { Forwarder, type ForwardingReplica } from './forwarding.ts';
 import type { Leadership } from './leader.ts';
 import { addressesHeard } from './member-addresses.ts';
+import type { MemberLevels } from './member-levels.ts';
 import type { PresenceServer } from './presence.ts';
 import {
   type AnswerOf,
@@ -41,6 +42,7 @@ export type HostViewer = (query: MemberQuery) => Promise<object>;
 interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'until' | 'endpointsOf'> {
   readonly raft: RaftStatus;
   readonly leadership: Leadership;
+  readonly levels: MemberLevels;
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
@@ -84,6 +86,7 @@ const ALLOWED: Readonly<Record<Exclude<RpcRequest['method'], 'forward'>, 'anybod
   whereabouts: 'member',
   'try-connect': 'voter',
   'blocked-hosts': 'member',
+  'member-levels': 'member',
 };
 
 export class RpcServer {
@@ -151,6 +154,8 @@ export class RpcServer {
         const hosts = [...replica.leadership.blocked].map(([id, from]) => ({ replica: id, from }));
         return { kind: 'blocked-hosts', hosts: hosts.slice(0, LIST_MAX) };
       }
+      case 'member-levels':
+        return { kind: 'member-levels', levels: replica.levels.recordsOf(request.replicas) };
       case 'forward':
         return await this.#forwarder.forward(caller.replica, request);
       default:

@@ -5,6 +5,7 @@
  */
 
 import type { Endpoint } from '../../raft/index.ts';
+import { MEMBERS_MAX } from '../config/limits.ts';
 import { EXIT, type UserError } from '../lib/errors.ts';
 import { type Ip, parseIp } from '../lib/net/ip.ts';
 import {
@@ -27,7 +28,7 @@ import {
   unlessMalformed,
   type Variant,
 } from '../lib/strict-json.ts';
-import { endpoint, knownMembers } from './cluster-file.ts';
+import { endpoint, knownMembers, levelRecords } from './cluster-file.ts';
 import { CLOCK_READING } from './downtime.ts';
 import {
   type CommandResult,
@@ -49,6 +50,7 @@ export const ADDRESS_LOOKUPS_MAX = 64;
 /** The maximum number of replicas in one `try-connect` request. */
 export const CONNECT_TARGETS_MAX = 16;
 export const LIST_MAX = 1_024;
+const MESSAGE_LENGTH_MAX = 1_024;
 
 const textUpTo = (lengthMax: number) => text(new RegExp(`^.{0,${lengthMax}}$`, 's'));
 const pem = textUpTo(8_192);
@@ -151,6 +153,8 @@ const REQUESTS = {
   'try-connect': { replicas: list(replicaId, CONNECT_TARGETS_MAX) },
   /** Asks the leader which hosts are unfit to vote because other hosts cannot connect to them. */
   'blocked-hosts': {},
+  /** Asks a voter which feature levels these replicas supported when they were last seen. */
+  'member-levels': { replicas: list(replicaId, MEMBERS_MAX) },
 };
 
 const ANSWERS = {
@@ -204,14 +208,15 @@ const ANSWERS = {
   'blocked-hosts': {
     hosts: list(openObject({ replica: replicaId, from: list(replicaId, LIST_MAX) }), LIST_MAX),
   },
+  'member-levels': { levels: levelRecords },
   /** It is not known whether the request was carried out. The sender can repeat it with the same ids. */
   uncertain: {},
   refused: {
     refusal: openObject({
       code: textUpTo(64),
       exitCode: oneOf(...Object.values(EXIT)),
-      text: textUpTo(1_024),
-      fix: textUpTo(1_024),
+      text: textUpTo(MESSAGE_LENGTH_MAX),
+      fix: textUpTo(MESSAGE_LENGTH_MAX),
     }),
   },
 };
@@ -235,8 +240,9 @@ export function isAnswer<K extends RpcAnswer['kind']>(
   return answer?.kind === kind;
 }
 
+/** Shortens a text that lists many hosts, because the receiver would discard the whole response. */
 export function refused(refusal: UserError): AnswerOf<'refused'> {
-  return { kind: 'refused', refusal };
+  return { kind: 'refused', refusal: { ...refusal, text: refusal.text.slice(0, MESSAGE_LENGTH_MAX) } };
 }
 
 export function encodeRpc(message: RpcRequest | RpcAnswer): Uint8Array {

@@ -6,7 +6,6 @@
 import type { ChangedConfig, ConfigHistoryEntry } from '../../api/answers.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { LEVEL_7_KEYS, levelFor } from '../../cluster/state/command.ts';
 import { configChanged, configConflict, movedBy, movesLeases } from '../../cluster/state/config-commands.ts';
 import type { History } from '../../cluster/state/history.ts';
 import { subnetsOf } from '../../cluster/state/lease.ts';
@@ -23,7 +22,6 @@ import { cidrCovers, hostCidr } from '../../lib/net/cidr.ts';
 import { LEASE_BRIDGES } from '../../runtime/names.ts';
 import { rangesInUse } from '../membership/host-conflicts.ts';
 import { checkEncryptionChange } from './encryption.ts';
-import { requireFeatureLevel } from './feature-level.ts';
 import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';
 
 /**
@@ -88,10 +86,6 @@ async function install(
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
   await checkEncryptionChange(operation, state, config, yes);
-  const newKey = LEVEL_7_KEYS.find((key) => key in config);
-  if (newKey !== undefined) await requireFeatureLevel(operation, state, levelFor(config), `"${newKey}"`);
-  if (config.NetworkPool !== undefined)
-    await requireFeatureLevel(operation, state, levelFor(config), '"NetworkPool"');
   const { revision } = await change(
     operation,
     { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },

@@ -1,41 +1,26 @@
 /**
- * Names the hosts that must be upgraded before a feature can be used. The leader enforces the feature level by itself,
- * but a leader of an older version cannot read the request, and so cannot say what is wrong with it.
+ * Names the hosts that keep a command from using a new feature. The leader enforces the feature level by itself, but an
+ * older leader names no hosts, or cannot even read the request.
  */
+import { levelError, requestedFeature } from '../../cluster/level-error.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { commandVersion, FEATURE_LEVEL, type Proposal } from '../../cluster/state/command.ts';
+import { TsflannelError } from '../../lib/errors.ts';
 
-import type { ClusterState } from '../../cluster/state/state.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { EXIT, shortList, TsflannelError, userError } from '../../lib/errors.ts';
-import type { Operation } from './operation.ts';
-
-const PROBE_TIMEOUT_MS = 2_000;
-const NAMED_MAX = 10;
-
-/** Throws TsflannelError (exit 2) if a connected member runs a version that lacks `level`, which `feature` needs. */
-export async function requireFeatureLevel(
-  { replica, signal }: Operation,
-  state: ClusterState,
-  level: number,
-  feature: string,
-): Promise<void> {
-  if (level <= state.featureLevel) return;
-  const connected = [...state.members.values()].filter(
-    ({ replicaId }) => replicaId !== replica.id && replica.hears(replicaId),
-  );
-  const outdated = await Promise.all(
-    connected.map(async ({ replicaId, name }) => {
-      const response = await replica.ask(replicaId, { method: 'probe' }, deadline(PROBE_TIMEOUT_MS, signal));
-      return response?.kind === 'probe' && response.featureLevel < level ? [name] : [];
-    }),
-  );
-  const names = outdated.flat().sort();
-  if (names.length === 0) return;
-  throw new TsflannelError(
-    userError(
-      'feature-level',
-      EXIT.usage,
-      `${feature} needs a newer version of tsflannel (feature level ${level}) on ${shortList(names, NAMED_MAX)}.`,
-      'Upgrade tsflannel on all hosts, then run the command again.',
-    ),
-  );
+/** The error to show for a proposal that has failed with `error`. */
+export async function explainLevel(replica: Replica, proposal: Proposal, error: unknown): Promise<unknown> {
+  const code = error instanceof TsflannelError ? error.refusal.code : null;
+  if (code !== 'feature-level' && code !== 'not-understood') return error;
+  const level = commandVersion(proposal);
+  if (requestedFeature(proposal) === null || level <= (replica.state?.featureLevel ?? FEATURE_LEVEL))
+    return error;
+  // A learner has no sessions with other learners, so it cannot tell whether they are responding.
+  const isVoter = replica.raft.configuration.voters.includes(replica.id);
+  // If the records show no obstacle, the leader keeps none and needs a response from every host.
+  for (const trustsRecords of [true, false]) {
+    const all = await replica.levels.obstacles(level, trustsRecords);
+    const obstacles = all.filter(({ isResponding }) => isResponding || isVoter);
+    if (obstacles.length > 0) return new TsflannelError(levelError(proposal, obstacles), { cause: error });
+  }
+  return error;
 }

@@ -24,12 +24,10 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import { untilAborted } from '../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrLength, cidrsOverlap } from '../../lib/net/cidr.ts';
-import { requireFeatureLevel } from './feature-level.ts';
 import { queryNetworkHost, queryRangesInUse } from './network-queries.ts';
 import type { RangeInUse } from './network-ranges.ts';
 import { change, localState, newestState, nodeRef, type Operation } from './operation.ts';
 
-const NETWORKS_LEVEL = 7;
 const POLL_MS = 100;
 const NAMED_MAX = 10;
 /** A shorter prefix is more likely a name, such as `db`, and must not select a network to remove by chance. */
@@ -68,7 +66,6 @@ export async function createNetwork(
     );
   let state = await newestState(operation);
   refuse(creationError(state, name));
-  await requireFeatureLevel(operation, state, NETWORKS_LEVEL, '"network create"');
   const occupied = await queryRangesInUse(operation, state, subnet ?? poolOf(state.config));
   const id = randomBytes(5).toString('hex');
   for (;;) {

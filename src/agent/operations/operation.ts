@@ -27,6 +27,7 @@ import type { OnDemand } from '../../lib/on-demand.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
+import { explainLevel } from './feature-level.ts';
 
 /** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
 export interface RunningAgent {
@@ -99,7 +100,9 @@ export async function change<K extends CommandResultKind>(
   proposal: Proposal,
   kind: K,
 ): Promise<CommandResult & { kind: K }> {
-  const { result } = await replica.propose(proposal, signal);
+  const { result } = await replica.propose(proposal, signal).catch(async (error: unknown) => {
+    throw await explainLevel(replica, proposal, error);
+  });
   if (result.kind === 'refused') throw new TsflannelError(withNames(result.refusal, replica.state));
   if (!isKind(result, kind)) throw new TypeError(`a ${proposal.kind} gave ${result.kind}`);
   return result;

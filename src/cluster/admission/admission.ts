@@ -9,6 +9,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
 import type { Leadership } from '../leader.ts';
+import type { MemberLevels } from '../member-levels.ts';
 import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from '../rpc.ts';
 import type { Proposal } from '../state/command.ts';
 import { leaseKey, subnetsOf } from '../state/lease.ts';
@@ -24,6 +25,7 @@ export interface AdmittingReplica {
   readonly state: ClusterState | null;
   readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
+  readonly levels: Pick<MemberLevels, 'observe'>;
   hears(replica: ReplicaId): boolean;
   knownVoters(): readonly KnownMember[];
 }
@@ -66,11 +68,13 @@ async function answerJoin(
   const wantsVoter = role === null ? null : role === 'voter';
   const profile = { nodeId: nodeIdOf(publicKey), publicKey, name, ...location, wantsVoter };
   try {
-    return await admit(replica, { kind: 'join', requestId, tokenId, ...profile });
+    const answer = await admit(replica, { kind: 'join', requestId, tokenId, ...profile });
+    if (answer.kind === 'joined') replica.levels.observe(answer.replicaId, request.featureLevel);
+    return answer;
   } catch (error) {
     const isAboveLevel = error instanceof TsflannelError && error.refusal.code === 'feature-level';
     if (!isAboveLevel || !location.behindNat) throw error;
-    return refused(natNeedsUpgrade(location.localAddress ?? location.address, seenAt));
+    return refused(natNeedsUpgrade(location.localAddress ?? location.address, seenAt, error.refusal));
   }
 }
 

@@ -106,12 +106,12 @@ function otherAddress({ address, localAddress = address }: Join, seenAt: string)
 }
 
 /** The refusal for a host behind NAT while some member may be unable to read its record. */
-export function natNeedsUpgrade(local: Ip, seenAt: string): UserError {
+export function natNeedsUpgrade(local: Ip, seenAt: string, cause: UserError): UserError {
   return userError(
     'other-address',
     EXIT.refused,
-    `The host advertises ${local} but connected from ${seenAt}, and the cluster cannot admit hosts behind NAT yet.`,
-    `Upgrade tsflannel on all hosts and make sure that their agents run, then join again. Behind 1:1 NAT you can add "${natOptions(local, seenAt)}" instead.`,
+    `The host advertises ${local} but connected from ${seenAt}, and the cluster cannot admit hosts behind NAT yet. ${cause.text}`,
+    `${cause.fix} Behind 1:1 NAT you can add "${natOptions(local, seenAt)}" instead.`,
   );
 }
 

@@ -22,8 +22,9 @@ import { type Command, type CommandResult, decodeCommand } from '../../../src/cl
 import { toClusterTime } from '../../../src/cluster/state/lease.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { EXIT, userError } from '../../../src/lib/errors.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
-import { changeEvents, probeAnswer } from './fixtures.ts';
+import { changeEvents } from './fixtures.ts';
 import { acquireCommand, cluster, DAY_MS, grant, joinCommand, node as nodeId } from './state/samples.ts';
 
 const self = toReplicaId(1);
@@ -161,15 +162,29 @@ function leading({
     endpointsOf: () => [],
     until: async (find) => find(),
     nameOf: (peer) => `host-${peer}`,
-    ask: async (peer) => {
-      const featureLevel = levels[peer - 1] ?? null;
-      return featureLevel === null ? undefined : probeAnswer({ featureLevel });
+    ask: async () => undefined,
+    levels: {
+      obstacles: async (level, trustsRecords) =>
+        levels.flatMap((known, index) => {
+          const isResponding = connected.includes(index + 1) || index === 0;
+          const isOutdated = known !== null && known < level;
+          const isFit = known !== null && !isOutdated && (isResponding || trustsRecords);
+          return isFit ? [] : [{ name: `host-${index + 1}`, isOutdated, isResponding }];
+        }),
     },
   };
   const leadership: Leadership = new Leadership(node, replica, recordingLog().log);
   const handOver = (target: ReplicaId | null) => leadership.serve({ method: 'transfer-leadership', target });
   return { leadership, done, handOver };
 }
+
+const CREATE = {
+  kind: 'network-create',
+  id: '0123456789',
+  name: 'shop',
+  range: toCidr('10.6.0.0/16'),
+  internal: false,
+} as const;
 
 describe('the leader', () => {
   it('stamps each command with the cluster time', async () => {
@@ -277,6 +292,22 @@ describe('the leader', () => {
     const silent = leading({ levels: [6, null, 6] });
     await expect(silent.leadership.propose(names)).rejects.toThrow(/does not support it/);
     expect([mixed.done, silent.done, mixed.leadership.raisingTo]).toEqual([[raise(5)], [raise(5)], null]);
+  });
+
+  it("only a user's command raises the level while a host is off, even right after an agent's attempt", async () => {
+    const { leadership, done } = leading({ levels: [7, 7, 7], connected: [2] });
+    const names = { kind: 'set-names', nodeId: nodeId(1), containers: [], gone: [], services: [] } as const;
+    await expect(leadership.propose(names)).rejects.toThrow(/does not support it/);
+    await leadership.propose(CREATE);
+    expect(done).toMatchObject([5, 5, 7].map((featureLevel) => ({ featureLevel })));
+  });
+
+  it('names each host in the way of a command, and says whether it is outdated or not responding', async () => {
+    const { leadership } = leading({ levels: [7, 6, null, 6, 7], connected: [2] });
+    await expect(leadership.propose(CREATE)).rejects.toThrow(
+      '"network create" needs a newer version of tsflannel (feature level 7) on host-2, host-4 (not responding). ' +
+        '"network create" needs feature level 7 on all hosts, and the leader cannot check the version on host-3 (not responding).',
+    );
   });
 
   it('tries to raise the feature level for a command that arrives during another attempt', async () => {

@@ -60,6 +60,7 @@ async function ask(request: SignedRequest, { from = caller, ...change }: Setup) 
     credentials: { authority: () => ({ caCert: '', caKey: '' }), certify: () => null },
     knownVoters: () => [],
     hears: () => false,
+    levels: { observe: () => undefined },
     leadership: { raisingTo: null, propose },
     ...change,
   };

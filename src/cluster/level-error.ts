@@ -1,0 +1,56 @@
+/** The error that names the hosts which keep a command from raising the cluster's feature level. Pure. */
+import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
+import { commandVersion, LEVEL_7_KEYS, type Proposal } from './state/command.ts';
+
+const NAMED_MAX = 10;
+
+/** A member that is outdated, not responding, or both: it was outdated when it was last seen. */
+export interface LevelObstacle {
+  readonly name: string;
+  readonly isOutdated: boolean;
+  readonly isResponding: boolean;
+}
+
+/** The name of the feature, if a user's command asks for the proposal. Null for what agents propose by themselves. */
+export function requestedFeature(proposal: Proposal): string | null {
+  switch (proposal.kind) {
+    case 'network-create':
+      return '"network create"';
+    case 'join':
+      return 'Joining from behind NAT';
+    case 'set-config': {
+      const keys = [...LEVEL_7_KEYS, 'NetworkPool', 'Encryption', 'Names'];
+      return `"${keys.find((key) => key in proposal.config) ?? 'config set'}"`;
+    }
+    default:
+      return null;
+  }
+}
+
+export function levelError(proposal: Proposal, obstacles: readonly LevelObstacle[]): UserError {
+  const feature = requestedFeature(proposal) ?? proposal.kind;
+  const level = `feature level ${commandVersion(proposal)}`;
+  const outdated = listOf(obstacles.filter(({ isOutdated }) => isOutdated));
+  const unknown = listOf(obstacles.filter(({ isOutdated }) => !isOutdated));
+  const text = [
+    outdated && `${feature} needs a newer version of tsflannel (${level}) on ${outdated}.`,
+    unknown &&
+      `${feature} needs ${level} on all hosts, and the leader cannot check the version on ${unknown}.`,
+  ];
+  const fix = [
+    outdated && 'Upgrade tsflannel there, then run the command again.',
+    obstacles.some(({ isResponding }) => !isResponding) &&
+      'Start the hosts that are not responding, or remove them with "tsflannel member remove NAME".',
+  ];
+  return userError(
+    'feature-level',
+    EXIT.usage,
+    text.filter(Boolean).join(' '),
+    fix.filter(Boolean).join(' '),
+  );
+}
+
+function listOf(obstacles: readonly LevelObstacle[]): string {
+  const names = obstacles.map(({ name, isResponding }) => (isResponding ? name : `${name} (not responding)`));
+  return shortList(names.sort(), NAMED_MAX);
+}
