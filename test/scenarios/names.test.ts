@@ -190,7 +190,7 @@ describe('container DNS', () => {
   test('does not delay external queries, even if the agent hangs', async () => {
     const [box] = boxes;
     const [agent] = agents;
-    const log = ['nft', 'insert rule ip tsflannel-names take counter'];
+    const log = ['nft', 'insert rule ip tsflannel-names tsf-take counter'];
     agent.program.kill('SIGSTOP');
     try {
       await agent.host.run(log);
@@ -201,7 +201,7 @@ describe('container DNS', () => {
       // The DS record of a top-level domain that a container is named after.
       await query(box, RESOLVER, 'api', 43);
       await resolver.line(/^api 43 /);
-      expect(await agent.host.run(['nft', 'list chain ip tsflannel-names take'])).toContain(
+      expect(await agent.host.run(['nft', 'list chain ip tsflannel-names tsf-take'])).toContain(
         'counter packets 0 ',
       );
     } finally {
@@ -299,7 +299,7 @@ describe('container DNS', () => {
     });
     const flood = noisy.start([process.execPath, '-e', FLOOD]);
     await until('the flood is noticed', async () =>
-      (await agent.host.run(['nft', 'list set ip tsflannel-names flooders'])).includes(noisy.address),
+      (await agent.host.run(['nft', 'list set ip tsflannel-names tsf-flooders'])).includes(noisy.address),
     );
     await known('box2');
     const answers = await answersOf(
@@ -362,7 +362,7 @@ describe('container DNS', () => {
         await until(
           'the heartbeat has expired',
           async () =>
-            !(await own.host.run(['nft', 'list set ip tsflannel-names alive'])).includes('elements'),
+            !(await own.host.run(['nft', 'list set ip tsflannel-names tsf-alive'])).includes('elements'),
         );
         await own.agent();
         await peer[end]();
@@ -384,7 +384,7 @@ describe('container DNS', () => {
   test('leaves names outside the cluster domain to the resolver after a long agent outage', async () => {
     const [agent] = agents;
     await agent.stop();
-    await agent.host.run(['nft', 'flush set ip tsflannel-names recent']);
+    await agent.host.run(['nft', 'flush set ip tsflannel-names tsf-recent']);
     expect(await query(boxes[0], RESOLVER, 'box2')).toBe('3 0');
   });
 

@@ -31,7 +31,7 @@ useLab(async (lab) => {
 
 /** Whether the firewall of b lets the containers of a in from any MAC. */
 async function acceptsAnyMac(): Promise<boolean> {
-  const { stdout } = await b.host.tryRun(['nft', 'list set ip tsflannel sources-of-any-mac-24']);
+  const { stdout } = await b.host.tryRun(['nft', 'list set ip tsflannel tsf-sources-of-any-mac-24']);
   return stdout.includes('"eth0" . 10.5.1.0');
 }
 

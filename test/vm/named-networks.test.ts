@@ -11,8 +11,8 @@ import { Machine } from './machine.ts';
 /** attach HOST CONTAINER N LAST-BYTE: connects a container to the network 10.N.0.0/16, and creates the bridge as Docker would. */
 const ATTACH = `attach() {
   slice=10.$3.$(number $1)
-  await on $1 sh -c "nft list set ip tsflannel-networks slices-24 | grep $slice.0"
-  bridge=$(on $1 nft list set ip tsflannel-networks slices-24 | grep -o "tsfl-[0-9a-f]*. . $slice.0" | cut -c 1-15)
+  await on $1 sh -c "nft list set ip tsflannel-networks tsf-slices-24 | grep $slice.0"
+  bridge=$(on $1 nft list set ip tsflannel-networks tsf-slices-24 | grep -o "tsfl-[0-9a-f]*. . $slice.0" | cut -c 1-15)
   if ip -n $1 link add name $bridge up type bridge 2>/dev/null; then ip -n $1 address add $slice.1/16 dev $bridge; fi
   test -e /run/netns/$2 || make_namespace $2
   ip -n $1 link add name $2-$3 up master $bridge type veth peer name eth$3 netns $2

@@ -7,7 +7,7 @@
  */
 
 import { DOMAIN } from '../../config/domain.ts';
-import type { NamedSet } from '../../linux/firewall/nft-description.ts';
+import type { NamedSet, ObjectName } from '../../linux/firewall/nft-description.ts';
 import { nameBytes, TYPE } from './message.ts';
 
 /** Where the name of a query begins, after the UDP and DNS headers. */
@@ -30,7 +30,7 @@ export interface Match {
 
 /** The types of queries that are about a container, as in Docker's own DNS server. Others, such as DS, are never ours. */
 export const TYPES_SET: NamedSet = {
-  name: 'types',
+  name: 'tsf-types',
   declaration: [`typeof ${payload(0, 2)}`],
   elements: [TYPE.a, TYPE.ptr, TYPE.mx, TYPE.aaaa].map((type) => `0x${type.toString(16)}`),
 };
@@ -39,13 +39,13 @@ export const TYPES_SET: NamedSet = {
 export function acceptOthers(names: Iterable<string>): Match {
   const starts = new Set([...names].map((name) => element(nameBytes(name), 0, START_BYTES)));
   return {
-    sets: [pieceSet('starts', START_BYTES, [...starts])],
-    rules: [`${lookUp(0, START_BYTES, 'starts', '!=')} accept`],
+    sets: [pieceSet('tsf-starts', START_BYTES, [...starts])],
+    rules: [`${lookUp(0, START_BYTES, 'tsf-starts', '!=')} accept`],
   };
 }
 
 /** Jumps to the chain `target` with a query for exactly one of `names`. Needs TYPES_SET. */
-export function matchNames(target: string, names: Iterable<string>): Match {
+export function matchNames(target: ObjectName, names: Iterable<string>): Match {
   const elements = new Map<number, Set<string>>();
   const lengths = new Set<number>();
   for (const name of names) {
@@ -56,7 +56,7 @@ export function matchNames(target: string, names: Iterable<string>): Match {
     elements.set(width, pieces);
     lengths.add(bytes.length);
   }
-  const setOf = (width: number): string => `${target}-${width}`;
+  const setOf = (width: number): ObjectName => `${target}-${width}`;
   return {
     sets: [...elements]
       .sort(([a], [b]) => a - b)
@@ -72,7 +72,7 @@ export function matchNames(target: string, names: Iterable<string>): Match {
 }
 
 /** Jumps to the chain `target` with a query of any type whose name contains our domain. */
-export function matchDomain(target: string): Match {
+export function matchDomain(target: ObjectName): Match {
   const domain = nameBytes(DOMAIN);
   const pieces = Array.from({ length: DOMAIN_STRIDE }, (_, at) => element(domain, at, PIECE_BYTES));
   const offsets = Array.from(
@@ -80,10 +80,10 @@ export function matchDomain(target: string): Match {
     (_, i) => i * DOMAIN_STRIDE,
   );
   return {
-    sets: [pieceSet('domain', PIECE_BYTES, pieces)],
+    sets: [pieceSet('tsf-domain', PIECE_BYTES, pieces)],
     rules: offsets.flatMap((at, place) => [
       ...(LENGTH_CHECKS.includes(place) ? [`udp length < ${NAME_AT + at + domain.length} return`] : []),
-      `${lookUp(at, PIECE_BYTES, 'domain')} goto ${target}`,
+      `${lookUp(at, PIECE_BYTES, 'tsf-domain')} goto ${target}`,
     ]),
   };
 }
@@ -94,7 +94,7 @@ function pieceOffsets(length: number): readonly number[] {
   return Array.from({ length: Math.ceil(length / PIECE_BYTES) }, (_, i) => Math.min(i * PIECE_BYTES, last));
 }
 
-function pieceSet(name: string, width: number, elements: readonly string[]): NamedSet {
+function pieceSet(name: ObjectName, width: number, elements: readonly string[]): NamedSet {
   return { name, declaration: [`typeof ${payload(0, width)}`], elements };
 }
 
@@ -102,7 +102,7 @@ function element(bytes: Buffer, at: number, width: number): string {
   return `0x${Buffer.from(bytes.subarray(at, at + width).map((byte) => byte | CASE_BIT)).toString('hex')}`;
 }
 
-function lookUp(at: number, width: number, set: string, operator = '=='): string {
+function lookUp(at: number, width: number, set: ObjectName, operator = '=='): string {
   return `${payload(at, width)} | 0x${CASE_BIT.toString(16).repeat(width)} ${operator} @${set}`;
 }
 

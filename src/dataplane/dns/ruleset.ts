@@ -11,7 +11,14 @@
 import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/named-network.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
-import { type Chain, filterChain, type NamedSet, type Table } from '../../linux/firewall/nft-description.ts';
+import {
+  type Chain,
+  filterChain,
+  type NamedSet,
+  type ObjectName,
+  regularChain,
+  type Table,
+} from '../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS, hex } from '../../linux/firewall/nft-text.ts';
 import type { HostNetwork } from './host-networks.ts';
 import { DNS_PORT } from './message.ts';
@@ -67,7 +74,7 @@ export function namesTables(families: readonly Family[], interception: Intercept
   const names = [...interception.names];
   const listed = GRACES.map((grace) =>
     matchNames(
-      grace,
+      `tsf-${grace}`,
       names.filter(([, each]) => each === grace).map(([name]) => name),
     ),
   );
@@ -85,67 +92,70 @@ function namesTable(
   const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
   // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
   const acceptUnlessUdp = `${family === 4 ? 'ip protocol' : 'meta l4proto'} != udp accept`;
-  const domain = matchDomain('take');
+  const domain = matchDomain('tsf-take');
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
-    filterChain('prerouting', 'prerouting', PRIORITY, [
+    filterChain('tsf-prerouting', 'prerouting', PRIORITY, [
       // Every packet of the host passes this chain, and most leave at its first rule.
       acceptUnlessUdp,
       `${taken} drop`,
-      ...(hasNetworks ? [`udp dport ${DNS_PORT} iifname "${BRIDGE_PREFIX}*" goto networks`] : []),
+      ...(hasNetworks ? [`udp dport ${DNS_PORT} iifname "${BRIDGE_PREFIX}*" goto tsf-networks`] : []),
       ...subnets
         .filter((subnet) => cidrFamily(subnet) === family)
-        .map((subnet) => `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" goto query`),
+        .map((subnet) => `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" goto tsf-query`),
     ]),
-    filterChain('output', 'output', PRIORITY, [
+    filterChain('tsf-output', 'output', PRIORITY, [
       acceptUnlessUdp,
-      `meta mark ${hex(NAMES_MARK)} goto agent`,
-      `udp dport ${DNS_PORT} goto query`,
+      `meta mark ${hex(NAMES_MARK)} goto tsf-agent`,
+      `udp dport ${DNS_PORT} goto tsf-query`,
     ]),
     // A drop in the output hook would make the sender's call fail, so a query goes to loopback and is dropped there.
     {
-      name: 'discard',
+      name: 'tsf-discard',
       base: { type: 'route', hook: 'output', priority: DISCARD_PRIORITY },
       rules: [`${taken} ${ip} daddr set ${LOOPBACK[family]}`],
     },
     {
-      name: 'agent',
+      name: 'tsf-agent',
       rules: [
-        `udp dport ${HEARTBEAT_PORT} ${ip} daddr ${LOOPBACK[family]} update @alive { udp sport } update @recent { udp sport } drop`,
-        `udp dport ${GOODBYE_PORT} ${ip} daddr ${LOOPBACK[family]} update @alive { udp sport timeout 10ms } drop`,
+        `udp dport ${HEARTBEAT_PORT} ${ip} daddr ${LOOPBACK[family]} update @tsf-alive { udp sport } update @tsf-recent { udp sport } drop`,
+        `udp dport ${GOODBYE_PORT} ${ip} daddr ${LOOPBACK[family]} update @tsf-alive { udp sport timeout 10ms } drop`,
         // Connection tracking has not seen the query, and must not rewrite its response.
         `udp sport ${DNS_PORT} notrack`,
       ],
     },
     {
-      name: 'query',
+      name: 'tsf-query',
       rules: [
-        'jump domain',
+        'jump tsf-domain',
         // The agent passes queries on as root and with its own mark, which would change the route and rules of others.
         `${fromHost} oif != "lo" meta skuid != 0 accept`,
         `${fromHost} oif != "lo" meta mark != ${hex(0)} accept`,
         ...listed.flatMap(({ rules }) => rules),
-        ...(takesAll ? ['goto released'] : []),
+        ...(takesAll ? ['goto tsf-released'] : []),
       ],
     },
     ...(hasNetworks
-      ? [{ name: 'networks', rules: [...(family === 4 ? networks.flatMap(networkRules) : []), 'accept'] }]
+      ? [regularChain('tsf-networks', [...(family === 4 ? networks.flatMap(networkRules) : []), 'accept'])]
       : []),
-    { name: 'domain', rules: domain.rules },
+    { name: 'tsf-domain', rules: domain.rules },
     {
-      name: 'held',
-      rules: [`${fromHost} meta skuid 0 udp dport @recent goto take`, 'goto held-for-containers'],
+      name: 'tsf-held',
+      rules: [`${fromHost} meta skuid 0 udp dport @tsf-recent goto tsf-take`, 'goto tsf-held-for-containers'],
     },
     {
-      name: 'held-for-containers',
-      rules: [`${fromContainer} ${ip} saddr != @dns-servers udp dport @recent goto take`, 'goto released'],
-    },
-    { name: 'released', rules: ['udp dport @alive goto take'] },
-    {
-      name: 'take',
+      name: 'tsf-held-for-containers',
       rules: [
-        `${fromContainer} update @senders { ${ip} saddr limit rate over ${QUERIES_PER_SECOND_MAX}/second burst ${BURST_QUERIES_MAX} packets } update @flooders { ${ip} saddr }`,
-        `${fromContainer} ${ip} saddr @flooders drop`,
+        `${fromContainer} ${ip} saddr != @tsf-dns-servers udp dport @tsf-recent goto tsf-take`,
+        'goto tsf-released',
+      ],
+    },
+    { name: 'tsf-released', rules: ['udp dport @tsf-alive goto tsf-take'] },
+    {
+      name: 'tsf-take',
+      rules: [
+        `${fromContainer} update @tsf-senders { ${ip} saddr limit rate over ${QUERIES_PER_SECOND_MAX}/second burst ${BURST_QUERIES_MAX} packets } update @tsf-flooders { ${ip} saddr }`,
+        `${fromContainer} ${ip} saddr @tsf-flooders drop`,
         `log group ${LOG_GROUP}`,
         `${fromHost} meta mark set ${hex(TAKEN_MARK)} accept`,
         'drop',
@@ -153,12 +163,12 @@ function namesTable(
     },
   ];
   const sets: readonly NamedSet[] = [
-    dynamicSet('alive', 'inet_service', BEATS_MAX, '1s500ms', [String(DNS_PORT)]),
-    dynamicSet('recent', 'inet_service', BEATS_MAX, '30s', [String(DNS_PORT)]),
-    dynamicSet('senders', type, SENDERS_MAX, '10s', []),
-    dynamicSet('flooders', type, SENDERS_MAX, '1s', []),
+    dynamicSet('tsf-alive', 'inet_service', BEATS_MAX, '1s500ms', [String(DNS_PORT)]),
+    dynamicSet('tsf-recent', 'inet_service', BEATS_MAX, '30s', [String(DNS_PORT)]),
+    dynamicSet('tsf-senders', type, SENDERS_MAX, '10s', []),
+    dynamicSet('tsf-flooders', type, SENDERS_MAX, '1s', []),
     {
-      name: 'dns-servers',
+      name: 'tsf-dns-servers',
       declaration: [`type ${type}`],
       elements: dnsServers.filter((each) => ipFamily(each) === family),
     },
@@ -173,11 +183,14 @@ function networkRules(network: HostNetwork): readonly string[] {
   const { slice, range } = network;
   const fromSlice = `iifname "${bridgeOf(network)}" ip saddr ${slice}`;
   // The agent could not pass a query on to a resolver in the network on another host, so that one gets all but our domain.
-  return [`${fromSlice} ip daddr ${range} ip daddr != ${slice} goto domain`, `${fromSlice} goto query`];
+  return [
+    `${fromSlice} ip daddr ${range} ip daddr != ${slice} goto tsf-domain`,
+    `${fromSlice} goto tsf-query`,
+  ];
 }
 
 function dynamicSet(
-  name: string,
+  name: ObjectName,
   type: string,
   size: number,
   timeout: string,

@@ -20,7 +20,7 @@ export function handoverTables(moves: readonly Pick<Move, 'from' | 'to'>[], port
   if (moves.length === 0) return [];
   const sets = FAMILIES.map(
     (family): NamedSet => ({
-      name: `leaving-${family}`,
+      name: `tsf-leaving-${family}`,
       declaration: [`type ${FAMILY_WORDS[family].type} . inet_service`, 'flags timeout'],
       elements: moves
         .filter(({ from }) => ipFamily(from.ip) === family)
@@ -32,7 +32,7 @@ export function handoverTables(moves: readonly Pick<Move, 'from' | 'to'>[], port
     const { ip } = FAMILY_WORDS[family];
     // A packet cannot change its family, so it is lost instead.
     const action = ipFamily(to.ip) === family ? `${ip} saddr set ${to.ip} udp sport set ${to.port}` : 'drop';
-    return `${ip} saddr ${from.ip} udp sport ${from.port} udp dport ${port} ${IS_DATA} ${ip} saddr . udp sport @leaving-${family} ${action}`;
+    return `${ip} saddr ${from.ip} udp sport ${from.port} udp dport ${port} ${IS_DATA} ${ip} saddr . udp sport @tsf-leaving-${family} ${action}`;
   });
-  return [{ family: 'inet', sets, chains: [filterChain('input', 'input', PRIORITY, rules)] }];
+  return [{ family: 'inet', sets, chains: [filterChain('tsf-input', 'input', PRIORITY, rules)] }];
 }

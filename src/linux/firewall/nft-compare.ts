@@ -3,7 +3,7 @@
  * lists rules and keys in its own spelling, so only `spelledAlike` reads them, and it only saves a write. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { parseNftRuleset } from './nft-chains.ts';
+import { type NftChain, parseNftRuleset } from './nft-chains.ts';
 import { changesByItself, hasFlag, type NamedSet, type Table } from './nft-description.ts';
 import { tableText } from './nft-text.ts';
 
@@ -19,7 +19,7 @@ const SET_WITH_ELEMENTS = /^(\t(?:set|map) (\S+) \{\n(?:\t\t.*\n)*?)\t\telements
 
 /** Parses the listing of the table that `table` describes. */
 export function parseListing(text: string, table: Table): Listing {
-  const ignored = table.sets.filter(changesByItself).map(({ name }) => name);
+  const ignored: readonly string[] = table.sets.filter(changesByItself).map(({ name }) => name);
   const elements = new Map<string, readonly string[]>();
   const frame = text.replace(SET_WITH_ELEMENTS, (_, head: string, name: string, list: string) => {
     if (!ignored.includes(name)) elements.set(name, list.split(/,\s+/).sort());
@@ -31,7 +31,7 @@ export function parseListing(text: string, table: Table): Listing {
 /** Whether a listing has as many rules in each chain, and as many elements in each set, as the description. */
 export function hasShapeOf({ frame, elements }: Listing, { sets, chains }: Table): boolean {
   const listed = parseNftRuleset(frame);
-  const counts = (all: Table['chains']): unknown =>
+  const counts = (all: readonly Pick<NftChain, 'name' | 'rules'>[]): unknown =>
     new Map(all.map(({ name, rules }) => [name, rules.length]));
   const isComplete = (set: NamedSet): boolean =>
     changesByItself(set) || (elements.get(set.name)?.length ?? 0) === new Set(set.elements).size;

@@ -10,11 +10,17 @@ export const TABLE_NAMES = [
   'tsflannel-relay',
   'tsflannel-fast',
   'tsflannel-fast6',
-] as const;
+] as const satisfies readonly `tsflannel${'' | `-${string}`}`[];
 export type TableName = (typeof TABLE_NAMES)[number];
 
 export const TABLE_FAMILIES = ['ip', 'ip6', 'inet', 'netdev', 'arp', 'bridge'] as const;
 export type TableFamily = (typeof TABLE_FAMILIES)[number];
+
+/**
+ * The name of a chain or set. nft rejects a name that is one of its keywords, even in quotes, and new versions add keywords,
+ * such as `vxlan` in 1.0.7. The prefix keeps every name out of their way.
+ */
+export type ObjectName = `tsf-${string}`;
 
 export interface Table {
   readonly family: TableFamily;
@@ -23,7 +29,7 @@ export interface Table {
 }
 
 export interface NamedSet {
-  readonly name: string;
+  readonly name: ObjectName;
   /**
    * The lines that declare the set, such as `type ipv4_addr` or `typeof @th,160,32`, `size 64`, `flags interval`.
    * A type such as `inet_service : ipv4_addr` makes it a map.
@@ -37,7 +43,7 @@ export interface NamedSet {
 }
 
 export interface Chain {
-  readonly name: string;
+  readonly name: ObjectName;
   /** Where the kernel runs a base chain, whose policy is accept. Left out for a chain that rules jump to. */
   readonly base?: {
     readonly type: 'filter' | 'nat' | 'route';
@@ -49,8 +55,18 @@ export interface Chain {
 }
 
 /** A base chain of type filter. */
-export function filterChain(name: string, hook: string, priority: string, rules: readonly string[]): Chain {
+export function filterChain(
+  name: ObjectName,
+  hook: string,
+  priority: string,
+  rules: readonly string[],
+): Chain {
   return { name, base: { type: 'filter', hook, priority }, rules };
+}
+
+/** A chain that rules jump to. */
+export function regularChain(name: ObjectName, rules: readonly string[]): Chain {
+  return { name, rules };
 }
 
 export function hasFlag({ declaration }: NamedSet, flag: 'dynamic' | 'timeout' | 'interval'): boolean {

@@ -5,7 +5,7 @@
 import { type Cidr, cidrBase, cidrLength, cidrSize } from '../../lib/net/cidr.ts';
 import { compareIp } from '../../lib/net/ip.ts';
 import { nftName } from './interface-names.ts';
-import type { NamedSet, Table } from './nft-description.ts';
+import type { NamedSet, ObjectName, Table } from './nft-description.ts';
 
 /** nft's words for an address family and for the type of its addresses. */
 export const FAMILY_WORDS = {
@@ -52,7 +52,7 @@ export function sortedCidrs(cidrs: readonly Cidr[]): readonly Cidr[] {
 const SMALL_SET_MAX = 16;
 
 /** A set with a fixed size, which makes lookups faster. nft lists an empty set without size and elements. */
-export function hashSet(name: string, type: string, elements: readonly string[]): NamedSet {
+export function hashSet(name: ObjectName, type: string, elements: readonly string[]): NamedSet {
   const size = elements.length === 0 ? [] : [`size ${setSize(elements.length)}`];
   return { name, declaration: [`type ${type}`, ...size], elements };
 }
@@ -66,7 +66,7 @@ function setSize(elements: number): number {
 }
 
 /** A set of at least one subnet. nft lists a single address without its prefix length. */
-export function intervalSet(name: string, type: string, subnets: readonly Cidr[]): NamedSet {
+export function intervalSet(name: ObjectName, type: string, subnets: readonly Cidr[]): NamedSet {
   const elements = sortedCidrs(subnets).map((subnet) =>
     cidrSize(subnet) === 1n ? cidrBase(subnet) : subnet,
   );

@@ -30,7 +30,7 @@ async function isAcceptedOn(name: string): Promise<boolean> {
   await rename('eth0', name);
   await host.ip('route replace 10.5.2.0/24 via 10.99.1.12');
   await peer.run(['ping', '-c1', '-w10', host.address]);
-  await host.run(['nft', 'add rule ip tsflannel prerouting drop']);
+  await host.run(['nft', 'add rule ip tsflannel tsf-prerouting drop']);
   const { code } = await peer.tryRun(['ping', '-c1', '-W1', '-I', '10.5.2.1', host.address]);
   await rename(name, 'eth0');
   return code === 0;

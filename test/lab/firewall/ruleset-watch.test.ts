@@ -100,7 +100,7 @@ describe.concurrent.each(['nft', 'legacy'] as const)('with iptables-%s', (varian
     ['a deleted routing filter', () => iptables(host, variant, '-D FORWARD -j TSFLANNEL-ROUTING')],
     ['nft flush ruleset', () => runTool(host, 'nft flush ruleset')],
     ['a deleted tsflannel table', () => runTool(host, 'nft delete table ip tsflannel')],
-    ['an emptied tsflannel set', () => runTool(host, 'nft flush set ip tsflannel members')],
+    ['an emptied tsflannel set', () => runTool(host, 'nft flush set ip tsflannel tsf-members')],
     [
       'a firewalld-style reload',
       () =>

@@ -1,6 +1,6 @@
 /** The owner of nftables tables on a real kernel, with keys and rules that nft lists differently from how they are written. */
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
-import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { filterChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
 import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
 import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
@@ -10,6 +10,7 @@ import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
+import { toolsOf } from './lab-firewall.ts';
 
 const NAME = 'tsflannel-names';
 
@@ -36,16 +37,18 @@ function table(first: number, count: number, family: Table['family'] = 'inet'): 
   return {
     family,
     sets: [
-      { name: 'starts', declaration: ['typeof @th,160,128'], elements },
+      { name: 'tsf-starts', declaration: ['typeof @th,160,128'], elements },
       {
-        name: 'seen',
+        name: 'tsf-seen',
         declaration: ['type inet_service', 'flags dynamic,timeout', 'timeout 1h'],
         elements: [],
       },
     ],
     chains: [
-      { name: 'query', rules: ['update @seen { udp sport } counter'] },
-      filterChain('output', 'output', '-305', ['udp dport 0x35 @th,160,128 | 0x2020 @starts jump query']),
+      { name: 'tsf-query', rules: ['update @tsf-seen { udp sport } counter'] },
+      filterChain('tsf-output', 'output', '-305', [
+        'udp dport 0x35 @th,160,128 | 0x2020 @tsf-starts jump tsf-query',
+      ]),
     ],
   };
 }
@@ -53,7 +56,7 @@ function table(first: number, count: number, family: Table['family'] = 'inet'): 
 /** An owner as a newly started agent has it. */
 function start(): NftTables {
   const watch = inNamespace(host.netns, () => RulesetWatch.open());
-  const session = new NftSession((argv, input) => exec(host.command(argv), input), host.command(['nft']));
+  const session = new NftSession(toolsOf(host, 'nft'), host.command([`${host.tools}/nft`]));
   const run: Exec = async (argv, input) => {
     const result = await session.exec(argv, input);
     if (input === undefined) return result;
@@ -85,24 +88,24 @@ test('thousands of raw set keys are updated per element, even while other progra
   }
   expect(await claim.set([table(100, 5_000)])).toBe(false);
   expect(replaced).toEqual([`inet ${NAME}`]);
-  await nft(`get element inet ${NAME} starts { ${key(5_099)} }`);
-  await expect(nft(`get element inet ${NAME} starts { ${key(99)} }`)).rejects.toThrow();
+  await nft(`get element inet ${NAME} tsf-starts { ${key(5_099)} }`);
+  await expect(nft(`get element inet ${NAME} tsf-starts { ${key(99)} }`)).rejects.toThrow();
 });
 
 test('elements of a dynamic set cause no repair, and survive a change of other elements', async () => {
   const claim = start().claim(NAME);
   await claim.set([table(0, 2)]);
-  await nft(`add element inet ${NAME} seen { 4711 }`);
+  await nft(`add element inet ${NAME} tsf-seen { 4711 }`);
   expect(await claim.set([table(0, 2)])).toBe(false);
   await claim.set([table(0, 0)]);
   await claim.set([table(0, 3)]);
-  expect(await nft(`list set inet ${NAME} seen`)).toContain('4711');
+  expect(await nft(`list set inet ${NAME} tsf-seen`)).toContain('4711');
 });
 
 test.each([
   'flush ruleset',
-  `flush chain inet ${NAME} query`,
-  `delete element inet ${NAME} starts { ${key(0)} }; add element inet ${NAME} starts { ${key(9)} }`,
+  `flush chain inet ${NAME} tsf-query`,
+  `delete element inet ${NAME} tsf-starts { ${key(0)} }; add element inet ${NAME} tsf-starts { ${key(9)} }`,
   `add table inet ${NAME} { flags dormant; }`,
 ])('a kernel event repairs the table after "%s"', async (damage) => {
   await start()
@@ -116,7 +119,7 @@ test.each([
 test('a table that the kernel rejects fails only the feature that owns it', async () => {
   const tables = start();
   const [broken, other] = [tables.claim(NAME), tables.claim('tsflannel-traffic')];
-  const refused = { ...table(0, 1), chains: [{ name: 'a', rules: ['jump nowhere'] }] };
+  const refused: Table = { ...table(0, 1), chains: [{ name: 'tsf-a', rules: ['jump nowhere'] }] };
   await Promise.all([broken.set([refused]), other.set([table(0, 1)])]);
   expect([broken.isApplied, other.isApplied, other.error]).toEqual([false, true, null]);
   expect(broken.error).toMatchObject({ refusal: { code: 'firewall-refused' } });

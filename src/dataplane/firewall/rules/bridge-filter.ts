@@ -30,5 +30,5 @@ export function closedBridgeRules(bridges: string): readonly string[] {
 export const BRIDGE_FILTER: Table = {
   family: 'ip',
   sets: [],
-  chains: [filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, closedBridgeRules(ANY_BRIDGE))],
+  chains: [filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, closedBridgeRules(ANY_BRIDGE))],
 };

@@ -2,19 +2,19 @@
  * The chain that drops packets between networks and records them, for `tsflannel connections`: a dropped packet never enters
  * conntrack. Only dropped packets reach the chain, so it costs other traffic nothing. Pure.
  */
-import type { Chain, NamedSet } from '../../../linux/firewall/nft-description.ts';
+import type { Chain, NamedSet, ObjectName } from '../../../linux/firewall/nft-description.ts';
 
 /** The keys are source, destination, protocol and destination port. ICMP has only the first two. */
-export const DROP_SETS = { withPort: 'dropped', icmp: 'dropped-icmp' } as const;
+export const DROP_SETS = { withPort: 'tsf-dropped', icmp: 'tsf-dropped-icmp' } as const;
 /** The size of each set. When it is full, packets with further keys are dropped without a record. */
 export const DROPS_MAX = 1_024;
 /** How long a key stays after its last packet. */
 export const DROP_MINUTES = 1;
 
-const CHAIN = 'record-and-drop';
+const CHAIN = 'tsf-record-and-drop';
 export const RECORD_AND_DROP: string = `goto ${CHAIN}`;
 
-function recordSet(name: string, type: string): NamedSet {
+function recordSet(name: ObjectName, type: string): NamedSet {
   const lifetime = [`timeout ${DROP_MINUTES}m`, 'gc-interval 30s'];
   return {
     name,

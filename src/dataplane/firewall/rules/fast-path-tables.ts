@@ -46,11 +46,14 @@ export function containerRanges({ network, named }: FirewallFamily): readonly [C
 export function fastPathTable(family: FirewallFamily): Table {
   const { ip } = FAMILY_WORDS[familyOf(family)];
   const rules = containerRanges(family).map(
-    (range) => `${ip} saddr ${range} ${ip} daddr ${range} goto qualify`,
+    (range) => `${ip} saddr ${range} ${ip} daddr ${range} goto tsf-qualify`,
   );
   return {
     family: ip,
     sets: [],
-    chains: [{ name: 'qualify', rules: QUALIFY }, filterChain('postrouting', 'postrouting', LAST, rules)],
+    chains: [
+      { name: 'tsf-qualify', rules: QUALIFY },
+      filterChain('tsf-postrouting', 'postrouting', LAST, rules),
+    ],
   };
 }

@@ -27,7 +27,7 @@ export function bridgeFilter(openBridges: readonly string[], sources = ''): read
 /** Our main table with only the ingress filter; none if nothing needs protection. */
 export function ingressFilterTables(family: Family, openBridges: readonly string[]): readonly Table[] {
   const rules = bridgeFilter(openBridges);
-  const chains = [filterChain('forward', 'forward', FILTER_PRIORITY, rules)];
+  const chains = [filterChain('tsf-forward', 'forward', FILTER_PRIORITY, rules)];
   return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
 }
 

@@ -11,6 +11,7 @@ import { type Cidr, cidrBase, cidrLength, netmask } from '../../../lib/net/cidr.
 import { commonPrefix } from '../../../lib/net/cidr-set.ts';
 import { type Ip, ipFromBigInt } from '../../../lib/net/ip.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
+import type { ObjectName } from '../../../linux/firewall/nft-description.ts';
 import { hashSet, prefixLengths, type SetLookup } from '../../../linux/firewall/nft-text.ts';
 import type { FirewallNetwork, FirewallNetworks } from './config.ts';
 
@@ -37,7 +38,7 @@ function sizeClasses(local: readonly FirewallNetwork[]): readonly SizeClass[] {
 export function sameNetwork(local: readonly FirewallNetwork[]): readonly SetLookup[] {
   return sizeClasses(local).map((size) => ({
     set: hashSet(
-      `same-${size.length}`,
+      `tsf-same-${size.length}`,
       'ipv4_addr . ipv4_addr',
       size.networks.map(({ range }) => `${cidrBase(range)} . ${cidrBase(range)}`),
     ),
@@ -46,7 +47,7 @@ export function sameNetwork(local: readonly FirewallNetwork[]): readonly SetLook
 }
 
 function withinClass({ length }: SizeClass): string {
-  return `ip saddr & ${netmask(4, length)} . ip daddr & ${netmask(4, length)} @same-${length}`;
+  return `ip saddr & ${netmask(4, length)} . ip daddr & ${netmask(4, length)} @tsf-same-${length}`;
 }
 
 /** Matches packets that come from a network's bridge and have `address` in this host's slice, or anywhere in the range. */
@@ -57,7 +58,7 @@ export function onOwnBridge(
   bridgeKey = 'iifname',
 ): readonly SetLookup[] {
   return prefixLengths(local.map((network) => network[part])).map((length) => {
-    const name = `${part}s-${length}`;
+    const name: ObjectName = `tsf-${part}s-${length}`;
     const elements = local
       .filter((network) => cidrLength(network[part]) === length)
       .map((network) => `${nftName(network.bridge)} . ${cidrBase(network[part])}`);
@@ -82,7 +83,7 @@ export function fromHolder({ local, holders }: FirewallNetworks): readonly SetLo
           [nftName(iface), ...(mac === null ? [] : [mac]), slotBits(size, slot)].join(' . '),
         );
       if (elements.length === 0) return [];
-      const name = `holders${hasMac ? '' : '-of-any-mac'}-${size.length}`;
+      const name: ObjectName = `tsf-holders${hasMac ? '' : '-of-any-mac'}-${size.length}`;
       const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
       // With several sizes, the slot bits of one must not be read from an address of another.
       const ofSize = sizes.length > 1 ? `${withinClass(size)} ` : '';
@@ -101,7 +102,7 @@ export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetL
     mtus.flatMap((mtu) => {
       const slots = clamps.filter((clamp) => clamp.mtu === mtu && clamp.slot <= hostCapacity(size.sample));
       const set = hashSet(
-        `mtu-${mtu}-${size.length}`,
+        `tsf-mtu-${mtu}-${size.length}`,
         'ipv4_addr',
         slots.map(({ slot }) => slotBits(size, slot)),
       );
@@ -115,7 +116,7 @@ export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetL
 
 /** A set that counts the packets sent to each peer's slices. */
 export interface SlotCounter {
-  readonly name: string;
+  readonly name: ObjectName;
   /** The nft expression that gives a packet's key. */
   readonly key: string;
   /** The subnet of the peer that each element counts for. */
@@ -134,7 +135,7 @@ export function slotCounters(
     );
     if (peers.length === 0) return [];
     return {
-      name: `slots-${size.length}`,
+      name: `tsf-slots-${size.length}`,
       key: `ip daddr ${commonPrefix(size.networks.map(({ range }) => range))} ip daddr & ${slotMask(size)}`,
       subnets: new Map(peers.map(({ slot, subnet }) => [slotBits(size, slot), subnet])),
     };

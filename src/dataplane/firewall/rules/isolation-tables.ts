@@ -13,6 +13,7 @@ import {
   type Chain,
   filterChain,
   type NamedSet,
+  regularChain,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
 import { anyOf, hashSet, hex, intervalSet } from '../../../linux/firewall/nft-text.ts';
@@ -76,7 +77,7 @@ interface Part {
 
 function ipTable(context: Context): Table {
   const ranges = intervalSet(
-    'ranges',
+    'tsf-ranges',
     'ipv4_addr',
     mergeCidrs(context.named.local.map(({ range }) => range)),
   );
@@ -96,21 +97,21 @@ const NOTHING: Part = { sets: [], chains: [] };
 function sources(context: Context): Part {
   const { named, all, strays } = context;
   const [own, held] = [onOwnBridge(named.local, 'ip saddr', 'slice'), fromHolder(named)];
-  const injection = vxlanPacket(context).map((match) => `${match} jump vxlan`);
+  const injection = vxlanPacket(context).map((match) => `${match} jump tsf-vxlan`);
   const rules = [
     ...(strays === null ? [] : [...closedBridgeRules(strays), `iifname ${strays} accept`]),
-    `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${injection.length > 0 ? 'goto unrelated' : 'accept'}`,
+    `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${injection.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
     ...own.map(({ rule }) => `iifname ${ANY_BRIDGE} ${rule} accept`),
     ...held.map(({ rule }) => `${rule} accept`),
     `iifname ${ANY_BRIDGE} drop`,
-    'ip saddr @ranges iifname != "lo" drop',
+    'ip saddr @tsf-ranges iifname != "lo" drop',
     ...injection,
   ];
   return {
     sets: [...own, ...held].map(({ set }) => set),
     chains: [
-      ...(injection.length > 0 ? [{ name: 'unrelated', rules: injection }] : []),
-      filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, rules),
+      ...(injection.length > 0 ? [regularChain('tsf-unrelated', injection)] : []),
+      filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, rules),
     ],
   };
 }
@@ -131,11 +132,11 @@ function tunnelInjection({ config, family }: Context): Part {
     `iifname ${anyOf(uplinks(config, family))} return`,
     'meta iifkind "bridge" fib saddr . iif oif missing drop',
     // Members may be virtual machines on this host, and a nested cluster keeps to its bridge.
-    'meta iifkind "bridge" ip saddr != @members fib daddr . iif oif missing drop',
+    'meta iifkind "bridge" ip saddr != @tsf-members fib daddr . iif oif missing drop',
   ];
   return {
-    sets: [hashSet('members', 'ipv4_addr', memberAddresses(family))],
-    chains: [{ name: 'vxlan', rules }],
+    sets: [hashSet('tsf-members', 'ipv4_addr', memberAddresses(family))],
+    chains: [{ name: 'tsf-vxlan', rules }],
   };
 }
 
@@ -144,7 +145,7 @@ function clamp({ named }: Context): Part {
   if (lookups.length === 0) return NOTHING;
   return {
     sets: lookups.map(({ set }) => set),
-    chains: [{ name: 'clamp', rules: lookups.map(({ rule }) => rule) }],
+    chains: [{ name: 'tsf-clamp', rules: lookups.map(({ rule }) => rule) }],
   };
 }
 
@@ -156,32 +157,32 @@ function forward(context: Context): Part {
   const shared = mergeCidrs([family.network, ...formerSubnets(config, family)]);
   const rules = [
     `ip saddr != ${all} ip daddr != ${all} iifname != ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} accept`,
-    ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump clamp'] : []),
+    ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
     ...same.map(({ rule }) => `${rule} ${MARK_AND_ACCEPT}`),
     `ip daddr ${NOT_ROUTED} iifname ${ANY_BRIDGE} oifname ${ANY_BRIDGE} accept`,
-    ...(internal.length > 0 ? [`ip saddr @internal ${RECORD_AND_DROP}`] : []),
+    ...(internal.length > 0 ? [`ip saddr @tsf-internal ${RECORD_AND_DROP}`] : []),
     ...vxlanPacket(context).map((match) => `iifname ${ANY_BRIDGE} ${match} drop`),
     // Published ports, in both directions.
     'ct status dnat accept',
-    `ip saddr @ranges ip daddr @ranges ${RECORD_AND_DROP}`,
+    `ip saddr @tsf-ranges ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
     // The errors of a peer on the way, such as "fragmentation needed", come from that peer's own address.
     `ip protocol icmp ct state related iifname ${anyOf(uplinks(config, family))} oifname ${ANY_BRIDGE} ${MARK_AND_ACCEPT}`,
     `oifname ${ANY_BRIDGE} ct direction reply accept`,
     ...(strays === null ? [] : [`oifname ${strays} accept`]),
     `oifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
-    `ip daddr @ranges ${RECORD_AND_DROP}`,
+    `ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
     // Docker would masquerade these to this host's address, which containers of the default network accept.
-    `ip daddr @default-network iifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
-    `ip daddr @default-network ip saddr @ranges ${RECORD_AND_DROP}`,
+    `ip daddr @tsf-default-network iifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
+    `ip daddr @tsf-default-network ip saddr @tsf-ranges ${RECORD_AND_DROP}`,
   ];
   return {
     sets: [
       ...same.map(({ set }) => set),
-      ...(internal.length > 0 ? [intervalSet('internal', 'ipv4_addr', internal)] : []),
-      intervalSet('default-network', 'ipv4_addr', shared),
+      ...(internal.length > 0 ? [intervalSet('tsf-internal', 'ipv4_addr', internal)] : []),
+      intervalSet('tsf-default-network', 'ipv4_addr', shared),
       ...DROP_RECORD.sets,
     ],
-    chains: [...DROP_RECORD.chains, filterChain('forward', 'forward', FILTER_PRIORITY, rules)],
+    chains: [...DROP_RECORD.chains, filterChain('tsf-forward', 'forward', FILTER_PRIORITY, rules)],
   };
 }
 
@@ -190,13 +191,13 @@ function postrouting({ config }: Context): Part {
   const masquerade = `masquerade${config.randomFully ? ' fully-random' : ''}`;
   const rules = [
     // A host reaches only its own containers, also if a program binds to a gateway address.
-    `ip daddr @ranges ${leaves} fib saddr type local drop`,
+    `ip daddr @tsf-ranges ${leaves} fib saddr type local drop`,
     // A source NAT to the same address changes nothing, but keeps Docker's masquerade from applying.
-    `ip saddr @ranges ip daddr @ranges ${leaves} snat to ip saddr`,
-    ...(config.ipMasq ? [`ip saddr @ranges ip daddr != ${NOT_ROUTED} ${leaves} ${masquerade}`] : []),
+    `ip saddr @tsf-ranges ip daddr @tsf-ranges ${leaves} snat to ip saddr`,
+    ...(config.ipMasq ? [`ip saddr @tsf-ranges ip daddr != ${NOT_ROUTED} ${leaves} ${masquerade}`] : []),
   ];
   const base = { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY } as const;
-  return { sets: [], chains: [{ name: 'postrouting', base, rules }] };
+  return { sets: [], chains: [{ name: 'tsf-postrouting', base, rules }] };
 }
 
 /** Drops packets for other hosts that a foreign route would send unencrypted. */
@@ -205,12 +206,12 @@ function clearText({ family: { tunnel, clearTextPeers }, all }: Context): Part {
   const rules = [
     `ip daddr != ${all} accept`,
     ...[nftName(tunnel.device), ANY_BRIDGE, '"lo"'].map((iface) => `oifname ${iface} accept`),
-    'rt ip nexthop @direct-peers accept',
-    'ip daddr @ranges drop',
+    'rt ip nexthop @tsf-direct-peers accept',
+    'ip daddr @tsf-ranges drop',
   ];
   return {
-    sets: [hashSet('direct-peers', 'ipv4_addr', clearTextPeers)],
-    chains: [filterChain('clear-text', 'postrouting', FILTER_PRIORITY, rules)],
+    sets: [hashSet('tsf-direct-peers', 'ipv4_addr', clearTextPeers)],
+    chains: [filterChain('tsf-clear-text', 'postrouting', FILTER_PRIORITY, rules)],
   };
 }
 
@@ -222,7 +223,7 @@ export function arpTables(local: readonly FirewallNetwork[]): readonly Table[] {
     ...lookups.map(({ rule }) => `${rule} accept`),
     `iifname ${anyOf(local.map(({ bridge }) => bridge))} arp operation request drop`,
   ];
-  const chains = [filterChain('input', 'input', 'filter', rules)];
+  const chains = [filterChain('tsf-input', 'input', 'filter', rules)];
   return [{ family: 'arp', sets: lookups.map(({ set }) => set), chains }];
 }
 
@@ -243,6 +244,6 @@ export function bridgePortTables(local: readonly FirewallNetwork[]): readonly Ta
     'arp saddr ip 0.0.0.0 accept',
     `meta ibrname ${anyOf(local.map(({ bridge }) => bridge))} ether type { ip, arp, vlan, 8021ad } drop`,
   ];
-  const chains = [filterChain('forward', 'forward', 'filter', rules)];
+  const chains = [filterChain('tsf-forward', 'forward', 'filter', rules)];
   return [{ family: 'bridge', sets: packets.map(({ set }) => set), chains }];
 }

@@ -5,7 +5,13 @@
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
-import { type Chain, filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import {
+  type Chain,
+  filterChain,
+  type ObjectName,
+  regularChain,
+  type Table,
+} from '../../../linux/firewall/nft-description.ts';
 import {
   anyOf,
   FAMILY_WORDS,
@@ -81,13 +87,13 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   const context: Context = { config, family, f, ip, uplinks: uplinks(config, family), former };
   const lookups = sourceLookups(config, family);
   const sets = [
-    hashSet('members', type, memberAddresses(family)),
-    ...(family.natAddresses ? [hashSet('nat-addresses', type, family.natAddresses)] : []),
+    hashSet('tsf-members', type, memberAddresses(family)),
+    ...(family.natAddresses ? [hashSet('tsf-nat-addresses', type, family.natAddresses)] : []),
     ...lookups.map((lookup) => lookup.set),
-    ...clampsByMtu(context).map(({ mtu, subnets }) => intervalSet(`mtu-${mtu}`, type, subnets)),
-    ...(family.clearTextPeers ? [hashSet('direct-peers', type, family.clearTextPeers)] : []),
-    ...(former.length > 0 ? [intervalSet('former-subnets', type, former)] : []),
-    ...(family.allowedSources ? [intervalSet('allowed-sources', type, family.allowedSources)] : []),
+    ...clampsByMtu(context).map(({ mtu, subnets }) => intervalSet(`tsf-mtu-${mtu}`, type, subnets)),
+    ...(family.clearTextPeers ? [hashSet('tsf-direct-peers', type, family.clearTextPeers)] : []),
+    ...(former.length > 0 ? [intervalSet('tsf-former-subnets', type, former)] : []),
+    ...(family.allowedSources ? [intervalSet('tsf-allowed-sources', type, family.allowedSources)] : []),
   ];
   const chains = [
     preroutingChain(context, lookups),
@@ -114,7 +120,7 @@ function sourceLookups(config: FirewallConfig, family: FirewallFamily): readonly
 }
 
 function sourceLookup(sources: readonly PeerSource[], f: Family, length: number, hasMac: boolean): SetLookup {
-  const name = `sources${hasMac ? '' : '-of-any-mac'}-${length}`;
+  const name: ObjectName = `tsf-sources${hasMac ? '' : '-of-any-mac'}-${length}`;
   const [type, key] = hasMac ? ['ifname . ether_addr', 'iifname . ether saddr'] : ['ifname', 'iifname'];
   const elements = sources.map(({ iface, mac, subnet }) =>
     [nftName(iface), ...(mac === null ? [] : [mac]), cidrBase(subnet)].join(' . '),
@@ -137,12 +143,13 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain
   const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
   const ifEncrypted = (...rules: readonly string[]): readonly string[] =>
     family.clearTextPeers ? rules : [];
-  return filterChain('prerouting', 'prerouting', SOURCES_PRIORITY, [
+  return filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, [
     ...(hasBridge ? [`${fromSubnet(context)} iifname ${nftName(bridge)} accept`] : []),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
     ...ifEncrypted(
       ...own.map(
-        (to) => `${ip} daddr ${to} ${ip} saddr @members ${ip} saddr != @direct-peers iifname != "lo" drop`,
+        (to) =>
+          `${ip} daddr ${to} ${ip} saddr @tsf-members ${ip} saddr != @tsf-direct-peers iifname != "lo" drop`,
       ),
     ),
     ...forgedAllowedSources(context),
@@ -174,7 +181,7 @@ function fromSubnet({ family: { subnet }, ip, f }: Context): string {
 function forgedAllowedSources(context: Context): readonly string[] {
   const { config, ip, uplinks } = context;
   const unchecked = anyOf(['lo', ...uplinks.filter((iface) => iface !== config.iface)]);
-  const external = `${outsideNetwork(context, 'saddr')} ${ip} saddr != @members`;
+  const external = `${outsideNetwork(context, 'saddr')} ${ip} saddr != @tsf-members`;
   return forAllowedSources(
     context,
     networkParts(context),
@@ -187,12 +194,12 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[]
   const { family, ip, uplinks } = context;
   if (acceptMark === null) return [];
   const rules = containerSubnets(family).flatMap((subnet) =>
-    [...networkParts(context), '@members'].map(
+    [...networkParts(context), '@tsf-members'].map(
       (from) => `${ip} daddr ${subnet} ${ip} saddr ${from} iifname ${anyOf(uplinks)} ${setMark(acceptMark)}`,
     ),
   );
   const allowed = forAllowedSources(context, containerSubnets(family), setMark(acceptMark));
-  return [filterChain('marks', 'prerouting', MARKS_PRIORITY, [...rules, ...allowed])];
+  return [filterChain('tsf-marks', 'prerouting', MARKS_PRIORITY, [...rules, ...allowed])];
 }
 
 /**
@@ -205,7 +212,7 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain
   const rules: string[] = [];
   if (family.tunnel?.membersOnly !== undefined) {
     const { vni, port } = family.tunnel.membersOnly;
-    const senders = family.natAddresses ? ['@members', '@nat-addresses'] : ['@members'];
+    const senders = family.natAddresses ? ['@tsf-members', '@tsf-nat-addresses'] : ['@tsf-members'];
     const isNonMember = senders.map((set) => `${ip} saddr != ${set}`).join(' ');
     rules.push(`udp dport ${port} ${isNonMember} @th,96,24 0x${vni.toString(16)} drop`);
   }
@@ -220,7 +227,7 @@ function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain
         rules.push(`${probe} iifname ${nftName(tunnel)} ${setMark({ value: tunnelMark, mask })}`);
     }
   }
-  return rules.length === 0 ? [] : [filterChain('input', 'input', FILTER_PRIORITY, rules)];
+  return rules.length === 0 ? [] : [filterChain('tsf-input', 'input', FILTER_PRIORITY, rules)];
 }
 
 /** The subnets of peers that need TCP MSS clamping, grouped by the MTU of their path, ascending. */
@@ -241,12 +248,12 @@ function clampsByMtu({
 function forwardChains(context: Context, needs: TableNeeds): readonly Chain[] {
   const clamps = clampRules(context);
   const rules = [
-    ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump clamp'] : []),
+    ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
     ...ingressRules(context, needs),
   ];
   return [
-    ...(clamps.length > 0 ? [{ name: 'clamp', rules: clamps }] : []),
-    ...(rules.length > 0 ? [filterChain('forward', 'forward', FILTER_PRIORITY, rules)] : []),
+    ...(clamps.length > 0 ? [regularChain('tsf-clamp', clamps)] : []),
+    ...(rules.length > 0 ? [filterChain('tsf-forward', 'forward', FILTER_PRIORITY, rules)] : []),
   ];
 }
 
@@ -255,7 +262,7 @@ function clampRules(context: Context): readonly string[] {
   const { ip, f } = context;
   return clampsByMtu(context).flatMap(({ mtu }) =>
     ['daddr', 'saddr'].map(
-      (side) => `${ip} ${side} @mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[f]}`,
+      (side) => `${ip} ${side} @tsf-mtu-${mtu} tcp option maxseg size set ${mtu - TCP_HEADERS_BYTES[f]}`,
     ),
   );
 }
@@ -269,9 +276,10 @@ function ingressRules(context: Context, { filterSubnet, openBridges }: TableNeed
   const external = outsideNetwork(context, 'saddr');
   const drops = [
     ...(filterSubnet ? containerSubnets(family) : []).map(
-      (subnet) => `${external} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @members drop`,
+      (subnet) =>
+        `${external} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @tsf-members drop`,
     ),
-    ...bridgeFilter(openBridges, `${external} ${ip} saddr != @members `),
+    ...bridgeFilter(openBridges, `${external} ${ip} saddr != @tsf-members `),
   ];
   const accepts = forAllowedSources(context, containerSubnets(family), 'accept');
   return drops.length === 0 ? [] : [...accepts, ...drops];
@@ -303,7 +311,11 @@ function postroutingChain(context: Context): Chain {
     ...relayRules(context, random),
     ...(config.ipMasq ? parts.map(masquerade) : []),
   ];
-  return { name: 'postrouting', base: { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY }, rules };
+  return {
+    name: 'tsf-postrouting',
+    base: { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY },
+    rules,
+  };
 }
 
 /**
@@ -332,12 +344,12 @@ function forAllowedSources(
   rest: string,
 ): readonly string[] {
   if (family.allowedSources === undefined) return [];
-  return destinations.map((to) => `${ip} daddr ${to} ${ip} saddr @allowed-sources ${rest}`);
+  return destinations.map((to) => `${ip} daddr ${to} ${ip} saddr @tsf-allowed-sources ${rest}`);
 }
 
 /** The expressions that together match the container network. */
 function networkParts({ family, former }: Context): readonly string[] {
-  return [family.network, ...(former.length > 0 ? ['@former-subnets'] : [])];
+  return [family.network, ...(former.length > 0 ? ['@tsf-former-subnets'] : [])];
 }
 
 function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
@@ -355,11 +367,11 @@ function clearTextChain(context: Context): readonly Chain[] {
   const { tunnel, clearTextPeers } = family;
   if (tunnel === null || clearTextPeers === undefined) return [];
   return [
-    filterChain('clear-text', 'postrouting', FILTER_PRIORITY, [
+    filterChain('tsf-clear-text', 'postrouting', FILTER_PRIORITY, [
       `${outsideNetwork(context, 'daddr')} accept`,
       `oifname ${nftName(tunnel.device)} accept`,
       ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
-      `rt ${ip} nexthop @direct-peers accept`,
+      `rt ${ip} nexthop @tsf-direct-peers accept`,
       'drop',
     ]),
   ];

@@ -9,6 +9,7 @@ import {
   type Chain,
   filterChain,
   type NamedSet,
+  type ObjectName,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
@@ -16,7 +17,7 @@ import { type FirewallFamily, type FirewallRelay, familyOf } from './config.ts';
 
 export const RELAY_TABLE = 'tsflannel-relay';
 /** The set whose only element, this host's base address, counts the relayed packets. */
-export const RELAYED_SET = 'relayed';
+export const RELAYED_SET = 'tsf-relayed';
 
 /**
  * The conntrack zone of relayed packets. A packet that arrives before the rules exist leaves an entry without NAT, which
@@ -32,7 +33,7 @@ const WIREGUARD_DATA = '@th,64,32 0x4000000';
  * that have lost a third could pass its packets to each other for ever, because each encapsulation renews the TTL.
  */
 const INDIRECT: NamedSet = {
-  name: 'indirect',
+  name: 'tsf-indirect',
   declaration: ['type inet_service', 'size 4096', 'flags dynamic,timeout', 'timeout 2s'],
   elements: [],
 };
@@ -44,42 +45,42 @@ export function relayTables(family: FirewallFamily): readonly Table[] {
   const { ip, type } = FAMILY_WORDS[familyOf(family)];
   const { listenPort, peers, isOffered } = relay;
   // The sets have no size, so that a host joins without replacing the table and resetting the counter.
-  const set = (name: string, declaration: string, element: (peer: Peer) => string) => ({
+  const set = (name: ObjectName, declaration: string, element: (peer: Peer) => string) => ({
     name,
     declaration: [`type ${declaration}`],
     elements: peers.map(element),
   });
-  const toRelay = `udp sport ${listenPort} ${ip} daddr @peers udp dport @ports`;
-  const toThisRelay = `udp sport ${listenPort} ${ip} daddr ${base} udp dport @ports ${ip} saddr @peers`;
+  const toRelay = `udp sport ${listenPort} ${ip} daddr @tsf-peers udp dport @tsf-ports`;
+  const toThisRelay = `udp sport ${listenPort} ${ip} daddr ${base} udp dport @tsf-ports ${ip} saddr @tsf-peers`;
   const sets = [
-    set('peers', type, (peer) => peer.base),
-    set('ports', 'inet_service', ({ port }) => `${port}`),
+    set('tsf-peers', type, (peer) => peer.base),
+    set('tsf-ports', 'inet_service', ({ port }) => `${port}`),
   ];
   const ifOffered = (...rules: readonly string[]): readonly string[] => (isOffered ? rules : []);
   const chains = [
     // Runs after the main table has checked the source, and before connection tracking.
-    filterChain('prerouting', 'prerouting', 'raw', [
+    filterChain('tsf-prerouting', 'prerouting', 'raw', [
       // A forwarded packet is not WireGuard's, whatever source it claims.
       `${toRelay} drop`,
       ...ifOffered(
-        `${toThisRelay} udp dport @indirect drop`,
+        `${toThisRelay} udp dport @tsf-indirect drop`,
         `${toThisRelay} ${ip} daddr @${RELAYED_SET} ct zone set ${ZONE}`,
       ),
     ]),
-    filterChain('output', 'output', 'raw', [
+    filterChain('tsf-output', 'output', 'raw', [
       // A direct route has no preferred source, so WireGuard would send from the address of the interface.
       `${toRelay} ${ip} saddr set ${base}`,
-      ...ifOffered(`${toRelay} ${WIREGUARD_DATA} update @indirect { udp dport }`),
+      ...ifOffered(`${toRelay} ${WIREGUARD_DATA} update @tsf-indirect { udp dport }`),
     ]),
     // Masquerading may give any packet the base address and WireGuard's port.
-    filterChain('masqueraded', 'postrouting', 'srcnat + 1', [`${toRelay} ct status snat drop`]),
+    filterChain('tsf-masqueraded', 'postrouting', 'srcnat + 1', [`${toRelay} ct status snat drop`]),
   ];
   if (!isOffered) return [{ family: ip, sets, chains }];
-  const relaySets = [
+  const relaySets: readonly NamedSet[] = [
     { name: RELAYED_SET, declaration: [`type ${type}`, 'counter'], elements: [`${base} counter`] },
     INDIRECT,
-    set('peer-by-port', `inet_service : ${type}`, (peer) => `${peer.port} : ${peer.base}`),
-    set('port-by-peer', `${type} : inet_service`, (peer) => `${peer.base} : ${peer.port}`),
+    set('tsf-peer-by-port', `inet_service : ${type}`, (peer) => `${peer.port} : ${peer.base}`),
+    set('tsf-port-by-peer', `${type} : inet_service`, (peer) => `${peer.base} : ${peer.port}`),
   ];
   return [{ family: ip, sets: [...sets, ...relaySets], chains: [...chains, ...natChains(family, relay)] }];
 }
@@ -94,17 +95,17 @@ type Peer = FirewallRelay['peers'][number];
 function natChains(family: FirewallFamily, { listenPort }: FirewallRelay): readonly Chain[] {
   const { ip } = FAMILY_WORDS[familyOf(family)];
   const base = ip === 'ip' ? family.base : `[${family.base}]`;
-  const relayed = `udp sport ${listenPort} ct zone ${ZONE} ${ip} saddr @peers`;
+  const relayed = `udp sport ${listenPort} ct zone ${ZONE} ${ip} saddr @tsf-peers`;
   return [
     {
-      name: 'destination',
+      name: 'tsf-destination',
       base: { type: 'nat', hook: 'prerouting', priority: 'dstnat - 2' },
-      rules: [`${relayed} dnat to udp dport map @peer-by-port:${listenPort}`],
+      rules: [`${relayed} dnat to udp dport map @tsf-peer-by-port:${listenPort}`],
     },
     {
-      name: 'source',
+      name: 'tsf-source',
       base: { type: 'nat', hook: 'postrouting', priority: 'srcnat - 2' },
-      rules: [`${relayed} snat to ${base}:${ip} saddr map @port-by-peer`],
+      rules: [`${relayed} snat to ${base}:${ip} saddr map @tsf-port-by-peer`],
     },
   ];
 }

@@ -9,7 +9,7 @@
  */
 
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
-import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { filterChain, type ObjectName, type Table } from '../../../linux/firewall/nft-description.ts';
 import {
   FAMILY_WORDS,
   hex,
@@ -30,8 +30,8 @@ export const TRAFFIC_TABLE = 'tsflannel-traffic';
 const PRIORITY = 'srcnat + 10';
 
 /** The name of the set that counts for peers whose subnets have this prefix length. */
-export function trafficSet(length: number): string {
-  return `peers-${length}`;
+export function trafficSet(length: number): ObjectName {
+  return `tsf-peers-${length}`;
 }
 
 /** The table that counts packets for each peer; none if there is no peer to count for. */
@@ -39,7 +39,7 @@ export function trafficTables(config: FirewallConfig, family: FirewallFamily): r
   const counters = [...trafficCounters(config, family), ...sliceCounters(config, family)];
   if (counters.length === 0) return [];
   const rules = counters.map(({ rule }) => rule);
-  const chains = [filterChain('postrouting', 'postrouting', PRIORITY, rules)];
+  const chains = [filterChain('tsf-postrouting', 'postrouting', PRIORITY, rules)];
   return [{ family: FAMILY_WORDS[familyOf(family)].ip, sets: counters.map(({ set }) => set), chains }];
 }
 

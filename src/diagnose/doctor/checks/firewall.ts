@@ -17,8 +17,8 @@ import { isUnknown } from '../host-record.ts';
 import { foreignDrops } from './foreign-drops.ts';
 import { NO_SUBNET, type Verdict } from './verdict.ts';
 
-/** The chains that our nftables table always has. */
-const OUR_CHAINS = ['prerouting', 'postrouting'];
+/** The hooks at which our nftables table always has a chain. The names of the chains differ between versions. */
+const OUR_HOOKS = ['prerouting', 'postrouting'];
 
 export function evaluateFirewall(record: HostRecord): Verdict {
   const { agent, firewall, snapshot, options } = record;
@@ -45,12 +45,10 @@ export function evaluateFirewall(record: HostRecord): Verdict {
 function ourTable({ nftables }: FirewallRecord, family: Family): readonly Problem[] {
   const ip = family === 4 ? 'ip' : 'ip6';
   const ours = nftables.filter((chain) => chain.family === ip && chain.table === NFT_TABLE);
-  const missing = OUR_CHAINS.filter((name) => !ours.some((chain) => chain.name === name));
+  const missing = OUR_HOOKS.filter((hook) => !ours.some((chain) => chain.hook === hook));
   if (missing.length === 0) return [];
   const what =
-    missing.length === OUR_CHAINS.length
-      ? 'does not exist'
-      : `has no chain ${missing.join(' and no chain ')}`;
+    missing.length === OUR_HOOKS.length ? 'does not exist' : `has no chain ${missing.join(' and no chain ')}`;
   return [problem('firewall-missing', { place: `nftables table ${ip} ${NFT_TABLE}`, state: what })];
 }
 

@@ -79,7 +79,7 @@ export class FakeHost implements Sysctls {
       const printed = tables.get(argv.at(-1) ?? '') ?? null;
       return printed === null ? { code: 1, stdout: '', stderr: 'Error: No such file' } : done(printed);
     }
-    if (!this.countsTraffic && input.includes('\tset peers-'))
+    if (!this.countsTraffic && input.includes('\tset tsf-peers-'))
       return { code: 1, stdout: '', stderr: 'Error: Could not process rule: Operation not supported' };
     for (const [, name] of input.matchAll(/^delete table ip (\S+)$/gm)) {
       const [, table] = new RegExp(`^(table ip ${name} \\{\n.*^\\}\n)`, 'ms').exec(input) ?? [];

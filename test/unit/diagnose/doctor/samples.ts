@@ -166,8 +166,8 @@ export const filter: Readonly<Record<string, IptablesChain>> = {
   'DOCKER-FORWARD': { policy: '-', rules: [] },
   'TSFLANNEL-FORWARD': { policy: '-', rules: forward },
 };
-export const ourChains: readonly NftChain[] = ['prerouting', 'postrouting'].map((name) =>
-  chain('tsflannel', name),
+export const ourChains: readonly NftChain[] = ['prerouting', 'postrouting'].map((hook) =>
+  chain('tsflannel', `tsf-${hook}`, { hook, policy: 'accept' }),
 );
 
 export const sysctls: Readonly<Record<string, string>> = {

@@ -1,11 +1,15 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
-import type { Table } from '../../../../src/linux/firewall/nft-description.ts';
+import type { NamedSet, Table } from '../../../../src/linux/firewall/nft-description.ts';
 import { NftTables, type TableClaim } from '../../../../src/linux/firewall/nft-tables.ts';
 import { FakeHost } from '../../dataplane/firewall/fake-host.ts';
 
 const TABLE = 'tsflannel';
-const tableOf = (rule: string): Table => ({ family: 'ip', sets: [], chains: [{ name: 'a', rules: [rule] }] });
+const tableOf = (rule: string): Table => ({
+  family: 'ip',
+  sets: [],
+  chains: [{ name: 'tsf-a', rules: [rule] }],
+});
 const WANTED = tableOf('ip saddr != 10.5.0.0/16 drop');
 
 describe('when nft prints a rule in a different form', () => {
@@ -42,7 +46,7 @@ describe('when nft prints a rule in a different form', () => {
 
   test.each([
     ['nothing', null],
-    ['an empty chain', 'table ip tsflannel {\n\tchain a {\n\t}\n}\n'],
+    ['an empty chain', 'table ip tsflannel {\n\tchain tsf-a {\n\t}\n}\n'],
   ])('that form is not accepted if another program has meanwhile left %s of the table', async (_, left) => {
     meanwhile = () => {
       host.nft = left;
@@ -56,8 +60,12 @@ describe('when nft prints a rule in a different form', () => {
 });
 
 describe('a new agent that finds a table in which nft counts and reorders the elements', () => {
-  const withSet = (lines: string) => `table ip tsflannel {\n\tset s {\n\t\t${lines}\n\t}\n}\n`;
-  const set = { name: 's', declaration: ['size 3'], elements: ['"a" . 1', '"a" . 2', '"b" . 1'] };
+  const withSet = (lines: string) => `table ip tsflannel {\n\tset tsf-s {\n\t\t${lines}\n\t}\n}\n`;
+  const set: NamedSet = {
+    name: 'tsf-s',
+    declaration: ['size 3'],
+    elements: ['"a" . 1', '"a" . 2', '"b" . 1'],
+  };
   const wanted: Table = { family: 'ip', sets: [set], chains: [] };
 
   test.each([
@@ -74,7 +82,7 @@ test.each([
   ['fib saddr . iif oif missing drop', 'fib saddr . iif check missing drop'],
   ['tcp flags syn / syn,rst accept', 'tcp flags & (syn | rst) == syn accept'],
 ])('a new agent leaves "%s" alone where a newer nft prints "%s"', async (ours, printed) => {
-  const withRule = (rule: string) => `table ip tsflannel {\n\tchain a {\n\t\t${rule}\n\t}\n}\n`;
+  const withRule = (rule: string) => `table ip tsflannel {\n\tchain tsf-a {\n\t\t${rule}\n\t}\n}\n`;
   const host = new FakeHost();
   host.nft = withRule(printed);
   expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe(false);

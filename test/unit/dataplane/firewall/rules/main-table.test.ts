@@ -25,20 +25,20 @@ describe('the nftables table', () => {
   test('is correct for a host that was already a router, without VXLAN or masquerading', () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ tunnel: null }), PLAIN)).toMatchInlineSnapshot(`
       "table ip tsflannel {
-      	set members {
+      	set tsf-members {
       		type ipv4_addr
       		size 3
       		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
       	}
 
-      	chain prerouting {
+      	chain tsf-prerouting {
       		type filter hook prerouting priority raw - 10; policy accept;
       		ip saddr != 10.5.0.0/16 accept
       		iifname "eth0" drop
       		fib saddr . iif oif missing drop
       	}
 
-      	chain postrouting {
+      	chain tsf-postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
       		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
@@ -54,7 +54,7 @@ describe('the nftables table', () => {
       tunnel: { device: 'flannel.4660', membersOnly: { vni: 4660, port: 4789 } },
     });
     expect(nftRuleset(config, family, PLAIN)).toContain(
-      'udp dport 4789 ip saddr != @members @th,96,24 0x1234 drop',
+      'udp dport 4789 ip saddr != @tsf-members @th,96,24 0x1234 drop',
     );
     expect(nftRuleset(config, family, PLAIN)).not.toContain('fully-random');
   });
@@ -66,7 +66,7 @@ describe('the nftables table', () => {
 
   test("matches nft's output for an empty set when there are no members", () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ memberIps: [] }), PLAIN)).toContain(
-      '\tset members {\n\t\ttype ipv4_addr\n\t}\n',
+      '\tset tsf-members {\n\t\ttype ipv4_addr\n\t}\n',
     );
   });
 });
@@ -133,65 +133,65 @@ describe('dual-stack firewall rules', () => {
   test('cover IPv4 peers, probes, MSS clamps and the marks that Docker needs', () => {
     expect(nftRuleset(config, firewallFamily(), needs)).toMatchInlineSnapshot(`
       "table ip tsflannel {
-      	set members {
+      	set tsf-members {
       		type ipv4_addr
       		size 3
       		elements = { 192.0.2.11, 192.0.2.12, 192.0.2.13 }
       	}
 
-      	set sources-24 {
+      	set tsf-sources-24 {
       		type ifname . ether_addr . ipv4_addr
       		size 2
       		elements = { "eth0" . 02:00:00:00:00:02 . 10.5.2.0, "flannel.1" . 02:00:00:00:01:02 . 10.5.2.0 }
       	}
 
-      	set sources-of-any-mac-24 {
+      	set tsf-sources-of-any-mac-24 {
       		type ifname . ipv4_addr
       		size 1
       		elements = { "wg0" . 10.5.3.0 }
       	}
 
-      	set mtu-1400 {
+      	set tsf-mtu-1400 {
       		type ipv4_addr
       		flags interval
       		elements = { 10.5.2.0/24, 10.5.3.0/24 }
       	}
 
-      	chain prerouting {
+      	chain tsf-prerouting {
       		type filter hook prerouting priority raw - 10; policy accept;
       		ip saddr != 10.5.0.0/16 accept
-      		iifname . ether saddr . ip saddr & 255.255.255.0 @sources-24 accept
-      		iifname . ip saddr & 255.255.255.0 @sources-of-any-mac-24 accept
+      		iifname . ether saddr . ip saddr & 255.255.255.0 @tsf-sources-24 accept
+      		iifname . ip saddr & 255.255.255.0 @tsf-sources-of-any-mac-24 accept
       		iifname { "eth0", "flannel.1", "wg0" } drop
       		fib saddr . iif oif missing drop
       	}
 
-      	chain marks {
+      	chain tsf-marks {
       		type filter hook prerouting priority mangle + 10; policy accept;
       		ip daddr 10.5.1.0/24 ip saddr 10.5.0.0/16 iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
-      		ip daddr 10.5.1.0/24 ip saddr @members iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
+      		ip daddr 10.5.1.0/24 ip saddr @tsf-members iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
       	}
 
-      	chain input {
+      	chain tsf-input {
       		type filter hook input priority filter - 10; policy accept;
-      		udp dport 8472 ip saddr != @members @th,96,24 0x1 drop
+      		udp dport 8472 ip saddr != @tsf-members @th,96,24 0x1 drop
       		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname { "eth0", "wg0" } meta mark set meta mark & 0xdfffffff | 0x10000000
       		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname "flannel.1" meta mark set meta mark & 0xefffffff | 0x20000000
       	}
 
-      	chain clamp {
-      		ip daddr @mtu-1400 tcp option maxseg size set 1360
-      		ip saddr @mtu-1400 tcp option maxseg size set 1360
+      	chain tsf-clamp {
+      		ip daddr @tsf-mtu-1400 tcp option maxseg size set 1360
+      		ip saddr @tsf-mtu-1400 tcp option maxseg size set 1360
       	}
 
-      	chain forward {
+      	chain tsf-forward {
       		type filter hook forward priority filter - 10; policy accept;
-      		tcp flags syn / syn,rst jump clamp
-      		ip saddr != 10.5.0.0/16 ct state new ct original ip daddr 10.5.1.0/24 ip saddr != @members drop
-      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != 10.5.0.0/16 ip saddr != @members ct state new ct status ! dnat drop
+      		tcp flags syn / syn,rst jump tsf-clamp
+      		ip saddr != 10.5.0.0/16 ct state new ct original ip daddr 10.5.1.0/24 ip saddr != @tsf-members drop
+      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != 10.5.0.0/16 ip saddr != @tsf-members ct state new ct status ! dnat drop
       	}
 
-      	chain postrouting {
+      	chain tsf-postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
       		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
@@ -206,59 +206,59 @@ describe('dual-stack firewall rules', () => {
   test('cover the IPv6 equivalents, and allow neighbour discovery from any source', () => {
     expect(nftRuleset(config, six, needs)).toMatchInlineSnapshot(`
       "table ip6 tsflannel {
-      	set members {
+      	set tsf-members {
       		type ipv6_addr
       		size 1
       		elements = { fd00:99::11 }
       	}
 
-      	set sources-64 {
+      	set tsf-sources-64 {
       		type ifname . ether_addr . ipv6_addr
       		size 1
       		elements = { "eth0" . 02:00:00:00:00:02 . fd00:5:2:: }
       	}
 
-      	set mtu-1430 {
+      	set tsf-mtu-1430 {
       		type ipv6_addr
       		flags interval
       		elements = { fd00:5:2::/64 }
       	}
 
-      	chain prerouting {
+      	chain tsf-prerouting {
       		type filter hook prerouting priority raw - 10; policy accept;
       		ip6 saddr != fd00:5::/32 accept
-      		iifname . ether saddr . ip6 saddr & ffff:ffff:ffff:ffff:: @sources-64 accept
+      		iifname . ether saddr . ip6 saddr & ffff:ffff:ffff:ffff:: @tsf-sources-64 accept
       		icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept
       		iifname { "eth0", "flannel-v6.1" } drop
       		fib saddr . iif oif missing drop
       	}
 
-      	chain marks {
+      	chain tsf-marks {
       		type filter hook prerouting priority mangle + 10; policy accept;
       		ip6 daddr fd00:5:1::/64 ip6 saddr fd00:5::/32 iifname { "eth0", "flannel-v6.1" } meta mark set meta mark | 0x40000000
-      		ip6 daddr fd00:5:1::/64 ip6 saddr @members iifname { "eth0", "flannel-v6.1" } meta mark set meta mark | 0x40000000
+      		ip6 daddr fd00:5:1::/64 ip6 saddr @tsf-members iifname { "eth0", "flannel-v6.1" } meta mark set meta mark | 0x40000000
       	}
 
-      	chain input {
+      	chain tsf-input {
       		type filter hook input priority filter - 10; policy accept;
-      		udp dport 8472 ip6 saddr != @members @th,96,24 0x1 drop
+      		udp dport 8472 ip6 saddr != @tsf-members @th,96,24 0x1 drop
       		ip6 daddr fd00:5:1:: ip6 saddr fd00:5::/32 icmpv6 type echo-request iifname "eth0" meta mark set meta mark & 0xdfffffff | 0x10000000
       		ip6 daddr fd00:5:1:: ip6 saddr fd00:5::/32 icmpv6 type echo-request iifname "flannel-v6.1" meta mark set meta mark & 0xefffffff | 0x20000000
       	}
 
-      	chain clamp {
-      		ip6 daddr @mtu-1430 tcp option maxseg size set 1370
-      		ip6 saddr @mtu-1430 tcp option maxseg size set 1370
+      	chain tsf-clamp {
+      		ip6 daddr @tsf-mtu-1430 tcp option maxseg size set 1370
+      		ip6 saddr @tsf-mtu-1430 tcp option maxseg size set 1370
       	}
 
-      	chain forward {
+      	chain tsf-forward {
       		type filter hook forward priority filter - 10; policy accept;
-      		tcp flags syn / syn,rst jump clamp
-      		ip6 saddr != fd00:5::/32 ct state new ct original ip6 daddr fd00:5:1::/64 ip6 saddr != @members drop
-      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != fd00:5::/32 ip6 saddr != @members ct state new ct status ! dnat drop
+      		tcp flags syn / syn,rst jump tsf-clamp
+      		ip6 saddr != fd00:5::/32 ct state new ct original ip6 daddr fd00:5:1::/64 ip6 saddr != @tsf-members drop
+      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != fd00:5::/32 ip6 saddr != @tsf-members ct state new ct status ! dnat drop
       	}
 
-      	chain postrouting {
+      	chain tsf-postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip6 saddr fd00:5:1::/64 ip6 daddr fd00:5:1::/64 return
       		ip6 saddr fd00:5::/32 ip6 daddr fd00:5::/32 snat prefix to ip6 saddr map { fd00:5::/32 : fd00:5::/32 }
