@@ -13,8 +13,11 @@ need_root
 building=$!
 need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool dnsmasq:dnsmasq-base chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
 need_engine
+need_debian_firewalls &
+unpacking=$!
 need_debian_engines || true # the tests that start a missing one fail, the others run
 need_debian_compose || true
+wait "$unpacking"
 wait "$building"
 say "vitest run $*"
 exec node_modules/.bin/vitest run --reporter=default --reporter=./test/support/summary-reporter.ts "$@"

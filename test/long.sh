@@ -46,6 +46,7 @@ passed=node_modules/.cache/tsflannel-long/$(git rev-parse HEAD)
 [ -z "$(git status --porcelain)" ] || rm -rf "$passed"
 mkdir -p "$passed"
 npm run --silent build
+(. deploy/prepare.sh && need_debian_firewalls)
 
 failed=()
 for piece in "${pieces[@]}"; do
@@ -58,7 +59,6 @@ for piece in "${pieces[@]}"; do
   fi
   echo "==> $name"
   # The test says what is missing if this fails.
-  if [ "$name" = distributions ]; then (. deploy/prepare.sh && need_debian_firewalls) || true; fi
   if [ "$name" = podman ]; then (. deploy/prepare.sh && need_debian_podman) || true; fi
   vitest=(node_modules/.bin/vitest)
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi

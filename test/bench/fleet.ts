@@ -10,7 +10,7 @@ import { Agent } from '../lab/agent.ts';
 import { type Cluster, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
-import { type Host, Lab } from '../lab/lab.ts';
+import { type Host, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
 import { committedAt, DEBUG, PATIENT } from './agents.ts';
 import type { AllKnow } from './learners.ts';
 import { processUsage, sentBytes } from './machine.ts';
@@ -60,7 +60,7 @@ export async function measureFleet(
   { sizes, joins }: FleetPlan,
   progress: (text: string) => void,
 ): Promise<readonly Fleet[]> {
-  await using lab = await Lab.create();
+  await using lab = await Lab.create(INSTALLED_TOOLS);
   const { voters, further, crowd } = await makeHosts(lab, Math.max(...sizes));
   const cluster = await startVoters(voters, ['--network', '10.128.0.0/9'], DEBUG);
   const learner = new Agent(further);

@@ -6,7 +6,7 @@
 import { fileURLToPath } from 'node:url';
 import { Agent } from '../lab/agent.ts';
 import { until } from '../lab/eventually.ts';
-import { type Container, Lab } from '../lab/lab.ts';
+import { type Container, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
 import { type Summary, summary } from './statistics.ts';
 
@@ -27,7 +27,7 @@ export interface NamesFigures {
 }
 
 export async function measureNames(progress: (text: string) => void): Promise<NamesFigures> {
-  await using lab = await Lab.create();
+  await using lab = await Lab.create(INSTALLED_TOOLS);
   const l2 = await lab.l2('x');
   const router = await lab.host('r', { l2, address: `${RESOLVER}/24` });
   await router.run(['ip', 'address', 'add', `${OTHER_RESOLVER}/24`, 'dev', 'eth0']);
@@ -59,7 +59,7 @@ export async function measureNames(progress: (text: string) => void): Promise<Na
   const backToBack = await ask(box, [RESOLVER], 'service-7', QUERIES, 0);
   // A running agent would repair its table. External names take the same rules without it.
   await agent.kill();
-  await host.run(['nft', `insert rule ip tsflannel-names prerouting ip daddr ${OTHER_RESOLVER} accept`]);
+  await host.run(['nft', `insert rule ip tsflannel-names tsf-prerouting ip daddr ${OTHER_RESOLVER} accept`]);
   const inTurns = await ask(box, [RESOLVER, OTHER_RESOLVER], 'www.example.org', 2 * QUERIES);
   const timesOf = (times: Asked['times'], turn: number, turns: number): readonly number[] =>
     times.filter((time, index) => time !== null && index % turns === turn).map(Number);

@@ -2,7 +2,7 @@
  * Compares what packets between containers cost with tsflannel, with routes made by hand, and between the hosts
  * themselves. packet-cost.ts has the method; iperf3 confirms its figure for a stream with ordinary processes.
  */
-import { Lab } from '../lab/lab.ts';
+import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
 import { hasIperf, serveIperf } from './machine.ts';
 import { measurePacketCost, type PacketCost, type Pair } from './packet-cost.ts';
 import { type ClusterSettings, type HostSettings, PacketHosts, type PathKind } from './packet-hosts.ts';
@@ -80,7 +80,7 @@ async function measurePath(
   progress: (text: string) => void,
 ): Promise<readonly PacketRow[]> {
   progress(`packets, ${path}`);
-  await using lab = await Lab.create();
+  await using lab = await Lab.create(INSTALLED_TOOLS);
   await using hosts = new PacketHosts(lab, path, plan.hosts);
   const [manual, clusters] = await Promise.all([
     hosts.manual(),

@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { Agent, executable } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
-import { Lab } from '../lab/lab.ts';
+import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { startEngine } from '../support/docker-engine.ts';
@@ -33,7 +33,7 @@ export interface Showing {
 }
 
 export async function show(stage: Stage, options: ShowOptions): Promise<Showing> {
-  const lab = await Lab.create();
+  const lab = await Lab.create(INSTALLED_TOOLS);
   try {
     const agents = await startHosts(stage, lab, options.docker);
     await startCluster(stage, agents);

@@ -11,6 +11,7 @@ import { resetHost, startNftablesDocker } from '../lab/firewall/docker-rules.ts'
 import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
+import { pathIn } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { type DockerContainer, ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
@@ -26,7 +27,7 @@ const PORTS = [80, 81, 8080];
 
 /** Our nftables table where it holds nothing but an ingress filter. */
 const ingressFilterTable = (family: string, rules: readonly string[]): string =>
-  `table ${family} tsflannel { chain forward { type filter hook forward priority filter - 10; policy accept; ${rules.join(' ')} } }`;
+  `table ${family} tsflannel { chain tsf-forward { type filter hook forward priority filter - 10; policy accept; ${rules.join(' ')} } }`;
 /** The nftables rule that guards a bridge which Docker lets any sender into. */
 const bridgeFilter = (name: string): string =>
   `oifname "${name}" iifname != "${name}" ct state new ct status ! dnat drop`;
@@ -210,7 +211,7 @@ describe.concurrent.each(ENGINE_CASES)(
 
     test.sequential('containers work when the agent starts before Docker, and after the agent stops', async () => {
       host = await makeHost(number);
-      const path = `${legacyTools()}${delimiter}${process.env['PATH']}`;
+      const path = `${legacyTools()}${delimiter}${pathIn(host.netns)}`;
       agent = new Agent(host, executable(), isLegacy ? { PATH: path } : {});
       fresh = await hostState(host, { env: agent.env });
       const { token, contact } = clusters[families];

@@ -22,6 +22,7 @@
  */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { type DebianRelease, writeTools } from '../support/firewall-tools.ts';
 import { run } from './command.ts';
 import { abandonDirectory, openDirectory, recordNamespace, removeDirectory, sweep } from './leftovers.ts';
 import { Namespace } from './namespace.ts';
@@ -31,6 +32,14 @@ const BRIDGE_MTU = 9216;
 /** Duplicate address detection would add IPv6 addresses a second or two late, in the middle of what a test watches. */
 const NO_DAD = ['net.ipv6.conf.default.accept_dad=0', 'net.ipv6.conf.all.accept_dad=0'];
 const FORWARDING = ['net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1'];
+
+/**
+ * Whose nft and iptables the hosts of a lab get, in turn: a single host has Debian 13's, and two hosts already differ.
+ * Versions differ in the rules that they accept, and in how they print them.
+ */
+const MIXED_TOOLS: readonly DebianRelease[] = ['trixie', 'bookworm', 'sid', 'bookworm'];
+/** Makes a lab use the machine's own nft and iptables. */
+export const INSTALLED_TOOLS: readonly DebianRelease[] = [];
 
 /** A NIC that is plugged into an L2. */
 export interface Leg {
@@ -47,6 +56,8 @@ export interface HostOptions extends Leg {
   readonly second?: Leg;
   /** Next hop of the default route. */
   readonly gateway?: string;
+  /** Whose nft and iptables the host has; by default the next in the lab's turn. */
+  readonly tools?: DebianRelease;
 }
 
 export interface ContainerOptions {
@@ -101,18 +112,21 @@ export class Lab implements AsyncDisposable {
   readonly prefix: string;
   readonly directory: string;
   readonly #namespaces: Namespace[] = [];
+  readonly #tools: readonly DebianRelease[];
+  #hosts = 0;
 
-  private constructor(prefix: string, directory: string) {
+  private constructor(prefix: string, directory: string, tools: readonly DebianRelease[]) {
+    this.#tools = tools;
     this.prefix = prefix;
     this.directory = directory;
   }
 
   /** Rejects with one sentence where namespaces cannot be made: not root, or a container without the right to. */
-  static async create(): Promise<Lab> {
+  static async create(tools: readonly DebianRelease[] = MIXED_TOOLS): Promise<Lab> {
     if (process.getuid?.() !== 0)
       throw new Error('the lab makes network namespaces and needs root; run it as root');
     sweep();
-    const lab = new Lab(`tsf${process.pid.toString(36)}-${(labs++).toString(36)}`, openDirectory());
+    const lab = new Lab(`tsf${process.pid.toString(36)}-${(labs++).toString(36)}`, openDirectory(), tools);
     try {
       await run(['unshare', '--net', 'true']);
     } catch (cause) {
@@ -136,7 +150,9 @@ export class Lab implements AsyncDisposable {
     const { second, gateway } = options;
     const directory = join(this.directory, name);
     mkdirSync(directory, { recursive: true });
-    const host = await this.#make(new Host(name, `${this.prefix}-${name}`, options, directory));
+    const host = new Host(name, `${this.prefix}-${name}`, options, directory);
+    this.#giveTools(host, options.tools ?? this.#tools[this.#hosts++ % this.#tools.length]);
+    await this.#make(host);
     const legs = second === undefined ? [options] : [options, second];
     await plug(host, legs, gateway === undefined ? [] : [`route add default via ${gateway}`]);
     return host;
@@ -144,7 +160,9 @@ export class Lab implements AsyncDisposable {
 
   /** Creates a namespace with only a loopback device. */
   namespace(name: string): Promise<Namespace> {
-    return this.#make(new Namespace(name, `${this.prefix}-${name}`));
+    const namespace = new Namespace(name, `${this.prefix}-${name}`);
+    this.#giveTools(namespace, this.#tools[0]);
+    return this.#make(namespace);
   }
 
   async router(name: string, legs: readonly Leg[]): Promise<Namespace> {
@@ -197,6 +215,13 @@ export class Lab implements AsyncDisposable {
     // This kills first: descendants in other namespaces can be found only while their parents live.
     removeDirectory(this.directory);
     await Promise.all(this.#namespaces.map((namespace) => namespace.stopAll()));
+  }
+
+  #giveTools(namespace: Namespace, release: DebianRelease | undefined): void {
+    if (release === undefined) return;
+    const directory = join(this.directory, `${namespace.name}.sbin`);
+    writeTools(directory, { release });
+    namespace.useTools(directory);
   }
 
   /** Creates the namespace with these `sysctls`, and runs the `ip` `commands` in it. */

@@ -13,6 +13,7 @@ import { executable } from './agent.ts';
 import { hasEnded, type Program, type RunResult, run } from './command.ts';
 import { until } from './eventually.ts';
 import type { Container, Host, Lab } from './lab.ts';
+import { pathIn } from './namespace.ts';
 
 export interface MachineOptions {
   /** Makes /var/lib/tsflannel a file system of this size, with an entry in /etc/fstab. */
@@ -45,7 +46,7 @@ export class Machine {
   /** Runs a script as root, whatever its exit code. */
   type(script: string): Promise<RunResult> {
     const env = {
-      PATH: `${join(this.host.directory, 'bin')}:${process.env['PATH']}`,
+      PATH: `${join(this.host.directory, 'bin')}:${pathIn(this.host.netns)}`,
       HOME: '/root',
       NO_COLOR: '1',
     };

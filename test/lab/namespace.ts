@@ -6,9 +6,12 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Program, type RunOptions, type RunResult, run, tryRun } from './command.ts';
 
-/** With NODE_EXTRA_CA_CERTS every start of Node reads all public CAs, and no program in a lab needs them. */
-function withLabEnv(options: RunOptions = {}): RunOptions {
-  return { ...options, env: { NODE_EXTRA_CA_CERTS: '', ...options.env } };
+/** The directory with the nft and iptables of each namespace that does not use the machine's, by its name for `ip netns`. */
+const firewallTools = new Map<string, string>();
+
+/** The PATH of the programs in a namespace. */
+export function pathIn(netns: string): string {
+  return [firewallTools.get(netns), process.env['PATH']].filter(Boolean).join(':');
 }
 
 export class Namespace {
@@ -28,21 +31,31 @@ export class Namespace {
     return this.#programs;
   }
 
+  /** The directory of this namespace's nft and iptables. */
+  get tools(): string {
+    return firewallTools.get(this.netns) ?? '/usr/sbin';
+  }
+
+  /** Programs that are started from now on find nft and iptables in this directory. */
+  useTools(directory: string): void {
+    firewallTools.set(this.netns, directory);
+  }
+
   /** The whole command line that runs `argv` in this namespace. */
   command(argv: readonly string[]): readonly string[] {
     return ['ip', 'netns', 'exec', this.netns, ...argv];
   }
 
   run(argv: readonly string[], options?: RunOptions): Promise<string> {
-    return run(this.command(argv), withLabEnv(options));
+    return run(this.command(argv), this.#withEnv(options));
   }
 
   tryRun(argv: readonly string[], options?: RunOptions): Promise<RunResult> {
-    return tryRun(this.command(argv), withLabEnv(options));
+    return tryRun(this.command(argv), this.#withEnv(options));
   }
 
   start(argv: readonly string[], options?: RunOptions): Program {
-    const program = new Program(this.command(argv), withLabEnv(options));
+    const program = new Program(this.command(argv), this.#withEnv(options));
     this.#programs.push(program);
     return program;
   }
@@ -73,5 +86,10 @@ export class Namespace {
   /** Ends every program started here. */
   async stopAll(signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
     await Promise.allSettled(this.#programs.map((program) => program.stop(signal)));
+  }
+
+  /** With NODE_EXTRA_CA_CERTS every start of Node reads all public CAs, and no program in a lab needs them. */
+  #withEnv(options: RunOptions = {}): RunOptions {
+    return { ...options, env: { NODE_EXTRA_CA_CERTS: '', PATH: pathIn(this.netns), ...options.env } };
   }
 }

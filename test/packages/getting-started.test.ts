@@ -1,4 +1,7 @@
-/** Follows docs/getting-started.md from the archive to the first ping, on two hosts with a real systemd and Docker. */
+/**
+ * Follows docs/getting-started.md from the archive to the first ping, on two hosts with a real systemd and Docker, and with
+ * Debian 13's nft and iptables.
+ */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -25,7 +28,7 @@ describe('docs/getting-started.md', () => {
   useLab(async (lab) => {
     const l2 = await lab.l2('lan');
     const start = async (name: string, address: string): Promise<DebianRoot> =>
-      startDockerHost(await lab.host(name, { l2, address, gateway: '10.0.0.1' }));
+      startDockerHost(await lab.host(name, { l2, address, gateway: '10.0.0.1', tools: 'trixie' }));
     [a, b] = await Promise.all([start('host-a', '10.0.0.11/24'), start('host-b', '10.0.0.12/24')]);
   });
 

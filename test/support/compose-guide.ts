@@ -9,6 +9,7 @@ import { type Agent, executable, repositoryRoot } from '../lab/agent.ts';
 import { byName, type Named, startCluster } from '../lab/cluster.ts';
 import { eventually } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
+import { pathIn } from '../lab/namespace.ts';
 import { AgentWithCgroups } from './agent-with-cgroups.ts';
 import { COMPOSE, dnsmasq } from './compose.ts';
 import { type DebianEngine, ENGINES, type Engine, startEngine } from './docker-engine.ts';
@@ -68,6 +69,6 @@ async function withEngine(agent: Agent, which: DebianEngine | undefined, cwd: st
   mkdirSync(bin);
   writeFileSync(join(bin, 'docker'), `#!/bin/sh\n${client}\n`, { mode: 0o755 });
   symlinkSync(executable(), join(bin, 'tsflannel'));
-  const env = { ...agent.env, DOCKER_HOST: engine.socket, PATH: `${bin}:${process.env['PATH']}` };
+  const env = { ...agent.env, DOCKER_HOST: engine.socket, PATH: `${bin}:${pathIn(netns)}` };
   return { agent, engine, shell: (line) => agent.host.run(['sh', '-c', line], { env, cwd }) };
 }

@@ -1,6 +1,6 @@
 /**
  * A Debian host with a systemd of its own and without Node. Its files are those of this machine, below a layer in memory
- * that takes every change, and its network is that of a lab host. It boots only the units that are enabled in /etc,
+ * that takes every change, and its network, nft and iptables are those of a lab host. It boots only the units that are enabled in /etc,
  * because the machine's other units would change the machine's kernel. `boot` keeps the files and the network,
  * and `powerCycle` only the files.
  */
@@ -32,6 +32,7 @@ const MAKE = `
   rm -rf usr/bin/node usr/bin/npm usr/bin/npx usr/lib/node_modules usr/sbin/policy-rc.d
   rm -rf var/lib/tsflannel etc/systemd/system/* usr/lib/systemd/system/*.wants etc/fstab etc/dpkg/dpkg.cfg.d/*
   rm -f var/lib/man-db/auto-update # or each package would index all man pages
+  [ "$4" = /usr/sbin ] || cp --remove-destination "$4"/* usr/sbin
   mount -t tmpfs none usr/local
   mkdir -p usr/local/bin ".$3"
   mount --bind "$2" ".$3"
@@ -106,7 +107,18 @@ export class DebianRoot {
   static async on(host: Host): Promise<DebianRoot> {
     const layers = join(host.directory, 'layers');
     mkdirSync(layers);
-    const files = host.start(['unshare', '--mount', 'sh', '-ec', MAKE, 'sh', layers, repository, PROGRAM]);
+    const files = host.start([
+      'unshare',
+      '--mount',
+      'sh',
+      '-ec',
+      MAKE,
+      'sh',
+      layers,
+      repository,
+      PROGRAM,
+      host.tools,
+    ]);
     await files.line(/^made$/);
     const root = new DebianRoot(host, files, layers);
     await root.boot();

@@ -12,7 +12,7 @@ import { json } from 'node:stream/consumers';
 import { type RunOptions, run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { cgroupOf } from '../lab/leftovers.ts';
-import { Namespace } from '../lab/namespace.ts';
+import { Namespace, pathIn } from '../lab/namespace.ts';
 
 /** The busybox commands that a test or a user calls in a container. */
 const APPLETS = 'sh cat echo httpd ip nc nslookup ping sleep traceroute true wget'.split(' ');
@@ -110,7 +110,7 @@ export async function startEngine(
   if (isFirstStart) await run(['mount', '--types', 'tmpfs', 'none', dataRoot]);
   // Each program replaces itself by the next, so the child is dockerd in the end.
   const daemon = startDaemon(log, [
-    ...(which === undefined ? [] : ['env', `PATH=${pathOf(which)}`]),
+    ...['env', `PATH=${which === undefined ? pathIn(netns) : pathOf(which, pathIn(netns))}`],
     ...['ip', 'netns', 'exec', netns, 'unshare', '--mount', 'sh', '-ec', PREPARE, 'sh', 'dockerd'],
     ...['--data-root', dataRoot, '--exec-root', '/run/docker', '-p', '/run/docker.pid'],
     ...['-H', socket, '--storage-driver', 'overlay2', '--cgroup-parent', `/${cgroupOf(directory)}`],
@@ -175,8 +175,8 @@ function startDaemon(log: string, [file = '', ...args]: readonly string[]): Chil
 }
 
 /** The PATH that an engine starts with. */
-export function pathOf({ release, version, path }: DebianEngine): string {
-  if (version !== 'missing') return [...path, process.env['PATH']].join(delimiter);
+export function pathOf({ release, version, path }: DebianEngine, rest = process.env['PATH']): string {
+  if (version !== 'missing') return [...path, rest].join(delimiter);
   throw new Error(
     `docker.io of Debian ${release} is not in ${DEBIAN_ENGINES}; run deploy/verify.sh, which fetches it, and see what it says`,
   );

@@ -2,7 +2,7 @@
  * Gives a host of the lab the nft and iptables of a distribution. Those of Debian's releases are real; deploy/prepare.sh
  * unpacks them. The others are a real tool behind a shell script that imitates the known differences (docs/reference/distributions.md).
  */
-import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 export type DebianRelease = 'bookworm' | 'trixie' | 'sid';
@@ -21,6 +21,9 @@ export interface Distribution {
 
 const UNPACKED = '/var/cache/tsflannel-firewalls';
 
+/** All releases whose tools are unpacked, oldest first. */
+export const DEBIAN_RELEASES: readonly DebianRelease[] = ['bookworm', 'trixie', 'sid'];
+
 /** nft 1.0.9 reads its input only from a file, a pipe or a terminal. */
 export const REFUSES_SOCKET = `case " $* " in *" -f - "*)
   if [ -S /dev/stdin ]; then echo 'Error: Not a regular file: "/dev/stdin"' >&2; exit 1; fi;; esac`;
@@ -36,39 +39,62 @@ export function refuses(pattern: string, message: string): string {
   printf '%s\\n' "$input" | real "$@"; exit;; esac`;
 }
 
-/** The command that runs a tool of a Debian release, such as `nft`, with that release's libraries. */
-export function debianTool(release: DebianRelease, tool: string): readonly string[] {
+/** The words that run a program of each release with that release's libraries. */
+const loaders = new Map<DebianRelease, readonly string[]>();
+
+function loaderOf(release: DebianRelease): readonly string[] {
   const root = join(UNPACKED, release);
-  if (!existsSync(root)) throw new Error(`${root} is missing; run test/long.sh distributions`);
+  if (!existsSync(root)) throw new Error(`${root} is missing; run deploy/verify.sh, which fetches it`);
   const files = readdirSync(root, { recursive: true, encoding: 'utf8' }).map((path) => join(root, path));
   const loader = files.find((path) => /-linux-gnu\/ld-linux[^/]*$/.test(path)) ?? '';
   const extensions = files.find((path) => path.endsWith('/xtables')) ?? '';
-  const libraries = `${dirname(loader)}:${dirname(extensions)}`;
   return [
-    'env',
     `XTABLES_LIBDIR=${extensions}`,
     loader,
     '--library-path',
-    libraries,
-    join(root, 'usr/sbin', tool),
+    `${dirname(loader)}:${dirname(extensions)}`,
   ];
+}
+
+/** The command that runs a tool of a Debian release, such as `nft`. */
+export function debianTool(release: DebianRelease, tool: string): readonly string[] {
+  const loader = loaders.get(release) ?? loaderOf(release);
+  loaders.set(release, loader);
+  return ['env', ...loader, join(UNPACKED, release, 'usr/sbin', tool)];
+}
+
+/** Fills `directory` with nft and all variants of iptables. Programs that are running use them from their next call on. */
+export function writeTools(directory: string, distribution: Distribution): void {
+  const { release, nftPath, nft = [], restore = [], lacksLegacy = false } = distribution;
+  mkdirSync(directory, { recursive: true });
+  const write = (name: string, tool: string, imitations: readonly string[], path?: string): void => {
+    const isDebian = path === undefined && release !== undefined;
+    const [, variable, ...words] = isDebian ? debianTool(release, tool) : [];
+    const command = isDebian ? words.join(' ') : (path ?? `/usr/sbin/${tool}`);
+    const lines = [
+      '#!/bin/sh',
+      ...(isDebian ? [`export ${variable}`] : []),
+      `real() { ${command} "$@"; }`,
+      ...imitations,
+      `exec ${command} "$@"`,
+    ];
+    writeFileSync(join(directory, '.new'), `${lines.join('\n')}\n`, { mode: 0o755 });
+    renameSync(join(directory, '.new'), join(directory, name));
+  };
+  write('nft', 'nft', nft, nftPath);
+  for (const tool of ['iptables', 'ip6tables'])
+    for (const variant of ['', '-nft', ...(lacksLegacy ? [] : ['-legacy'])])
+      for (const end of ['', '-save', '-restore'])
+        write(
+          `${tool}${variant}${end}`,
+          `${tool}${variant || '-nft'}${end}`,
+          end === '-restore' ? restore : [],
+        );
 }
 
 /** Fills `directory` with the tools, and returns the PATH on which a program finds these and no other firewall tools. */
 export function installTools(directory: string, distribution: Distribution): string {
-  const { release, nftPath, nft = [], restore = [], lacksLegacy = false } = distribution;
-  mkdirSync(directory, { recursive: true });
-  const install = (name: string, tool: string, imitations: readonly string[], path?: string): void => {
-    const command = path ?? (release ? debianTool(release, tool).join(' ') : `/usr/sbin/${tool}`);
-    const lines = ['#!/bin/sh', `real() { ${command} "$@"; }`, ...imitations, `exec ${command} "$@"`];
-    writeFileSync(join(directory, name), `${lines.join('\n')}\n`, { mode: 0o755 });
-  };
-  install('nft', 'nft', nft, nftPath);
-  for (const tool of ['iptables', 'ip6tables'])
-    for (const variant of ['', '-nft', ...(lacksLegacy ? [] : ['-legacy'])]) {
-      install(`${tool}${variant}-save`, `${tool}${variant || '-nft'}-save`, []);
-      install(`${tool}${variant}-restore`, `${tool}${variant || '-nft'}-restore`, restore);
-    }
+  writeTools(directory, distribution);
   for (const name of readdirSync('/usr/sbin').filter((one) => !/^(nft$|ip6?tables)/.test(one)))
     symlinkSync(join('/usr/sbin', name), join(directory, name));
   return `${directory}:/usr/bin:/bin`;

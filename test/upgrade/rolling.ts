@@ -6,6 +6,7 @@ import type { Agent } from '../lab/agent.ts';
 import { leaderOf } from '../lab/cluster.ts';
 import type { RunResult } from '../lab/command.ts';
 import { until } from '../lab/eventually.ts';
+import { pathIn } from '../lab/namespace.ts';
 
 /** Restarts an agent with the program at `path`, as a package manager does. */
 export async function exchange(agent: Agent, path: string): Promise<void> {
@@ -41,6 +42,6 @@ export function documentedCheck(agent: Agent, seconds?: number): Promise<RunResu
   });
   const script = seconds === undefined ? line : line.replace(/^timeout \d+/, `timeout ${seconds}`);
   return agent.host.tryRun(['sh', '-c', script], {
-    env: { ...agent.env, PATH: `${bin}:${process.env['PATH']}` },
+    env: { ...agent.env, PATH: `${bin}:${pathIn(agent.host.netns)}` },
   });
 }

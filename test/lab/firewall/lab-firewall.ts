@@ -56,7 +56,10 @@ export function firewallOn(
 export function toolsOf(host: Namespace, variant: IptablesVariant): Exec {
   return ([tool = '', ...args], input) =>
     inNamespace(host.netns, () =>
-      exec([tool.replace(/^(ip6?tables)(?!-legacy|-nft)/, `$1-${variant}`), ...args], input),
+      exec(
+        [join(host.tools, tool.replace(/^(ip6?tables)(?!-legacy|-nft)/, `$1-${variant}`)), ...args],
+        input,
+      ),
     );
 }
 

@@ -5,7 +5,7 @@ import { trafficTables } from '../../../src/dataplane/firewall/rules/traffic-tab
 import { cidrBase, toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { localMac } from '../../../src/lib/net/mac.ts';
-import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import type { Table, TableName } from '../../../src/linux/firewall/nft-description.ts';
 import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
 import { NftTables, type TableClaim } from '../../../src/linux/firewall/nft-tables.ts';
@@ -16,6 +16,7 @@ import { inNamespace } from '../../support/in-namespace.ts';
 import { firewallConfig, firewallFamily } from '../../unit/dataplane/firewall/config.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
+import { toolsOf } from './lab-firewall.ts';
 
 type Tables = Readonly<Record<string, readonly Table[]>>;
 
@@ -84,7 +85,7 @@ describe.each([
     await host.run(['nft', 'flush ruleset']);
     meanwhile = null;
     watch = inNamespace(host.netns, () => RulesetWatch.open());
-    session = new NftSession((argv, input) => exec(host.command(argv), input), host.command(['nft']));
+    session = new NftSession(toolsOf(host, 'nft'), host.command([`${host.tools}/nft`]));
     const run: Exec = async (argv, input) => {
       if (input !== undefined && meanwhile !== null) await host.run(['nft', meanwhile]);
       if (input !== undefined) meanwhile = null;
@@ -129,9 +130,9 @@ describe.each([
   });
 
   test.each([
-    ['a chain was flushed', `flush chain ${ip} tsflannel prerouting`],
-    ['a non-member was added to a set', `add element ${ip} tsflannel members { ${addresses.host(99)} }`],
-    ['the element to delete is gone', `delete element ${ip} tsflannel members { ${addresses.host(1)} }`],
+    ['a chain was flushed', `flush chain ${ip} tsflannel tsf-prerouting`],
+    ['a non-member was added to a set', `add element ${ip} tsflannel tsf-members { ${addresses.host(99)} }`],
+    ['the element to delete is gone', `delete element ${ip} tsflannel tsf-members { ${addresses.host(1)} }`],
     ['the table was deleted', `delete table ${ip} tsflannel`],
   ])('a table is repaired if %s between its listing and the change', async (_, damage) => {
     await start();

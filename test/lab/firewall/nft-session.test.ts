@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { type Exec, exec } from '../../../src/linux/firewall/exec.ts';
 import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
 import { eventually } from '../eventually.ts';
-import type { Namespace } from '../namespace.ts';
+import { type Namespace, pathIn } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 
 const WRITE = ['nft', '-f', '-'];
@@ -28,13 +28,15 @@ let session: NftSession;
 let processes: string[];
 let failures: string[];
 
+const onHost = (argv: readonly string[]) => host.command(['env', `PATH=${pathIn(host.netns)}`, ...argv]);
+
 function open(nft: readonly string[]) {
   [processes, failures] = [[], []];
   const fallback: Exec = (argv, input) => {
     processes.push(argv.join(' '));
-    return exec(host.command(argv), input);
+    return exec(onHost(argv), input);
   };
-  session = new NftSession(fallback, host.command(nft), (reason) => failures.push(reason));
+  session = new NftSession(fallback, onHost(nft), (reason) => failures.push(reason));
 }
 
 useLab(async (lab) => {
