@@ -108,9 +108,10 @@ export async function startEngine(
   mkdirSync(dataRoot, { recursive: true });
   // An engine syncs its files at every step, which on a disk takes longer than the steps. The lab unmounts this.
   if (isFirstStart) await run(['mount', '--types', 'tmpfs', 'none', dataRoot]);
+  const path = pathIn(netns);
   // Each program replaces itself by the next, so the child is dockerd in the end.
   const daemon = startDaemon(log, [
-    ...['env', `PATH=${which === undefined ? pathIn(netns) : pathOf(which, pathIn(netns))}`],
+    ...['env', `PATH=${which === undefined ? path : pathOf({ ...which, path: [...which.path, path] })}`],
     ...['ip', 'netns', 'exec', netns, 'unshare', '--mount', 'sh', '-ec', PREPARE, 'sh', 'dockerd'],
     ...['--data-root', dataRoot, '--exec-root', '/run/docker', '-p', '/run/docker.pid'],
     ...['-H', socket, '--storage-driver', 'overlay2', '--cgroup-parent', `/${cgroupOf(directory)}`],
@@ -175,8 +176,8 @@ function startDaemon(log: string, [file = '', ...args]: readonly string[]): Chil
 }
 
 /** The PATH that an engine starts with. */
-export function pathOf({ release, version, path }: DebianEngine, rest = process.env['PATH']): string {
-  if (version !== 'missing') return [...path, rest].join(delimiter);
+export function pathOf({ release, version, path }: DebianEngine): string {
+  if (version !== 'missing') return [...path, process.env['PATH']].join(delimiter);
   throw new Error(
     `docker.io of Debian ${release} is not in ${DEBIAN_ENGINES}; run deploy/verify.sh, which fetches it, and see what it says`,
   );
