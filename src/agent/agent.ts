@@ -31,6 +31,7 @@ import type { ProcessLog } from '../lib/log.ts';
 import { OnDemand } from '../lib/on-demand.ts';
 import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
 import { defaultRouteProblems } from '../runtime/default-route.ts';
+import { DockerUnit } from '../runtime/docker-unit.ts';
 import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/engine-socket.ts';
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
@@ -43,6 +44,7 @@ import { serveControl } from './control/server.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
 import { HostChecks } from './host-checks.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
+import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keeper.ts';
 import { CopyCheck } from './membership/copy-check.ts';
 import { DamagedDatabase } from './membership/damaged-database.ts';
 import { dataFiles, forgetMembership } from './membership/data-directory.ts';
@@ -90,6 +92,7 @@ export class Agent implements RunningAgent {
   readonly #cleanup = new Cleanup();
   readonly #readiness = new Readiness();
   readonly #hostChecks: HostChecks;
+  readonly #managedNetwork: ManagedNetworkKeeper;
   readonly #cache: CacheWriter;
   readonly #copyCheck: CopyCheck;
   readonly #damagedDatabase: DamagedDatabase | null = null;
@@ -176,7 +179,9 @@ export class Agent implements RunningAgent {
         dataPlane.setEngine(engine.state);
         this.names?.wake();
         this.networks.wake();
+        this.#managedNetwork.wake();
       },
+      onEvent: (event) => this.#managedNetwork.noteEvent(event),
     });
     this.engine = this.#cleanup.add(engine);
     this.networks = this.#cleanup.add(
@@ -191,6 +196,15 @@ export class Agent implements RunningAgent {
       }),
     );
     this.#cleanup.add({ close: dataPlane.networks.onChange(() => this.networks.wake()) });
+    this.#managedNetwork = this.#cleanup.add(
+      new ManagedNetworkKeeper({
+        engine,
+        spec: () => managedNetworkSpec(dataPlane, options.ipMasq),
+        unit: () => new DockerUnit(),
+        markerPath: files.managedNetwork,
+        log,
+      }),
+    );
     const observe = async (): Promise<Observer> =>
       new (await import('./applications/observer.ts')).Observer(this, OBSERVER_IDLE_MS);
     this.observer = this.#cleanup.add(new OnDemand(observe, OBSERVER_IDLE_MS));
@@ -225,6 +239,7 @@ export class Agent implements RunningAgent {
       ...this.#hostChecks.problems,
       ...this.#engineProblems(),
       ...this.networks.problems,
+      this.#managedNetwork.problem,
       ...(this.names?.problems ?? []),
     ].flatMap((problem) => (problem == null ? [] : inTermsOf(runtime, problem)));
   }

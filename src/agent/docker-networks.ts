@@ -5,6 +5,7 @@
  * A stopped Docker keeps its networks, and cannot be told from one that was never installed. So a marker file exists for as
  * long as Docker may have networks of this cluster. Without a running Docker, a removal is confirmed only if it is absent.
  */
+
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import type { LocalNetworkState, NetworkContainer } from '../api/networks.ts';
@@ -19,6 +20,7 @@ import { deadline, untilAborted } from '../lib/deadline.ts';
 import { systemReason } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
+import { Backoff, PAUSE_MS_MIN } from '../runtime/backoff.ts';
 import type { EngineNetwork } from '../runtime/engine.ts';
 import type { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { type NetworkDriver, networkDriver } from '../runtime/network-driver.ts';
@@ -32,6 +34,7 @@ import {
   planNetworks,
   type WantedNetwork,
 } from '../runtime/network-plan.ts';
+import { placementProblem } from '../runtime/problems.ts';
 
 export interface DockerNetworksOptions {
   readonly nodeId: NodeId;
@@ -55,15 +58,9 @@ export interface LocalNetwork {
   readonly containers: readonly NetworkContainer[] | null;
 }
 
-interface Failure {
-  readonly problem: Problem;
-  readonly retryAtMs: number;
-}
-
 /** How long a query waits for Docker before it reports the containers as unknown. */
 export const DOCKER_TIMEOUT_MS = 3_000;
-const RETRY_MS = 5_000;
-/** The pause between two rounds of changes, so that a runtime which ignores a change causes no busy loop. */
+/** The pause between two rounds of changes. */
 const ROUND_PAUSE_MS = 100;
 const PROPOSAL_TIMEOUT_MS = 10_000;
 const MARKER_TEXT = 'Docker may have networks that tsflannel created for "tsflannel network create".\n';
@@ -87,8 +84,8 @@ export class DockerNetworks implements AsyncDisposable {
   readonly #reconciler: Worker;
   /** A worker of its own, so that Docker's networks are repaired while a proposal waits for a quorum. */
   readonly #confirmer: Worker;
-  /** The changes that Docker has rejected, by network id. */
-  readonly #failures = new Map<string, Failure>();
+  /** The recent changes of each network, by `backoffKey`. */
+  readonly #backoffs = new Map<string, Backoff>();
   /** The removed networks that Docker no longer has. Set only between changes, when no creation is under way. */
   #gone: readonly string[] = [];
 
@@ -138,8 +135,11 @@ export class DockerNetworks implements AsyncDisposable {
     // A network that fails without a problem of its own is blocked by an earlier one of its name.
     const related = [plan, ...plans.filter(({ name }) => name === plan.name)];
     const [cause] = state === 'ready' ? [] : related.flatMap((one) => this.#problemsOf(one));
+    const misplaced =
+      state === 'failed' && engine.state !== null ? placementProblem(engine.state, plan.name) : null;
     const reason =
-      cause?.text ?? (engine.failure === null ? null : `Cannot query Docker: ${engine.failure}.`);
+      (misplaced ?? cause)?.text ??
+      (engine.failure === null ? null : `Cannot query Docker: ${engine.failure}.`);
     const docker = isFresh ? this.#docker() : null;
     if (docker === null) return { state, reason, containers: this.#hasMarker() ? null : [] };
     const existing = managedNetworks(clusterId, docker.networks).find((one) => namedIdOf(one) === id);
@@ -182,16 +182,23 @@ export class DockerNetworks implements AsyncDisposable {
     });
   }
 
-  #stateOf({ id, state }: NetworkPlan): LocalNetworkState {
+  #stateOf(plan: NetworkPlan): LocalNetworkState {
     const { engine } = this.#options;
+    const { state } = plan;
     if (state !== 'pending') return state;
     if (engine.state === null && engine.failure === null && engine.isCurrent) return 'no-docker';
-    return this.#failures.has(id) || engine.failure !== null ? 'failed' : 'pending';
+    return this.#failureOf(plan) !== null || engine.failure !== null ? 'failed' : 'pending';
   }
 
-  #problemsOf({ id, step, problems }: NetworkPlan): readonly Problem[] {
-    const failure = step === undefined ? undefined : this.#failures.get(id);
-    return failure === undefined ? problems : [...problems, failure.problem];
+  #problemsOf(plan: NetworkPlan): readonly Problem[] {
+    const failure = this.#failureOf(plan);
+    return failure === null ? plan.problems : [...plan.problems, failure];
+  }
+
+  /** Why the next step of a plan has to wait; null if it does not. */
+  #failureOf(plan: NetworkPlan): Problem | null {
+    if (plan.step === undefined) return null;
+    return this.#backoffs.get(backoffKey(plan))?.problem(plan.name, performance.now()) ?? null;
   }
 
   async #reconcile(signal: AbortSignal): Promise<void> {
@@ -204,15 +211,15 @@ export class DockerNetworks implements AsyncDisposable {
     }
     if (signal.aborted) return;
     const plans = this.#plans();
-    for (const id of this.#failures.keys())
-      if (!plans.some((plan) => plan.id === id && plan.step !== undefined)) this.#failures.delete(id);
+    for (const [key, backoff] of this.#backoffs)
+      if (backoff.isCalm(performance.now())) this.#backoffs.delete(key);
     this.#gone = plans.filter(({ state }) => state === 'removed').map(({ id }) => id);
     if (this.#gone.length > 0) this.#confirmer.wake();
     if (this.#duePlans().length > 0) this.#reconciler.wake(ROUND_PAUSE_MS);
     // No event tells of the end of a retry pause, of a Docker that responds again, or of a marker that the user has deleted.
     const isUnreadable = engine.failure !== null;
     if (plans.some(({ state, step }) => isUnreadable || step !== undefined || state === 'removing'))
-      this.#reconciler.wake(RETRY_MS);
+      this.#reconciler.wake(PAUSE_MS_MIN);
     const docker = this.#docker();
     if (docker === null) return;
     if (managedNetworks(this.#options.clusterId, docker.networks).length > 0) await this.#setMarker(true);
@@ -223,7 +230,7 @@ export class DockerNetworks implements AsyncDisposable {
   #duePlans(): readonly NetworkPlan[] {
     const nowMs = performance.now();
     return this.#plans().filter(
-      ({ id, step }) => step !== undefined && (this.#failures.get(id)?.retryAtMs ?? 0) <= nowMs,
+      (plan) => plan.step !== undefined && (this.#backoffs.get(backoffKey(plan))?.isDue(nowMs) ?? true),
     );
   }
 
@@ -239,8 +246,10 @@ export class DockerNetworks implements AsyncDisposable {
         await untilAborted(this.#apply(driver, plan, plan.step), signal);
   }
 
-  async #apply(driver: NetworkDriver, { id, name }: NetworkPlan, step: NetworkStep): Promise<void> {
+  async #apply(driver: NetworkDriver, plan: NetworkPlan, step: NetworkStep): Promise<void> {
     const { log } = this.#options;
+    const { id, name } = plan;
+    let failed: Problem | null = null;
     try {
       if (step.action === 'create') {
         await this.#setMarker(true);
@@ -252,17 +261,17 @@ export class DockerNetworks implements AsyncDisposable {
         await driver.remove(step.existing);
         log.info('network-removed', `Removed Docker network ${name}.`, { id });
       }
-      this.#failures.delete(id);
     } catch (error) {
-      const failed = problem('network-change-failed', {
+      failed = problem('network-change-failed', {
         name,
         action: step.action,
         reason: systemReason(error),
       });
-      if (failed.text !== this.#failures.get(id)?.problem.text)
-        log.warn('network-change-failed', failed.text, { id });
-      this.#failures.set(id, { problem: failed, retryAtMs: performance.now() + RETRY_MS });
+      if (failed.text !== this.#failureOf(plan)?.text) log.warn('network-change-failed', failed.text, { id });
     }
+    const backoff = this.#backoffs.get(backoffKey(plan)) ?? new Backoff();
+    backoff.record(step.action, failed, performance.now());
+    this.#backoffs.set(backoffKey(plan), backoff);
   }
 
   async #setMarker(isWanted: boolean): Promise<void> {
@@ -282,4 +291,9 @@ export class DockerNetworks implements AsyncDisposable {
           deadline(PROPOSAL_TIMEOUT_MS, signal),
         );
   }
+}
+
+/** The removal of a network from the cluster does not wait for the pauses between its earlier repairs. */
+function backoffKey({ id, state }: NetworkPlan): string {
+  return state === 'removing' ? `${id} removal` : id;
 }

@@ -3,17 +3,22 @@
  * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
  */
 
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { CLUSTER_FILE } from '../cluster/cluster-file.ts';
 import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { parseCidr } from '../lib/net/cidr.ts';
 import type { DockerUnit } from '../runtime/docker-unit.ts';
 import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../runtime/drop-in.ts';
-import { type EngineNetwork, readNetworks } from '../runtime/engine.ts';
+import { type EngineNetwork, readEngineInfo, readNetworks } from '../runtime/engine.ts';
 import { EngineClient, EngineError, isAbsent } from '../runtime/engine-client.ts';
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../runtime/engine-socket.ts';
 import { type NetworkPlan, type NetworkSpec, planNetwork } from '../runtime/managed-network.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../runtime/names.ts';
+import { MANAGED_NETWORK_FILE, markManagedNetwork } from '../runtime/network-marker.ts';
 import { type DockerOptions, routesDirectly, setInDaemonJson } from '../runtime/options.ts';
+import { placementProblem } from '../runtime/problems.ts';
 import { inTermsOf, runtimeOf } from '../runtime/runtimes.ts';
 import { SNAP_UNIT } from '../runtime/snap.ts';
 import type { Environment } from './options.ts';
@@ -59,10 +64,16 @@ export async function applyNetwork(
   try {
     using client = await EngineClient.connect(socket);
     runtime = runtimeOf({ ...found, runtime: client.runtime });
-    const plan = planNetwork(await readNetworks(client, 'all'), client.apiMinor, networkSettings(options));
+    const plan = planNetwork(await requireReachable(client), client.apiMinor, networkSettings(options));
     // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
     if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
     const applied = await applyPlan(plan, client, options);
+    // Only now does it show for an engine that had no bridge, or whose docker0 has a namesake on the host.
+    if (plan.kind === 'create')
+      await requireReachable(client).catch(async (error: unknown) => {
+        if (error instanceof TsflannelError) await client.delete(`/networks/${NETWORK_NAME}`);
+        throw error;
+      });
     if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)
       await filterAtBoot(unit, [NETWORK_DEVICE]);
     return { ...applied, text: runtime.reword(applied.text) };
@@ -71,6 +82,39 @@ export async function applyNetwork(
     const refusal = error instanceof EngineError ? engineFailure(error, socket) : error.refusal;
     throw new TsflannelError(inTermsOf(runtime, refusal), { cause: error });
   }
+}
+
+/** Reads the engine's networks. Throws TsflannelError (exit 1) if no other host could reach them, and EngineError. */
+async function requireReachable(client: EngineClient): Promise<readonly EngineNetwork[]> {
+  const networks = await readNetworks(client, 'all');
+  const misplaced = placementProblem({ ...(await readEngineInfo(client)), networks }, NETWORK_NAME);
+  if (misplaced === null) return networks;
+  throw new TsflannelError(userError(misplaced.code, EXIT.failed, misplaced.text, misplaced.fix));
+}
+
+/**
+ * The networks of a running engine; none for a stopped one, to which a connection would make systemd start it. Throws
+ * TsflannelError (exit 1) if no other host could reach them.
+ */
+export async function checkEngine(environment: Environment): Promise<readonly EngineNetwork[]> {
+  const socket = engineSocket(environment);
+  if (!(await isEngineRunning(socket))) return [];
+  let runtime = runtimeOf(socket);
+  try {
+    using client = await EngineClient.connect(socket.path);
+    runtime = runtimeOf({ ...socket, runtime: client.runtime });
+    return await requireReachable(client);
+  } catch (error) {
+    if (error instanceof EngineError) return [];
+    throw error instanceof TsflannelError ? new TsflannelError(inTermsOf(runtime, error.refusal)) : error;
+  }
+}
+
+/** Makes a member's agent recreate the network after a prune. A running agent does so as soon as it sees the network. */
+export async function rememberNetwork({ applied }: Pick<Applied, 'applied'>, dataDir: string): Promise<void> {
+  const path = join(dataDir, MANAGED_NETWORK_FILE);
+  if (applied === 'network' && existsSync(join(dataDir, CLUSTER_FILE)))
+    await markManagedNetwork(path, true).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
 }
 
 function engineFailure(error: EngineError, socket: string): UserError {
@@ -132,8 +176,7 @@ export async function applyDropIn(
   environment: Environment,
 ): Promise<Applied> {
   const text = await dropInText(places, unit);
-  const ours = await ourNetwork(environment);
-  if (ours !== undefined)
+  if ((await checkEngine(environment)).some(({ name }) => name === NETWORK_NAME))
     throw conflict(
       'subnet-in-docker',
       `The Docker network ${NETWORK_NAME} has the subnet of this host, so docker0 cannot have it.`,
@@ -181,22 +224,6 @@ export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise
       'Install Docker first, or start dockerd with the options that "tsflannel docker-opts" prints.',
     ),
   );
-}
-
-/**
- * Finds the network `tsflannel` in Docker. Does not connect to a stopped Docker, because socket activation would start
- * it.
- */
-async function ourNetwork(environment: Environment): Promise<EngineNetwork | undefined> {
-  const socket = engineSocket(environment);
-  if (!(await isEngineRunning(socket))) return undefined;
-  try {
-    using client = await EngineClient.connect(socket.path);
-    return (await readNetworks(client)).find(({ name }) => name === NETWORK_NAME);
-  } catch (error) {
-    if (error instanceof EngineError) return undefined;
-    throw error;
-  }
 }
 
 function networkSettings({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkSpec {

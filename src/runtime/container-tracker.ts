@@ -51,8 +51,7 @@ export class ContainerTracker {
     return this.#changes.size === 0 && !this.#isReadingChanges;
   }
 
-  noteEvent(json: string): void {
-    const event = parseEvent(json);
+  noteEvent(event: EngineEvent | undefined): void {
     // An event that cannot be read may concern any container.
     if (event === undefined) this.#inspections.clear();
     if (event?.container == null || this.#changes.size >= CHANGES_MAX) return;
@@ -151,22 +150,28 @@ function changed(container: EngineContainer, change: Change | undefined): Engine
   };
 }
 
-interface EngineEvent {
+export interface EngineEvent {
+  readonly type: string;
   readonly action: string;
   /** The id of the container or network that the event is about. */
   readonly actor: string;
+  /** The actor's name; empty if the event has none. */
+  readonly name: string;
   /** The id of the container that is affected; null if there is none. */
   readonly container: string | null;
 }
 
-function parseEvent(json: string): EngineEvent | undefined {
+/** Undefined if the event cannot be read. */
+export function parseEvent(json: string): EngineEvent | undefined {
   try {
     const fields = new Fields(JSON.parse(json));
     const actorFields = section(fields, 'Actor');
     const actor = optional(actorFields, 'ID', word) ?? '';
-    const attached = optional(section(actorFields, 'Attributes'), 'container', word);
-    const container = (fields.get('Type', word) === 'container' ? actor : attached) || null;
-    return { action: fields.get('Action', word), actor, container };
+    const attributes = section(actorFields, 'Attributes');
+    const type = fields.get('Type', word);
+    const container = (type === 'container' ? actor : optional(attributes, 'container', word)) || null;
+    const name = optional(attributes, 'name', word) ?? '';
+    return { type, action: fields.get('Action', word), actor, name, container };
   } catch (error) {
     if (error instanceof DecodeError || error instanceof SyntaxError) return undefined;
     throw error;

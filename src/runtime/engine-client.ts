@@ -47,8 +47,8 @@ export class EngineClient implements Disposable {
    * may keep sending events while its containers end. With Podman only the connection for events counts.
    */
   readonly ended: Promise<void>;
+  readonly socketPath: string;
   readonly #signal: AbortSignal;
-  readonly #socketPath: string;
   #calls: Agent;
   readonly #events: Connection;
   #runtime: RuntimeName = 'Docker';
@@ -72,7 +72,7 @@ export class EngineClient implements Disposable {
 
   private constructor(socketPath: string, signal: AbortSignal) {
     this.#signal = signal;
-    this.#socketPath = socketPath;
+    this.socketPath = socketPath;
     // Opens both connections now: connecting later, after Docker was stopped, would make systemd start it again.
     const calls = new Connection(socketPath, signal, { keepAlive: true });
     this.#calls = calls;
@@ -170,7 +170,7 @@ export class EngineClient implements Disposable {
     if (this.#runtime === 'Docker') return;
     // Podman closes a connection after ten idle seconds.
     const first = this.#calls;
-    this.#calls = new ConnectionPerCall(this.#socketPath);
+    this.#calls = new ConnectionPerCall(this.socketPath);
     first.destroy();
   }
 

@@ -8,7 +8,7 @@ import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
-import { ContainerTracker } from './container-tracker.ts';
+import { ContainerTracker, type EngineEvent, parseEvent } from './container-tracker.ts';
 import type { EngineContainer } from './containers.ts';
 import {
   type EngineInfo,
@@ -28,6 +28,7 @@ interface EngineWatcherOptions {
   readonly log: Log;
   /** Called after each start and end of an engine, when its networks or containers have changed, and when `isCurrent` becomes true. */
   readonly onChange: () => void;
+  readonly onEvent?: (event: EngineEvent) => void;
 }
 
 /** The pause between two checks for an engine while none runs. */
@@ -60,6 +61,7 @@ const EVENTS = {
   event: [
     'create',
     'destroy',
+    'prune',
     'connect',
     'disconnect',
     'start',
@@ -196,8 +198,10 @@ export class EngineWatcher implements AsyncDisposable {
       onError: rethrow,
     });
     // Subscribes to events before the first read, so that no change between the two is missed.
-    await client.follow({ ...EVENTS, event: [...EVENTS.event, ...runtime.eventNames] }, (event) => {
+    await client.follow({ ...EVENTS, event: [...EVENTS.event, ...runtime.eventNames] }, (json) => {
+      const event = parseEvent(json);
       tracker.noteEvent(event);
+      if (event !== undefined) this.#options.onEvent?.(event);
       this.#set(this.#state, tracker.containers, this.#isCurrent && tracker.isCurrent);
       reader.wake(SETTLE_MS);
     });

@@ -4,6 +4,7 @@
  * Each `read` function throws EngineError.
  */
 
+import { existsSync } from 'node:fs';
 import { type Cidr, parseCidr } from '../lib/net/cidr.ts';
 import { array, boolean, DecodeError, Fields, type Parser } from '../lib/strict-json.ts';
 import { type ListedContainer, parseContainer } from './containers.ts';
@@ -22,6 +23,7 @@ export interface EngineInfo {
   /** The version of the API that both sides speak: `1.41`. */
   readonly apiVersion: string;
   readonly firewallBackend: 'iptables' | 'nftables';
+  readonly isRootless?: true;
   /** The pools from which the engine takes subnets for networks made without one; null for its built-in pools. */
   readonly addressPools: readonly Cidr[] | null;
 }
@@ -48,6 +50,8 @@ export interface EngineNetwork {
   readonly driver: string;
   /** The bridge device; null with another driver than `bridge`. */
   readonly device: string | null;
+  /** Set if Docker has created the bridge, but it is not in this process's network namespace. */
+  readonly isDeviceMissing?: true;
   readonly subnets: readonly Cidr[];
   readonly ipv6: boolean;
   /** Set for a network without a route to external networks. */
@@ -93,7 +97,14 @@ export async function readNetworksAndContainers(
   return {
     networks: networks.objects
       .map(runtimeOf(client).describeNetwork)
-      .map((network) => ({ ...network, containers: namesOn(network, listed) }))
+      .map(({ isLocal, ...network }) => ({
+        ...network,
+        // Podman creates a bridge for its first container, and so does Docker for the networks of a swarm.
+        ...(isLocal &&
+          client.runtime === 'Docker' &&
+          isMissing(network.device) && { isDeviceMissing: true as const }),
+        containers: namesOn(network, listed),
+      }))
       .sort((a, b) => (a.id < b.id ? -1 : 1)),
     containers: containers.objects,
     unreadable: [...containers.unreadable, ...networks.unreadable].sort((a, b) => (a.name < b.name ? -1 : 1)),
@@ -156,6 +167,11 @@ function nameIn({ text }: JsonItem): string {
   return word(name ?? id ?? '(unnamed)');
 }
 
+/** Unlike /sys/class/net, this directory always shows the network namespace of the process that reads it. */
+function isMissing(device: string | null): boolean {
+  return device !== null && !existsSync(`/proc/sys/net/ipv4/conf/${device}`);
+}
+
 function namesOn(
   network: Pick<EngineNetwork, 'id' | 'name'>,
   containers: readonly ListedContainer[],
@@ -167,18 +183,19 @@ function namesOn(
 }
 
 /** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
-function parseInfo(value: unknown): Pick<EngineInfo, 'firewallBackend' | 'addressPools'> {
+function parseInfo(value: unknown): Pick<EngineInfo, 'firewallBackend' | 'isRootless' | 'addressPools'> {
   const fields = new Fields(value);
   const backend = optional(fields, 'FirewallBackend', (each) => new Fields(each).get('Driver', word));
   const pool = (each: unknown): Cidr => new Fields(each).get('Base', anyCidr);
   return {
     // Before API 1.49 iptables was the only backend. With firewalld the value is `nftables+firewalld`.
     firewallBackend: backend?.startsWith('nftables') ? 'nftables' : 'iptables',
+    ...(optional(fields, 'SecurityOptions', array(word))?.includes('name=rootless') && { isRootless: true }),
     addressPools: optional(fields, 'DefaultAddressPools', array(pool)) ?? null,
   };
 }
 
-function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> {
+function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> & { readonly isLocal: boolean } {
   const fields = new Fields(value);
   const id = fields.get('Id', ID);
   const driver = fields.get('Driver', word);
@@ -188,6 +205,7 @@ function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> {
     name: fields.get('Name', word),
     driver,
     device: driver === 'bridge' ? options[BRIDGE_NAME] || `br-${id.slice(0, 12)}` : null,
+    isLocal: optional(fields, 'Scope', word) === 'local',
     subnets: optional(fields, 'IPAM', parseIpam) ?? [],
     ipv6: optional(fields, 'EnableIPv6', boolean) ?? false,
     ...(optional(fields, 'Internal', boolean) === true && { internal: true }),

@@ -3,9 +3,11 @@
  * restarted. Docker refuses networks that overlap, so either docker0 or this network has the lease. A network is removed
  * only if it has our label and no containers. Pure.
  */
+
 import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../lib/net/cidr.ts';
-import { FAMILIES, ipAdd } from '../lib/net/ip.ts';
+import { ipAdd } from '../lib/net/ip.ts';
+import { type BridgeSettings, bridgeOptions, hasSettings, isOpen } from './bridge-options.ts';
 import type { EngineNetwork } from './engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_DEVICE, NETWORK_NAME } from './names.ts';
 import type { NetworkRequest } from './runtime.ts';
@@ -35,11 +37,10 @@ export type NetworkPlan =
 const LABEL = 'io.tsflannel.managed';
 /** API 1.48 (Docker 28) added the gateway mode `nat-unprotected`, and the drop rules that make that mode necessary. */
 const UNPROTECTED_API_MINOR = 48;
-const GATEWAY_MODE = 'com.docker.network.bridge.gateway_mode_ipv';
 
-/** Whether Docker accepts any sender into this network, so that only our rules block outside traffic. */
-export function isOpen({ options }: Pick<EngineNetwork, 'options'>): boolean {
-  return FAMILIES.some((family) => options[`${GATEWAY_MODE}${family}`] === 'nat-unprotected');
+/** Whether this is the network `tsflannel`, and not a foreign one of that name. */
+export function isManagedNetwork({ name, labels }: EngineNetwork): boolean {
+  return name === NETWORK_NAME && labels[LABEL] !== undefined;
 }
 
 /** Plans the change to our network. `networks` must list stopped containers too, which refer to a network by its id. */
@@ -49,19 +50,17 @@ export function planNetwork(
   spec: NetworkSpec,
 ): NetworkPlan {
   const existing = networks.find(({ name }) => name === NETWORK_NAME);
-  if (existing !== undefined && existing.labels[LABEL] === undefined)
-    return { kind: 'refuse', refusal: foreign() };
+  if (existing !== undefined && !isManagedNetwork(existing)) return { kind: 'refuse', refusal: foreign() };
   const overlapping = networks.filter((network) => network !== existing && overlaps(network, spec));
   const [other] = overlapping;
   if (overlapping.some((network) => network.name === DEFAULT_BRIDGE && hasSubnet(network, spec)))
     return { kind: 'docker0' };
   if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, spec) };
-  const creation = {
-    request: requestFor(spec, apiMinor),
-    isOpen: isOpen({ options: options(spec, apiMinor) }),
-  };
+  const request = requestFor(spec, apiMinor);
+  const creation = { request, isOpen: isOpen({ options: request.Options }) };
   if (existing === undefined) return { kind: 'create', remove: null, ...creation };
-  if (isAsWanted(existing, spec, apiMinor)) return { kind: 'keep', isOpen: isOpen(existing) };
+  if (hasSubnet(existing, spec) && hasSettings(existing, settingsOf(spec, apiMinor)))
+    return { kind: 'keep', isOpen: isOpen(existing) };
   if (existing.containers.length > 0) return { kind: 'refuse', refusal: inUse(existing, spec) };
   return { kind: 'create', remove: existing.id, ...creation };
 }
@@ -75,37 +74,23 @@ function requestFor(spec: NetworkSpec, apiMinor: number): NetworkRequest {
     // Without this flag, Docker before 25 allows two networks with one name.
     CheckDuplicate: true,
     EnableIPv6: families.includes(6),
-    ...(families.includes(4) ? {} : { EnableIPv4: false }),
+    EnableIPv4: families.includes(4),
     IPAM: {
       Driver: 'default',
       Config: spec.subnets.map((subnet) => ({ Subnet: subnet, Gateway: ipAdd(cidrBase(subnet), 1) })),
     },
-    Options: options(spec, apiMinor),
+    Options: bridgeOptions(settingsOf(spec, apiMinor)),
     Labels: { [LABEL]: 'true' },
   };
 }
 
 /**
- * The network's driver options. With `nat-unprotected` Docker does not drop packets of other hosts to unpublished ports;
- * our own rules keep external hosts out.
+ * Into an open network Docker does not drop packets of other hosts to unpublished ports; our own rules keep external hosts
+ * out.
  */
-function options(
-  { mtu, masquerade, subnets }: NetworkSpec,
-  apiMinor: number,
-): Readonly<Record<string, string>> {
-  const bridge = 'com.docker.network.bridge';
-  const modes = subnets.map((subnet) => [`${GATEWAY_MODE}${cidrFamily(subnet)}`, 'nat-unprotected']);
-  return {
-    [`${bridge}.name`]: NETWORK_DEVICE,
-    [`${bridge}.enable_ip_masquerade`]: String(masquerade),
-    'com.docker.network.driver.mtu': String(mtu),
-    ...(apiMinor >= UNPROTECTED_API_MINOR && Object.fromEntries(modes)),
-  };
-}
-
-function isAsWanted(network: EngineNetwork, spec: NetworkSpec, apiMinor: number): boolean {
-  const wanted = Object.entries(options(spec, apiMinor));
-  return hasSubnet(network, spec) && wanted.every(([key, value]) => network.options[key] === value);
+function settingsOf({ mtu, masquerade, subnets }: NetworkSpec, apiMinor: number): BridgeSettings {
+  const open = apiMinor >= UNPROTECTED_API_MINOR ? subnets.map(cidrFamily) : [];
+  return { device: NETWORK_DEVICE, mtu, masquerade, open };
 }
 
 /**

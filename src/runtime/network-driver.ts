@@ -1,6 +1,8 @@
 /** Creates and removes the bridge network that stands for a named network on this host. */
+
 import { bridgeOf, gatewayOf, type NamedNetwork } from '../cluster/state/named-network.ts';
 import { type Cidr, cidrBase } from '../lib/net/cidr.ts';
+import { bridgeOptions } from './bridge-options.ts';
 import type { EngineInfo, EngineNetwork } from './engine.ts';
 import type { EngineClient } from './engine-client.ts';
 import type { NetworkRequest } from './runtime.ts';
@@ -27,8 +29,6 @@ export const LABELS = {
   slice: 'io.tsflannel.slice',
   mtu: 'io.tsflannel.mtu',
 } as const;
-
-const BRIDGE = 'com.docker.network.bridge';
 
 export function labelsOf({
   network,
@@ -69,6 +69,7 @@ function dockerRequest(spec: BridgeNetwork, { firewallBackend }: EngineInfo): Ne
     // Without this flag, Docker before 25 allows two networks with one name.
     CheckDuplicate: true,
     Internal: network.internal,
+    EnableIPv4: true,
     EnableIPv6: false,
     IPAM: {
       Driver: 'default',
@@ -82,13 +83,12 @@ function dockerRequest(spec: BridgeNetwork, { firewallBackend }: EngineInfo): Ne
         },
       ],
     },
-    Options: {
-      [`${BRIDGE}.name`]: bridgeOf(network),
-      [`${BRIDGE}.enable_icc`]: 'true',
-      [`${BRIDGE}.enable_ip_masquerade`]: 'true',
-      'com.docker.network.driver.mtu': String(mtu),
-      ...(mustBeOpen(network, firewallBackend) && { [`${BRIDGE}.gateway_mode_ipv4`]: 'nat-unprotected' }),
-    },
+    Options: bridgeOptions({
+      device: bridgeOf(network),
+      mtu,
+      masquerade: true,
+      open: mustBeOpen(network, firewallBackend) ? [4] : [],
+    }),
     Labels: labelsOf(spec),
   };
 }

@@ -9,10 +9,11 @@ import type { Problem } from '../api/status.ts';
 import { isRemoved, type NamedNetwork } from '../cluster/state/named-network.ts';
 import { type Cidr, cidrContains, cidrsOverlap } from '../lib/net/cidr.ts';
 import { ipFamily } from '../lib/net/ip.ts';
+import { harmfulOptions, isOpen } from './bridge-options.ts';
 import type { ListedContainer } from './containers.ts';
 import type { EngineInfo, EngineNetwork } from './engine.ts';
-import { isOpen } from './managed-network.ts';
 import { type BridgeNetwork, LABELS, mustBeOpen } from './network-driver.ts';
+import { placementProblem } from './problems.ts';
 
 export interface WantedNetwork {
   readonly network: NamedNetwork;
@@ -23,7 +24,7 @@ export interface WantedNetwork {
   readonly settings: { readonly slice: Cidr; readonly mtu: number } | 'pending' | 'impossible';
 }
 
-export interface DockerContents extends Pick<EngineInfo, 'firewallBackend'> {
+export interface DockerContents extends Pick<EngineInfo, 'firewallBackend' | 'isRootless'> {
   readonly networks: readonly EngineNetwork[];
   /** All containers, stopped ones too. */
   readonly containers: readonly ListedContainer[];
@@ -113,6 +114,8 @@ function planNetwork(
       containersOn(existing, docker).filter(({ running }) => running),
     );
   }
+  // The engine's own problem gives the reason.
+  if (placementProblem(docker, network.name) !== null) return { state: 'failed', problems: [] };
   const { name, range } = network;
   const foreign = docker.networks.filter((one) => !managed.includes(one));
   if (foreign.some((one) => one.name === name))
@@ -152,12 +155,19 @@ function planExisting(spec: BridgeNetwork, existing: EngineNetwork, docker: Dock
   const hasSlice = labels[LABELS.slice] === slice;
   const actualMtu = Number(labels[LABELS.mtu]);
   const needsOpen = mustBeOpen(spec.network, docker.firewallBackend);
-  if (users.length === 0 && (!hasSlice || actualMtu !== mtu || isOpen(existing) !== needsOpen))
+  const isHarmed = harmfulOptions(existing).length > 0;
+  if (users.length === 0 && (!hasSlice || actualMtu !== mtu || isOpen(existing) !== needsOpen || isHarmed))
     return { state: 'pending', step: { action: 'remove', existing }, problems: [] };
   if (!hasSlice)
     return { state: 'failed', problems: [problem('network-slice-changed', { name, slice, containers })] };
   if (needsOpen && !isOpen(existing))
     return { state: 'failed', problems: [problem('network-backend-changed', { name, containers })] };
+  if (isHarmed) {
+    const facts = { name, options: harmfulOptions(existing), containers };
+    return { state: 'failed', problems: [problem('network-options-harmful', facts)] };
+  }
+  if (spec.network.internal && docker.firewallBackend === 'nftables')
+    return { state: 'failed', problems: [problem('network-internal-local', { name })] };
   const outside = users
     .filter(({ address }) => address !== null && !cidrContains(slice, address))
     .map((user) => `${user.name} (${user.address})`);

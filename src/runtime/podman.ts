@@ -47,6 +47,7 @@ export const PODMAN: Runtime = {
   // Filters take Podman's own names, although `died` is then reported as `die`.
   eventNames: ['died', 'remove'],
   // Podman 4.3 has no events for the creation and removal of networks.
+  announcesPrune: false,
   networksDirectory: NETWORKS_DIRECTORY,
   defaultNetwork: DEFAULT_NETWORK,
   hasDnsOnBridges: true,
@@ -73,7 +74,7 @@ function parseBackend(info: unknown): string {
 
 /**
  * Creates the default network as a file. The API refuses a subnet in which the host has an address, and the tunnel device
- * has the first one. Only commands do this, so the agent's service needs no write access to /etc/containers.
+ * has the first one.
  */
 async function writeNetwork(client: EngineClient, network: PodmanNetwork): Promise<void> {
   const path = join(NETWORKS_DIRECTORY, `${NETWORK_NAME}.json`);

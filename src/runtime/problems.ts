@@ -1,6 +1,5 @@
 /**
- * Finds problems of the engine's networks that keep containers off the container network. All are warnings, because
- * containers on the lease work. Pure.
+ * Finds problems of the engine's networks that keep containers off the container network. Pure.
  */
 
 import { problem } from '../api/problems/catalogue.ts';
@@ -8,8 +7,9 @@ import type { Problem } from '../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../cluster/state/lease.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import { type Cidr, cidrCovers, cidrsOverlap } from '../lib/net/cidr.ts';
+import { harmfulOptions, isOpen } from './bridge-options.ts';
 import type { EngineNetwork, EngineState, UnreadableObject } from './engine.ts';
-import { isOpen } from './managed-network.ts';
+import { isManagedNetwork } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 import { LABELS } from './network-driver.ts';
 import type { Runtime } from './runtime.ts';
@@ -40,6 +40,8 @@ export function engineProblems(
 ): readonly Problem[] {
   const { networks, version, stranded, unreadable } = engine;
   const runtime = runtimeOf(engine);
+  const misplaced = placementProblem(engine);
+  if (misplaced !== null) return [inTermsOf(runtime, misplaced)];
   const hasOpenNetwork = networks.some((network) => network.name === NETWORK_NAME && isOpen(network));
   return [
     ...(hasOpenNetwork && !isFilteredAtBoot
@@ -52,9 +54,28 @@ export function engineProblems(
       ? [problem('docker-network-gone', { network: NETWORK_NAME, containers: stranded })]
       : []),
     ...(unreadable.length > 0 ? [unreadableObjects(unreadable)] : []),
+    ...networks.filter(isManagedNetwork).flatMap(optionProblems),
     ...outsideProblems(networks, wanted),
     ...overlapProblems(engine, wanted),
   ].map((found) => inTermsOf(runtime, found));
+}
+
+/**
+ * The problem of an engine whose containers nothing outside it can reach, because its bridges are in another network
+ * namespace; null for any other. A device of the same name may belong to another engine, so the absence of one of our own
+ * bridges suffices. With `name`, only that network's does.
+ */
+export function placementProblem(
+  { isRootless, networks }: Pick<EngineState, 'isRootless' | 'networks'>,
+  name?: string,
+): Problem | null {
+  if (isRootless) return problem('docker-rootless', {});
+  const bridges = networks.filter(({ device }) => device !== null);
+  const missing = bridges.filter(({ isDeviceMissing }) => isDeviceMissing);
+  const isOurs = (one: EngineNetwork): boolean =>
+    (name ?? one.name) === one.name && (isManagedNetwork(one) || LABELS.network in one.labels);
+  if (missing.length === 0 || (missing.length < bridges.length && !missing.some(isOurs))) return null;
+  return problem('docker-bridges-missing', { devices: missing.flatMap(({ device }) => device ?? []).sort() });
 }
 
 /** The problem of an engine that runs but cannot be queried. */
@@ -71,6 +92,11 @@ export function isOnLease({ subnets }: EngineNetwork, leases: readonly Cidr[]): 
 function isTooOld(version: string, { oldest }: Runtime): boolean {
   const [, major, minor] = /^(\d+)\.(\d+)/.exec(version) ?? [];
   return major !== undefined && (Number(major) - oldest[0] || Number(minor) - oldest[1]) < 0;
+}
+
+function optionProblems(network: EngineNetwork): readonly Problem[] {
+  const options = harmfulOptions(network);
+  return options.length === 0 ? [] : [problem('docker-network-options', { network: network.name, options })];
 }
 
 function unreadableObjects(objects: readonly UnreadableObject[]): Problem {

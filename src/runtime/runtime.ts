@@ -13,7 +13,7 @@ export interface NetworkRequest {
   readonly Driver: 'bridge';
   readonly CheckDuplicate: true;
   readonly Internal?: boolean;
-  readonly EnableIPv4?: boolean;
+  readonly EnableIPv4: boolean;
   readonly EnableIPv6: boolean;
   readonly IPAM: {
     readonly Driver: 'default';
@@ -51,6 +51,8 @@ export interface Runtime {
   readonly bootUnit: `${string}.${'service' | 'socket'}`;
   /** Its names for events, where they are not Docker's. */
   readonly eventNames: readonly string[];
+  /** Whether an event tells the removal of a network by a prune from a deliberate one. */
+  readonly announcesPrune: boolean;
   /** A directory that changes with its networks, if not every change has an event. */
   readonly networksDirectory: string | null;
   /** The name of its default network, which has no DNS server. */

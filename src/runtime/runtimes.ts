@@ -20,6 +20,7 @@ export const DOCKER: Runtime = {
   startsOnDemand: false,
   bootUnit: 'docker.service',
   eventNames: [],
+  announcesPrune: true,
   networksDirectory: null,
   defaultNetwork: DEFAULT_BRIDGE,
   hasDnsOnBridges: false,

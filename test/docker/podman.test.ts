@@ -257,4 +257,11 @@ describe.each([
     await root.boot();
     await isolated();
   });
+
+  test('the network tsflannel returns after a prune', async () => {
+    await root.shell('podman rm --all --force; systemctl start tsflannel; tsflannel docker-opts --apply');
+    await podman('network', 'prune', '--force');
+    await hasNetwork('tsflannel');
+    await runOnPodman('p-web', 'tsflannel');
+  });
 });

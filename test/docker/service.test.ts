@@ -12,6 +12,17 @@ import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
 const SNAP = 'snap.docker.dockerd.service';
 const SNAP_DROP_INS = `/etc/systemd/system/${SNAP}.d`;
+const SNAP_CONFIGURATION = '/var/snap/docker/current/config/daemon.json';
+/** Options that would break tsflannel's networks, and one that is the administrator's choice. */
+const DEFAULT_OPTIONS = {
+  'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected',
+  'com.docker.network.bridge.gateway_mode_ipv6': 'isolated',
+  'com.docker.network.bridge.enable_icc': 'false',
+  'com.docker.network.bridge.inhibit_ipv4': 'true',
+  'com.docker.network.enable_ipv4': 'false',
+  'com.docker.network.enable_ipv6': 'true',
+  'com.docker.network.bridge.host_binding_ipv4': '127.0.0.1',
+};
 const ON_LEASE = '--bip=10.5.1.1/24 --mtu=1500';
 
 let root: DebianRoot;
@@ -110,10 +121,12 @@ test("Ubuntu's Docker snap is found, gets its networks and both boot filters, an
     systemctl --quiet disable --now docker.socket docker
     rm -r /usr/sbin/dockerd /var/lib/docker /run/docker.sock
     ip link delete docker0
+    mkdir -p $(dirname ${SNAP_CONFIGURATION})
+    echo '${JSON.stringify({ 'default-network-opts': { bridge: DEFAULT_OPTIONS } })}' >${SNAP_CONFIGURATION}
     cat >/etc/systemd/system/${SNAP} <<END
 [Service]
 Environment=PATH=${newest}
-ExecStart=/usr/bin/env dockerd --exec-root=/run/snap.docker --pidfile=/run/snap.docker/docker.pid
+ExecStart=/usr/bin/env dockerd --exec-root=/run/snap.docker --pidfile=/run/snap.docker/docker.pid --config-file=${SNAP_CONFIGURATION}
 RuntimeDirectory=snap.docker
 KillSignal=SIGKILL
 [Install]
@@ -126,6 +139,30 @@ END`);
   expect(await root.shell('tsflannel network create shop')).toContain('ready on 1 of 1 host');
   expect(await root.shell(`ls ${SNAP_DROP_INS}`)).toBe('tsflannel-guard.conf\ntsflannel-networks.conf\n');
   expect(await root.shell(`systemctl show --property=After ${SNAP}`)).toContain('tsflannel.service');
+});
+
+test("default-network-opts in daemon.json do not break tsflannel's networks", async () => {
+  const wanted = {
+    EnableIPv6: false,
+    Options: { 'com.docker.network.bridge.host_binding_ipv4': '127.0.0.1' },
+  };
+  expect(JSON.parse(await root.shell('docker network inspect tsflannel shop'))).toMatchObject([
+    wanted,
+    wanted,
+  ]);
+  expect(await root.shell('ip -brief -4 address')).toMatch(/10\.5\.1\.1\/24.*10\.6\.1\.1\/16/s);
+  expect(JSON.parse(await root.shell('tsflannel status --json')).problems).toEqual([]);
+  expect(await root.shell('journalctl --quiet --unit tsflannel')).not.toContain('Removed Docker network');
+});
+
+test('the network tsflannel returns after a prune, but not after "docker network rm"', async () => {
+  await root.shell('docker system prune --force');
+  await eventually('both networks are back', () => root.shell('docker network inspect tsflannel shop'));
+  await root.shell('docker network rm tsflannel');
+  await eventually('the agent forgets the network', () =>
+    root.shell('test ! -e /var/lib/tsflannel/managed-network'),
+  );
+  expect(await root.shell('tsflannel docker-opts --apply --json')).toMatch(/"changed": ?true/);
 });
 
 test('the boot filters of 0.2.0 are rewritten, and load after a boot without the program', async () => {

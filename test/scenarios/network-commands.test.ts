@@ -123,6 +123,14 @@ describe('tsflannel network', () => {
     await until('shop is back', () => inDocker(dockerB, 'shop') !== undefined);
   });
 
+  test('a network that Docker accepts but never lists is retried with pauses, reported, and can be removed', async () => {
+    dockerB.answers.set('/networks/create', (response) => response.end('{}'));
+    const { hosts } = await create('ghost');
+    dockerB.answers.delete('/networks/create');
+    expect(hosts[1]).toMatchObject({ state: 'failed', reason: expect.stringContaining('6 times in a row') });
+    await remove('ghost');
+  });
+
   test('a learner cannot change networks, and sees only its own containers', async () => {
     attach(dockerA, 'secret', 'shop', true);
     expect(await b.refused(['network', 'create', 'blog'])).toMatchObject({

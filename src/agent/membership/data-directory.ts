@@ -1,4 +1,5 @@
 /** The data directory of a host: the names of its files, its lock, and the membership that it holds. */
+
 import { mkdir, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import koffi from 'koffi';
@@ -16,6 +17,7 @@ import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import { MANAGED_NETWORK_FILE } from '../../runtime/network-marker.ts';
 import { SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
 import type { StoredLife } from './life.ts';
 
@@ -43,6 +45,8 @@ export function dataFiles(dataDir: string) {
     copyMarker: join(dataDir, 'copied'),
     /** Present while Docker may have networks that the agent created. */
     dockerNetworks: join(dataDir, 'docker-networks'),
+    /** Present while the agent is to recreate the Docker network `tsflannel`. */
+    managedNetwork: join(dataDir, MANAGED_NETWORK_FILE),
     /** A checkpoint of the cluster time. */
     clock: join(dataDir, 'clock.json'),
     /** The directory with copies of the cluster's state. */

@@ -45,6 +45,8 @@ import { purgeDataDirectory } from './purge.ts';
 export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
   await using _lock = await lockDirectory(dataDir);
   const identity = await loadIdentity(dataDir);
+  // The user may now remove the network `tsflannel`. An agent that finds it still there marks it again.
+  if (identity !== null) await rm(dataFiles(dataDir).managedNetwork, { force: true });
   const staysMember = !purge && (await loadClusterFile(dataDir).catch(() => 'damaged')) !== null;
   // A member keeps its Docker networks. Their removal precedes the firewall's, which keeps the rules of remaining bridges.
   const networks = staysMember

@@ -37,6 +37,50 @@ export const DOCKER_NETWORK_PROBLEMS = {
     text: ({ name, action, reason }) => `Docker failed to ${action} network ${name}: ${reason}.`,
     fix: () => 'The agent keeps trying. See Docker\'s log for details: "journalctl -u docker".',
   }),
+  'network-repair-repeats': define({
+    title: 'A Docker network needs repairs again and again',
+    severity: 'error',
+    check: 'D15',
+    examples: [{ name: 'shop', repairs: 6 }],
+    text: ({ name, repairs }) =>
+      `Docker network ${name} was repaired ${repairs} times in a row and is wrong again. The agent now waits up to a minute between attempts.`,
+    fix: () =>
+      'Find the program or plugin that removes or changes it: "docker events --filter type=network".',
+  }),
+  'network-not-restored': define({
+    title: 'The Docker network tsflannel cannot be recreated',
+    severity: 'warning',
+    check: 'D15',
+    examples: [
+      {
+        name: 'tsflannel',
+        reason: 'failed to set up the bridge',
+        marker: '/var/lib/tsflannel/managed-network',
+      },
+    ],
+    text: ({ name, reason }) => `Docker network ${name} was deleted and cannot be recreated: ${reason}.`,
+    fix: ({ marker }) =>
+      `The agent keeps trying; "tsflannel docker-opts --apply" gives advice. If you no longer want the network, delete ${marker}.`,
+  }),
+  'network-options-harmful': define({
+    title: 'A named network has harmful Docker options',
+    severity: 'error',
+    check: 'D15',
+    examples: [{ ...IN_USE, options: ['com.docker.network.bridge.inhibit_ipv4=true'] as readonly string[] }],
+    text: ({ name, options, containers }) =>
+      `Docker network ${name} has options from "default-network-opts" (${list(options)}) that cut off its containers: ${list(containers)}.`,
+    fix: recreateContainers,
+  }),
+  'network-internal-local': define({
+    title: "An internal network does not span hosts with Docker's nftables backend",
+    severity: 'error',
+    check: 'D15',
+    examples: [{ name: 'backend' }],
+    text: ({ name }) =>
+      `Containers on the internal network ${name} reach only those of the same host, because Docker's nftables backend drops their traffic with other hosts.`,
+    fix: ({ name }) =>
+      `Set "firewall-backend": "iptables" in /etc/docker/daemon.json and restart Docker, or recreate ${name} without --internal.`,
+  }),
   'network-slice-changed': define({
     title: "A Docker network has this host's former addresses",
     severity: 'error',

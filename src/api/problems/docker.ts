@@ -1,4 +1,4 @@
-/** Problems of the container runtime. All are warnings, because containers in the host's subnet work. */
+/** Problems of the container runtime. Most are warnings, because containers in the host's subnet work. */
 
 import { define, list, plural } from './definition.ts';
 
@@ -13,6 +13,36 @@ export const DOCKER_PROBLEMS = {
     examples: [{ reason: 'permission denied' }],
     text: ({ reason }) => `Cannot query the Docker engine of this host: ${reason}.`,
     fix: () => 'Check that "docker info" works. Meanwhile the agent relies on what the kernel shows.',
+  }),
+  'docker-rootless': define({
+    title: 'Docker is rootless',
+    severity: 'error',
+    check: 'D15',
+    examples: [{}],
+    text: () =>
+      'Docker runs in rootless mode, which is not supported: its networks are in a namespace that no other host can reach.',
+    fix: () => 'Run Docker as root, and remove any DOCKER_HOST that names the rootless socket.',
+  }),
+  'docker-bridges-missing': define({
+    title: "Docker's bridges are not on this host",
+    severity: 'error',
+    check: 'D15',
+    examples: [{ devices: ['docker0', 'tsfl0'] as readonly string[] }],
+    text: ({ devices }) =>
+      `Docker reports bridges that this host does not have, so no other host can reach their containers: ${list(devices)}. Docker runs in another network namespace, or they were deleted.`,
+    fix: () =>
+      'Run Docker in the network namespace of the host. If it is there already, restart it: "systemctl restart docker".',
+  }),
+  'docker-network-options': define({
+    title: 'Docker network has harmful options',
+    severity: 'warning',
+    check: 'D15',
+    examples: [
+      { network: 'tsflannel', options: ['com.docker.network.bridge.enable_icc=false'] as readonly string[] },
+    ],
+    text: ({ network, options }) =>
+      `Docker's network ${network} has options from "default-network-opts" that cut containers off: ${list(options)}.`,
+    fix: () => 'Remove its containers, run "tsflannel docker-opts --apply", and recreate them.',
   }),
   'docker-object-unreadable': define({
     title: 'Docker object cannot be read',
@@ -49,7 +79,7 @@ export const DOCKER_PROBLEMS = {
     text: ({ network, containers }) =>
       `Docker's network ${network} was removed, perhaps by "docker network prune". These stopped containers still use it and cannot start: ${list(containers)}.`,
     fix: () =>
-      'Run "tsflannel docker-opts --apply", then recreate the containers ("docker compose up --force-recreate").',
+      'Run "tsflannel docker-opts --apply" unless the network is back, then recreate the containers ("docker compose up --force-recreate").',
   }),
   'docker0-outside-lease': define({
     title: "Containers on docker0 are outside the host's subnet",
@@ -92,7 +122,7 @@ export const DOCKER_PROBLEMS = {
     title: "No Docker network has the host's subnet",
     severity: 'warning',
     check: 'D15',
-    explainedBy: ['docker-network-gone'],
+    explainedBy: ['docker-network-gone', 'docker-rootless', 'docker-bridges-missing', 'network-not-restored'],
     examples: [{ subnets: ['10.5.1.0/24'] as readonly string[] }],
     text: ({ subnets }) =>
       `No Docker network has this host's subnet ${subnets.join(' and ')}, so other hosts will not reach new containers.`,

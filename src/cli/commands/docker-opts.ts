@@ -55,13 +55,16 @@ async function apply(
       `--apply does nothing with --format ${format}.`,
       'Use it alone for a Docker network, or with --format dropin for docker0.',
     );
-  const { applyDropIn, applyNetwork, requireFreeOptions } = await import('../docker-apply.ts');
+  const { applyDropIn, applyNetwork, rememberNetwork, requireFreeOptions } = await import(
+    '../docker-apply.ts'
+  );
   const { environment } = context.terminal;
   const unit = new DockerUnit();
   await requireFreeOptions(unit);
   const { text, ...document } = await (format === undefined
     ? applyNetwork(options, unit, environment)
     : applyDropIn(places, unit, environment));
+  await rememberNetwork(document, places.dataDir);
   context.output.report({ document, text });
   if (document.applied === 'dropin') await remarkDisabled(context);
 }

@@ -1,4 +1,5 @@
 /** `--docker` of `init` and `join`: checks Docker before the host is changed, and creates the Docker network afterwards. */
+import { existsSync, readdirSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { DockerUnit } from '../../runtime/docker-unit.ts';
@@ -11,13 +12,14 @@ import {
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
 import type { Context } from '../context.ts';
-import { type Applied, applyNetwork } from '../docker-apply.ts';
+import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../docker-apply.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
 import { dockerOptionsOf, readLastSubnetEnv } from '../subnet-env.ts';
 
 const POLL_MS = 250;
+const USER_DIRECTORIES = '/run/user';
 
-/** Waits for a Docker that is starting. Throws TsflannelError if it is missing or stopped (exit 1) or too slow (exit 8). */
+/** Waits for a Docker that is starting. Throws TsflannelError if it is missing, stopped or rootless (exit 1) or too slow (exit 8). */
 export async function requireDocker(context: Context): Promise<void> {
   const { environment } = context.terminal;
   const timeoutMs = context.timeoutMs(DEFAULT_WAIT_MS);
@@ -29,6 +31,7 @@ export async function requireDocker(context: Context): Promise<void> {
     condition = await engineCondition(environment);
   }
   if (condition !== 'running') throw unavailable(condition, engineSocket(environment), timeoutMs);
+  await checkEngine(environment);
 }
 
 function unavailable(
@@ -57,8 +60,11 @@ function unavailable(
       'See "systemctl status docker", or wait longer with --timeout.',
     ),
   }[condition];
+  const users = existsSync(USER_DIRECTORIES) ? readdirSync(USER_DIRECTORIES) : [];
+  const rootless = users.map((uid) => `${USER_DIRECTORIES}/${uid}/docker.sock`).find(existsSync);
+  const hint = rootless === undefined ? '' : ` The rootless engine at ${rootless} is not supported.`;
   return new TsflannelError(
-    inTermsOf(runtimeOf(found), { ...error, text: `${error.text} Nothing was changed.` }),
+    inTermsOf(runtimeOf(found), { ...error, text: `${error.text}${hint} Nothing was changed.` }),
   );
 }
 
@@ -68,6 +74,7 @@ export async function setUpDocker(context: Context): Promise<Applied> {
   try {
     const options = dockerOptionsOf(await readLastSubnetEnv(context));
     const applied = await applyNetwork(options, new DockerUnit(), context.terminal.environment);
+    await rememberNetwork(applied, context.directories.dataDir);
     if (applied.applied !== 'network') return applied;
     return {
       ...applied,

@@ -102,6 +102,38 @@ describe('the managed Docker network', () => {
     });
   });
 
+  test('is refused for an engine whose bridges are in another network namespace', async () => {
+    const { fake, environment } = await engine();
+    fake.networks = [{ ...bridge('172.17.0.0/16'), Scope: 'local' }];
+    expect(await userErrorOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({
+      code: 'docker-bridges-missing',
+      exitCode: 1,
+    });
+    expect(changes(fake)).toEqual([]);
+  });
+
+  test('is removed again if its own bridge does not appear', async () => {
+    const { fake, environment } = await engine();
+    fake.answers.set('/networks/create', (response) => {
+      fake.networks = [{ Id: 'n', Name: 'tsflannel', Driver: 'bridge', Scope: 'local' }];
+      response.end('{}');
+    });
+    expect(await userErrorOf(applyNetwork(OPTIONS, unitOf(), environment))).toMatchObject({
+      code: 'docker-bridges-missing',
+    });
+    expect(changes(fake).at(-1)).toBe('DELETE /v1.41/networks/tsflannel');
+  });
+
+  test('is refused for rootless Docker, and so is the drop-in', async () => {
+    const { fake, environment } = await engine();
+    fake.info = { SecurityOptions: ['name=seccomp,profile=builtin', 'name=rootless'] };
+    const unit = unitOf({ [UNIT]: '[Service]\nExecStart=/usr/bin/dockerd\n' });
+    const refusal = { code: 'docker-rootless', exitCode: 1 };
+    expect(await userErrorOf(applyNetwork(OPTIONS, unit, environment))).toMatchObject(refusal);
+    expect(await userErrorOf(applyDropIn(PLACES, unit, environment))).toMatchObject(refusal);
+    expect([changes(fake), await unit.readDropIn()]).toEqual([[], undefined]);
+  });
+
   test('is not created from an invalid subnet file', async () => {
     const { fake, environment } = await engine();
     for (const broken of [{ bip: '10.5.42.1' }, { mtu: 'many' }])

@@ -1,4 +1,5 @@
 /** The parts of `init` and `join` that need no agent: credentials, the printed join line, and the check for Docker. */
+
 import { execFileSync } from 'node:child_process';
 import { readFileSync, statSync } from 'node:fs';
 import { expect, test } from 'vitest';
@@ -8,6 +9,7 @@ import {
   generateCredentials,
   parseCredentials,
 } from '../../../src/cluster/admission/init-credentials.ts';
+import { FakeEngine } from '../../support/fake-engine.ts';
 import { useFakeHost } from './harness.ts';
 
 const { file, path, run } = useFakeHost({});
@@ -73,4 +75,12 @@ test('--docker tells a missing Docker from a stopped one and from one that is st
   expect(await init()).toMatchObject({ code: 1, stderr: expect.stringContaining('not running') });
   file('docker.pid', String(process.pid));
   expect(await init()).toMatchObject({ code: 8, stderr: expect.stringContaining('still starting') });
+});
+
+test('--docker refuses rootless Docker before it starts an agent', async () => {
+  await using engine = await FakeEngine.start();
+  engine.info = { SecurityOptions: ['name=rootless'] };
+  const environment = { DOCKER_HOST: `unix://${engine.socket}` };
+  const { code, stderr } = await run('init --docker', { environment });
+  expect([code, stderr]).toEqual([1, expect.stringMatching(/^tsflannel: Docker runs in rootless mode/)]);
 });

@@ -36,20 +36,27 @@ describe('the managed Docker network', () => {
       Name: 'tsflannel',
       Driver: 'bridge',
       CheckDuplicate: true,
+      EnableIPv4: true,
       EnableIPv6: false,
       IPAM: { Driver: 'default', Config: [{ Subnet: '10.5.42.0/24', Gateway: '10.5.42.1' }] },
       Options: {
         'com.docker.network.bridge.name': 'tsfl0',
         'com.docker.network.bridge.enable_ip_masquerade': 'false',
+        // Given, so that "default-network-opts" in daemon.json do not apply.
+        'com.docker.network.bridge.default_bridge': 'false',
+        'com.docker.network.bridge.enable_icc': 'true',
+        'com.docker.network.bridge.gateway_mode_ipv4': 'nat',
+        'com.docker.network.bridge.gateway_mode_ipv6': 'nat',
+        'com.docker.network.bridge.inhibit_ipv4': 'false',
         'com.docker.network.driver.mtu': '1450',
       },
       Labels: { 'io.tsflannel.managed': 'true' },
     });
   });
 
-  test("accepts other hosts' traffic on Docker 28 and later, and uses no unknown options on older versions", () => {
+  test("accepts other hosts' traffic on Docker 28 and later, and uses no unknown mode on older versions", () => {
     const mode = 'com.docker.network.bridge.gateway_mode_ipv4';
-    expect(creation(47).Options).not.toHaveProperty([mode]);
+    expect(creation(47).Options).toMatchObject({ [mode]: 'nat' });
     expect(creation(48).Options).toMatchObject({ [mode]: 'nat-unprotected' });
   });
 

@@ -7,7 +7,12 @@ import { type ListedContainer, parseContainer } from '../../../src/runtime/conta
 import { defaultRouteProblems } from '../../../src/runtime/default-route.ts';
 import type { EngineNetwork } from '../../../src/runtime/engine.ts';
 import { labelsOf } from '../../../src/runtime/network-driver.ts';
-import { planNetworks, type WantedNetwork } from '../../../src/runtime/network-plan.ts';
+import {
+  type DockerContents,
+  type NetworkPlan,
+  planNetworks,
+  type WantedNetwork,
+} from '../../../src/runtime/network-plan.ts';
 
 const SHOP: NamedNetwork = {
   id: 'aaaaaaaaaa',
@@ -173,4 +178,54 @@ describe('a container on the default network and another one', () => {
     expect(isReported(own('shop_default'), { GwPriority: 1 })).toBe(false);
     expect(isReported(own('shop_default'), {}, 'exited')).toBe(false);
   });
+});
+
+describe('a Docker that cannot carry a named network', () => {
+  const planWith = (docker: Partial<DockerContents>, wanted = WANTED): NetworkPlan | undefined =>
+    planNetworks('cluster', [wanted], {
+      firewallBackend: 'iptables',
+      networks: [],
+      containers: [],
+      ...docker,
+    })[0];
+  const missing = { device: 'x', isDeviceMissing: true } as const;
+
+  test('gets none if it is rootless or in another network namespace', () => {
+    const failed = { id: SHOP.id, name: 'shop', state: 'failed', problems: [] };
+    expect(planWith({ isRootless: true })).toEqual(failed);
+    expect(planWith({ networks: [foreign('bridge', '172.17.0.0/16', missing)] })).toEqual(failed);
+  });
+
+  test("fails a network whose own bridge is missing, but not for another network's", () => {
+    const docker0 = foreign('bridge', '172.17.0.0/16', { device: 'docker0' });
+    expect(plan([WANTED], [docker0, { ...managed(), ...missing }])).toBe('failed');
+    expect(
+      plan(
+        [WANTED],
+        [
+          { ...docker0, ...missing },
+          { ...managed(), device: 'y' },
+        ],
+      ),
+    ).toBe('ready');
+  });
+
+  test('creates an internal network with the nftables backend, but does not call it ready', () => {
+    const internal = { ...WANTED, network: { ...SHOP, internal: true } };
+    expect(planWith({ firewallBackend: 'nftables' }, internal)).toMatchObject({ step: { action: 'create' } });
+    expect(planWith({ firewallBackend: 'nftables', networks: [managed()] }, internal)).toMatchObject({
+      state: 'failed',
+      problems: [{ code: 'network-internal-local' }],
+    });
+    expect(planWith({ networks: [managed()] }, internal)).toMatchObject({ state: 'ready' });
+  });
+
+  test.each(['inhibit_ipv4=true', 'enable_icc=0', 'gateway_mode_ipv4=routed'])(
+    'recreates an unused network that has inherited %s, and reports one in use',
+    (option) => {
+      const options = Object.fromEntries([`com.docker.network.bridge.${option}`.split('=')]);
+      expect(plan([WANTED], [{ ...managed(), options }])).toBe('pending remove');
+      expect(plan([WANTED], [{ ...managed(), options }], RUNNING)).toBe('failed network-options-harmful');
+    },
+  );
 });

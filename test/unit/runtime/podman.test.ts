@@ -1,4 +1,5 @@
 /** What differs with Podman, against a fake engine. test/docker/podman.test.ts has the real one. */
+
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
@@ -6,10 +7,11 @@ import { examplesOf, PROBLEM_CODES } from '../../../src/api/problems/catalogue.t
 import { DOCKER_PROBLEMS } from '../../../src/api/problems/docker.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { isOpen } from '../../../src/runtime/bridge-options.ts';
 import { readEngineInfo, readNetworks } from '../../../src/runtime/engine.ts';
 import { EngineClient, EngineError } from '../../../src/runtime/engine-client.ts';
 import { engineSocket } from '../../../src/runtime/engine-socket.ts';
-import { isOpen, planNetwork } from '../../../src/runtime/managed-network.ts';
+import { planNetwork } from '../../../src/runtime/managed-network.ts';
 import { PODMAN, podmanNetwork, readBridges } from '../../../src/runtime/podman.ts';
 import { engineProblems } from '../../../src/runtime/problems.ts';
 import type { NetworkRequest } from '../../../src/runtime/runtime.ts';
@@ -22,6 +24,7 @@ const VAULT: NetworkRequest = {
   Driver: 'bridge',
   CheckDuplicate: true,
   Internal: true,
+  EnableIPv4: true,
   EnableIPv6: false,
   IPAM: {
     Driver: 'default',
@@ -132,8 +135,13 @@ test('no network is created with the CNI backend', async () => {
 });
 
 describe('messages', () => {
-  /** These need docker0, or a unit of Docker. */
-  const DOCKER_ONLY = ['docker0-outside-lease', 'docker-network-open-at-boot'];
+  /** These need docker0, or a unit, bridge or firewall backend of Docker. */
+  const DOCKER_ONLY = [
+    'docker0-outside-lease',
+    'docker-network-open-at-boot',
+    'docker-bridges-missing',
+    'network-internal-local',
+  ];
   const codes = PROBLEM_CODES.filter(
     (code) => (code in DOCKER_PROBLEMS || code.startsWith('network-')) && !DOCKER_ONLY.includes(code),
   );

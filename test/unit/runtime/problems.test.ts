@@ -130,3 +130,20 @@ test.each([
 ])('Docker version %s gives %i problems', (version, count) => {
   expect(problems(engine([], { version }))).toHaveLength(count);
 });
+
+test('a rootless engine is an error, and explains everything else', () => {
+  const rootless = engine([network('bridge', '172.17.0.0/16', ['db'])], { isRootless: true });
+  expect(problems(rootless)).toMatchObject([{ code: 'docker-rootless', severity: 'error' }]);
+});
+
+test('harmful options are reported for the managed network only', () => {
+  const options = { 'com.docker.network.bridge.enable_icc': 'false' };
+  const ours = {
+    ...network('tsflannel', '10.5.42.0/24'),
+    options,
+    labels: { 'io.tsflannel.managed': 'true' },
+  };
+  expect(problems(engine([ours, { ...network('own', '172.18.0.0/16'), options }]))).toMatchObject([
+    { code: 'docker-network-options', text: expect.stringContaining('enable_icc=false') },
+  ]);
+});
