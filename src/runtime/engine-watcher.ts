@@ -37,6 +37,8 @@ const POLL_MS = 500;
 const RECONNECT_MS = 3_000;
 /** How long a starting engine may take to answer. It starts its containers first, hundreds on some hosts. */
 const START_LIMIT_MS = 300_000;
+/** How long an engine may take to end after it has closed its API. It waits for its containers first. */
+const STOP_LIMIT_MS = 120_000;
 /** How long a running engine may take to answer. */
 const ANSWER_LIMIT_MS = 10_000;
 /** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
@@ -80,6 +82,8 @@ export class EngineWatcher implements AsyncDisposable {
   /** The most recent start of the Docker engine that was detected, whether or not we connected to it. */
   #known: EngineStart | null = null;
   #reconnectAtMs = Number.POSITIVE_INFINITY;
+  /** When the connection to the known start ended, or was found to be impossible. */
+  #leftAtMs = Number.POSITIVE_INFINITY;
   #connectedRuntime: Runtime | null = null;
   #state: EngineState | null = null;
   #containers: readonly EngineContainer[] = [];
@@ -142,6 +146,10 @@ export class EngineWatcher implements AsyncDisposable {
     const found = await lastStart(socket);
     // Clears the failure of an engine process that has ended.
     if (found?.process !== this.#known?.process) this.#fail(null);
+    else if (found?.process != null && performance.now() - this.#leftAtMs > STOP_LIMIT_MS)
+      this.#fail(
+        this.#failure ?? 'it keeps running, but has closed the connection; restart the agent to reconnect',
+      );
     const isDue = performance.now() >= this.#reconnectAtMs;
     if (found === null || !(isDue || isAnotherStart(found, this.#known))) return this.#set(null, [], true);
     this.#isCurrent = false;
@@ -149,6 +157,7 @@ export class EngineWatcher implements AsyncDisposable {
     if (answer === 'not yet') return;
     this.#known = found;
     if (answer !== 'no') await this.#try(this.#follow(socket, signal), signal);
+    this.#leftAtMs = performance.now();
     this.#reconnectAtMs =
       performance.now() + (this.runtime.startsOnDemand ? RECONNECT_MS : Number.POSITIVE_INFINITY);
     this.#set(null, [], true);

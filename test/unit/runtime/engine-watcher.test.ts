@@ -114,6 +114,21 @@ describe('a socket-activated Docker', () => {
     expect(engine.connections).toBe(4);
   });
 
+  test('is reported if it keeps running long after it has closed the connection, until it ends', async () => {
+    started(process.pid);
+    startWatcher();
+    await found();
+    engine.hangUp();
+    await lost();
+    await idle();
+    expect(watcher.failure).toBe(null);
+    vi.advanceTimersByTime(120_000);
+    await idle();
+    expect([watcher.failure, engine.connections]).toEqual([expect.stringContaining('keeps running'), 2]);
+    rmSync(join(engine.directory, 'docker.pid'));
+    await until(() => watcher.failure === null);
+  });
+
   test('is not reconnected to after it closes the idle connection, even if events continue', async () => {
     started(process.pid);
     startWatcher();
