@@ -93,7 +93,7 @@ test("when a host takes a powered-off member's address, that member's packets ar
   expect((await agent('a').members()).find(({ name }) => name === 'b')?.publicIp).toBeNull();
   expect((await agent('a').status()).peers.find(({ name }) => name === 'b')?.publicIp).toBeNull();
   await passes('the firewall follows the routes', async () =>
-    expect(await hosts.a.run(['nft', 'list', 'set', 'ip', 'tsflannel', 'members'])).toContain(
+    expect(await hosts.a.run(['nft', 'list', 'set', 'ip', 'tsflannel', 'tsf-members'])).toContain(
       '{ 10.99.1.40, 10.99.1.41 }',
     ),
   );
