@@ -3,6 +3,7 @@
  * content of a request. A bad request gets a refusal and has no other effect.
  */
 import type { Caller, Endpoint, PeerStatus, RaftStatus, ReplicaId } from '../../raft/index.ts';
+import { statusForLearners } from '../api/problems/for-learners.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import { type Ip, parseIp } from '../lib/net/ip.ts';
@@ -111,7 +112,7 @@ export class RpcServer {
     const request = parseRpcRequest(payload);
     if (request === undefined) return encodeRpc(refused(notUnderstood()));
     try {
-      return encodeRpc(await this.#answer(caller, request));
+      return encodeRpc(this.#limitedTo(caller, request, await this.#answer(caller, request)));
     } catch (error) {
       if (!(error instanceof TsflannelError)) throw error;
       return encodeRpc(refused(error.refusal));
@@ -162,6 +163,14 @@ export class RpcServer {
         if (this.hostViewer === null) return { kind: 'uncertain' };
         return { kind: 'host-view', view: await this.hostViewer(request) };
     }
+  }
+
+  /** Removes what a learner must not know from a status, whether it is this host's own or a forwarded one. */
+  #limitedTo(caller: Caller, request: RpcRequest, answer: RpcAnswer): RpcAnswer {
+    const { method } = request.method === 'forward' ? request.query : request;
+    if (method !== 'status' || answer.kind !== 'host-view' || this.#senderOf(caller)?.role === 'voter')
+      return answer;
+    return { kind: 'host-view', view: statusForLearners(answer.view) };
   }
 
   /** The node id and role of the caller, from the member records; undefined if the caller is not a member. */

@@ -39,12 +39,14 @@ export class ContainerReader {
     const lost = (replica?.peers() ?? []).flatMap(({ replica: peer, lastHeardMs }) =>
       lastHeardMs !== null && lastHeardMs > LOST_MS ? { replica: peer, agoMs: Math.round(lastHeardMs) } : [],
     );
+    // The runtime's error may name any container or network.
+    const reason = role === 'voter' ? `: ${engine.failure}` : '';
     return {
       version,
       containers: version === known ? null : containers,
       isKnown: engine.state !== null,
       truncated,
-      warnings: engine.failure === null ? [] : [`Cannot read ${engine.runtime.name}: ${engine.failure}.`],
+      warnings: engine.failure === null ? [] : [`Cannot read ${engine.runtime.name}${reason}.`],
       lost,
     };
   }
