@@ -70,7 +70,7 @@ export const CAUSES = {
     cause(
       `firewall-${side}`,
       `A firewall rule on ${host} ${port === null ? 'drops the packets' : `blocks TCP port ${port}`}: ${rule}`,
-      `Remove the rule on ${host}, or accept ${port === null ? '' : `TCP port ${port} from `}the container network before it.`,
+      `Remove the rule on ${host}, or accept ${port === null ? '' : `TCP port ${port} from `}this network's range before it.`,
     ),
   noContainer: ({ host, side }: Place, ip: string): Conclusion =>
     cause(

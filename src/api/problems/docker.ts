@@ -167,7 +167,7 @@ export const DOCKER_PROBLEMS = {
     text: ({ what, mtu }) =>
       `The MTU of ${what} is more than the ${mtu} bytes that the network carries, so large packets may be lost.`,
     fix: () =>
-      'For docker0 start Docker with the options of "tsflannel docker-opts"; for the network tsflannel run "tsflannel docker-opts --apply". Then recreate the containers.',
+      'For docker0 start Docker with the options of "tsflannel docker-opts"; for the network tsflannel run "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.',
   }),
 };
 

@@ -1,9 +1,21 @@
 /** Problems of the firewall: tsflannel's own rules, and foreign rules that drop container traffic. */
 
+import { shortList } from '../../lib/errors.ts';
 import { define } from './definition.ts';
 
 const RESTORE = 'Start the agent to restore the rules. If it is running, run "tsflannel doctor --fix".';
 const RULE = 'iptables -A FORWARD -j DROP';
+const RANGES: readonly string[] = ['10.5.0.0/16', '10.6.0.0/16'];
+const BLOCKED = { subnets: ['10.5.1.0/24', '10.6.0.0/16'] as readonly string[], ranges: RANGES };
+const RANGES_MAX = 16;
+const ALL_NAMED =
+  'To cover all present and future named networks, accept packets from and to the interfaces "tsfl-*" ("tsfl-+" in iptables); tsflannel keeps them isolated.';
+
+export interface Firewalld {
+  readonly policy: string;
+  /** Docker before 25.0.3 does not add the bridges of internal networks to its zone, on which the policy depends. */
+  readonly internalBridges: readonly string[];
+}
 
 export const FIREWALL_PROBLEMS = {
   'forwarding-blocked': define({
@@ -11,17 +23,14 @@ export const FIREWALL_PROBLEMS = {
     severity: 'error',
     check: 'D04',
     examples: [
-      { subnet: '10.5.1.0/24', rule: RULE, firewalldPolicy: null as string | null },
-      { subnet: '10.5.1.0/24', rule: 'reject', firewalldPolicy: 'POLICY.xml' },
+      { ...BLOCKED, rule: RULE, firewalld: null as Firewalld | null },
+      { ...BLOCKED, rule: 'reject', firewalld: { policy: 'POLICY.xml', internalBridges: [] } },
     ],
-    text: ({ subnet, rule, firewalldPolicy }) =>
-      firewalldPolicy === null
-        ? `A firewall rule on this host drops traffic from other hosts to the containers in ${subnet}: ${rule}`
-        : `firewalld rejects traffic from other hosts to the containers in ${subnet}.`,
-    fix: ({ firewalldPolicy }) =>
-      firewalldPolicy === null
-        ? 'Remove the rule, or accept the container network before it.'
-        : `Run "firewall-cmd --permanent --new-policy-from-file=${firewalldPolicy}" and "firewall-cmd --reload".`,
+    text: ({ subnets, rule, firewalld }) =>
+      firewalld === null
+        ? `A firewall rule (${rule}) drops traffic between other hosts and this host's containers in ${shortList(subnets, RANGES_MAX)}.`
+        : `firewalld rejects traffic between other hosts and the containers in ${shortList(subnets, RANGES_MAX)}.`,
+    fix: ({ ranges, firewalld }) => (firewalld === null ? acceptAdvice(ranges) : firewalldAdvice(firewalld)),
   }),
   'allowed-source-blocked': define({
     title: 'Firewall drops an allowed source',
@@ -91,25 +100,21 @@ export const FIREWALL_PROBLEMS = {
     severity: 'error',
     check: 'D04',
     explainedBy: ['forwarding-blocked'],
-    examples: [{ rule: RULE, network: '10.5.0.0/16' }],
+    examples: [{ rule: RULE, ranges: RANGES }],
     text: ({ rule }) =>
       `A firewall rule of another program drops packets between containers of different hosts: ${rule}.`,
-    fix: ({ network }) => `Remove the rule, or accept packets from and to ${network} before it.`,
+    fix: ({ ranges }) => acceptAdvice(ranges),
   }),
   'foreign-drop-possible': define({
     title: 'Foreign rule may drop container traffic',
     severity: 'warning',
     check: 'D04',
     explainedBy: ['forwarding-blocked'],
-    examples: [
-      {
-        rule: RULE,
-        network: '10.5.0.0/16',
-      },
-    ],
+    examples: [{ rule: RULE, ranges: RANGES }],
     text: ({ rule }) =>
       `A firewall rule of another program drops forwarded packets unless an earlier rule accepts them: ${rule}.`,
-    fix: ({ network }) => `Check that an earlier rule accepts packets from and to ${network}.`,
+    fix: ({ ranges }) =>
+      `Check that an earlier rule accepts packets from and to ${shortList(ranges, RANGES_MAX)}.`,
   }),
   'fast-path-unavailable': define({
     title: 'Fast path is unavailable',
@@ -149,3 +154,13 @@ export const FIREWALL_PROBLEMS = {
     fix: () => 'Use Linux 5.10 or later with nf_tables, and a matching version of nft.',
   }),
 };
+
+function acceptAdvice(ranges: readonly string[]): string {
+  return `Remove the rule, or accept packets from and to ${shortList(ranges, RANGES_MAX)} before it. ${ALL_NAMED}`;
+}
+
+function firewalldAdvice({ policy, internalBridges }: Firewalld): string {
+  const interfaces = internalBridges.map((bridge) => `--add-interface=${bridge}`).join(' ');
+  const zone = interfaces === '' ? '' : `, "firewall-cmd --permanent --zone=docker ${interfaces}"`;
+  return `Run "firewall-cmd --permanent --new-policy-from-file=${policy}"${zone} and "firewall-cmd --reload".`;
+}

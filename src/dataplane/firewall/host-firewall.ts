@@ -44,7 +44,7 @@ import {
 import { readRuleset } from './drivers/read-ruleset.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
 import type { Firewall, FirewallRemains, VaryingPeer } from './firewall.ts';
-import { foreignDrop } from './inspection/foreign-drop.ts';
+import { foreignDrops } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
 import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from './rules/config.ts';
 import { NFT_TABLE } from './rules/ingress-filter.ts';
@@ -218,10 +218,10 @@ export class HostFirewall implements Firewall {
     if (settled === null || performance.now() - settled.sinceMs < STABLE_MS) return;
     const found = await Promise.all(
       config.families.map(async (family) =>
-        foreignDrop(await readRuleset(this.#exec, familyOf(family)), config, family),
+        foreignDrops(await readRuleset(this.#exec, familyOf(family)), config, family),
       ),
     );
-    this.#foreignDrops = found.filter((problem) => problem !== null);
+    this.#foreignDrops = found.flat();
     this.#foreignChecked = settled;
   }
 

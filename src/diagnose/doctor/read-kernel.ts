@@ -9,6 +9,7 @@ import type { AgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import { isNetworkBridge } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { hasDockerRules } from '../../dataplane/firewall/rules/iptables-filter.ts';
 import { readHostNetwork } from '../../dataplane/interface/host-network.ts';
 import {
@@ -63,7 +64,7 @@ async function kernelRecord(kernel: NetlinkKernel, snapshot: Snapshot | null): P
     if (network !== undefined) foreign.push(...(await kernel.foreignRoutes(network)));
   const subnets = (snapshot?.peers ?? []).flatMap(subnetsOf).slice(0, LOOKUPS_MAX);
   const routes = await kernel.match(subnets.map(cidrBase));
-  const bridges = state.links.filter(({ name }) => LEASE_BRIDGES.includes(name));
+  const bridges = state.links.filter(({ name }) => LEASE_BRIDGES.includes(name) || isNetworkBridge(name));
   using ethtool = Ethtool.open();
   return {
     state,

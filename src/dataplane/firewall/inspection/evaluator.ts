@@ -40,7 +40,6 @@ interface Action {
 }
 /** A rule, evaluated for the packet. */
 interface Rule {
-  readonly text: string;
   readonly match: Match;
   readonly action: Action;
 }
@@ -49,7 +48,9 @@ interface Table {
   /** The words that name the table in front of a quoted rule. */
   readonly label: string;
   /** The rules of a chain; undefined if the table has no such chain. */
-  readonly rules: (chain: string) => readonly Rule[] | undefined;
+  readonly rules: (chain: string) => readonly string[] | undefined;
+  /** Called only for the rules that the packet reaches. Docker has several for each network and container. */
+  readonly evaluate: (text: string) => Rule;
 }
 
 /** The result of following a packet through the chains of one hook. */
@@ -109,9 +110,10 @@ function iptablesWalks({ iptables }: Ruleset, hook: Hook, packet: Packet): reado
     TABLES[hook].flatMap((name) => {
       const chains = variant.get(name);
       if (!chains?.has(base)) return [];
-      const rules = (chain: string) => chains.get(chain)?.rules.map((text) => iptablesRule(text, packet));
+      const rules = (chain: string) => chains.get(chain)?.rules;
+      const evaluate = (text: string): Rule => iptablesRule(text, packet);
       const dropPolicy = chains.get(base)?.policy === 'DROP' ? `-P ${base} DROP` : null;
-      return walkFrom({ label: `iptables -t ${name} `, rules }, base, dropPolicy);
+      return walkFrom({ label: `iptables -t ${name} `, rules, evaluate }, base, dropPolicy);
     }),
   );
 }
@@ -132,9 +134,10 @@ function nftWalks({ nftables }: Ruleset, hook: Hook, packet: Packet): readonly W
   return bases.map(({ family, table, name, policy }) => {
     const chains = nftables.filter((chain) => chain.family === family && chain.table === table);
     const byName = new Map(chains.map((chain) => [chain.name, chain]));
-    const rules = (target: string) => byName.get(target)?.rules.map((text) => nftRule(text, packet));
+    const rules = (target: string) => byName.get(target)?.rules;
+    const evaluate = (text: string): Rule => nftRule(text, packet);
     const dropPolicy = policy === 'drop' ? `chain ${name} policy drop` : null;
-    return walkFrom({ label: `nft ${family} ${table}: `, rules }, name, dropPolicy);
+    return walkFrom({ label: `nft ${family} ${table}: `, rules, evaluate }, name, dropPolicy);
   });
 }
 
@@ -148,11 +151,14 @@ function walkFrom(table: Table, base: string, dropPolicy: string | null): Walk {
 }
 
 /** Follows the packet through the rules of one chain. `certain` is false if the packet may not get here. */
-function step(table: Table, rules: readonly Rule[], walk: Walk, certain: boolean, depth: number): void {
-  for (const { text, match, action } of rules) {
-    if (match === 'no' || action.kind === 'continue') continue;
+function step(table: Table, rules: readonly string[], walk: Walk, certain: boolean, depth: number): void {
+  for (const text of rules) {
+    const { match, action } = table.evaluate(text);
+    if (match === 'no') continue;
     const sure = certain && match === 'yes';
     switch (action.kind) {
+      case 'continue':
+        continue;
       case 'return':
         // The packet may have returned here, so nothing that follows in this chain is certain.
         certain = false;
@@ -186,14 +192,14 @@ function iptablesRule(text: string, packet: Packet): Rule {
     if (negated) at++;
     const [option = '', value = ''] = words.slice(at, at + 2);
     if (option === '-j' || option === '-g')
-      return { text, match: all(matches), action: iptablesAction(option, value) };
+      return { match: all(matches), action: iptablesAction(option, value) };
     const test = IPTABLES_TESTS[option];
     matches.push(test === undefined ? 'maybe' : flip(test(value, packet), negated));
     // Skips the option's values. An unknown option is taken to have one, unless another option follows.
     if (option === '--tcp-flags' || option === '--match-set') at += 2;
     else if (test !== undefined || !value.startsWith('-')) at += 1;
   }
-  return { text, match: all(matches), action: { kind: 'continue' } };
+  return { match: all(matches), action: { kind: 'continue' } };
 }
 
 /** The options that can be tested on our packet. Any other option may match or not. */
@@ -239,7 +245,7 @@ function nftRule(text: string, packet: Packet): Rule {
   while (rest !== '') {
     const [, verdict, chain] =
       /^(accept|drop|reject|return|continue|jump|goto|queue)\b ?(\S*)/.exec(rest) ?? [];
-    if (verdict !== undefined) return { text, match: all(matches), action: actionOf(verdict, chain) };
+    if (verdict !== undefined) return { match: all(matches), action: actionOf(verdict, chain) };
     const known = NFT_TESTS.find(({ pattern }) => pattern.test(rest));
     if (known === undefined) {
       // The rest of the rule is not understood, except for the verdict at its end.
@@ -251,7 +257,7 @@ function nftRule(text: string, packet: Packet): Rule {
     matches.push(flip(known.test(value, packet), not.includes('!=')));
     rest = rest.slice(expression.length).trim();
   }
-  return { text, match: all(matches), action: { kind: 'continue' } };
+  return { match: all(matches), action: { kind: 'continue' } };
 }
 
 /** The verdict that the entries of a verdict map give to `key`; empty if there is none. */

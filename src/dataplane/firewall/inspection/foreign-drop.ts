@@ -6,52 +6,105 @@
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
+import { sliceOf } from '../../../cluster/state/named-network.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
-import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
+import {
+  type FirewallConfig,
+  type FirewallFamily,
+  type FirewallNetwork,
+  peerSources,
+} from '../rules/config.ts';
 import { POLICY_FILE } from '../rules/firewalld-policy.ts';
+import { SAME_NETWORK_MARK } from '../rules/isolation-tables.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
 import { evaluatePacket, type Packet, type Ruleset } from './evaluator.ts';
 
 /** Sample destinations on the internet, taken from the ranges reserved for documentation. */
 const EXTERNAL_HOST: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
 
-/** The problem that foreign rules cause in one address family. Null if packets pass, or if this host has no containers. */
-export function foreignDrop(
-  rules: Ruleset,
-  { peers, iface, engine }: FirewallConfig,
-  { subnet, bridge, allowedSources = [] }: FirewallFamily,
-): Problem | null {
-  const family = cidrFamily(subnet);
-  const peer = peers.find((each) => cidrFamily(each.subnet) === family);
-  if (bridge === undefined) return null;
-  const ping = { protocol: family === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
-  const container = ipAdd(cidrBase(subnet), 2);
-  // Leaves out Docker's own table, whose drops are reported as a separate problem.
-  const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
-  const dropped = (packet: Packet): string | null => {
-    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward'], packet);
-    return verdict === 'drop' ? rule : null;
-  };
-  if (peer !== undefined) {
-    const src = ipAdd(cidrBase(peer.subnet), 2);
-    const rule = dropped({ ...ping, src, dst: container, in: peer.iface, out: bridge });
-    if (rule !== null) return blockedProblem(rule, subnet);
-  }
-  for (const range of allowedSources) {
-    // The interface is not known, so only rules that drop on every interface count.
-    const rule = dropped({ ...ping, src: cidrLast(range), dst: container, in: null, out: bridge });
-    if (rule !== null) return problem('allowed-source-blocked', { rule, range, subnet });
-  }
-  const rule = dropped({ ...ping, src: container, dst: EXTERNAL_HOST[family], in: bridge, out: iface });
-  const isPolicy = rule?.endsWith(' -P FORWARD DROP') === true;
-  return isPolicy && engine?.firewallBackend === 'nftables' ? leftoverPolicyProblem(family) : null;
+/** This host's part of the shared network or of a named one. */
+interface LocalPart {
+  readonly subnet: Cidr;
+  readonly bridge: string;
+  /** Left out for the shared network. */
+  readonly named?: FirewallNetwork;
+  /** The part of a peer, and the interface that leads there. Undefined while there is no peer. */
+  readonly peer: { readonly subnet: Cidr; readonly iface: string } | undefined;
 }
 
-function blockedProblem(rule: string, subnet: string): Problem {
-  const isFirewalld = rule.startsWith('nft inet firewalld:');
-  return problem('forwarding-blocked', { subnet, rule, firewalldPolicy: isFirewalld ? POLICY_FILE : null });
+/** The problems that foreign rules cause in one address family, each rule once. None on a host without containers. */
+export function foreignDrops(
+  rules: Ruleset,
+  config: FirewallConfig,
+  family: FirewallFamily,
+): readonly Problem[] {
+  const { subnet, bridge, allowedSources = [] } = family;
+  const version = cidrFamily(subnet);
+  // Leaves out Docker's own table, whose drops are reported as a separate problem.
+  const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
+  const dropped = (packet: Omit<Packet, 'protocol' | 'port' | 'state'>): string | null => {
+    const ping = { protocol: version === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
+    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward'], { ...ping, ...packet });
+    return verdict === 'drop' ? rule : null;
+  };
+  const parts = localParts(config, family);
+  const blocked = parts.flatMap((part) => {
+    if (part.peer === undefined) return [];
+    const [local, remote] = [containerIn(part.subnet), containerIn(part.peer.subnet)];
+    const mark = part.named && { mark: SAME_NETWORK_MARK };
+    const rule =
+      dropped({ ...mark, src: remote, dst: local, in: part.peer.iface, out: part.bridge }) ??
+      dropped({ ...mark, src: local, dst: remote, in: part.bridge, out: part.peer.iface });
+    return rule === null ? [] : { ...part, rule };
+  });
+  if (blocked.length > 0)
+    return [...groupBy(blocked, ({ rule }) => rule)].map(([rule, same]) =>
+      blockedProblem(rule, same, family),
+    );
+  for (const range of bridge === undefined ? [] : allowedSources) {
+    // The interface is not known, so only rules that drop on every interface count.
+    const rule = dropped({ src: cidrLast(range), dst: containerIn(subnet), in: null, out: bridge ?? null });
+    if (rule !== null) return [problem('allowed-source-blocked', { rule, range, subnet })];
+  }
+  const outbound = parts.find(({ named }) => named?.internal !== true);
+  if (outbound === undefined || config.engine?.firewallBackend !== 'nftables') return [];
+  const src = containerIn(outbound.subnet);
+  const rule = dropped({ src, dst: EXTERNAL_HOST[version], in: outbound.bridge, out: config.iface });
+  return rule?.endsWith(' -P FORWARD DROP') ? [leftoverPolicyProblem(version)] : [];
+}
+
+/** The parts that have a bridge. A firewall such as firewalld accepts nothing for a bridge before Docker has created it. */
+function localParts(config: FirewallConfig, family: FirewallFamily): readonly LocalPart[] {
+  const { subnet, bridge, named: { local = [], holders = [] } = {} } = family;
+  const bridges = new Set(config.engine?.networks.map(({ device }) => device));
+  // If any peer has a slice of a range, the one with the lowest slot does.
+  const [holder] = holders.toSorted((a, b) => a.slot - b.slot);
+  const namedPart = (named: FirewallNetwork): LocalPart => {
+    const slice = holder && sliceOf(named.range, holder.slot);
+    const peer = slice ? { subnet: slice, iface: holder.iface } : undefined;
+    return { subnet: named.slice, bridge: named.bridge, named, peer };
+  };
+  return [
+    ...(bridge === undefined ? [] : [{ subnet, bridge, peer: peerSources(config, family)[0] }]),
+    ...local.filter((named) => bridges.has(named.bridge)).map(namedPart),
+  ];
+}
+
+function containerIn(subnet: Cidr): Ip {
+  return ipAdd(cidrBase(subnet), 2);
+}
+
+function blockedProblem(rule: string, parts: readonly LocalPart[], { network }: FirewallFamily): Problem {
+  const internalBridges = parts.flatMap(({ named }) => (named?.internal ? named.bridge : []));
+  return problem('forwarding-blocked', {
+    rule,
+    subnets: parts.map(({ named, subnet }) => named?.range ?? subnet),
+    ranges: parts.map(({ named }) => named?.range ?? network),
+    firewalld: rule.startsWith('nft inet firewalld:') ? { policy: POLICY_FILE, internalBridges } : null,
+  });
 }
 
 /**

@@ -16,6 +16,7 @@ import { isVpn } from '../../peers/exposure.ts';
 import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';
 import type { HostRecord } from '../host-record.ts';
 import { isUnknown } from '../host-record.ts';
+import { bridgedNetworks } from '../named-networks.ts';
 import { NO_AGENT, NO_SUBNET, type Skipped, type Verdict } from './verdict.ts';
 
 type Route = Pick<RouteEntry, 'dst' | 'state'>;
@@ -118,14 +119,18 @@ export function evaluateMtu(record: HostRecord): Verdict {
 }
 
 /** Finds containers and Docker networks whose MTU exceeds `full`, the network's MTU. A smaller MTU does no harm. */
-function containersLongerThan({ kernel, engine, snapshot }: HostRecord, full: number): readonly Problem[] {
+function containersLongerThan(record: HostRecord, full: number): readonly Problem[] {
+  const { kernel, engine, snapshot } = record;
+  const named = bridgedNetworks(record).map(({ bridge }) => bridge);
   const leases = snapshot?.own == null ? [] : subnetsOf(snapshot.own);
   const { ports: all = [], state } = isUnknown(kernel) ? {} : kernel.value;
   const onLease = state?.addresses.filter(({ ip }) => leases.some((lease) => cidrContains(lease, ip))) ?? [];
-  const ports = all.filter(({ bridge, mtu }) => mtu > full && onLease.some(({ iface }) => iface === bridge));
+  const bridges = [...onLease.map(({ iface }) => iface), ...named];
+  const ports = all.filter(({ bridge, mtu }) => mtu > full && bridges.includes(bridge));
   const networks = (isUnknown(engine) ? [] : (engine.value?.networks ?? [])).filter(
     (network) =>
-      isOnLease(network, leases) && Number(network.options['com.docker.network.driver.mtu'] ?? 0) > full,
+      (isOnLease(network, leases) || named.includes(network.device ?? '')) &&
+      Number(network.options['com.docker.network.driver.mtu'] ?? 0) > full,
   );
   const where = [
     ...new Set([

@@ -6,6 +6,7 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { subnetOf } from '../../../cluster/state/lease.ts';
+import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/bridge-filter.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/iptables-filter.ts';
 import { RAW_CHAIN, rawDrops, repairRaw } from '../../../dataplane/firewall/rules/iptables-raw.ts';
@@ -14,6 +15,7 @@ import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
 import { rulesOf } from '../../../linux/firewall/iptables-text.ts';
 import type { FirewallRecord, HostRecord } from '../host-record.ts';
 import { isUnknown } from '../host-record.ts';
+import { bridgedNetworks } from '../named-networks.ts';
 import { foreignDrops } from './foreign-drops.ts';
 import { NO_SUBNET, type Verdict } from './verdict.ts';
 
@@ -34,11 +36,17 @@ export function evaluateFirewall(record: HostRecord): Verdict {
     const network = family === 4 ? config.Network : config.IPv6Network;
     const subnet = subnetOf(own, family);
     if (network === undefined || subnet === null) return [];
-    const chainProblems = options.forwardRules ? ourChains(found, family, subnet) : [];
+    const slices = family === 4 ? bridgedNetworks(record).map(({ slice }) => slice) : [];
+    const chainProblems = options.forwardRules ? ourChains(found, family, [subnet, ...slices]) : [];
     const drops = isReported
       ? []
       : foreignDrops(record, found, { network, subnet }, chainProblems.length > 0);
-    return [...ourTable(found, family), ...chainProblems, ...drops];
+    return [
+      ...ourTable(found, family),
+      ...(slices.length > 0 ? isolationTable(found) : []),
+      ...chainProblems,
+      ...drops,
+    ];
   });
 }
 
@@ -52,10 +60,21 @@ function ourTable({ nftables }: FirewallRecord, family: Family): readonly Proble
   return [problem('firewall-missing', { place: `nftables table ${ip} ${NFT_TABLE}`, state: what })];
 }
 
+function isolationTable({ nftables }: FirewallRecord): readonly Problem[] {
+  if (nftables.some(({ table }) => table === ISOLATION_TABLE)) return [];
+  return [
+    problem('firewall-missing', { place: `nftables table ip ${ISOLATION_TABLE}`, state: 'does not exist' }),
+  ];
+}
+
 /**
  * Checks that the jumps to our iptables chains come before other rules. The rules inside our chains are not checked.
  */
-function ourChains({ iptables }: FirewallRecord, family: Family, subnet: Cidr): readonly Problem[] {
+function ourChains(
+  { iptables }: FirewallRecord,
+  family: Family,
+  subnets: readonly Cidr[],
+): readonly Problem[] {
   const tables = iptables.find((each) => each.family === family);
   if (tables === undefined) return [];
   const tool = family === 4 ? 'iptables' : 'ip6tables';
@@ -73,7 +92,7 @@ function ourChains({ iptables }: FirewallRecord, family: Family, subnet: Cidr): 
   if (repairAccepts(filter, rules).length > 0)
     problems.push(problem('firewall-order', { tool, chain: FORWARD_CHAIN, isRaw: false }));
   if (
-    rawDrops(raw, subnet) &&
+    subnets.some((subnet) => rawDrops(raw, subnet)) &&
     (rulesOf(raw, RAW_CHAIN).length === 0 || repairRaw(raw, rulesOf(raw, RAW_CHAIN)).length > 0)
   )
     problems.push(problem('firewall-order', { tool, chain: RAW_CHAIN, isRaw: true }));

@@ -4,19 +4,23 @@
  */
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
+import { sliceOf } from '../../../cluster/state/named-network.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
 import {
-  type Drop,
   findDrops,
   type Hook,
   type Packet,
   type Ruleset,
 } from '../../../dataplane/firewall/inspection/evaluator.ts';
+import { SAME_NETWORK_MARK } from '../../../dataplane/firewall/rules/isolation-tables.ts';
+import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
+import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
-import { type Family, ipAdd } from '../../../lib/net/ip.ts';
+import { type Family, type Ip, ipAdd } from '../../../lib/net/ip.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
 import { type FirewallRecord, type HostRecord, type IptablesRecord, isUnknown } from '../host-record.ts';
+import { bridgedNetworks } from '../named-networks.ts';
 
 /** The hooks that forwarded packets pass. */
 const HOOKS: readonly Hook[] = ['prerouting', 'forward', 'postrouting'];
@@ -36,12 +40,20 @@ export function foreignDrops(
   addresses: Addresses,
   needsRepair: boolean,
 ): readonly Problem[] {
-  const ruleset = rulesetOf(firewall, cidrFamily(addresses.subnet), needsRepair);
-  const drops = samplePackets(record, addresses).flatMap((packet) => findDrops(ruleset, HOOKS, packet));
-  const certain = new Set(drops.filter(({ isCertain }) => isCertain).map(({ rule }) => rule));
-  return [...new Set(drops.map(({ rule }) => rule))].map((rule) =>
-    dropProblem({ rule, isCertain: certain.has(rule) }, addresses.network),
+  const family = cidrFamily(addresses.subnet);
+  const ruleset = rulesetOf(firewall, family, needsRepair);
+  const samples = [
+    { range: addresses.network, packets: samplePackets(record, addresses) },
+    ...(family === 4 ? namedSamples(record) : []),
+  ];
+  const drops = samples.flatMap(({ range, packets }) =>
+    packets.flatMap((packet) => findDrops(ruleset, HOOKS, packet)).map((drop) => ({ ...drop, range })),
   );
+  return [...groupBy(drops, ({ rule }) => rule)].map(([rule, same]) => {
+    const certain = same.filter(({ isCertain }) => isCertain);
+    const ranges = [...new Set((certain.length > 0 ? certain : same).map(({ range }) => range))];
+    return problem(certain.length > 0 ? 'foreign-drop' : 'foreign-drop-possible', { rule, ranges });
+  });
 }
 
 /** The rules to evaluate. Docker's nftables table is left out, because the agent reports its drops with better advice. */
@@ -96,14 +108,34 @@ function samplePackets(
     ip: cidrContains(subnet, cidrBase(network)) ? cidrLast(network) : cidrBase(network),
     iface: uplink,
   };
-  const local = ipAdd(cidrBase(subnet), 2);
-  const ping = { protocol: family === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
-  return (peers.length > 0 ? peers : [futurePeer]).flatMap(({ ip, iface }) => [
-    { ...ping, src: ip, dst: local, in: iface, out: bridge },
-    { ...ping, src: local, dst: ip, in: bridge, out: iface },
-  ]);
+  return (peers.length > 0 ? peers : [futurePeer]).flatMap((peer) => pings(subnet, bridge, peer));
 }
 
-function dropProblem({ rule, isCertain }: Drop, network: Cidr): Problem {
-  return problem(isCertain ? 'foreign-drop' : 'foreign-drop-possible', { rule, network });
+/** The same for each named network, with one peer for each interface that leads to peers. */
+function namedSamples(record: HostRecord): readonly { range: Cidr; packets: readonly Packet[] }[] {
+  const { snapshot, kernel } = record;
+  const routes = new Map(isUnknown(kernel) ? [] : kernel.value.used.map(({ dst, route }) => [dst, route]));
+  const holders = (snapshot === null ? [] : holdersOf(snapshot)).toSorted((a, b) => a.slot - b.slot);
+  const byInterface = groupBy(holders, ({ side }) => routes.get(side.subnet)?.iface ?? null);
+  return bridgedNetworks(record).map(({ range, slice, bridge }) => ({
+    range,
+    packets: [...byInterface].flatMap(([iface, [{ slot }]]) => {
+      const remote = sliceOf(range, slot);
+      const packets = remote === null ? [] : pings(slice, bridge, { ip: ipAdd(cidrBase(remote), 2), iface });
+      return packets.map((packet) => ({ ...packet, mark: SAME_NETWORK_MARK }));
+    }),
+  }));
+}
+
+function pings(
+  subnet: Cidr,
+  bridge: string | null,
+  { ip, iface }: { ip: Ip; iface: string | null },
+): readonly Packet[] {
+  const local = ipAdd(cidrBase(subnet), 2);
+  const ping = { protocol: cidrFamily(subnet) === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
+  return [
+    { ...ping, src: ip, dst: local, in: iface, out: bridge },
+    { ...ping, src: local, dst: ip, in: bridge, out: iface },
+  ];
 }

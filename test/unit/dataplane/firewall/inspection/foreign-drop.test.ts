@@ -1,10 +1,12 @@
 /** Rules of other programs as nft and iptables-save print them, and the problems that are reported for them. */
-import { expect, test } from 'vitest';
-import { foreignDrop } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
+import { describe, expect, test } from 'vitest';
+import { foreignDrops } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
 import type { FirewallConfig, FirewallEngine } from '../../../../../src/dataplane/firewall/rules/config.ts';
+import { SAME_NETWORK_MARK } from '../../../../../src/dataplane/firewall/rules/isolation-tables.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
+import { hex } from '../../../../../src/linux/firewall/nft-text.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 
 /** The ruleset of firewalld 1.3 with docker0 in the zone `docker`; `policies` are the rules that its policies add. */
@@ -41,7 +43,7 @@ const firewalld = (...policies: readonly string[]): string => `table inet firewa
 const own = (policy: string, ...rules: readonly string[]): string =>
   `table inet filter {\n\tchain forward {\n\t\ttype filter hook forward priority filter; policy ${policy};\n${rules.map((rule) => `\t\t${rule}\n`).join('')}\t}\n}`;
 const iptables = (policy: string): string => `*filter\n:FORWARD ${policy} [0:0]\nCOMMIT\n`;
-const accepted = `${iptables('DROP').slice(0, -7)}-A FORWARD -s 10.5.0.0/16 -d 10.5.1.0/24 -j ACCEPT\nCOMMIT\n`;
+const accepted = `${iptables('DROP').slice(0, -7)}-A FORWARD -s 10.5.0.0/16 -d 10.5.0.0/16 -j ACCEPT\nCOMMIT\n`;
 
 const nftables: FirewallEngine = { version: '29.7.2', firewallBackend: 'nftables', networks: [] };
 
@@ -49,8 +51,8 @@ function problem(nft: string, saved: string, more: Partial<FirewallConfig> = {})
   const rules = { iptables: [parseTables(saved)], nftables: parseNftRuleset(nft) };
   const family = firewallFamily({ bridge: 'docker0' });
   const peers = [{ subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
-  const found = foreignDrop(rules, firewallConfig({ peers, ...more }), family);
-  return found === null ? null : `${found.text} ${found.fix}`;
+  const [found] = foreignDrops(rules, firewallConfig({ peers, ...more }), family);
+  return found === undefined ? null : `${found.text} ${found.fix}`;
 }
 
 test.each([
@@ -71,16 +73,12 @@ test.each([
     'a drop policy in a separate table',
     own('drop'),
     '',
-    /10\.5\.1\.0\/24: nft inet filter: chain forward policy drop Rem/,
+    /\(nft inet filter: chain forward policy drop\) .* 10\.5\.1\.0\/24\. Rem/,
   ],
   ['a table that accepts the container network', own('drop', 'ip daddr 10.5.0.0/16 accept'), '', null],
+  ['a rule for outgoing packets', own('accept', 'iifname "docker0" drop'), '', /iifname "docker0" drop/],
   ['a table with an unsupported rule', own('drop', 'ip daddr @ours accept'), '', null],
-  [
-    'a policy in the other iptables variant',
-    '',
-    iptables('DROP'),
-    /: iptables -t filter -P FORWARD DROP Remove/,
-  ],
+  ['a policy in the other iptables variant', '', iptables('DROP'), /\(iptables -t filter -P FORWARD DROP\)/],
 ])('the check for foreign rules that drop traffic from other hosts: %s', (_, nft, saved, expected) => {
   if (expected === null) expect(problem(nft, saved)).toBeNull();
   else expect(problem(nft, saved)).toMatch(expected);
@@ -101,8 +99,78 @@ test("a DROP policy left by Docker's switch to nftables is reported, but an admi
 test('a rule that drops an allowed source is reported, unless it depends on the interface', () => {
   const family = firewallFamily({ bridge: 'docker0', allowedSources: [toCidr('192.168.1.0/24')] });
   const codeOf = (rule: string) =>
-    foreignDrop({ iptables: [], nftables: parseNftRuleset(own('accept', rule)) }, firewallConfig(), family)
-      ?.code;
+    foreignDrops(
+      { iptables: [], nftables: parseNftRuleset(own('accept', rule)) },
+      firewallConfig(),
+      family,
+    )[0]?.code;
   const rules = ['ip saddr 192.168.0.0/16 drop', 'ip saddr 192.168.2.0/24 drop', 'iifname "eth1" drop'];
   expect(rules.map(codeOf)).toEqual(['allowed-source-blocked', undefined, undefined]);
+});
+
+describe('with named networks', () => {
+  const local = [6, 7].map((n) => ({
+    bridge: `tsfl-000000000${n}`,
+    range: toCidr(`10.${n}.0.0/16`),
+    slice: toCidr(`10.${n}.1.0/24`),
+    internal: n === 7,
+  }));
+  const peer = { subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null };
+  const SHARED = 'ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 accept';
+
+  function problems(nft: string, { bridges = local, saved = '', hasShared = true } = {}): readonly string[] {
+    const named = { local, holders: [{ ...peer, slot: 2 }], clamps: [] };
+    const family = firewallFamily({ named, ...(hasShared && { bridge: 'docker0' }) });
+    const networks = bridges.map(({ bridge, range }) => ({ device: bridge, subnets: [range], options: {} }));
+    const config = firewallConfig({ peers: [peer], engine: { ...nftables, networks } });
+    const rules = { iptables: [parseTables(saved)], nftables: parseNftRuleset(nft) };
+    return foreignDrops(rules, config, family).map(({ text, fix }) => `${text} ${fix}`);
+  }
+
+  test.each<[string, string, readonly RegExp[]]>([
+    [
+      'one rule is reported once, with all ranges',
+      own('drop'),
+      [/to 10.5.0.0\/16, 10.6.0.0\/16, 10.7.0.0\/16 before/],
+    ],
+    [
+      'accepting the shared network is not enough',
+      own('drop', SHARED),
+      [/policy drop.* in 10.6.0.0\/16, 10.7.0.0\/16\./],
+    ],
+    [
+      'accepting one direction is not enough',
+      own('drop', SHARED, 'oifname "tsfl-*" accept'),
+      [/policy drop/],
+    ],
+    [
+      'the advice ends the problem',
+      own('drop', SHARED, 'iifname "tsfl-*" accept', 'oifname "tsfl-*" accept'),
+      [],
+    ],
+    [
+      'each rule is reported with its own network',
+      own('accept', 'ip daddr 10.6.0.0/16 drop', 'oifname "tsfl-0000000007" reject'),
+      [/daddr.* in 10.6.0.0\/16\./, /reject.* in 10.7.0.0\/16\./],
+    ],
+    [
+      "firewalld's advice adds the bridge of an internal network to Docker's zone",
+      firewalld('oifname "docker0" jump filter_FWD_policy_tsflannel'),
+      [/--zone=docker --add-interface=tsfl-0000000007" and/],
+    ],
+  ])('%s', (_, nft, expected) => {
+    expect(problems(nft)).toEqual(expected.map((pattern) => expect.stringMatching(pattern)));
+  });
+
+  test('a network without a bridge is not checked', () => {
+    expect(problems(own('drop', SHARED), { bridges: [] })).toEqual([]);
+  });
+
+  test("tsflannel's accept by mark counts, and a leftover policy is found without a shared bridge", () => {
+    const mark = hex(SAME_NETWORK_MARK);
+    const saved = `*filter\n:FORWARD DROP [0:0]\n-A FORWARD -m mark --mark ${mark}/${mark} -s 10.6.0.0/15 -d 10.6.0.0/15 -j ACCEPT\nCOMMIT\n`;
+    expect(problems('', { saved, hasShared: false })).toEqual([
+      expect.stringMatching(/^The FORWARD policy DROP/),
+    ]);
+  });
 });
