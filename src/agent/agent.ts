@@ -62,6 +62,7 @@ import { packetViewer } from './operations/host-view.ts';
 import { respondToNetworkQuery } from './operations/network-queries.ts';
 import type { RunningAgent } from './operations/operation.ts';
 import { Outages } from './operations/outages.ts';
+import { RangeWatch } from './range-watch.ts';
 import { Readiness } from './readiness.ts';
 
 /** How long after the last request the agent keeps what it needs to list containers and connections. */
@@ -93,6 +94,7 @@ export class Agent implements RunningAgent {
   readonly #readiness = new Readiness();
   readonly #hostChecks: HostChecks;
   readonly #managedNetwork: ManagedNetworkKeeper;
+  readonly #rangeWatch: RangeWatch;
   readonly #cache: CacheWriter;
   readonly #copyCheck: CopyCheck;
   readonly #damagedDatabase: DamagedDatabase | null = null;
@@ -172,6 +174,7 @@ export class Agent implements RunningAgent {
     });
     this.dataPlane = this.#cleanup.add(dataPlane);
     this.#hostChecks = this.#cleanup.add(new HostChecks({ dataPlane, port: options.port, log }));
+    this.#rangeWatch = this.#cleanup.add(new RangeWatch(kernel, dataPlane, log));
     const engine = new EngineWatcher({
       socket: () => engineSocket(process.env),
       log,
@@ -237,6 +240,7 @@ export class Agent implements RunningAgent {
       this.#epochWatch?.problem,
       this.backups?.problem,
       ...this.#hostChecks.problems,
+      ...this.#rangeWatch.problems,
       ...this.#engineProblems(),
       ...this.networks.problems,
       this.#managedNetwork.problem,

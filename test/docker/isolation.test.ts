@@ -160,7 +160,7 @@ function mayReach(from: Party, to: Party, connected: readonly string[]): boolean
  */
 async function checkMatrix(connected: readonly Site[], gateway: Site): Promise<void> {
   await external.ip(`route replace 10.4.0.0/14 via ${gateway.host.address}`);
-  await external.ip(`route replace 10.8.0.0/16 via ${gateway.host.address}`);
+  await external.ip(`route replace 10.9.0.0/16 via ${gateway.host.address}`);
   const containers = sites.flatMap((site) => site.containers);
   const hosts = [...sites.map(({ host }) => host), external].map((host) => ({
     name: host.name,

@@ -8,7 +8,9 @@ import type { NetworkDetails } from '../../src/api/networks.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { Echo } from '../lab/echo.ts';
+import { passes, until } from '../lab/eventually.ts';
+import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
 
@@ -20,6 +22,7 @@ describe('tsflannel network', () => {
   let a: Agent;
   let b: Agent;
   let c: Agent;
+  let router: Namespace;
   let dockerA: FakeEngine;
   let dockerB: FakeEngine;
   afterAll(async () => {
@@ -28,6 +31,7 @@ describe('tsflannel network', () => {
 
   useLab(async (lab) => {
     const hosts = await fourHosts(lab);
+    router = hosts.router;
     [dockerA, dockerB] = [await FakeEngine.start(), await FakeEngine.start()];
     a = new Agent(hosts.a, undefined, { DOCKER_HOST: `unix://${dockerA.socket}` });
     b = new Agent(hosts.b, undefined, { DOCKER_HOST: `unix://${dockerB.socket}` });
@@ -115,6 +119,78 @@ describe('tsflannel network', () => {
     ]);
     expect(dockerB.networks.map(({ Name }) => Name)).toEqual(['back', 'legacy', 'shop']);
     expect((await a.ask('networkList', {})).data.map(({ name }) => name)).toEqual(['back', 'shop']);
+  });
+
+  test("a new range avoids the peers of every host's connections, also of UDP", async () => {
+    for (const ip of ['10.12.0.50', '10.13.0.50']) await router.ip(`address add ${ip}/32 dev lo`);
+    using tcp = await Echo.open(c.host, router, '10.12.0.50');
+    using udp = await Echo.open(b.host, router, '10.13.0.50', { protocol: 'udp' });
+    expect(await udp.echoesTimes(1)).toBe(true);
+    expect((await create('beside')).subnet).toBe('10.14.0.0/16');
+    await expect(
+      a.ask('networkCreate', { name: 'over', subnet: toCidr('10.12.0.0/20'), internal: false }),
+    ).rejects.toThrow('10.12.0.50/32, the peer of an open connection on host c');
+    expect([await tcp.echoesTimes(1), await udp.echoesTimes(1)]).toEqual([true, true]);
+    await remove('beside');
+  });
+
+  test('status says when a range hides a route that came later, until the route is gone', async () => {
+    await c.host.ip('route add 10.11.200.0/24 via 10.99.1.1 table 52');
+    await c.host.ip('route add 10.5.200.0/24 via 10.99.1.1');
+    await passes('both are reported', async () =>
+      expect((await c.cli(['status'])).stdout.replace(/\s+/g, ' ')).toMatch(
+        /shared network overlaps the route to 10.5.200.0.*shop overlaps the route to 10.11.200.0/,
+      ),
+    );
+    await c.host.ip('route delete 10.11.200.0/24 table 52');
+    await c.host.ip('route delete 10.5.200.0/24');
+    await until('the warnings are gone', async () => !(await c.problemCodes()).includes('range-in-use'));
+  });
+
+  if (LONG)
+    test('status names a connection that a range has cut while the agent was stopped', async () => {
+      await router.ip('address add 172.29.0.50/32 dev lo');
+      using _ = await Echo.open(c.host, router, '172.29.0.50');
+      await c.stop();
+      await a.ask('networkCreate', { name: 'cuts', subnet: toCidr('172.29.0.0/20'), internal: false });
+      await c.agent();
+      expect((await c.reports('range-in-use')).text).toContain(
+        'network cuts overlaps a connection with 172.29.0.50',
+      );
+      await remove('cuts');
+    });
+
+  test('a firewall that accepts only the shared network is reported with the ranges of the named ones', async () => {
+    const nft = (command: string): Promise<string> => b.host.run(['nft', command]);
+    await nft(
+      'table inet own { chain forward { type filter hook forward priority 0; policy drop; ip daddr 10.5.0.0/16 accept; }; }',
+    );
+    expect((await b.reports('forwarding-blocked')).text).toMatch(
+      /policy drop.* in 10.6.0.0\/16, 10.11.0.0\/16\./,
+    );
+    await nft('delete table inet own');
+  });
+
+  test("a learner gets another host's problems without the names of its containers and networks", async () => {
+    const hosts = [
+      [a, dockerA, b],
+      [b, dockerB, c],
+    ] as const;
+    for (const [owner, engine, learner] of hosts) {
+      engine.networks.push({ Id: 'private-net', Name: 'private-net', Driver: 'bridge' });
+      attach(engine, 'payroll-db', 'private-net', true);
+      notify(engine);
+      await owner.reports('containers-outside-lease');
+      const { id } = (await owner.status()).node;
+      const seenBy = async (agent: Agent): Promise<string> =>
+        JSON.stringify(await agent.ask('hostStatus', { id }));
+      expect(await seenBy(a)).toMatch(/private-net.*payroll-db/);
+      expect(await seenBy(learner)).toContain('containers-outside-lease');
+      expect(await seenBy(learner)).not.toMatch(/private-net|payroll-db/);
+      engine.networks.pop();
+      engine.containers = [];
+      notify(engine);
+    }
   });
 
   test('a pruned network is created again', async () => {

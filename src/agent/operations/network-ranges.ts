@@ -4,9 +4,18 @@ import { POOL_RANGE_LENGTH } from '../../config/network-pool.ts';
 import { parseResolverSettings } from '../../dataplane/dns/resolver-settings.ts';
 import { occupiedRanges } from '../../dataplane/networks/placement.ts';
 import { readFileBounded } from '../../lib/atomic-file.ts';
-import { type Cidr, cidrBase, cidrLength, cidrOf, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
+import {
+  type Cidr,
+  cidrBase,
+  cidrContains,
+  cidrLength,
+  cidrOf,
+  cidrsOverlap,
+  hostCidr,
+} from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { array, openObject, parseJsonBytes, string, unlessMalformed } from '../../lib/strict-json.ts';
+import { connectionPeers } from '../../linux/connection-peers.ts';
 import { daemonJsonPath } from '../../runtime/snap.ts';
 import type { RunningAgent } from './operation.ts';
 
@@ -25,8 +34,11 @@ const FILE_BYTES_MAX: number = 64 << 10;
 /** The ranges in use that overlap `within`. Of those in one /16 only the first is listed, because a host may have many routes. */
 export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promise<readonly RangeInUse[]> {
   const { kernel, networks } = agent;
-  const existing = await networks.readExisting();
-  const { addresses } = await kernel.read();
+  const { addresses } = await kernel.interfaces();
+  const [existing, peers] = await Promise.all([
+    networks.readExisting(),
+    connectionPeers(new Set(addresses.map(({ ip }) => ip)), ({ peer }) => cidrContains(within, peer)),
+  ]);
   // Our routing rule for a network's range would override the routes that a VPN keeps in a table of its own.
   const foreign = [...(await kernel.foreignRoutes(within)), ...(await kernel.policyRoutes(within))];
   const all = [
@@ -35,6 +47,7 @@ export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promis
     ),
     ...occupiedRanges({ addresses, foreign }).map(({ range, use }) => ({ range, by: use })),
     ...(await readResolvers()).map((ip) => ({ range: hostCidr(ip), by: 'a DNS server' })),
+    ...peers.map((ip) => ({ range: hostCidr(ip), by: 'the peer of an open connection' })),
   ];
   const byBlock = new Map<Cidr, RangeInUse>();
   for (const one of all.filter(({ range }) => cidrsOverlap(range, within))) {
@@ -45,7 +58,7 @@ export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promis
 }
 
 /** The DNS servers of the host and of its containers, which are often reached by the default route only. */
-async function readResolvers(): Promise<readonly Ip[]> {
+export async function readResolvers(): Promise<readonly Ip[]> {
   const read = async (path: string): Promise<Uint8Array> =>
     (await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined)) ?? new Uint8Array();
   const texts = (await Promise.all(RESOLV_CONFS.map(read))).map((bytes) => new TextDecoder().decode(bytes));

@@ -74,6 +74,32 @@ export const ROUTE_PROBLEMS = {
     fix: () =>
       'Find the program with "ip monitor" (often a network manager or another agent) and configure it to leave this alone.',
   }),
+  'range-in-use': define({
+    title: 'A range of the cluster hides another network',
+    severity: 'warning',
+    check: 'D16',
+    explainedBy: [
+      'network-in-use',
+      'network-covered',
+      'named-network-conflict',
+      'docker-network-overlap',
+      'network-overlaps-docker',
+    ],
+    examples: [
+      {
+        range: '10.6.0.0/16',
+        name: 'shop' as string | null,
+        uses: ['a connection with 10.6.0.50'] as readonly string[],
+      },
+      { range: '10.5.0.0/16', name: null, uses: ['the route to 10.5.200.0/24 on tun0'] },
+    ],
+    text: ({ range, name, uses }) =>
+      `The range ${range} of ${name === null ? 'the shared network' : `network ${name}`} overlaps ${list(uses)}. Other machines in that range may be unreachable from this host.`,
+    fix: ({ name }) =>
+      name === null
+        ? 'If this host needs them, choose another "Network" with "tsflannel config set" on a voter.'
+        : `If this host needs them, run "tsflannel network rm ${name}" on a voter, and create the network again with another --subnet.`,
+  }),
   'network-covered': define({
     title: 'Route covers the container network',
     severity: 'warning',

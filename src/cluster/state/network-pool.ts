@@ -10,11 +10,15 @@ import {
   cidrLength,
   cidrOf,
   cidrsOverlap,
+  toCidr,
 } from '../../lib/net/cidr.ts';
 import { compareIp, ipFromBigInt, ipToBigInt } from '../../lib/net/ip.ts';
 import { hostCapacity } from './named-network.ts';
 import { slotsNeeded, usedRanges } from './network-commands.ts';
 import type { ClusterState } from './state.ts';
+
+/** The default of OpenVPN and wg-easy. A VPN that is down, or installed later, has no route that would reveal it. */
+const VPN_RANGE = toCidr('10.8.0.0/16');
 
 export function poolOf({ NetworkPool }: NetworkConfig): Cidr {
   return NetworkPool ?? DEFAULT_NETWORK_POOL;
@@ -23,7 +27,7 @@ export function poolOf({ NetworkPool }: NetworkConfig): Cidr {
 /**
  * The first range of the pool that overlaps nothing known to the cluster and none of `occupied`; null if there is none.
  * The search starts after the default container network and wraps around, because LANs and VPCs mostly use the start of
- * a private range.
+ * a private range. VPN_RANGE is the last resort.
  */
 export function freeRange(state: ClusterState, occupied: readonly Cidr[]): Cidr | null {
   const { Network: shared, AllowedSources = [] } = state.config;
@@ -33,7 +37,9 @@ export function freeRange(state: ClusterState, occupied: readonly Cidr[]): Cidr 
   const all = divide(pool, rangeLength(pool, slotsNeeded(state)));
   const start = shared !== undefined && cidrContains(pool, cidrLast(shared)) ? cidrLast(shared) : null;
   const later = start === null ? [] : all.filter((range) => compareIp(cidrBase(range), start) > 0);
-  return [...later, ...all].find((range) => !used.some((one) => cidrsOverlap(one, range))) ?? null;
+  const firstOutside = (avoided: readonly Cidr[]): Cidr | undefined =>
+    [...later, ...all].find((range) => !avoided.some((one) => cidrsOverlap(one, range)));
+  return firstOutside([...used, VPN_RANGE]) ?? firstOutside(used) ?? null;
 }
 
 /** A /16, or a larger range if a /16 has no room for all hosts. */

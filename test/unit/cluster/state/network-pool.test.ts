@@ -25,6 +25,13 @@ describe('the range of a new network', () => {
       ['10.6.255.255/32', '10.7.0.0/24', '10.8.0.0/15'],
       '10.10.0.0/16',
     ],
+    ["skips the VPNs' default range", {}, ['10.6.0.0/15'], '10.9.0.0/16'],
+    [
+      "is the VPNs' default range if nothing else is free",
+      { NetworkPool: '10.8.0.0/15' },
+      ['10.9.0.0/16'],
+      '10.8.0.0/16',
+    ],
     ['skips allowed sources', { AllowedSources: ['10.6.1.0/24'] }, [], '10.7.0.0/16'],
     ['ignores allowed sources that cover the pool', { AllowedSources: ['0.0.0.0/0'] }, [], '10.6.0.0/16'],
     ['wraps around at the end of the pool', { Network: '10.255.0.0/16' }, [], '10.0.0.0/16'],

@@ -1,0 +1,53 @@
+/** What counts as hidden by the cluster's ranges, on a host with 10.5.1.0/24 and 10.6.1.0/24 and one peer. */
+import { expect, test } from 'vitest';
+import type { HostNetwork } from '../../../../src/dataplane/networks/host-networks.ts';
+import {
+  type AddressUses,
+  clusterRanges,
+  rangeOverlaps,
+} from '../../../../src/diagnose/host/range-overlaps.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { leases } from '../doctor/samples.ts';
+
+const shop: HostNetwork = {
+  network: { id: '00000000aa', name: 'shop', range: toCidr('10.6.0.0/16'), internal: false, removingOn: [] },
+  bridge: 'tsfl-00000000aa',
+  slice: toCidr('10.6.1.0/24'),
+  mtu: 1500,
+  state: 'isolated',
+};
+const route = (range: string, iface: string): Partial<AddressUses> => ({
+  occupied: [{ range: toCidr(range), iface, use: 'the route' }],
+});
+const overlaps = (found: Partial<AddressUses>, network: HostNetwork = shop): string =>
+  rangeOverlaps(clusterRanges(leases, [network]), { occupied: [], resolvers: [], peers: [], ...found })
+    .map(({ text }) => text)
+    .join();
+
+test.each<[string, Partial<AddressUses>, RegExp]>([
+  ['a route in the shared network', route('10.5.200.0/24', 'tun0'), /shared network overlaps the route/],
+  ['a route that covers both ranges', route('10.0.0.0/8', 'tun0'), /shared network.*network shop/],
+  ['a DNS server', { resolvers: [toIp('10.5.0.53')] }, /shared network overlaps the DNS server 10.5.0.53/],
+  [
+    "a peer in another host's slice",
+    { peers: [toIp('10.6.2.50')] },
+    /shop overlaps a connection with 10.6.2.50/,
+  ],
+])('%s is reported', (_, found, expected) => {
+  expect(overlaps(found)).toMatch(expected);
+});
+
+test.each<[string, Partial<AddressUses>]>([
+  ["the route of the network's own bridge", route('10.6.0.0/16', shop.bridge)],
+  ["another runtime's bridge in this host's subnet", route('10.5.1.0/24', 'cni0')],
+  ["a route to a peer's subnet, which is another problem", route('10.5.2.0/24', 'eth0')],
+  ['a DNS server in a container', { resolvers: [toIp('10.5.2.53')] }],
+  ['a connection with a container', { peers: ['10.5.1.2', '10.5.2.2', '10.6.1.2'].map(toIp) }],
+])('%s is not reported', (_, found) => {
+  expect(overlaps(found)).toBe('');
+});
+
+test('a network that this host takes no part in hides nothing', () => {
+  expect(overlaps({ peers: [toIp('10.6.0.50')] }, { ...shop, state: 'conflict' })).toBe('');
+});

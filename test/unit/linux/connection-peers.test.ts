@@ -1,0 +1,28 @@
+/** The peers of this process's own sockets on loopback. The scenario of `tsflannel network` covers conntrack. */
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer } from 'node:net';
+import { expect, onTestFinished, test } from 'vitest';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { connectionPeers } from '../../../src/linux/connection-peers.ts';
+
+const [local, peer] = [toIp('127.61.1.2'), toIp('127.62.3.4')];
+const peersOf = (own: string): Promise<readonly string[]> =>
+  connectionPeers(new Set([toIp(own)]), (connection) => connection.peer === peer);
+
+test.each([local, `::ffff:${local}`])(
+  'an idle client of a server on %s is a peer of that address only',
+  async (host) => {
+    const server = createServer().listen(0, host);
+    await once(server, 'listening');
+    const client = connect({ host: local, port: (server.address() as AddressInfo).port, localAddress: peer });
+    onTestFinished(() => {
+      client.destroy();
+      server.close();
+    });
+    await once(server, 'connection');
+    expect(await peersOf(local)).toEqual([peer]);
+    expect(await peersOf('127.61.1.3')).toEqual([]);
+    await once(client.end(), 'close');
+    expect(await peersOf(local)).toEqual([]);
+  },
+);
