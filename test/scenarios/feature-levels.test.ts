@@ -3,6 +3,7 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { Agent, executable } from '../lab/agent.ts';
 import { fourHosts, voters } from '../lab/cluster.ts';
 import { passes, until } from '../lab/eventually.ts';
+import { Home } from '../lab/home.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { exchange } from '../upgrade/rolling.ts';
@@ -109,5 +110,35 @@ if (LONG)
       await b.ask('configSet', { config: { Network: '10.5.0.0/16', FastPath: true }, yes: false });
       await create(d);
       await hasNetwork(b);
+    });
+  });
+
+if (LONG)
+  describe('the first host behind NAT', () => {
+    let a: Agent;
+    let b: Agent;
+    let c: Agent;
+    let token: string;
+    useLab(async (lab) => {
+      const wan = await lab.l2('wan');
+      const gateway = '192.0.2.1';
+      const home = await Home.create(lab, 'home', { wan, gateway, publicIp: '192.0.2.10' });
+      a = new Agent(await lab.host('a', { l2: wan, address: '192.0.2.21/24', gateway }));
+      b = new Agent(await lab.host('b', { l2: wan, address: '192.0.2.22/24', gateway }), level6.executable);
+      c = new Agent(await home.host('c', 50));
+      ({ token } = await a.init());
+      await b.join(token, [a.host.address], ['--learner']);
+    });
+
+    test('is told which host is outdated, and joins once that was upgraded, even while it is off', async () => {
+      expect(await c.refused(['join', token, a.host.address])).toMatchObject({
+        code: 'other-address',
+        text: expect.stringMatching(/\(feature level 7\) on b\.$/),
+      });
+      await exchange(b, executable());
+      await hasSeen(a, b);
+      await b.stop();
+      await c.join(token, [a.host.address]);
+      expect((await c.status()).node).toMatchObject({ behindNat: true });
     });
   });
