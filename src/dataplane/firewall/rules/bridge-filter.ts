@@ -11,8 +11,8 @@ import { filterChain, type Table } from '../../../linux/firewall/nft-description
 export const ISOLATION_TABLE = 'tsflannel-networks';
 /** Matches the bridge of any named network, in nft's syntax. */
 export const ANY_BRIDGE: string = `"${BRIDGE_PREFIX}*"`;
-/** After defragmentation, and before conntrack and the main table. */
-export const SOURCES_PRIORITY = 'raw - 11';
+/** After defragmentation, and before conntrack and the main table: `raw - 11`, as nft lists it. */
+export const SOURCES_PRIORITY = '-311';
 
 export function isNetworkBridge(name: string): boolean {
   return name.startsWith(BRIDGE_PREFIX);
