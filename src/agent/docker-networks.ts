@@ -74,7 +74,10 @@ export function wantedNetworks({ snapshot, networks }: DataPlane): readonly Want
     if (here?.state === 'isolated' && here.slice !== null)
       return { network, settings: { slice: here.slice, mtu: here.mtu } };
     // A host without a lease has no slice either, but only until it gets one.
-    const isImpossible = here?.state === 'conflict' || (here?.state === 'no-slice' && snapshot.own !== null);
+    const isImpossible =
+      here?.state === 'conflict' ||
+      here?.state === 'closed' ||
+      (here?.state === 'no-slice' && snapshot.own !== null);
     return { network, settings: isImpossible ? 'impossible' : 'pending' };
   });
 }

@@ -83,6 +83,7 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   const network = agent.dataPlane.snapshot?.config;
   if (network === undefined) throw new TypeError('ready without a network');
   const subnets = previous.of(network);
+  const { failures } = agent.dataPlane;
   return {
     clusterId: agent.membership.clusterId,
     node: nodeStatus(agent),
@@ -93,6 +94,7 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
     ),
     subnetFile: agent.options.subnetFile,
     ...(awaitsPromotion(agent) && { awaitsPromotionAt: agent.options.port }),
+    ...(failures.length > 0 && { failures }),
   };
 }
 

@@ -7,6 +7,7 @@ import {
   looseObject,
   nullable,
   oneOf,
+  optional,
   type Parsed,
   string,
 } from '../lib/strict-json.ts';
@@ -56,6 +57,8 @@ const networkHost = looseObject({
   state: oneOf(...LOCAL_NETWORK_STATES, 'unreachable', 'unknown'),
   /** Why the network is not ready, or not removed. */
   reason: nullable(string),
+  /** True if the reason is that the host's firewall tools or kernel have refused the network's rules. Otherwise left out. */
+  rulesRefused: optional(boolean),
   /** Null if the host's containers are not known. */
   containers: nullable(array(networkContainer)),
 });

@@ -178,6 +178,7 @@ export function readyText(ready: Ready): string {
   ];
   if (port !== undefined)
     rows.push(['role', `learner until the voters reach port ${port} here; see "tsflannel status"`]);
+  for (const { text, fix } of ready.failures ?? []) rows.push(['problem', `${text} ${fix}`]);
   if (lease === null) return pairs([...rows, ['lease', 'none; "tsflannel status" says why']]);
   const previous = previousSubnets.join(', ') || 'none';
   return pairs([

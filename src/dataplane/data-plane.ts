@@ -24,7 +24,7 @@ import { CpuBudget } from '../lib/cpu-budget.ts';
 import { systemReason, TsflannelError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
-import { FAMILIES, type Ip } from '../lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
 import { Worker } from '../lib/worker.ts';
 import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../linux/desired-state.ts';
 import type { NftTables } from '../linux/firewall/nft-tables.ts';
@@ -74,6 +74,8 @@ export interface FirewallCounters {
 
 /** The delay between an address event and the firewall pass, because Docker gives a bridge several addresses in a row. */
 const ADDRESS_SETTLE_MS = 100;
+/** The shortest pause before refused firewall rules are tried again. */
+const RETRY_MS_MIN = 1_000;
 /**
  * The CPU limit for following the leases. A single new lease is followed at once. While hundreds of hosts join, their leases
  * are taken together, because a pass costs as much for one as for many.
@@ -115,6 +117,9 @@ export class DataPlane implements AsyncDisposable {
    */
   #firewallConfig: FirewallConfig | null | undefined;
   readonly #subnetFile: SubnetFileWriter;
+  readonly #failureLog: ProblemLog;
+  /** The address families whose main table is missing. */
+  #unfiltered: readonly Family[] = [];
   #isFirewallSet = false;
   #isSynced = false;
 
@@ -122,6 +127,7 @@ export class DataPlane implements AsyncDisposable {
     this.#options = options;
     const { kernel, nodeId, agent, firewall, onChange, log, openProbeSocket: open } = options;
     const problemLog = new ProblemLog(log);
+    this.#failureLog = new ProblemLog(log);
     this.#subnetFile = new SubnetFileWriter({
       path: agent.subnetFile,
       copyPath: options.subnetFileCopy,
@@ -193,7 +199,7 @@ export class DataPlane implements AsyncDisposable {
     ];
   }
 
-  /** True once Docker may start: firewall rules and subnet.env are in place, and the routes were synchronised once. */
+  /** True once Docker may start: subnet.env is written, the routes were synchronised once, and containers are protected or closed. */
   get ready(): boolean {
     return this.#isFirewallSet && this.#isSynced;
   }
@@ -234,8 +240,14 @@ export class DataPlane implements AsyncDisposable {
       ...this.#options.firewall.problems,
       ...this.reconciler.problems,
       ...this.#networks.problems,
+      ...this.endpoints.problems,
       ...this.#subnetFile.problems,
     ];
+  }
+
+  /** The features whose firewall rules or sysctls were refused. They are among `problems` too. */
+  get failures(): readonly Problem[] {
+    return this.#options.firewall.protection.failures;
   }
 
   /** The bytes that this host has relayed between others; null if it does not relay. */
@@ -286,9 +298,14 @@ export class DataPlane implements AsyncDisposable {
   /** Compares everything with the kernel and the firewall once, and writes subnet.env again. */
   async resync(): Promise<void> {
     this.#subnetFile.reset();
+    await this.flush();
+    await this.reconciler.sync();
+  }
+
+  /** Resolves when the firewall has been given the newest leases and configuration. */
+  async flush(): Promise<void> {
     await this.#routeWorker.finish();
     await this.#firewallWorker.finish();
-    await this.reconciler.sync();
   }
 
   /**
@@ -331,6 +348,7 @@ export class DataPlane implements AsyncDisposable {
         macs: this.#macs.confirmed,
         linksWithoutMac: this.#networks.linksWithoutMac,
       },
+      unfiltered: this.#unfiltered,
       options: this.#options.agent,
     };
   }
@@ -411,10 +429,20 @@ export class DataPlane implements AsyncDisposable {
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
     await this.#applyFirewall(firewall);
-    if (this.#networks.markIsolated()) this.#updateRoutes();
+    this.#followProtection();
     await this.#subnetFile.update(subnetFile);
     this.#isFirewallSet = true;
     await this.#macs.save();
+  }
+
+  /** Keeps routes and devices away from what the firewall could not protect, and plans its next attempt. */
+  #followProtection(): void {
+    const { unfiltered, closedNetworks, failures, retryAtMs } = this.#options.firewall.protection;
+    const hasChanged = !isDeepStrictEqual(unfiltered, this.#unfiltered);
+    this.#unfiltered = unfiltered;
+    if (this.#networks.markIsolated(closedNetworks) || hasChanged) this.#updateRoutes();
+    this.#failureLog.update(failures);
+    if (failures.length > 0) this.#firewallWorker.wake(Math.max(retryAtMs - performance.now(), RETRY_MS_MIN));
   }
 
   /** Decides which named networks this host takes part in. One that it has left loses its routes before its rules. */

@@ -77,6 +77,8 @@ export interface HostState {
   readonly counted: readonly Cidr[];
   /** Left out on a host that takes part in no named network. */
   readonly named?: NamedState;
+  /** The address families in which the firewall cannot check who sends. Left out if there are none. */
+  readonly unfiltered?: readonly Family[];
   readonly options: Pick<
     AgentOptions,
     'ipMasq' | 'ipMasqFullyRandomDisable' | 'iptablesForwardRules' | 'fastPath'
@@ -120,6 +122,7 @@ export function render(state: HostState): Rendered {
         state.keyPair,
         routed.map(({ range }) => range),
         state.localAddresses,
+        state.unfiltered,
       );
     },
     get firewall() {
@@ -156,6 +159,7 @@ export function renderKernel(
   keyPair: TunnelInput['keyPair'] = null,
   ranges: readonly Cidr[] = [],
   localAddresses?: LocalAddresses,
+  unfiltered: readonly Family[] = [],
 ): DesiredState {
   // Without a subnet there is nothing to send from. The alloc backend leases subnets and leaves the kernel to others.
   if (snapshot.own === null || snapshot.config.Backend.Type === 'alloc') return NOTHING_DESIRED;
@@ -169,7 +173,7 @@ export function renderKernel(
   );
   const slices = peerSlices(snapshot, ranges);
   const { hops, ...entries } =
-    tunnel?.kernelState({ own, host, keyPair, peers, reachable, slices }) ?? NO_TUNNEL;
+    tunnel?.kernelState({ own, host, keyPair, peers, reachable, slices, unfiltered }) ?? NO_TUNNEL;
 
   /** The next hop on each kind of path; undefined where the configuration has no such path. */
   function hopsTo(side: LeaseSide): Record<PathKind, Hop | undefined> {

@@ -19,7 +19,7 @@ export interface WantedNetwork {
   readonly network: NamedNetwork;
   /**
    * This host's settings. `pending` until the firewall isolates the network, because containers must not use it before.
-   * `impossible` if the range conflicts with something on this host, or has no slice for it.
+   * `impossible` if the range conflicts with something on this host or has no slice for it, or if the rules were refused.
    */
   readonly settings: { readonly slice: Cidr; readonly mtu: number } | 'pending' | 'impossible';
 }

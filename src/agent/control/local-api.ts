@@ -5,7 +5,7 @@
  */
 
 import type { MemberRole } from '../../api/answers.ts';
-import type { LeaseStatus, NodeRef, NodeStatus } from '../../api/status.ts';
+import type { LeaseStatus, NodeRef, NodeStatus, Problem } from '../../api/status.ts';
 import type { InitCredentials } from '../../cluster/admission/init-credentials.ts';
 import type { FlannelHost } from '../../cluster/state/flannel-host.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
@@ -66,6 +66,8 @@ export interface Ready {
   readonly subnetFile: string;
   /** Set if this host is meant to vote and is still a learner: the port at which the voters must reach it. */
   readonly awaitsPromotionAt?: number;
+  /** The features whose firewall rules were refused. Left out if there are none. */
+  readonly failures?: readonly Problem[];
 }
 
 export interface InitReady extends Ready {

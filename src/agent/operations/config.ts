@@ -23,11 +23,13 @@ import { LEASE_BRIDGES } from '../../runtime/names.ts';
 import { rangesInUse } from '../membership/host-conflicts.ts';
 import { checkEncryptionChange } from './encryption.ts';
 import { change, newestState, nodeRef, type Operation, wallClock } from './operation.ts';
+import { checkConfigRules, refusedFeatures } from './refused-rules.ts';
 
 /**
  * Sets the network configuration. With `yes` the user accepts that hosts get other subnets, and that unreachable hosts
  * miss a change of encryption. Throws TsflannelError: an invalid configuration (exit 2), hosts that would get other
- * subnets (exit 9), a network or port that hosts use, or a concurrent change (both exit 7).
+ * subnets (exit 9), a network or port that hosts use, or a concurrent change (both exit 7), or firewall rules
+ * that this host refuses (exit 1).
  */
 export async function setConfig(
   operation: Operation,
@@ -86,11 +88,13 @@ async function install(
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
   await checkEncryptionChange(operation, state, config, yes);
+  const refused = refusedFeatures(agent);
   const { revision } = await change(
     operation,
     { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },
     'config-set',
   );
+  if (differences.length > 0) await checkConfigRules(operation, refused, revision);
   return {
     revision,
     changes: differences,

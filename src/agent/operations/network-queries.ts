@@ -7,7 +7,8 @@ import type { RequestOf } from '../../cluster/rpc.ts';
 import { gatewayOf, isRemoved, type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { deadline } from '../../lib/deadline.ts';
+import type { HostNetwork } from '../../dataplane/networks/host-networks.ts';
+import { deadline, untilAborted } from '../../lib/deadline.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { printable } from '../../lib/printable.ts';
 import {
@@ -18,6 +19,7 @@ import {
   nullable,
   oneOf,
   openObject,
+  optional,
   type Parsed,
   type Parser,
   string,
@@ -40,6 +42,7 @@ const rangesResponse = openObject({ ranges: list(openObject({ range: cidr, by: s
 const stateResponse = openObject({
   state: oneOf(...LOCAL_NETWORK_STATES, 'unknown'),
   reason: nullable(shownText),
+  rulesRefused: optional(boolean),
   containers: nullable(
     list(openObject({ name: shownText, address: nullable(ip), running: boolean }), CONTAINERS_MAX),
   ),
@@ -51,18 +54,25 @@ export async function respondToNetworkQuery(agent: RunningAgent, query: NetworkQ
 }
 
 async function localState(agent: RunningAgent, id: string): Promise<Parsed<typeof stateResponse>> {
+  const { dataPlane } = agent;
+  const placed = (): HostNetwork | undefined =>
+    dataPlane.networks.list.find(({ network }) => network.id === id);
+  // Without Docker nothing else waits for the firewall, which may refuse the network.
+  if (agent.networks.states.get(id) === 'no-docker' && (placed()?.state ?? 'pending') === 'pending')
+    await untilAborted(dataPlane.flush(), deadline(DOCKER_TIMEOUT_MS));
   const local = await agent.networks.inspect(id);
   if (local === undefined) return { state: 'unknown', reason: null, containers: [] };
   const containers = local.containers?.toSorted((a, b) => Number(b.running) - Number(a.running));
+  const here = local.state === 'failed' ? placed() : undefined;
   return {
     state: local.state,
-    reason: local.reason ?? (local.state === 'failed' ? placementReason(agent, id) : null),
+    reason: here?.failure?.text ?? local.reason ?? placementReason(here?.state),
+    ...(here?.failure && { rulesRefused: true }),
     containers: containers?.slice(0, CONTAINERS_MAX) ?? null,
   };
 }
 
-function placementReason({ dataPlane }: RunningAgent, id: string): string | null {
-  const state = dataPlane.networks.list.find(({ network }) => network.id === id)?.state;
+function placementReason(state: HostNetwork['state'] | undefined): string | null {
   if (state === 'no-slice') return 'The range has no room for this host.';
   return state === 'conflict' ? 'The range overlaps a route or an address of this host.' : null;
 }

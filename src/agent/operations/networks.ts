@@ -27,6 +27,7 @@ import { type Cidr, cidrLength, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { queryNetworkHost, queryRangesInUse } from './network-queries.ts';
 import type { RangeInUse } from './network-ranges.ts';
 import { change, localState, newestState, nodeRef, type Operation } from './operation.ts';
+import { checkNetworkRules } from './refused-rules.ts';
 
 const POLL_MS = 100;
 const NAMED_MAX = 10;
@@ -49,7 +50,10 @@ export async function inspectNetwork(operation: Operation, reference: string): P
   return detailsOf(state, network, await queryHosts(operation, state, network));
 }
 
-/** Throws TsflannelError: a name or range that is taken (exit 7), or that this cluster cannot have (exit 2). */
+/**
+ * Throws TsflannelError: a name or range that is taken (exit 7) or that this cluster cannot have (exit 2), or a host that
+ * refuses the network's rules (exit 1).
+ */
 export async function createNetwork(
   operation: Operation,
   { name, subnet, internal }: Params<'networkCreate'>,
@@ -81,6 +85,7 @@ export async function createNetwork(
     state = await newestState(operation);
     if (created === undefined) continue;
     const hosts = await queryHosts(operation, state, created.network, (host) => host.state === 'pending');
+    checkNetworkRules(name, hosts);
     return detailsOf(state, created.network, hosts);
   }
 }

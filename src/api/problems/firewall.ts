@@ -131,7 +131,7 @@ export const FIREWALL_PROBLEMS = {
     fix: ({ reason }) =>
       reason === null
         ? 'Remove "FastPath" from the network configuration, or start the agent with --fast-path=false.'
-        : 'Use Linux 5.15 or later with the modules cls_bpf, sch_ingress and nf_conntrack_netlink, and give the agent CAP_BPF. Or start it with --fast-path=false.',
+        : 'Use Linux 5.15 or later with the modules cls_bpf, sch_ingress and nf_conntrack_netlink, and give the agent CAP_BPF outside an unprivileged LXC container. Or start it with --fast-path=false.',
   }),
   'relay-rules-failed': define({
     title: 'Relay rules cannot be installed',
@@ -141,7 +141,19 @@ export const FIREWALL_PROBLEMS = {
     examples: [{ reason: 'nft rejected the table.' }],
     text: ({ reason }) => `This host cannot relay traffic between hosts behind NAT: ${reason}`,
     fix: () =>
-      'Use a kernel with conntrack zones (CONFIG_NF_CONNTRACK_ZONES), or restart the agent with --no-relay.',
+      'Use a kernel with conntrack zones (CONFIG_NF_CONNTRACK_ZONES) outside an unprivileged LXC container, or restart the agent with --no-relay.',
+  }),
+  'handover-rules-failed': define({
+    title: 'Busy peers cannot move to another endpoint',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D23',
+    explainedBy: ['no-nftables', 'firewall-tool-missing'],
+    examples: [{ reason: 'nft rejected the table.' }],
+    text: ({ reason }) =>
+      `Cannot install the handover rules, so a WireGuard peer moves to a better endpoint only while it is idle: ${reason}`,
+    fix: () =>
+      'Use a kernel that lets nftables rewrite packets. In an unprivileged LXC container it does not.',
   }),
   'traffic-not-counted': define({
     title: 'Traffic to other hosts is not counted',

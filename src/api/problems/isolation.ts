@@ -36,11 +36,19 @@ export const ISOLATION_PROBLEMS = {
     title: 'Sources are not checked within a bridge',
     severity: 'warning',
     check: 'D04',
-    examples: [{}],
-    text: () =>
-      'This kernel cannot filter frames between the containers of a named network. A container that is on two networks can be used to send forged packets from one into the other.',
-    fix: () =>
-      'Load the kernel module nft_meta_bridge and restart the agent, or run containers with --cap-drop NET_RAW.',
+    examples: [{ reason: 'nft rejected the table.' }],
+    text: ({ reason }) =>
+      `Cannot filter frames between the containers of a named network, so a container that is on two networks can be used to send forged packets from one into the other: ${reason}`,
+    fix: () => 'Load the kernel module nft_meta_bridge, or run containers with --cap-drop NET_RAW.',
+  }),
+  'named-network-arp-unlimited': define({
+    title: 'Proxy ARP is not limited',
+    severity: 'warning',
+    check: 'D04',
+    examples: [{ reason: 'nft rejected the table.' }],
+    text: ({ reason }) =>
+      `Cannot limit proxy ARP to the ranges of named networks, so this host also responds to their containers' ARP requests for other addresses: ${reason}`,
+    fix: () => 'Use a kernel with CONFIG_NF_TABLES_ARP. The networks are isolated without it too.',
   }),
   'named-networks-open-at-boot': define({
     title: 'Named networks are not protected at boot',

@@ -1,4 +1,7 @@
 /** Keeps the handover table in the kernel for as long as a contested move needs it. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { systemReason } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { TableClaim } from '../../linux/firewall/nft-tables.ts';
 import { HANDOVER_MS, handoverTables } from './handover-table.ts';
@@ -6,14 +9,20 @@ import type { Move } from './peer-search.ts';
 
 export class Handovers implements AsyncDisposable {
   readonly #claim: TableClaim;
-  /** A failed write needs no report: the move is undone again, traffic stays where it works, and the move is repeated. */
+  /** A run never fails: see `problems`. */
   readonly #worker = new Worker({ run: () => this.#write(), onError: () => undefined });
   /** By public key. A move's time starts when it is first written. */
   readonly #moves = new Map<string, { readonly move: Move; endsAtMs: number | null }>();
   #port = 0;
+  #problems: readonly Problem[] = [];
 
   constructor(claim: TableClaim) {
     this.#claim = claim;
+  }
+
+  /** Why the last handover has failed. The move is then undone again, traffic stays where it works, and the move is repeated. */
+  get problems(): readonly Problem[] {
+    return this.#problems;
   }
 
   add(move: Move, port: number): void {
@@ -37,6 +46,10 @@ export class Handovers implements AsyncDisposable {
         this.#port,
       ),
     );
+    const { error } = this.#claim;
+    if (written.length > 0)
+      this.#problems =
+        error === null ? [] : [problem('handover-rules-failed', { reason: systemReason(error) })];
     for (const entry of written) entry.endsAtMs ??= performance.now() + HANDOVER_MS;
     // Node's timers may fire a millisecond early.
     if (written.length > 0) this.#worker.wake(HANDOVER_MS + 2);

@@ -4,6 +4,7 @@
  * NAT has no probes and no polling: there, a dead tunnel just gets the announced endpoint back.
  */
 import { isDeepStrictEqual } from 'node:util';
+import type { Problem } from '../../api/status.ts';
 import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { formatAddress } from '../../config/user-input.ts';
@@ -135,6 +136,10 @@ export class PeerEndpoints implements AsyncDisposable {
       if (endpoint !== null)
         seen.set(publicKey, { endpoint, receivedBytes, ...tunnel.tunnelProbes(allowedIps) });
     return seen;
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#handovers?.problems ?? [];
   }
 
   /** A move that the kernel refuses needs no handling: the next step sees the old endpoint. */

@@ -8,11 +8,14 @@ import type { FirewallConfig } from './rules/config.ts';
 export interface Firewall {
   /** The problems that the last `apply` found and that tsflannel's own rules cannot fix. */
   readonly problems: readonly Problem[];
+  /** What the rules of the last `apply` protect. */
+  readonly protection: Protection;
   /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
   /**
    * Compares the rules and sysctls of this host with the configuration, and changes what differs. Resolves to whether
-   * anything but the fast path was changed. Throws TsflannelError if a tool is missing or fails.
+   * anything but the fast path was changed. A feature that fails becomes one of `problems`, and takes no other with it.
+   * Throws TsflannelError if the record of the host's original settings is damaged.
    */
   apply(config: FirewallConfig): Promise<boolean>;
   /** The state of the fast path; null while it is off. */
@@ -34,6 +37,25 @@ export interface Firewall {
   /** Removes our rules and restores the settings that we changed, except those that containers still rely on. */
   remove(): Promise<FirewallRemains>;
 }
+
+/** What has to stay closed because its rules were refused. */
+export interface Protection {
+  /** The address families in which nothing checks who sends. They must have no VXLAN device. */
+  readonly unfiltered: readonly Family[];
+  /** The bridges of the named networks that get no routes and no containers, each with the cause. */
+  readonly closedNetworks: ReadonlyMap<string, Problem>;
+  /** The features that have failed. They are among `problems` too. */
+  readonly failures: readonly Problem[];
+  /** From this `performance.now` time on, `apply` tries the refused rules again. Infinite if there are none. */
+  readonly retryAtMs: number;
+}
+
+export const FULL_PROTECTION: Protection = {
+  unfiltered: [],
+  closedNetworks: new Map(),
+  failures: [],
+  retryAtMs: Number.POSITIVE_INFINITY,
+};
 
 /** A peer that sends from other MACs than ARP gives for its address. */
 export interface VaryingPeer {

@@ -2,54 +2,52 @@
  * The firewall of this host: the rules of both address families, and the sysctls. Forwarding is turned on only after
  * the rules that restrict it are in place, and off before they are removed. The current state is always read from the
  * kernel, and the state before our changes is kept in found.json. With a RulesetWatch, no tool is started while no rule
- * changes. Calls are queued.
+ * changes. A feature that fails is reported and tried again later, and the others go on. Calls are queued.
  */
 
-import { dirname, join } from 'node:path';
-import { isDeepStrictEqual } from 'node:util';
 import type { FastPathStatus } from '../../api/fast-path.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
+import { retryPauseMs } from '../../linux/firewall/retry-pause.ts';
 import type { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import {
-  BOOT_ID,
   belongsToForwarding,
   FORWARDING,
-  forwardingChanges,
-  NEIGHBOUR_LIMITS,
   procSysctls,
   restoreSysctls,
   type Sysctls,
-  settingChanges,
 } from '../../linux/sysctl.ts';
 import type { NetworksBootFilter } from './drivers/boot-filter.ts';
-import { FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
+import { Failures } from './drivers/failures.ts';
+import { type FamilyApplied, FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
 import { FastPath } from './drivers/fast-path.ts';
 import { removeFlannelRules } from './drivers/flannel-leftovers.ts';
-import { type Found, readFound, removeFound, writeFound } from './drivers/found-file.ts';
+import type { Found } from './drivers/found-file.ts';
 import { Isolation } from './drivers/isolation.ts';
-import {
-  NOTHING_OBSERVED,
-  OBSERVED_FILE,
-  type Observations,
-  type Observed,
-  readObserved,
-  writeObserved,
-} from './drivers/observed-file.ts';
+import { KernelSettings } from './drivers/kernel-settings.ts';
+import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
 import { readRuleset } from './drivers/read-ruleset.ts';
+import { Records } from './drivers/records.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
-import type { Firewall, FirewallRemains, VaryingPeer } from './firewall.ts';
+import {
+  type Firewall,
+  type FirewallRemains,
+  FULL_PROTECTION,
+  type Protection,
+  type VaryingPeer,
+} from './firewall.ts';
 import { foreignDrops } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
-import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from './rules/config.ts';
+import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
 import { NFT_TABLE } from './rules/ingress-filter.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables-filter.ts';
 import type { KernelRules } from './rules/kernel-rules.ts';
+import { withNetworks } from './rules/variants.ts';
 
 /** The most check-and-repair passes in one `apply`. Rules that keep being undone wait for the next `apply`. */
 const ROUNDS_MAX = 3;
@@ -84,14 +82,16 @@ interface Settled {
   /** The fingerprint of all firewall rules, from `RulesetWatch.state()`. */
   readonly state: string;
   readonly sinceMs: number;
+  /** When the features that have failed are tried again; infinite if none has. */
+  readonly retryAtMs: number;
 }
 
 export class HostFirewall implements Firewall {
   /** The owner of all our nftables tables, also of those of other features. */
   readonly tables: NftTables;
   readonly #exec: Exec;
-  readonly #foundFile: string;
-  readonly #observedFile: string;
+  readonly #records: Records;
+  readonly #settings: KernelSettings;
   readonly #sysctls: Sysctls;
   readonly #watch: RulesetWatch | null;
   readonly #families: Readonly<Record<Family, FamilyFirewall>>;
@@ -104,6 +104,16 @@ export class HostFirewall implements Firewall {
   /** The configuration of the last `apply`; null before the first, and after `remove`. */
   #config: FirewallConfig | null = null;
   #problems: readonly Problem[] = [];
+  /** What the rules protect, as of the last pass that has read them. */
+  #rules: Omit<Protection, 'retryAtMs'> = FULL_PROTECTION;
+  /** How many of those passes in a row had a failure. */
+  #failedPasses = 0;
+  /** The failures of the steps that run in every pass. */
+  #otherFailures: readonly Problem[] = [];
+  /** The families in which forwarding may be turned on. */
+  #forwardable: readonly Family[] = [];
+  /** The bridges of the named networks that work. */
+  #openNetworks: readonly string[] = [];
   /** The problems caused by other programs' rules that drop our packets. */
   #foreignDrops: readonly Problem[] = [];
   #settled: Settled | null = null;
@@ -117,9 +127,9 @@ export class HostFirewall implements Firewall {
     const tables = new NftTables(run, watch);
     this.tables = tables;
     this.#exec = run;
-    this.#foundFile = options.foundFile;
-    this.#observedFile = join(dirname(options.foundFile), OBSERVED_FILE);
     this.#sysctls = options.sysctls ?? procSysctls;
+    this.#records = new Records(options.foundFile, this.#sysctls);
+    this.#settings = new KernelSettings(this.#sysctls, this.#records);
     this.#watch = watch;
     this.#fastPath = watch === null ? null : new FastPath(tables, watch);
     this.#counters = options.counters;
@@ -134,11 +144,17 @@ export class HostFirewall implements Firewall {
 
   get problems(): readonly Problem[] {
     return [
+      ...this.protection.failures,
       ...this.#problems,
       ...this.#isolation.problems,
       ...this.#foreignDrops,
       ...(this.#fastPath?.problems ?? []),
     ];
+  }
+
+  get protection(): Protection {
+    const failures = [...this.#rules.failures, ...this.#otherFailures];
+    return { ...this.#rules, failures, retryAtMs: this.#settled?.retryAtMs ?? Number.POSITIVE_INFINITY };
   }
 
   check(): Promise<void> {
@@ -167,11 +183,11 @@ export class HostFirewall implements Firewall {
   }
 
   async readVaryingPeers(): Promise<readonly VaryingPeer[]> {
-    return (await this.#readObserved()).varyingPeers;
+    return (await this.#records.readObserved()).varyingPeers;
   }
 
   storeVaryingPeers(varyingPeers: readonly VaryingPeer[]): Promise<void> {
-    return this.#enqueue(() => this.#storeObserved({ varyingPeers }));
+    return this.#enqueue(() => this.#records.storeObserved({ varyingPeers }));
   }
 
   onChange(listener: () => void): () => void {
@@ -191,24 +207,41 @@ export class HostFirewall implements Firewall {
     const interfaces = await this.#interfaces();
     const text = JSON.stringify([config, interfaces.links.map(({ name, master }) => [name, master])]);
     this.#config = config;
+    const failures = new Failures();
     let wrote = false;
     for (let round = 0; round < ROUNDS_MAX; round++) {
       // Takes the rules' fingerprint before reading them, so that a change during the read shows as a new fingerprint.
       const state = this.#watch?.state() ?? null;
       this.#watch?.takeSettingChange();
-      const isSettled = state !== null && this.#settled?.config === text && this.#settled.state === state;
-      const repaired = isSettled
-        ? await this.#applySysctls(config)
-        : await this.#applyAll(config, interfaces);
+      const settled = this.#settled;
+      const isSettled =
+        settled?.config === text && settled.state === state && performance.now() < settled.retryAtMs;
+      const wroteRules = !isSettled && (await this.#applyRules(config, interfaces));
+      const repaired = (await this.#applySysctls(config, interfaces, failures)) || wroteRules;
       wrote ||= repaired;
-      if (round === 0) await this.#isolation.setProxyArp(config, interfaces);
-      if (state === null) return wrote;
-      if ((await this.#fastPath?.apply(config)) || repaired) continue;
+      if (state === null) break;
+      if ((await this.#applyFastPath(config, failures)) || repaired) continue;
       if (isSettled) await this.#checkForeignRules(config);
-      else this.#settled = { config: text, state, sinceMs: performance.now() };
-      return wrote;
+      else this.#settle(text, state);
+      break;
     }
+    this.#otherFailures = failures.problems;
     return wrote;
+  }
+
+  #settle(config: string, state: string): void {
+    this.#failedPasses = this.#rules.failures.length === 0 ? 0 : this.#failedPasses + 1;
+    const pauseMs = this.#failedPasses === 0 ? Number.POSITIVE_INFINITY : retryPauseMs(this.#failedPasses);
+    this.#settled = { config, state, sinceMs: performance.now(), retryAtMs: performance.now() + pauseMs };
+  }
+
+  /** Its packets bypass the rules, so it is off while a family has none. */
+  #applyFastPath(config: FirewallConfig, failures: Failures): Promise<boolean> {
+    const fastPath = config.fastPath === true && this.#rules.unfiltered.length === 0;
+    return failures.attempt(
+      'Cannot remove the rules of the fast path',
+      async () => (await this.#fastPath?.apply({ ...config, fastPath })) === true,
+    );
   }
 
   /** Looks for foreign rules that drop our packets, once for each stable state of the rules. */
@@ -216,90 +249,109 @@ export class HostFirewall implements Firewall {
     const settled = this.#settled;
     if (!config.forwardRules || settled === this.#foreignChecked) return;
     if (settled === null || performance.now() - settled.sinceMs < STABLE_MS) return;
+    const failures = new Failures();
     const found = await Promise.all(
-      config.families.map(async (family) =>
-        foreignDrops(await readRuleset(this.#exec, familyOf(family)), config, family),
+      config.families.map((family) =>
+        readRuleset(this.#exec, familyOf(family)).then(
+          (rules) => foreignDrops(rules, config, family),
+          (error: unknown) => void failures.add('Cannot check the firewall rules of other programs', error),
+        ),
       ),
     );
-    this.#foreignDrops = found.flat();
+    this.#foreignDrops = [...found.flatMap((each) => each ?? []), ...failures.problems];
     this.#foreignChecked = settled;
   }
 
-  async #applyAll(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
+  async #applyRules(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
+    const failures = new Failures();
     const families = config.families.map(familyOf);
-    let wrote = await this.#removeUnusedFamilies(families);
-    wrote = (await this.#isolation.apply(config, interfaces)) || wrote;
-    const problems: Problem[] = [];
-    for (const family of config.families) {
-      const f = familyOf(family);
-      const { sysctls, filters } = await this.#readFound();
-      const isOn = (await this.#sysctls.read(FORWARDING[f])) !== '0';
-      const store = (filter: FilterFound): Promise<void> =>
-        this.#storeFound({ sysctls, filters: { ...filters, [f]: filter } });
-      const storeObserved = (observed: Observed): Promise<void> => this.#storeObserved({ [f]: observed });
-      const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
-      const applied = await this.#families[f].apply(
-        config,
-        family,
-        { forwardingBy, interfaces, observed: (await this.#readObserved())[f] },
-        { found: filters[f] ?? NOTHING_MISSING, store, storeObserved },
+    // A damaged file ends the pass before anything is changed.
+    const { filters } = await this.#records.readFound();
+    const wrote: boolean[] = [];
+    for (const f of FAMILIES.filter((one) => filters[one] !== undefined && !families.includes(one))) {
+      const remove = async (): Promise<boolean> =>
+        (await this.#removeFamily(f, await this.#families[f].read())).wrote;
+      wrote.push(
+        await failures.attempt(`Cannot remove the IPv${f} rules of an earlier configuration`, remove),
       );
-      wrote ||= applied.wrote;
-      // Both families may report the same problem.
-      problems.push(...applied.problems.filter((one) => !problems.some(({ text }) => text === one.text)));
     }
-    this.#problems = problems;
-    if (localNetworks(config).length === 0) await this.#restoreNeighbourLimits();
-    const turned = await this.#applySysctls(config);
-    const cleared = this.#adoptsFlannel && (await removeFlannelRules(this.#exec));
-    return wrote || turned || cleared;
+    const networks = localNetworks(config).map(({ bridge }) => bridge);
+    const established = networks.filter(
+      (bridge) => this.#openNetworks.includes(bridge) || interfaces.links.some(({ name }) => name === bridge),
+    );
+    const isolation = await this.#isolation.apply(config, interfaces, established, failures);
+    const applied = new Map<Family, FamilyApplied>();
+    for (const f of families)
+      applied.set(
+        f,
+        await this.#applyFamily(f, withNetworks(config, isolation.bridges), interfaces, failures),
+      );
+    const unfiltered = families.filter((f) => !applied.get(f)?.isFiltered);
+    this.#forwardable = families.filter((f) => applied.get(f)?.mayForward);
+    if (this.#adoptsFlannel && this.#forwardable.length === families.length)
+      wrote.push(
+        await failures.attempt("Cannot remove flannel's rules", () => removeFlannelRules(this.#exec)),
+      );
+    const closedNetworks = new Map(
+      networks.flatMap((bridge) => {
+        const mayStay = established.includes(bridge) && !unfiltered.includes(4);
+        const cause = isolation.bridges.includes(bridge)
+          ? !mayStay && applied.get(4)?.obstacle
+          : isolation.obstacle;
+        return cause ? [[bridge, cause] as const] : [];
+      }),
+    );
+    this.#openNetworks = networks.filter((bridge) => !closedNetworks.has(bridge));
+    this.#rules = { unfiltered, closedNetworks, failures: failures.problems };
+    // Both families may report the same problem.
+    const problems = [...applied.values()].flatMap((one) => one.problems);
+    this.#problems = [...new Map(problems.map((one) => [one.text, one])).values()];
+    if (networks.length === 0) await this.#settings.restoreNeighbourLimits();
+    return wrote.includes(true) || [isolation, ...applied.values()].some((one) => one.wrote);
   }
 
-  async #applySysctls(config: FirewallConfig): Promise<boolean> {
-    const families = config.families.map(familyOf);
-    const needs = {
-      families,
-      uplinks: [...new Set(config.families.flatMap((family) => uplinks(config, family)))],
-      devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
-      marks: config.probes !== null,
-      proxiesArp: localNetworks(config).length > 0,
-    };
-    const changes = [...(await settingChanges(this.#sysctls, needs))];
-    for (const f of families) changes.push(...(await forwardingChanges(this.#sysctls, f, config.iface)));
-    if (changes.length === 0) return false;
-    const found = await this.#readFound();
-    const old = Object.fromEntries(changes.map(({ key, from }) => [key, from]));
-    // Keep the first value that was found: that is the one to go back to.
-    await this.#storeFound({ ...found, sysctls: { ...old, ...found.sysctls } });
-    for (const { key, to } of changes) await this.#sysctls.write(key, to);
-    return true;
+  async #applyFamily(
+    f: Family,
+    config: FirewallConfig,
+    interfaces: HostInterfaces,
+    failures: Failures,
+  ): Promise<FamilyApplied> {
+    const { sysctls, filters } = await this.#records.readFound();
+    const isOn = (await this.#sysctls.read(FORWARDING[f])) !== '0';
+    const store = (filter: FilterFound): Promise<void> =>
+      this.#records.storeFound({ sysctls, filters: { ...filters, [f]: filter } });
+    const storeObserved = (observed: Observed): Promise<void> =>
+      this.#records.storeObserved({ [f]: observed });
+    const forwardingBy = FORWARDING[f] in sysctls ? 'us' : isOn ? 'others' : 'nobody';
+    return this.#families[f].apply(
+      config,
+      { forwardingBy, interfaces, observed: (await this.#records.readObserved())[f] },
+      { found: filters[f] ?? NOTHING_MISSING, store, storeObserved },
+      failures,
+    );
   }
 
-  async #restoreNeighbourLimits(): Promise<void> {
-    const found = await this.#readFound();
-    const entries = Object.entries(found.sysctls);
-    const raised = entries.filter(([key]) => key in NEIGHBOUR_LIMITS);
-    if (raised.length === 0) return;
-    await restoreSysctls(this.#sysctls, Object.fromEntries(raised));
-    const others = entries.filter((entry) => !raised.includes(entry));
-    await this.#storeFound({ ...found, sysctls: Object.fromEntries(others) });
-  }
-
-  /** Removes our rules of families that the network has no more. Resolves to whether there was anything to change. */
-  async #removeUnusedFamilies(wanted: readonly Family[]): Promise<boolean> {
-    const { filters } = await this.#readFound();
-    let wrote = false;
-    for (const f of FAMILIES.filter((family) => filters[family] !== undefined && !wanted.includes(family)))
-      wrote = (await this.#removeFamily(f, await this.#families[f].read())).wrote || wrote;
-    return wrote;
+  async #applySysctls(
+    config: FirewallConfig,
+    interfaces: HostInterfaces,
+    failures: Failures,
+  ): Promise<boolean> {
+    await failures.attempt('Cannot turn on proxy ARP, which named networks need', async () => {
+      await this.#isolation.setProxyArp(this.#openNetworks, interfaces);
+      return false;
+    });
+    return this.#settings.apply(config, this.#forwardable, failures);
   }
 
   async #remove(): Promise<FirewallRemains> {
     this.#settled = null;
     this.#problems = [];
+    this.#rules = FULL_PROTECTION;
+    this.#otherFailures = [];
+    this.#openNetworks = [];
     this.#foreignDrops = [];
     this.#config = null;
-    const before = await this.#readFound();
+    const before = await this.#records.readFound();
     await this.#fastPath?.remove();
     const bridges = await this.#isolation.remove(await this.#interfaces());
     // The main table is removed last, or reduced to the ingress filter.
@@ -308,9 +360,9 @@ export class HostFirewall implements Firewall {
     const four = await this.#removeFamily(4, rulesFour);
     const rulesSix = await this.#readIpv6(before);
     const six = rulesSix === null ? null : await this.#removeFamily(6, rulesSix);
-    await this.#storeObserved({ varyingPeers: [] });
-    const { sysctls, filters } = await this.#readFound();
-    if (Object.keys({ ...sysctls, ...filters }).length === 0) await removeFound(this.#foundFile);
+    await this.#records.storeObserved({ varyingPeers: [] });
+    await this.#records.removeEmptyFound();
+    const { sysctls } = await this.#records.readFound();
     return {
       forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
       openBridges: [...new Set([four, six].flatMap((removed) => removed?.openBridges ?? []))],
@@ -332,10 +384,10 @@ export class HostFirewall implements Firewall {
    * route.
    */
   async #removeFamily(f: Family, rules: KernelRules): Promise<FamilyRemoved> {
-    const { sysctls, filters } = await this.#readFound();
+    const { sysctls, filters } = await this.#records.readFound();
     const own = Object.entries(sysctls).filter(([key]) => key.startsWith(`net/ipv${f}/`));
     const interfaces = await this.#interfaces();
-    const before = (await this.#readObserved())[f];
+    const before = (await this.#records.readObserved())[f];
     const baseline = before.baseline ?? assumedBaseline(interfaces);
     const forwards = FORWARDING[f] in sysctls && reliesOnForwarding(interfaces, rules.tables, baseline, f);
     const observed = forwards ? { ...before, baseline } : NOTHING_OBSERVED;
@@ -350,37 +402,14 @@ export class HostFirewall implements Firewall {
       interfaces,
       observed,
     );
-    await this.#storeObserved({ [f]: observed });
+    await this.#records.storeObserved({ [f]: observed });
     const others = Object.entries(sysctls).filter((entry) => !own.some(([key]) => key === entry[0]));
     const { [f]: filter, ...otherFilters } = filters;
-    await this.#storeFound({
+    await this.#records.storeFound({
       sysctls: Object.fromEntries([...others, ...staying]),
       filters: forwards && filter !== undefined ? { ...otherFilters, [f]: removed.found } : otherFilters,
     });
     return { ...removed, wrote: removed.wrote || changes };
-  }
-
-  async #readFound(): Promise<Found> {
-    return readFound(this.#foundFile, await this.#bootId());
-  }
-
-  async #storeFound(found: Found): Promise<void> {
-    await writeFound(this.#foundFile, await this.#bootId(), found);
-  }
-
-  async #readObserved(): Promise<Observations> {
-    return readObserved(this.#observedFile, await this.#bootId());
-  }
-
-  async #storeObserved(changes: Partial<Observations>): Promise<void> {
-    const before = await this.#readObserved();
-    const after = { ...before, ...changes };
-    if (!isDeepStrictEqual(before, after))
-      await writeObserved(this.#observedFile, await this.#bootId(), after);
-  }
-
-  async #bootId(): Promise<string> {
-    return (await this.#sysctls.read(BOOT_ID)) ?? '';
   }
 
   #enqueue<T>(work: () => Promise<T>): Promise<T> {

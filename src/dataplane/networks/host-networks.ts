@@ -19,6 +19,7 @@ import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import type { Protection } from '../firewall/firewall.ts';
 import { isPlaced, type PlacedNetwork, type Placement, placeNetworks, routedNetworks } from './placement.ts';
 
 export interface HostNetwork {
@@ -30,9 +31,11 @@ export interface HostNetwork {
   readonly mtu: number;
   /**
    * `isolated`: the firewall protects the network, so its bridge may be created. `pending`: not yet. `conflict` and
-   * `no-slice`: this host installs nothing for the network, and reports a problem.
+   * `no-slice`: this host installs nothing for the network, and reports a problem. `closed`: its rules were refused.
    */
-  readonly state: 'isolated' | 'pending' | 'conflict' | 'no-slice';
+  readonly state: 'isolated' | 'pending' | 'conflict' | 'no-slice' | 'closed';
+  /** The failure of the firewall that keeps the network closed. */
+  readonly failure?: Problem;
 }
 
 const NO_NETWORKS: NetworksView = { list: [], slots: [] };
@@ -51,6 +54,8 @@ export class HostNetworks {
   #isolated: ReadonlySet<string> = new Set();
   /** The ids of the networks that an earlier process routed; null until they are read, empty after the first firewall pass. */
   #inherited: ReadonlySet<string> | null = null;
+  /** The networks whose rules were refused, by bridge. */
+  #closed: Protection['closedNetworks'] = new Map();
   #list: readonly HostNetwork[] = [];
 
   constructor(kernel: Kernel, nodeId: NodeId) {
@@ -136,13 +141,15 @@ export class HostNetworks {
     return this.routed.size < before;
   }
 
-  /** Records that the firewall has the rules of all placed networks. Returns whether `routed` has gained a network. */
-  markIsolated(): boolean {
-    const before = this.routed.size;
-    this.#isolated = new Set(this.placed.map(({ network }) => network.id));
+  /** Records that the firewall has the rules of all placed networks but the `closed` ones. Returns whether `routed` has changed. */
+  markIsolated(closed: Protection['closedNetworks']): boolean {
+    const before = this.routed;
+    const open = this.placed.filter(({ network }) => !closed.has(bridgeOf(network)));
+    this.#closed = closed;
+    this.#isolated = new Set(open.map(({ network }) => network.id));
     this.#inherited = new Set();
     this.#publish();
-    return this.#isolated.size > before;
+    return !isDeepStrictEqual(this.#isolated, before);
   }
 
   async #place(view: NetworksView): Promise<readonly Placement[]> {
@@ -161,7 +168,9 @@ export class HostNetworks {
   #publish(): void {
     const list = this.#placements.map((placement): HostNetwork => {
       const { network, slice } = placement;
-      return { network, bridge: bridgeOf(network), slice, mtu: this.#mtu, state: this.#stateOf(placement) };
+      const [bridge, state] = [bridgeOf(network), this.#stateOf(placement)];
+      const failure = state === 'closed' ? this.#closed.get(bridge) : undefined;
+      return { network, bridge, slice, mtu: this.#mtu, state, ...(failure && { failure }) };
     });
     if (isDeepStrictEqual(list, this.#list)) return;
     this.#list = list;
@@ -171,6 +180,7 @@ export class HostNetworks {
   #stateOf(placement: Placement): HostNetwork['state'] {
     if (placement.slice === null) return 'no-slice';
     if (!isPlaced(placement)) return 'conflict';
+    if (this.#closed.has(bridgeOf(placement.network))) return 'closed';
     return this.#isolated.has(placement.network.id) ? 'isolated' : 'pending';
   }
 }

@@ -56,6 +56,8 @@ export interface TunnelInput {
   readonly reachable: readonly LeaseSide[];
   /** The slices of named networks that are routed to each peer, by the peer's subnet. */
   readonly slices: ReadonlyMap<Cidr, readonly Cidr[]>;
+  /** The address families in which the firewall cannot keep non-members out of the tunnel. */
+  readonly unfiltered: readonly Family[];
 }
 
 export interface TunnelState extends Pick<DesiredState, 'devices' | 'wireguard' | 'neighbours' | 'fdb'> {

@@ -121,7 +121,10 @@ function kernelState(backend: VxlanOptions, input: TunnelInput): TunnelState {
  * This host's device; null without a subnet and an address of the family. It is bound to no NIC, so it survives a NIC's
  * removal.
  */
-function vxlanDevice(backend: VxlanOptions, { own, host }: TunnelInput, family: Family): VxlanDevice | null {
+function vxlanDevice(backend: VxlanOptions, input: TunnelInput, family: Family): VxlanDevice | null {
+  const { own, host, unfiltered } = input;
+  // VXLAN accepts any sender.
+  if (unfiltered.includes(family)) return null;
   const local = hostAddress(host, family);
   if (local === null || subnetOf(own, family) === null) return null;
   return {

@@ -8,6 +8,7 @@ import { Socket } from 'node:net';
 import type { Readable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../capabilities.ts';
 import * as libc from '../syscalls/libc.ts';
 
 const TIMEOUT_MS = 10_000;
@@ -86,10 +87,17 @@ export async function output(run: Exec, argv: readonly string[], input?: string)
       'firewall-refused',
       EXIT.failed,
       `${argv.join(' ')} failed with exit code ${code}: ${firstLine(stderr)}.`,
-      'Check that nft is 1.0.2 or later, that the kernel has nf_tables with NAT and ' +
-        'conntrack, and that no other tool holds the firewall lock.',
+      stderr.includes('Operation not permitted') && isInUserNamespace()
+        ? USER_NAMESPACE_ADVICE
+        : 'Check that nft is 1.0.2 or later, that the kernel has nf_tables with NAT and ' +
+            'conntrack, and that no other tool holds the firewall lock.',
     ),
   );
+}
+
+/** Whether a tool ran to its end and rejected its input. */
+export function isRefusal(error: unknown): boolean {
+  return error instanceof TsflannelError && error.refusal.code === 'firewall-refused';
 }
 
 /** Has nft run a script, as one transaction. */

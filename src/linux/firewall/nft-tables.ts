@@ -5,10 +5,11 @@
  *
  * A table is listed after each write, and is intact for as long as it lists the same. An intact table that needs only other
  * elements gets those; any other is replaced whole. Each write is one transaction, so there is no moment without rules.
+ * Tables that have failed are tried again after growing pauses.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { Worker } from '../../lib/worker.ts';
-import { type Exec, runNft } from './exec.ts';
+import { type Exec, isRefusal, runNft } from './exec.ts';
 import { elementChanges, hasShapeOf, type Listing, parseListing, spelledAlike } from './nft-compare.ts';
 import {
   TABLE_FAMILIES,
@@ -18,23 +19,22 @@ import {
   type TableName,
 } from './nft-description.ts';
 import { dropTable, tableText } from './nft-text.ts';
+import { retryPauseMs } from './retry-pause.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
-
-/** The pause before tables that nft or the kernel refused are tried again. */
-const RETRY_MS = 5_000;
 
 type Watch = Pick<RulesetWatch, 'generation' | 'lacksTable' | 'onChange'>;
 
 /** A feature's hold on the tables of one name. Its failures affect no other claim. */
 export interface TableClaim {
   /**
-   * Brings the kernel to these tables, at most one for each family, and removes the claim's tables of other families. Never
-   * rejects: see `error`. Resolves to whether anything was written since the previous call, repairs included.
+   * Brings the kernel to these tables, at most one for each family, and removes the claim's tables of other families. For as
+   * long as nft or the kernel refuses them, the first of `fallbacks` that is accepted stands in. Never rejects: see `error`.
+   * Resolves to whether anything was written since the previous call, repairs included.
    */
-  set(tables: readonly Table[]): Promise<boolean>;
-  /** Whether the kernel has the tables of the last call. */
-  readonly isApplied: boolean;
-  /** Why the last write failed, usually a TsflannelError; null if it did not. The kernel keeps the earlier tables. */
+  set(tables: readonly Table[], ...fallbacks: readonly (readonly Table[])[]): Promise<boolean>;
+  /** Which argument of `set` the kernel has, counted from 0. Null if none: the kernel then keeps the earlier tables. */
+  readonly choice: number | null;
+  /** Why the kernel does not have `tables`, usually a TsflannelError; null if it has them. */
   readonly error: unknown;
 }
 
@@ -48,13 +48,16 @@ export async function setOrThrow(claim: TableClaim, tables: readonly Table[]): P
 interface Claim {
   readonly name: TableName;
   readonly families: readonly TableFamily[];
-  /** Null until the feature has said what it wants. */
-  wanted: readonly Table[] | null;
+  /** The wanted tables, then their fallbacks. Empty until the feature has said what it wants. */
+  choices: readonly (readonly Table[])[];
   /** For each family, the description that the kernel is known to have, and how nft lists it. */
   readonly held: Map<TableFamily, { readonly table: Table; readonly listing: Listing }>;
   hasWritten: boolean;
-  isApplied: boolean;
+  choice: number | null;
   error: unknown;
+  /** How often the wanted tables have failed in a row, and until when they are not tried again. */
+  failures: number;
+  retryAtMs: number;
 }
 
 export class NftTables {
@@ -72,20 +75,23 @@ export class NftTables {
 
   /** Claims the tables of this name in these families. */
   claim(name: TableName, families: readonly TableFamily[] = TABLE_FAMILIES): TableClaim {
-    const state = { wanted: null, hasWritten: false, isApplied: false, error: null };
+    const state = { choices: [], hasWritten: false, choice: null, error: null, failures: 0, retryAtMs: 0 };
     const claim: Claim = { name, families, held: new Map(), ...state };
     this.#claims.push(claim);
-    const set = async (wanted: readonly Table[]): Promise<boolean> => {
-      Object.assign(claim, { wanted, isApplied: false });
-      await this.#enqueue(() => this.#sync(claim));
+    const set = async (...choices: Claim['choices']): Promise<boolean> => {
+      await this.#enqueue(() => {
+        if (claim.error !== null && !isDeepStrictEqual(choices, claim.choices)) claim.retryAtMs = 0;
+        claim.choices = choices;
+        return this.#sync(claim);
+      });
       const { hasWritten } = claim;
       claim.hasWritten = false;
       return hasWritten;
     };
     return {
       set,
-      get isApplied() {
-        return claim.isApplied;
+      get choice() {
+        return claim.choice;
       },
       get error() {
         return claim.error;
@@ -117,7 +123,7 @@ export class NftTables {
       const present = (await this.#exec(['nft', 'list', 'tables'])).stdout.split('\n');
       const isWanted = (family: TableFamily, name: TableName): boolean =>
         this.#claims.some(
-          (claim) => claim.name === name && claim.wanted?.some((one) => one.family === family),
+          (claim) => claim.name === name && claim.choices[0]?.some((one) => one.family === family),
         );
       const script = TABLE_NAMES.filter((name) => name !== kept).flatMap((name) =>
         TABLE_FAMILIES.filter(
@@ -137,16 +143,34 @@ export class NftTables {
   }
 
   async #sync(claim: Claim): Promise<void> {
-    const { wanted } = claim;
-    if (wanted === null) return;
-    try {
-      // A change of elements fails if another program has just damaged the table. The second attempt replaces the table.
-      if (!(await this.#write(claim, wanted))) await this.#write(claim, wanted);
-      Object.assign(claim, { isApplied: claim.wanted === wanted, error: null });
-    } catch (error) {
-      Object.assign(claim, { isApplied: false, error });
-      this.#repairer?.wake(RETRY_MS);
+    const isDue = performance.now() >= claim.retryAtMs;
+    // During a pause, only the fallback that is in use gets repaired.
+    const first = isDue ? 0 : (claim.choice ?? claim.choices.length);
+    const { choice, error } = await this.#writeFirstAccepted(claim, first);
+    claim.choice = choice;
+    if (isDue) {
+      claim.error = error;
+      claim.failures = error === null ? 0 : claim.failures + 1;
+      claim.retryAtMs = error === null ? 0 : performance.now() + retryPauseMs(claim.failures);
     }
+    if (claim.error !== null) this.#repairer?.wake(claim.retryAtMs - performance.now());
+  }
+
+  /** Tries the claim's choices from index `first` on. Resolves to the one that was accepted, and to the first error. */
+  async #writeFirstAccepted(claim: Claim, first: number): Promise<Pick<Claim, 'choice' | 'error'>> {
+    let error: unknown = null;
+    for (const [choice, tables] of [...claim.choices.entries()].slice(first)) {
+      try {
+        // A change of elements fails if another program has just damaged the table. The second attempt replaces the table.
+        if (!(await this.#write(claim, tables))) await this.#write(claim, tables);
+        return { choice, error };
+      } catch (failure) {
+        error ??= failure;
+        // An nft that hangs or crashes says nothing about the rules.
+        if (!isRefusal(failure)) break;
+      }
+    }
+    return { choice: null, error };
   }
 
   /** Writes what differs, in one transaction. Resolves to false if a change of elements did not give the wanted table. */
@@ -174,13 +198,15 @@ export class NftTables {
     }
     if (script === '') return true;
     const generation = this.#watch?.generation();
+    const hasWritten = await runNft(this.#exec, script).then(
+      () => true,
+      (error: unknown) => {
+        if ([...changed.values()].every((frame) => frame === null)) throw error;
+        return false;
+      },
+    );
     for (const { family } of changed.keys()) held.delete(family);
-    try {
-      await runNft(this.#exec, script);
-    } catch (error) {
-      if ([...changed.values()].every((frame) => frame === null)) throw error;
-      return false;
-    }
+    if (!hasWritten) return false;
     claim.hasWritten = true;
     let isRight = true;
     for (const [table, frame] of changed) {

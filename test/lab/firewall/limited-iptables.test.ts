@@ -29,11 +29,10 @@ test('a filter table with native nftables rules is named and left unchanged', as
     'table ip filter { chain INPUT { type filter hook input priority 0; ct state new accept; }; }\n';
   await runTool(host, 'nft -f -', native);
   const before = await runTool(host, 'nft list table ip filter');
-  await expect(firewallOn(host).firewall.apply(CONFIG)).rejects.toMatchObject({
-    refusal: {
-      code: 'iptables-table-incompatible',
-      fix: expect.stringContaining('nft list table ip filter'),
-    },
-  });
+  const { firewall } = firewallOn(host);
+  await firewall.apply(CONFIG);
+  expect(firewall.problems).toMatchObject([
+    { code: 'iptables-table-incompatible', fix: expect.stringContaining('nft list table ip filter') },
+  ]);
   expect(await runTool(host, 'nft list table ip filter')).toBe(before);
 });

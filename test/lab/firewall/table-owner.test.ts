@@ -80,11 +80,7 @@ test('thousands of raw set keys are updated per element, even while other progra
   await claim.set([table(0, 5_000)]);
   for (const first of [1, 2, 100]) {
     meanwhile = `add table ip other${first}`;
-    expect([await claim.set([table(first, 5_000)]), claim.error, claim.isApplied]).toEqual([
-      true,
-      null,
-      true,
-    ]);
+    expect([await claim.set([table(first, 5_000)]), claim.error, claim.choice]).toEqual([true, null, 0]);
   }
   expect(await claim.set([table(100, 5_000)])).toBe(false);
   expect(replaced).toEqual([`inet ${NAME}`]);
@@ -121,10 +117,10 @@ test('a table that the kernel rejects fails only the feature that owns it', asyn
   const [broken, other] = [tables.claim(NAME), tables.claim('tsflannel-traffic')];
   const refused: Table = { ...table(0, 1), chains: [{ name: 'tsf-a', rules: ['jump nowhere'] }] };
   await Promise.all([broken.set([refused]), other.set([table(0, 1)])]);
-  expect([broken.isApplied, other.isApplied, other.error]).toEqual([false, true, null]);
+  expect([broken.choice, other.choice, other.error]).toEqual([null, 0, null]);
   expect(broken.error).toMatchObject({ refusal: { code: 'firewall-refused' } });
   await broken.set([table(0, 1)]);
-  expect([broken.isApplied, broken.error]).toEqual([true, null]);
+  expect([broken.choice, broken.error]).toEqual([0, null]);
 });
 
 test("a previous agent's table is kept until its feature declares the desired state", async () => {

@@ -11,6 +11,7 @@ import { launcher } from '../../../src/agent/launcher.ts';
 import { lockDirectory } from '../../../src/agent/membership/data-directory.ts';
 import type { HostResources } from '../../../src/agent/membership/host-resources.ts';
 import { resolveAgentOptions } from '../../../src/config/agent-options.ts';
+import { FULL_PROTECTION } from '../../../src/dataplane/firewall/firewall.ts';
 import { createLog } from '../../../src/lib/log.ts';
 import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
 import { withChanges } from '../../support/dying-disk.ts';
@@ -69,6 +70,7 @@ async function fakeHostResources(start: StartOptions): Promise<HostResources> {
       ...{ problems: [], onChange: () => () => undefined, check: async () => undefined },
       ...{ apply: async () => false, carried: () => null, remove: async () => undefined },
       removeFastPath: async () => undefined,
+      protection: FULL_PROTECTION,
     },
     previous: { of: () => [] },
     saveOptions: async () => undefined,

@@ -5,7 +5,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { type AgentOptions, resolveAgentOptions } from '../../../src/config/agent-options.ts';
 import { DataPlane, type DataPlaneOptions } from '../../../src/dataplane/data-plane.ts';
-import type { Firewall } from '../../../src/dataplane/firewall/firewall.ts';
+import { type Firewall, FULL_PROTECTION } from '../../../src/dataplane/firewall/firewall.ts';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -22,6 +22,7 @@ const host = { iface: 'eth0', index: 2, address: toIp(own.address), address6: nu
 const NOTHING_REMAINS = { forwards: [], openBridges: [], hasPolicy: false };
 const firewall: Firewall = {
   problems: [],
+  protection: FULL_PROTECTION,
   onChange: () => () => undefined,
   check: async () => undefined,
   removeFastPath: async () => undefined,

@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import type { NamedNetwork } from '../../../src/cluster/state/named-network.ts';
 import { resolveAgentOptions } from '../../../src/config/agent-options.ts';
 import { DataPlane } from '../../../src/dataplane/data-plane.ts';
-import type { Firewall } from '../../../src/dataplane/firewall/firewall.ts';
+import { type Firewall, FULL_PROTECTION } from '../../../src/dataplane/firewall/firewall.ts';
 import { type Cidr, cidrContains, cidrLength, toCidr } from '../../../src/lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../src/lib/net/cidr-set.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -47,6 +47,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => false)
     kernel,
     firewall: {
       problems: [],
+      protection: FULL_PROTECTION,
       apply,
       onChange: () => () => undefined,
       check: async () => undefined,

@@ -1,11 +1,11 @@
 /**
  * Applies and removes the firewall rules of one address family. Our nftables table is written before our iptables
- * chains, so that its drop rules are in place before iptables accepts more. Each call rereads the kernel's rules.
+ * chains, so that its drop rules are in place before iptables accepts more, and without that table iptables accepts
+ * nothing. Each call rereads the kernel's rules.
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { TsflannelError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
@@ -26,10 +26,11 @@ import {
   type FirewallConfig,
   type FirewallEngine,
   type FirewallFamily,
+  familyOf,
   formerSubnets,
   uplinks,
 } from '../rules/config.ts';
-import { bridgesLeftOpen, dockerNeeds } from '../rules/docker-needs.ts';
+import { bridgesLeftOpen, type DockerNeeds, dockerNeeds } from '../rules/docker-needs.ts';
 import { ingressFilterTables, NFT_TABLE } from '../rules/ingress-filter.ts';
 import {
   type FilterFound,
@@ -39,14 +40,17 @@ import {
   type Restriction,
 } from '../rules/iptables-filter.ts';
 import { rawChainRules } from '../rules/iptables-raw.ts';
-import type { KernelRules } from '../rules/kernel-rules.ts';
+import { type KernelRules, NO_RULES } from '../rules/kernel-rules.ts';
 import { mainTable } from '../rules/main-table.ts';
 import { RELAY_TABLE, relayTables } from '../rules/relay-table.ts';
 import { routingRules } from '../rules/routing-filter.ts';
 import { TRAFFIC_TABLE, trafficTables } from '../rules/traffic-table.ts';
+import { type Variant, withNetworks, withoutAllowedSources, withoutClamps } from '../rules/variants.ts';
+import { type Failures, refusalOf } from './failures.ts';
 import { openedByPolicy } from './firewalld.ts';
-import { type FilterMemory, Iptables } from './iptables.ts';
+import { type FilterMemory, Iptables, type IptablesWanted } from './iptables.ts';
 import type { Observed } from './observed-file.ts';
+import { ProtectingTable } from './protecting-table.ts';
 
 /** The state of the host in one address family, apart from its rules. */
 export interface FamilyHost {
@@ -61,9 +65,28 @@ interface FamilyMemory extends FilterMemory {
   readonly storeObserved: (observed: Observed) => Promise<void>;
 }
 
-interface FamilyApplied {
+interface Applied {
   readonly wrote: boolean;
   readonly problems: readonly Problem[];
+}
+
+export interface FamilyApplied extends Applied {
+  /** False if the main table is missing, so that nothing checks who sends. */
+  readonly isFiltered: boolean;
+  /** Whether the rules are in place that have to come before forwarding is turned on. */
+  readonly mayForward: boolean;
+  /** The failure that keeps further named networks from working; null if there is none. */
+  readonly obstacle: Problem | null;
+}
+
+interface MainState extends Pick<FamilyApplied, 'wrote' | 'obstacle'> {
+  /** The configuration whose senders the table checks, so that iptables may accept them; null if the table is missing. */
+  readonly checked: FirewallConfig | null;
+}
+
+interface IptablesState extends Pick<FamilyApplied, 'wrote' | 'obstacle'> {
+  /** Whether the table `filter` has our rules. */
+  readonly hasFilter: boolean;
 }
 
 export interface FamilyRemoved {
@@ -78,16 +101,18 @@ export class FamilyFirewall {
   readonly #family: Family;
   readonly #exec: Exec;
   readonly #nftables: NftTables;
-  readonly #main: TableClaim;
+  readonly #main: ProtectingTable;
   readonly #traffic: TableClaim;
   readonly #relay: TableClaim;
   readonly #iptables: Iptables;
+  /** Stands in while the rules cannot be read. */
+  #lastRead: KernelRules | null = null;
 
   constructor(exec: Exec, tables: NftTables, family: Family, watch: RulesetWatch | null) {
     this.#family = family;
     this.#exec = exec;
     this.#nftables = tables;
-    this.#main = tables.claim(NFT_TABLE, [FAMILY_WORDS[family].ip]);
+    this.#main = new ProtectingTable(tables, FAMILY_WORDS[family].ip, NFT_TABLE);
     this.#traffic = tables.claim(TRAFFIC_TABLE, [FAMILY_WORDS[family].ip]);
     this.#relay = tables.claim(RELAY_TABLE, [FAMILY_WORDS[family].ip]);
     this.#iptables = new Iptables(exec, family, watch);
@@ -112,33 +137,119 @@ export class FamilyFirewall {
     return { tables, docker: parseDockerBridges(docker ?? ''), opened };
   }
 
-  /** Applies the rules of this address family. */
+  /** Applies the rules of this address family, as far as the tools and the kernel accept them. */
   async apply(
     config: FirewallConfig,
-    family: FirewallFamily,
     host: FamilyHost,
     memory: FamilyMemory,
+    failures: Failures,
   ): Promise<FamilyApplied> {
     const { engine } = config;
-    const present = await this.read(engine);
-    const observed = observe(config, family, host, present);
+    const family = this.#partOf(config);
+    const unreadable = (error: unknown): IptablesState => ({
+      wrote: false,
+      hasFilter: false,
+      obstacle: failures.add(
+        `Cannot read this host's IPv${this.#family} rules, so those in iptables are not updated`,
+        error,
+      ),
+    });
+    const present = await this.read(engine).catch(unreadable);
+    const isRead = 'tables' in present;
+    if (isRead) this.#lastRead = present;
+    const known = this.#lastRead ?? NO_RULES;
+    const observed = isRead ? observe(config, family, host, present) : host.observed;
     await memory.storeObserved(observed);
-    const needs = dockerNeeds(config, family, present, host.forwardingBy !== 'others');
-    const problems = [...needs.problems, ...missingRules(observed.docker, engine, present)];
-    const nft = await setOrThrow(this.#main, [mainTable(config, family, needs)]);
-    const rules = config.forwardRules ? forwardChainRules(family, formerSubnets(config, family)) : null;
-    const raw = needs.raw === null ? null : rawChainRules(config, family, needs.raw);
-    const dockerBridges = bridgesBehindPolicy(observed.docker, engine, present);
+    const needs = dockerNeeds(config, family, known, host.forwardingBy !== 'others' || known === NO_RULES);
+    const main = await this.#applyMain(config, needs, known, failures);
+    const dockerBridges = bridgesBehindPolicy(observed.docker, engine, known);
     const routing =
       observed.baseline &&
-      routingRules(routingZones(host.interfaces, present.tables, observed.baseline, dockerBridges));
-    const iptables = await this.#iptables.apply(present.tables, { rules, raw, routing }, memory);
+      routingRules(routingZones(host.interfaces, known.tables, observed.baseline, dockerBridges));
+    const wanted = (checked: FirewallConfig | null): IptablesWanted => ({
+      ...this.#accepts(checked, needs),
+      routing,
+    });
+    const iptables = isRead
+      ? await this.#applyIptables(present.tables, main.checked, wanted, memory, failures).catch(unreadable)
+      : present;
     const relay = await setOrReport(this.#relay, relayTables(family), 'relay-rules-failed');
     const counters = await setOrReport(this.#traffic, trafficTables(config, family), 'traffic-not-counted');
     return {
-      wrote: nft || iptables || relay.wrote || counters.wrote,
-      problems: [...problems, ...relay.problems, ...counters.problems],
+      wrote: main.wrote || iptables.wrote || relay.wrote || counters.wrote,
+      problems: [
+        ...needs.problems,
+        ...(isRead ? missingRules(observed.docker, engine, present) : []),
+        ...relay.problems,
+        ...counters.problems,
+      ],
+      isFiltered: main.checked !== null,
+      mayForward: main.checked !== null && iptables.hasFilter,
+      obstacle: main.obstacle ?? iptables.obstacle,
     };
+  }
+
+  async #applyMain(
+    config: FirewallConfig,
+    needs: DockerNeeds,
+    present: KernelRules,
+    failures: Failures,
+  ): Promise<MainState> {
+    const [membersOnly] = withoutAllowedSources(config);
+    const { wrote, variant, error } = await this.#main.set<Variant>(
+      [{ config }, ...withoutClamps(config), ...(membersOnly ? [membersOnly] : [])],
+      (each) => [mainTable(each.config, this.#partOf(each.config), needs)],
+      ingressFilterTables(this.#family, bridgesLeftOpen(present)),
+    );
+    if (typeof variant === 'object') {
+      if (variant.effect !== undefined) failures.add(variant.effect, error);
+      return { wrote, checked: variant.config, obstacle: null };
+    }
+    const rules = `the IPv${this.#family} rules of the container network (nftables table ${NFT_TABLE})`;
+    if (variant === 'closed') {
+      const effect = `Cannot install ${rules}, so containers here are closed to other hosts`;
+      return { wrote, checked: null, obstacle: failures.add(effect, error) };
+    }
+    const effect = `Cannot update ${rules}, so the earlier ones stay and new hosts cannot reach containers here`;
+    return { wrote, checked: membersOnly?.config ?? config, obstacle: failures.add(effect, error) };
+  }
+
+  /** The rules by which iptables accepts what our nftables tables have checked. */
+  #accepts(checked: FirewallConfig | null, needs: DockerNeeds): Pick<IptablesWanted, 'rules' | 'raw'> {
+    if (checked === null) return { rules: null, raw: null };
+    const family = this.#partOf(checked);
+    return {
+      rules: checked.forwardRules ? forwardChainRules(family, formerSubnets(checked, family)) : null,
+      raw: needs.raw === null ? null : rawChainRules(checked, family, needs.raw),
+    };
+  }
+
+  async #applyIptables(
+    tables: KernelRules['tables'],
+    checked: FirewallConfig | null,
+    wanted: (checked: FirewallConfig | null) => IptablesWanted,
+    memory: FilterMemory,
+    failures: Failures,
+  ): Promise<IptablesState> {
+    const whole = await this.#iptables.apply(tables, wanted(checked), memory);
+    let last = whole;
+    // Only named networks need the match for marks, which a kernel may lack.
+    if (whole.errors.has('filter') && checked !== null && this.#partOf(checked).named?.local.length) {
+      const reduced = { ...wanted(checked), rules: wanted(withNetworks(checked, [])).rules };
+      last = await this.#iptables.apply(await this.#iptables.read(), reduced, memory);
+    }
+    const [obstacle = null] = [...whole.errors].map(([table, error]) => {
+      const feature = last.errors.has(table) ? 'the container network' : 'named networks';
+      const rules = `the rules of ${feature} in the table ${table} of ${tables.tool}`;
+      return failures.add(`Cannot install ${rules}, so Docker may drop traffic from other hosts`, error);
+    });
+    return { wrote: whole.wrote || last.wrote, hasFilter: !last.errors.has('filter'), obstacle };
+  }
+
+  #partOf({ families }: FirewallConfig): FirewallFamily {
+    const family = families.find((one) => familyOf(one) === this.#family);
+    if (family === undefined) throw new TypeError(`the network has no IPv${this.#family}`);
+    return family;
   }
 
   /**
@@ -156,7 +267,7 @@ export class FamilyFirewall {
     const wrote = [
       await setOrThrow(this.#relay, []),
       await this.#iptables.remove(present.tables, found, restriction),
-      await setOrThrow(this.#main, ingressFilterTables(this.#family, openBridges)),
+      await setOrThrow(this.#main.claim, ingressFilterTables(this.#family, openBridges)),
       await setOrThrow(this.#traffic, []),
     ];
     return {
@@ -172,11 +283,10 @@ async function setOrReport(
   claim: TableClaim,
   wanted: readonly Table[],
   code: 'relay-rules-failed' | 'traffic-not-counted',
-): Promise<FamilyApplied> {
+): Promise<Applied> {
   const wrote = await claim.set(wanted);
   const { error } = claim;
-  if (error !== null && !(error instanceof TsflannelError)) throw error;
-  return { wrote, problems: error === null ? [] : [problem(code, { reason: error.refusal.text })] };
+  return { wrote, problems: error === null ? [] : [problem(code, { reason: refusalOf(error).text })] };
 }
 
 /** Brings the observations of this host up to date. */

@@ -1,7 +1,7 @@
 /**
  * Maintains our chains in the iptables tables filter and raw of one address family: reads with one iptables-save, and
  * changes with one iptables-restore. Never rewrites a whole table, and flushes only our own chains. Docker changes the
- * same tables at any time, so a change that fails is recomputed and retried once.
+ * same tables at any time, so a change that fails is recomputed and retried once, for each table by itself.
  */
 import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -30,7 +30,7 @@ import { RAW_CHAIN, repairRaw } from '../rules/iptables-raw.ts';
 import type { IptablesTables, VariantTables } from '../rules/kernel-rules.ts';
 import { FROM_LAN_CHAIN, ROUTING_CHAIN } from '../rules/routing-filter.ts';
 
-interface IptablesWanted extends FilterWanted {
+export interface IptablesWanted extends FilterWanted {
   /** The rules of our chain in the `raw` table; null if that chain should not exist. */
   readonly raw: readonly string[] | null;
 }
@@ -40,6 +40,16 @@ export interface FilterMemory {
   readonly found: FilterFound;
   /** Stores a newer record. It is called before the table is changed. */
   readonly store: (found: FilterFound) => Promise<void>;
+}
+
+/** Writing `raw` first is safe: packets that it accepts must still pass `filter`. */
+const TABLES = ['raw', 'filter'] as const;
+type TableName = (typeof TABLES)[number];
+
+export interface IptablesApplied {
+  readonly wrote: boolean;
+  /** The tables that are unchanged because iptables has refused them. */
+  readonly errors: ReadonlyMap<TableName, TsflannelError>;
 }
 
 export class Iptables {
@@ -81,15 +91,24 @@ export class Iptables {
     return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat'), unreadable };
   }
 
-  /** Brings our rules to `wanted`, and resolves to whether anything was written. */
-  async apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
+  /** Brings our rules to `wanted`. Throws TsflannelError if the rules cannot be read. */
+  async apply(
+    tables: IptablesTables,
+    wanted: IptablesWanted,
+    memory: FilterMemory,
+  ): Promise<IptablesApplied> {
     if (tables.stale === null) return this.#apply(tables, wanted, memory);
     // Starts from NOTHING_MISSING, because `memory.found` describes the other variant of iptables (legacy or nft).
-    await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
-    return this.#remove(tables.stale, memory.found, null);
+    const applied = await this.#apply(tables, wanted, { ...memory, found: NOTHING_MISSING });
+    if (applied.errors.has('filter')) return applied;
+    return { ...applied, wrote: await this.#remove(tables.stale, memory.found, null) };
   }
 
-  async #apply(tables: IptablesTables, wanted: IptablesWanted, memory: FilterMemory): Promise<boolean> {
+  async #apply(
+    tables: IptablesTables,
+    wanted: IptablesWanted,
+    memory: FilterMemory,
+  ): Promise<IptablesApplied> {
     const { rules, raw, routing } = wanted;
     const spelled = {
       rules: rules && this.#spelled(FORWARD_CHAIN, rules),
@@ -100,29 +119,38 @@ export class Iptables {
       },
     };
     const found = updateFound(tables.filter, wanted, memory.found);
-    const lines = this.#lines(tables, spelled, found);
-    if (lines === '' && found.forwardPolicyAccept === memory.found.forwardPolicyAccept) return false;
-    const unreadable = tables.unreadable?.find((name) => lines.includes(`*${name}\n`));
-    if (unreadable !== undefined) throw incompatible(tables.tool, unreadable);
-    await memory.store(found);
-    if (lines === '') return false;
+    const changes = transactions(tables, spelled, found);
+    const errors = new Map<TableName, TsflannelError>();
+    for (const name of changes.keys())
+      if (tables.unreadable?.includes(name)) errors.set(name, incompatible(tables.tool, name));
+    const names = [...changes.keys()].filter((name) => !errors.has(name));
+    const isPolicyUndone = found.forwardPolicyAccept !== memory.found.forwardPolicyAccept;
+    if (names.length > 0 || isPolicyUndone) await memory.store(found);
+    if (names.length === 0) return { wrote: false, errors };
     try {
-      await this.#restore(tables.tool, lines);
+      await this.#restore(tables.tool, names.map((name) => changes.get(name)).join(''));
     } catch {
-      // The table has probably changed since it was read. If that was not the reason, the second try fails like the first.
+      // A table has probably changed since it was read. If that was not the reason, the second try fails like the first.
       const newer = await this.read();
       const foundNow = updateFound(newer.filter, wanted, memory.found);
       await memory.store(foundNow);
-      await this.#restore(newer.tool, this.#lines(newer, wanted, foundNow));
+      const again = transactions(newer, wanted, foundNow);
+      for (const name of names)
+        await this.#restore(newer.tool, again.get(name) ?? '').catch((error: unknown) => {
+          if (!(error instanceof TsflannelError)) throw error;
+          errors.set(name, error);
+        });
     }
     const written = await this.read();
-    this.#learn(FORWARD_CHAIN, rules, written.filter);
-    this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
-    this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
-    this.#learn(RAW_CHAIN, raw, written.raw);
-    // From now on a policy of DROP is another program's.
-    if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
-    return true;
+    if (!errors.has('raw')) this.#learn(RAW_CHAIN, raw, written.raw);
+    if (!errors.has('filter')) {
+      this.#learn(FORWARD_CHAIN, rules, written.filter);
+      this.#learn(ROUTING_CHAIN, routing?.routing ?? null, written.filter);
+      this.#learn(FROM_LAN_CHAIN, routing?.fromLan ?? null, written.filter);
+      // From now on a policy of DROP is another program's.
+      if (found.forwardPolicyAccept) await memory.store({ ...found, forwardPolicyAccept: false });
+    }
+    return { wrote: names.some((name) => !errors.has(name)), errors };
   }
 
   /** Removes our rules except for `restriction`, and resolves to whether anything was written. */
@@ -159,14 +187,6 @@ export class Iptables {
     return this.#lacksConntrack ? rules.filter((rule) => !rule.includes(' -m conntrack ')) : rules;
   }
 
-  #lines(tables: VariantTables, wanted: IptablesWanted, found: FilterFound): string {
-    // Writing the `raw` table first is safe: packets that it accepts must still pass the `filter` table.
-    return (
-      transaction('raw', repairRaw(tables.raw, wanted.raw)) +
-      transaction('filter', repair(tables.filter, wanted, found))
-    );
-  }
-
   /** The rules as this iptables prints them, if that is known from an earlier write. */
   #spelled(chain: string, rules: readonly string[]): readonly string[] {
     const spelling = this.#spelling.get(chain);
@@ -181,6 +201,17 @@ export class Iptables {
       this.#spelling.set(chain, { wanted: rules.join('\n'), printed });
     else this.#spelling.delete(chain);
   }
+}
+
+/** The input for iptables-restore, for each table that has to change. */
+function transactions(
+  tables: VariantTables,
+  wanted: IptablesWanted,
+  found: FilterFound,
+): ReadonlyMap<TableName, string> {
+  const lines = { raw: repairRaw(tables.raw, wanted.raw), filter: repair(tables.filter, wanted, found) };
+  const changed = TABLES.filter((name) => lines[name].length > 0);
+  return new Map(changed.map((name) => [name, transaction(name, lines[name])]));
 }
 
 function incompatible(tool: string, table: string): TsflannelError {

@@ -2,30 +2,41 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { systemReason } from '../../../lib/errors.ts';
-import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import type { Sysctls } from '../../../linux/sysctl.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
 import { BRIDGE_FILTER, ISOLATION_TABLE, isNetworkBridge } from '../rules/bridge-filter.ts';
 import { type FirewallConfig, localNetworks } from '../rules/config.ts';
 import { arpTables, bridgePortTables, isolationTables } from '../rules/isolation-tables.ts';
+import { type Variant, withNetworks, withoutClamps } from '../rules/variants.ts';
 import type { NetworksBootFilter } from './boot-filter.ts';
+import { type Failures, refusalOf } from './failures.ts';
+import { type Installed, ProtectingTable } from './protecting-table.ts';
+
+/** What the isolation has achieved in one pass. */
+export interface Isolated {
+  readonly wrote: boolean;
+  /** The bridges of the networks that are isolated. */
+  readonly bridges: readonly string[];
+  /** Why other networks are not; null if all are. */
+  readonly obstacle: Problem | null;
+}
 
 export class Isolation {
-  readonly #tables: TableClaim;
+  readonly #table: ProtectingTable;
   /** Needs the kernel module nft_meta_bridge. */
-  readonly #ports: OptionalTable;
+  readonly #ports: TableClaim;
   /** Needs nftables' `arp` family. Without it proxy ARP answers for more addresses, whose packets are still filtered. */
-  readonly #arp: OptionalTable;
+  readonly #arp: TableClaim;
   readonly #sysctls: Sysctls;
   readonly #bootFilter: NetworksBootFilter | null;
   #problems: readonly Problem[] = [];
 
   /** `bootFilter` is null on a host where systemd does not start Docker. */
   constructor(tables: NftTables, sysctls: Sysctls, bootFilter: NetworksBootFilter | null) {
-    this.#tables = tables.claim(ISOLATION_TABLE, ['ip']);
-    this.#ports = new OptionalTable(tables.claim(ISOLATION_TABLE, ['bridge']));
-    this.#arp = new OptionalTable(tables.claim(ISOLATION_TABLE, ['arp']));
+    this.#table = new ProtectingTable(tables, 'ip', ISOLATION_TABLE);
+    this.#ports = tables.claim(ISOLATION_TABLE, ['bridge']);
+    this.#arp = tables.claim(ISOLATION_TABLE, ['arp']);
     this.#sysctls = sysctls;
     this.#bootFilter = bootFilter;
   }
@@ -34,28 +45,47 @@ export class Isolation {
     return this.#problems;
   }
 
-  /** Resolves to whether rules were written. Throws TsflannelError if nft fails. */
-  async apply(config: FirewallConfig, interfaces: HostInterfaces): Promise<boolean> {
-    const tables = isolationTables(config, networkBridges(interfaces));
+  /** `established` are the bridges of the networks that worked before. They keep working if the rules of a new one are refused. */
+  async apply(
+    config: FirewallConfig,
+    interfaces: HostInterfaces,
+    established: readonly string[],
+    failures: Failures,
+  ): Promise<Isolated> {
+    const links = networkBridges(interfaces);
     const networks = localNetworks(config);
-    const wrote = [
-      await setOrThrow(this.#tables, tables),
-      await this.#arp.set(arpTables(networks)),
-      await this.#ports.set(bridgePortTables(networks)),
+    const earlier = { config: withNetworks(config, established) };
+    const hasBoth = established.length > 0 && established.length < networks.length;
+    const { wrote, variant, error } = await this.#table.set<Variant>(
+      [{ config }, ...withoutClamps(config), ...(hasBoth ? [earlier] : [])],
+      (each) => isolationTables(each.config, links),
+      [BRIDGE_FILTER],
+    );
+    const inKernel = variant === 'earlier' ? earlier : variant;
+    const isolated = inKernel === 'closed' ? [] : localNetworks(inKernel.config);
+    // If one of these is refused, an outdated table would drop valid frames, so the fallback is no table.
+    const wroteOthers = [
+      await this.#arp.set(arpTables(networks), []),
+      await this.#ports.set(bridgePortTables(networks), []),
     ];
     this.#problems = [
-      ...(await this.#uncheckedPorts()),
-      ...(await this.#keepBootFilter(config, tables.length > 0)),
+      ...(await this.#optionalTableProblems()),
+      ...(await this.#keepBootFilter(config, links.length > 0 || config.families.some(({ named }) => named))),
     ];
-    return wrote.includes(true);
+    const failure = error === null ? null : failures.add(effectOf(variant), error);
+    return {
+      wrote: wrote || wroteOthers.includes(true),
+      bridges: isolated.map(({ bridge }) => bridge),
+      obstacle: isolated.length < networks.length ? failure : null,
+    };
   }
 
   /**
-   * Turns on proxy ARP: a container has the whole range on its link, and the host answers for the slices of other hosts.
+   * Turns on proxy ARP on these bridges only: a container has the whole range on its link, and the host answers for the slices of other hosts.
    * These settings go with the bridge, so found.json does not record them.
    */
-  async setProxyArp(config: FirewallConfig | null, interfaces: HostInterfaces): Promise<void> {
-    const wanted = new Set((config === null ? [] : localNetworks(config)).map(({ bridge }) => bridge));
+  async setProxyArp(bridges: readonly string[], interfaces: HostInterfaces): Promise<void> {
+    const wanted = new Set(bridges);
     const set = async (key: string, value: string): Promise<void> => {
       if (((await this.#sysctls.read(key)) ?? value) !== value) await this.#sysctls.write(key, value);
     };
@@ -70,17 +100,22 @@ export class Isolation {
   async remove(interfaces: HostInterfaces): Promise<readonly string[]> {
     const bridges = networkBridges(interfaces);
     this.#problems = [];
-    await this.setProxyArp(null, interfaces);
-    await setOrThrow(this.#tables, bridges.length > 0 ? [BRIDGE_FILTER] : []);
-    for (const { claim } of [this.#arp, this.#ports]) await setOrThrow(claim, []);
+    await this.setProxyArp([], interfaces);
+    await setOrThrow(this.#table.claim, bridges.length > 0 ? [BRIDGE_FILTER] : []);
+    for (const claim of [this.#arp, this.#ports]) await setOrThrow(claim, []);
     return bridges;
   }
 
-  /** With br_netfilter, packets between containers of one bridge pass the `ip` table, which checks their sources too. */
-  async #uncheckedPorts(): Promise<readonly Problem[]> {
-    if (!this.#ports.isRefused) return [];
-    const isFiltered = (await this.#sysctls.read('net/bridge/bridge-nf-call-iptables')) === '1';
-    return isFiltered ? [] : [problem('named-network-bridges-unchecked', {})];
+  async #optionalTableProblems(): Promise<readonly Problem[]> {
+    const [arp, ports] = [this.#arp, this.#ports].map(({ error }) =>
+      error === null ? null : refusalOf(error).text,
+    );
+    // With br_netfilter, packets between containers of one bridge pass the `ip` table, which checks their sources too.
+    const isUnchecked = ports && (await this.#sysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
+    return [
+      ...(arp ? [problem('named-network-arp-unlimited', { reason: arp })] : []),
+      ...(isUnchecked ? [problem('named-network-bridges-unchecked', { reason: ports })] : []),
+    ];
   }
 
   async #keepBootFilter({ engine }: FirewallConfig, isNeeded: boolean): Promise<readonly Problem[]> {
@@ -100,30 +135,12 @@ export class Isolation {
   }
 }
 
-/** A table that some kernels cannot load. A refusal must not keep the other rules of the host from being applied. */
-class OptionalTable {
-  readonly claim: TableClaim;
-  /** The description that the kernel has refused, as JSON. It is not tried again. */
-  #refused: string | null = null;
-
-  constructor(claim: TableClaim) {
-    this.claim = claim;
-  }
-
-  get isRefused(): boolean {
-    return this.#refused !== null;
-  }
-
-  /** Resolves to whether rules were written. */
-  async set(tables: readonly Table[]): Promise<boolean> {
-    const key = JSON.stringify(tables);
-    if (key === this.#refused) return false;
-    const wrote = await this.claim.set(tables);
-    this.#refused = this.claim.error === null || tables.length === 0 ? null : key;
-    // Without this the owner of the tables would retry for ever, and an outdated table would drop valid frames.
-    if (this.isRefused) await this.claim.set([]);
-    return wrote;
-  }
+function effectOf(variant: Installed<Variant>['variant']): string {
+  const rules = `the rules that isolate named networks (nftables table ${ISOLATION_TABLE})`;
+  if (variant === 'closed') return `Cannot install ${rules}, so these networks are closed on this host`;
+  if (variant === 'earlier')
+    return `Cannot update ${rules}, so the earlier ones stay and new networks are closed on this host`;
+  return variant.effect ?? `Cannot install ${rules} for a new network, so it is closed on this host`;
 }
 
 /** The bridges of named networks that exist on this host. */

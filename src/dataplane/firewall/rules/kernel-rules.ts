@@ -1,6 +1,6 @@
 /** The rules that a host already has, as the drivers read them. They are an input to the rules that tsflannel writes. */
 import type { Cidr } from '../../../lib/net/cidr.ts';
-import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
+import { type ChainTable, NO_CHAINS } from '../../../linux/firewall/iptables-text.ts';
 import type { Mark } from './main-table.ts';
 
 /** The rules in the kernel that ours depend on. */
@@ -11,6 +11,13 @@ export interface KernelRules {
   /** The bridges that our firewalld policy opens to any sender. */
   readonly opened: readonly string[];
 }
+
+/** A host without rules. */
+export const NO_RULES: KernelRules = {
+  tables: { tool: 'iptables', filter: NO_CHAINS, raw: NO_CHAINS, nat: NO_CHAINS, stale: null },
+  docker: null,
+  opened: [],
+};
 
 /** The tables of one variant of iptables: iptables-nft or iptables-legacy. */
 export interface VariantTables {

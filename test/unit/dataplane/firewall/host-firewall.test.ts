@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { HostFirewall } from '../../../../src/dataplane/firewall/host-firewall.ts';
 import type { FirewallConfig } from '../../../../src/dataplane/firewall/rules/config.ts';
-import { TsflannelError } from '../../../../src/lib/errors.ts';
+import { TsflannelError, userError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
@@ -58,8 +58,33 @@ describe('applying the host firewall', () => {
 
   test('leaves forwarding off if the ingress filter cannot be installed', async () => {
     host.failing.set('iptables-restore', 'no');
-    await expect(apply()).rejects.toThrow(TsflannelError);
+    await apply();
     expect(host.sysctls.get(FORWARDING)).toBe('0');
+  });
+
+  test('installs the nftables table and leaves forwarding off if iptables cannot be read', async () => {
+    host.failing.set('iptables-save', 'no');
+    const firewall = newFirewall();
+    await firewall.apply(firewallConfig());
+    expect(host.nft).toContain('ct original ip daddr 10.5.1.0/24');
+    expect(host.sysctls.get(FORWARDING)).toBe('0');
+    expect(firewall.problems).toMatchObject([
+      { text: expect.stringMatching(/^Cannot read.*iptables-save failed/) },
+    ]);
+  });
+
+  test('reports a sysctl that cannot be written, and writes the others', async () => {
+    const key = 'net/ipv4/conf/eth0/rp_filter';
+    host = new FakeHost({ [key]: '1' });
+    const write = host.write.bind(host);
+    host.write = async (name, value) => {
+      if (name === key) throw new TsflannelError(userError('sysctl-refused', 1, 'Read-only.', 'Mount it.'));
+      await write(name, value);
+    };
+    const firewall = newFirewall();
+    await firewall.apply(firewallConfig());
+    expect(host.sysctls.get(FORWARDING)).toBe('1');
+    expect(firewall.problems).toMatchObject([{ code: 'sysctl-refused', severity: 'error' }]);
   });
 
   test('changes nothing on a correctly configured host, even after a restart', async () => {
@@ -155,7 +180,9 @@ describe('applying the host firewall', () => {
 
   test('reports which tool failed, with its error output', async () => {
     host.failing.set('nft', 'Error: Could not process rule: Operation not supported\n...');
-    await expect(apply()).rejects.toThrow(
+    const firewall = newFirewall();
+    await firewall.apply(firewallConfig());
+    expect(firewall.problems[0]?.text).toContain(
       'nft -f - failed with exit code 1: Error: Could not process rule: Operation not supported.',
     );
   });

@@ -1,4 +1,4 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import type { NamedSet, Table } from '../../../../src/linux/firewall/nft-description.ts';
 import { NftTables, type TableClaim } from '../../../../src/linux/firewall/nft-tables.ts';
@@ -86,4 +86,54 @@ test.each([
   const host = new FakeHost();
   host.nft = withRule(printed);
   expect(await new NftTables(host.exec, null).claim(TABLE, ['ip']).set([tableOf(ours)])).toBe(false);
+});
+
+describe('a table that nft refuses', () => {
+  const FALLBACK = tableOf('drop');
+  let host: FakeHost;
+  let isRefused: boolean;
+  /** The seconds at which the wanted table was tried. */
+  let attempts: number[];
+  let claim: TableClaim;
+
+  beforeEach(() => {
+    vi.useFakeTimers();
+    [host, isRefused, attempts] = [new FakeHost(), true, []];
+    const startMs = performance.now();
+    const exec: Exec = async (argv, input) => {
+      if (!isRefused || !input?.includes('10.5.0.0/16')) return host.exec(argv, input);
+      attempts.push((performance.now() - startMs) / 1_000);
+      return { code: 1, stdout: '', stderr: 'Error: syntax error' };
+    };
+    const tables = new NftTables(exec, null);
+    const repairs = tables.keepRepaired();
+    claim = tables.claim(TABLE, ['ip']);
+    onTestFinished(async () => {
+      await repairs.close();
+      vi.useRealTimers();
+    });
+  });
+
+  test('is replaced by its fallback until it is accepted', async () => {
+    await claim.set([WANTED], [FALLBACK]);
+    expect([claim.choice, String(claim.error)]).toEqual([1, expect.stringContaining('syntax error')]);
+    expect(host.nft).toContain('\tdrop');
+    isRefused = false;
+    await vi.advanceTimersByTimeAsync(1_000);
+    expect([claim.choice, claim.error]).toEqual([0, null]);
+    expect(host.nft).toContain('10.5.0.0/16');
+  });
+
+  test('is tried again after growing pauses, however often it is set', async () => {
+    for (let second = 0; second < 100; second++) {
+      expect(await claim.set([WANTED], [FALLBACK])).toBe(second === 0);
+      await vi.advanceTimersByTimeAsync(1_000);
+    }
+    expect(attempts).toEqual([0, 1, 3, 7, 15, 31, 61, 91]);
+  });
+
+  test('does not delay another table', async () => {
+    await claim.set([WANTED]);
+    expect([await claim.set([FALLBACK]), claim.error]).toEqual([true, null]);
+  });
 });

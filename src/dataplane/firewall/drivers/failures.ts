@@ -1,0 +1,36 @@
+/** Collects what has failed in one pass over the firewall, so that the pass can go on with the other features. */
+import { problemFromError } from '../../../api/problems/catalogue.ts';
+import type { Problem } from '../../../api/status.ts';
+import { TsflannelError, type UserError } from '../../../lib/errors.ts';
+
+export class Failures {
+  readonly #problems = new Map<string, Problem>();
+
+  get problems(): readonly Problem[] {
+    return [...this.#problems.values()];
+  }
+
+  /** Records an error. `effect` is a sentence without a full stop that names the feature and what becomes of it. */
+  add(effect: string, error: unknown): Problem {
+    const refusal = refusalOf(error);
+    const failure = problemFromError({ ...refusal, text: `${effect}: ${refusal.text}` });
+    this.#problems.set(failure.text, failure);
+    return failure;
+  }
+
+  /** Runs a step that resolves to whether it has changed anything, and records its error instead of throwing it. */
+  async attempt(effect: string, step: () => Promise<boolean>): Promise<boolean> {
+    try {
+      return await step();
+    } catch (error) {
+      this.add(effect, error);
+      return false;
+    }
+  }
+}
+
+/** What a tool or the kernel has refused. Rethrows any other error, which is a bug or a failure of the disk. */
+export function refusalOf(error: unknown): UserError {
+  if (error instanceof TsflannelError) return error.refusal;
+  throw error;
+}

@@ -1,0 +1,71 @@
+/** Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down` can restore it. */
+import type { Family } from '../../../lib/net/ip.ts';
+import {
+  forwardingChanges,
+  NEIGHBOUR_LIMITS,
+  restoreSysctls,
+  type Sysctls,
+  settingChanges,
+} from '../../../linux/sysctl.ts';
+import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from '../rules/config.ts';
+import type { Failures } from './failures.ts';
+import type { Records } from './records.ts';
+
+export class KernelSettings {
+  readonly #sysctls: Sysctls;
+  readonly #records: Records;
+
+  constructor(sysctls: Sysctls, records: Records) {
+    this.#sysctls = sysctls;
+    this.#records = records;
+  }
+
+  /** Turns forwarding on only in the families `forwarded`. Resolves to whether anything was changed. */
+  async apply(config: FirewallConfig, forwarded: readonly Family[], failures: Failures): Promise<boolean> {
+    const settings = await settingChanges(this.#sysctls, {
+      families: config.families.map(familyOf),
+      uplinks: [...new Set(config.families.flatMap((family) => uplinks(config, family)))],
+      devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
+      marks: config.probes !== null,
+      proxiesArp: localNetworks(config).length > 0,
+    });
+    // Within a step, a change depends on those before it.
+    const steps = settings.map((one) => ({
+      effect: 'Cannot prepare the kernel for containers',
+      changes: [one],
+    }));
+    for (const f of forwarded) {
+      const changes = [...(await forwardingChanges(this.#sysctls, f, config.iface))];
+      if (changes.length > 0) steps.push({ effect: `Cannot turn on IPv${f} forwarding`, changes });
+    }
+    if (steps.length === 0) return false;
+    await this.#record(steps.flatMap(({ changes }) => changes).map(({ key, from }) => [key, from]));
+    let wrote = false;
+    for (const { effect, changes } of steps) {
+      const write = async (): Promise<boolean> => {
+        for (const { key, to } of changes) await this.#sysctls.write(key, to);
+        return true;
+      };
+      wrote = (await failures.attempt(effect, write)) || wrote;
+    }
+    return wrote;
+  }
+
+  /** Restores the limits that were raised for named networks. */
+  async restoreNeighbourLimits(): Promise<void> {
+    const found = await this.#records.readFound();
+    const entries = Object.entries(found.sysctls);
+    const raised = entries.filter(([key]) => key in NEIGHBOUR_LIMITS);
+    if (raised.length === 0) return;
+    await restoreSysctls(this.#sysctls, Object.fromEntries(raised));
+    const others = entries.filter((entry) => !raised.includes(entry));
+    await this.#records.storeFound({ ...found, sysctls: Object.fromEntries(others) });
+  }
+
+  /** Keeps the first value that was found: that is the one to go back to. */
+  async #record(old: readonly (readonly [key: string, value: string])[]): Promise<void> {
+    const found = await this.#records.readFound();
+    if (old.every(([key]) => key in found.sysctls)) return;
+    await this.#records.storeFound({ ...found, sysctls: { ...Object.fromEntries(old), ...found.sysctls } });
+  }
+}
