@@ -16,6 +16,7 @@ import { ADDRESS_FAMILY, IPPROTO_RAW, SO_MARK, SOL_SOCKET, Socket } from '../../
 import { DNS_PORT } from './message.ts';
 import { type Datagram, fragments, readDatagram, writeDatagram } from './packet.ts';
 import {
+  type Diversion,
   GOODBYE_PORT,
   HEARTBEAT_PORT,
   type Interception,
@@ -45,6 +46,13 @@ export interface InterceptorOptions {
   readonly onError: (error: unknown) => void;
 }
 
+interface FamilyEntry {
+  readonly socket: Socket;
+  readonly claim: TableClaim;
+  /** The ways to divert the host's own queries that are still to be tried, the better one first. */
+  diversions: readonly Diversion[];
+}
+
 /** A third of the time for which a heartbeat keeps the set `alive` filled. */
 const HEARTBEAT_MS = 500;
 const RETRY_MS = 5_000;
@@ -55,7 +63,7 @@ const LOOPBACK_INDEX = 1;
 export class Interceptor implements AsyncDisposable {
   readonly #options: InterceptorOptions;
   /** The socket and table of each address family that the kernel has. */
-  readonly #families = new Map<Family, { readonly socket: Socket; readonly claim: TableClaim }>();
+  readonly #families = new Map<Family, FamilyEntry>();
   readonly #writer: Worker;
   readonly #heartbeat: Worker;
   readonly #budget = new CpuBudget({ share: 0.1, burstMs: 200 });
@@ -74,6 +82,7 @@ export class Interceptor implements AsyncDisposable {
         this.#families.set(family, {
           socket,
           claim: tables.claim('tsflannel-names', [FAMILY_WORDS[family].ip]),
+          diversions: ['rewrite', 'redirect'],
         });
     }
     this.#writer = new Worker({
@@ -90,7 +99,7 @@ export class Interceptor implements AsyncDisposable {
 
   /** The error that keeps DNS queries from being intercepted; null if interception works. */
   get error(): unknown {
-    return this.#writer.error;
+    return this.#writer.error ?? this.#tableError;
   }
 
   /** Updates the table soon. To be called when what is wanted may have changed. */
@@ -123,18 +132,26 @@ export class Interceptor implements AsyncDisposable {
   async #write(): Promise<void> {
     const wakes = this.#wakes;
     let wanted = this.#options.wanted();
-    const errors: unknown[] = [];
+    let logError: unknown = null;
     try {
       if (wanted !== null) this.#packetLog ??= new PacketLog(LOG_GROUP, (packet) => this.#receive(packet));
     } catch (error) {
       // A table without a reader would discard queries forever.
-      errors.push(error);
+      logError = error;
       wanted = null;
     }
-    const tables = wanted === null ? [] : namesTables([...this.#families.keys()], wanted);
-    for (const [place, { claim }] of [...this.#families.values()].entries()) {
-      await claim.set(tables.slice(place, place + 1));
-      if (claim.error !== null) errors.push(claim.error);
+    const tableOf = wanted && namesTables(wanted);
+    const before = String(this.#tableError);
+    for (const [family, entry] of this.#families) {
+      const { claim, diversions } = entry;
+      const [tables = [], ...fallbacks] =
+        tableOf === null ? [] : diversions.map((each) => [tableOf(family, each)]);
+      await claim.set(tables, ...fallbacks);
+      // Both work, so the one that was refused is not tried again.
+      if (claim.choice === 1) {
+        entry.diversions = diversions.slice(1);
+        await claim.set(fallbacks[0] ?? []);
+      }
     }
     if (wanted === null) {
       this.#packetLog?.close();
@@ -142,7 +159,14 @@ export class Interceptor implements AsyncDisposable {
     }
     this.#signal(HEARTBEAT_PORT);
     this.#writtenWakes = wakes;
-    if (errors.length > 0) throw errors[0];
+    if (logError !== null) throw logError;
+    if (this.#tableError !== null && String(this.#tableError) !== before)
+      this.#options.onError(this.#tableError);
+  }
+
+  /** Why a family has no table, or an outdated one; null if all are right. The owner of the tables tries again by itself. */
+  get #tableError(): unknown {
+    return [...this.#families.values()].find(({ claim }) => claim.choice === null)?.claim.error ?? null;
   }
 
   /** Sends a control packet, which the table consumes. */

@@ -5,6 +5,7 @@
 import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, release } from 'node:os';
 import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
+import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../../linux/capabilities.ts';
 import { attachProgram, BpfError, BpfMap } from '../../linux/syscalls/ebpf.ts';
 import { ContainerCgroups } from './container-cgroups.ts';
 import {
@@ -141,6 +142,7 @@ function explain(cause: unknown): TsflannelError {
 }
 
 function fixFor(cause: unknown): string {
+  if (isInUserNamespace()) return USER_NAMESPACE_ADVICE;
   if (!(cause instanceof BpfError)) return 'Let the agent read /sys/fs/cgroup.';
   if (cause.operation === 'attach' && (cause.code === 'EPERM' || cause.code === 'E2BIG'))
     return (

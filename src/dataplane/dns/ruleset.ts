@@ -37,6 +37,10 @@ export const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6:
 const TAKEN_MARK = NAMES_MARK + 1;
 /** After the host's firewall, which has to see such a query as it was sent. */
 const DISCARD_PRIORITY = 'security + 50';
+/** Before the NAT rules of other programs, because the first that matches decides. */
+const REDIRECT_PRIORITY = '-110';
+/** The conntrack zone of redirected queries. Without it, the next query from the same socket would follow them. */
+const REDIRECT_ZONE = 6474;
 /** After packets with forged sources are dropped, and before connection tracking. */
 const PRIORITY = 'raw - 5';
 /**
@@ -69,8 +73,14 @@ export interface Interception {
   readonly dnsServers: readonly Ip[];
 }
 
-/** The tables of these families. */
-export function namesTables(families: readonly Family[], interception: Interception): readonly Table[] {
+/**
+ * How a query of the host itself is sent to loopback. `rewrite` changes its header after the host's firewall. A kernel may forbid
+ * that in a user namespace, as in an unprivileged LXC container; `redirect` uses NAT, which comes before the host's firewall.
+ */
+export type Diversion = 'rewrite' | 'redirect';
+
+/** Returns a function that describes the table of a family. The matches for the names are computed once. */
+export function namesTables(interception: Interception): (family: Family, diversion: Diversion) => Table {
   const names = [...interception.names];
   const listed = GRACES.map((grace) =>
     matchNames(
@@ -79,11 +89,12 @@ export function namesTables(families: readonly Family[], interception: Intercept
     ),
   );
   const filter = interception.takesAll ? [] : [acceptOthers(interception.names.keys())];
-  return families.map((family) => namesTable(family, interception, [...filter, ...listed]));
+  return (family, diversion) => namesTable(family, diversion, interception, [...filter, ...listed]);
 }
 
 function namesTable(
   family: Family,
+  diversion: Diversion,
   { subnets, networks, takesAll, dnsServers }: Interception,
   listed: readonly Match[],
 ): Table {
@@ -110,11 +121,17 @@ function namesTable(
       `udp dport ${DNS_PORT} goto tsf-query`,
     ]),
     // A drop in the output hook would make the sender's call fail, so a query goes to loopback and is dropped there.
-    {
-      name: 'tsf-discard',
-      base: { type: 'route', hook: 'output', priority: DISCARD_PRIORITY },
-      rules: [`${taken} ${ip} daddr set ${LOOPBACK[family]}`],
-    },
+    diversion === 'rewrite'
+      ? {
+          name: 'tsf-discard',
+          base: { type: 'route', hook: 'output', priority: DISCARD_PRIORITY },
+          rules: [`${taken} ${ip} daddr set ${LOOPBACK[family]}`],
+        }
+      : {
+          name: 'tsf-discard',
+          base: { type: 'nat', hook: 'output', priority: REDIRECT_PRIORITY },
+          rules: [`${taken} redirect`],
+        },
     {
       name: 'tsf-agent',
       rules: [
@@ -157,6 +174,7 @@ function namesTable(
         `${fromContainer} update @tsf-senders { ${ip} saddr limit rate over ${QUERIES_PER_SECOND_MAX}/second burst ${BURST_QUERIES_MAX} packets } update @tsf-flooders { ${ip} saddr }`,
         `${fromContainer} ${ip} saddr @tsf-flooders drop`,
         `log group ${LOG_GROUP}`,
+        ...(diversion === 'redirect' ? [`${fromHost} ct zone set ${REDIRECT_ZONE}`] : []),
         `${fromHost} meta mark set ${hex(TAKEN_MARK)} accept`,
         'drop',
       ],
