@@ -1,0 +1,59 @@
+/** Loads all sample rules into a real kernel with the nft and iptables of each Debian release, and with TSFLANNEL_TEST_NFT's builds. */
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { hasShapeOf, parseListing, spelledAlike } from '../../src/linux/firewall/nft-compare.ts';
+import { tableText } from '../../src/linux/firewall/nft-text.ts';
+import { runTool } from '../lab/firewall/lab-firewall.ts';
+import type { Namespace } from '../lab/namespace.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { DEBIAN_RELEASES, type Distribution, writeTools } from '../support/firewall-tools.ts';
+import { IPTABLES_SAMPLES, SAMPLE_TABLES } from './samples.ts';
+
+const TOOLS: readonly (readonly [string, Distribution])[] = [
+  ...DEBIAN_RELEASES.map((release) => [`Debian ${release}`, { release }] as const),
+  ...(process.env['TSFLANNEL_TEST_NFT']?.split(':') ?? []).map((nftPath) => [nftPath, { nftPath }] as const),
+];
+
+/** The tables that a restarted agent should recognise by their listing. The others have raw keys, which nft reformats. */
+const RECOGNISED = ['tsflannel', 'tsflannel-networks', 'tsflannel-traffic'];
+
+describe.each(TOOLS)('the tools of %s', (_, distribution) => {
+  let host: Namespace;
+  let hasBridgeMeta: boolean;
+  useLab(async (lab) => {
+    host = await lab.namespace('a');
+    host.useTools(join(lab.directory, 'tools'));
+    writeTools(host.tools, distribution);
+    hasBridgeMeta =
+      (await host.tryRun(['nft', 'table bridge t { chain c { meta ibrname "x"; }; }'])).code === 0;
+  });
+
+  test.each(SAMPLE_TABLES)('load $file, and list all its rules and elements', async ({ name, tables }) => {
+    await runTool(host, 'nft flush ruleset');
+    for (const table of tables) {
+      const loading = runTool(host, 'nft -f -', tableText(name, table));
+      if (table.family === 'bridge' && !hasBridgeMeta) {
+        // nft has parsed and evaluated the table before the kernel refuses it.
+        await expect(loading).rejects.toThrow('Could not process rule');
+        continue;
+      }
+      await loading;
+      const text = await runTool(host, `nft --stateless list table ${table.family} ${name}`);
+      const listing = parseListing(text, table);
+      expect(hasShapeOf(listing, table), text).toBe(true);
+      if (RECOGNISED.includes(name) && !spelledAlike(listing, name, table))
+        expect(text).toBe(tableText(name, table));
+    }
+  });
+
+  test.each(Object.entries(IPTABLES_SAMPLES))(
+    'load %s, and list its rules as they were written',
+    async (file, text) => {
+      const tool = file.replace(/.*\./, '');
+      const rulesIn = (rules: string) => rules.match(/^-A TSFLANNEL-.*/gm)?.sort();
+      await runTool(host, 'nft flush ruleset');
+      await runTool(host, `${tool}-restore --noflush`, text);
+      expect(rulesIn(await runTool(host, `${tool}-save`))).toEqual(rulesIn(text));
+    },
+  );
+});
