@@ -1,0 +1,193 @@
+/** Refuses each table and some single rules in turn, on a real kernel: the others are installed, and the feature is named. */
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { beforeEach, describe, expect, test } from 'vitest';
+import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
+import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
+import { withNetworks } from '../../../src/dataplane/firewall/rules/variants.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import type { Exec } from '../../../src/linux/firewall/exec.ts';
+import { TABLE_NAMES } from '../../../src/linux/firewall/nft-description.ts';
+import { ENCRYPTED } from '../../rulesets/samples.ts';
+import type { Host } from '../lab.ts';
+import { useLab } from '../use-lab.ts';
+import { firewallOn, runTool, toolsOf } from './lab-firewall.ts';
+
+const COMPLAINT = 'Error: not on this host';
+const [SHOP, BACK] = ['tsfl-00000000a1', 'tsfl-00000000b2'];
+const ACCEPTS = (tool: string): readonly string[] => [`${tool} TSFLANNEL-FORWARD`, `${tool} TSFLANNEL-RAW`];
+
+let host: Host;
+/** Matches the command and input that the tools refuse. */
+let refused: RegExp | null;
+let firewall: HostFirewall;
+/** What a host has if nothing is refused. */
+let everything: readonly string[];
+
+useLab(async (lab) => {
+  host = await lab.host('a', { l2: await lab.l2('x'), address: '192.0.2.11/24' });
+  await reboot();
+  await firewall.apply(ENCRYPTED);
+  everything = await installed();
+});
+beforeEach(reboot);
+
+async function reboot(): Promise<void> {
+  await host.run([
+    'sh',
+    '-c',
+    'nft flush ruleset; sysctl -q net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0',
+  ]);
+  rmSync(join(host.directory, 'run'), { recursive: true, force: true });
+  refused = null;
+  restart();
+}
+
+function restart(): void {
+  const tools: Exec = async (argv, input) =>
+    input !== undefined && refused?.test(`${argv[0]}\n${input}`)
+      ? { code: 1, stdout: '', stderr: COMPLAINT }
+      : toolsOf(host, 'nft')(argv, input);
+  ({ firewall } = firewallOn(host, 'nft', null, null, tools));
+}
+
+/** Our tables, our chains in iptables, and the families that are forwarded. */
+async function installed(): Promise<readonly string[]> {
+  const script = `nft list tables | sed -n 's/^table \\(.* tsflannel.*\\)/\\1/p'
+    for tool in iptables ip6tables; do $tool-save | grep -oE '^:TSFLANNEL-(FORWARD|RAW|ROUTING)' | sed "s/:/$tool /"; done
+    grep -l 1 /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwarding | cut -d/ -f5 | sed 's/$/ forwarding/'`;
+  return (await host.run(['sh', '-c', script])).trim().split('\n');
+}
+
+const missing = async (): Promise<readonly string[]> => {
+  const now = await installed();
+  return everything.filter((part) => !now.includes(part)).sort();
+};
+const reported = (): readonly string[] =>
+  firewall.problems.map(({ text }) => text).filter((text) => text.includes(COMPLAINT));
+const closedNetworks = (): readonly string[] => [...firewall.protection.closedNetworks.keys()];
+const isolation = (): Promise<string> => runTool(host, 'nft list table ip tsflannel-networks');
+
+interface Case {
+  readonly refuses: string;
+  readonly feature: string;
+  /** What is not installed: the table itself, and what would be unprotected without it. */
+  readonly lacks: readonly string[];
+  readonly closes?: readonly string[];
+}
+
+const TABLES: readonly Case[] = [
+  {
+    refuses: 'table ip tsflannel {',
+    feature: 'IPv4 rules of the container network',
+    lacks: ['ip tsflannel', ...ACCEPTS('iptables'), 'ipv4 forwarding'],
+    closes: [SHOP, BACK],
+  },
+  {
+    refuses: 'table ip6 tsflannel {',
+    feature: 'IPv6 rules of the container network',
+    lacks: ['ip6 tsflannel', ...ACCEPTS('ip6tables'), 'ipv6 forwarding'],
+  },
+  {
+    refuses: 'table ip tsflannel-networks {',
+    feature: 'isolate named networks',
+    lacks: ['ip tsflannel-networks'],
+    closes: [SHOP, BACK],
+  },
+  { refuses: 'table arp tsflannel-networks {', feature: 'proxy ARP', lacks: ['arp tsflannel-networks'] },
+  { refuses: 'table ip tsflannel-relay {', feature: 'relay traffic', lacks: ['ip tsflannel-relay'] },
+  {
+    refuses: 'table ip6 tsflannel-traffic {',
+    feature: 'count container traffic',
+    lacks: ['ip6 tsflannel-traffic'],
+  },
+  {
+    refuses: '^iptables-restore\n.*\\*raw',
+    feature: 'table raw of iptables',
+    lacks: ['iptables TSFLANNEL-RAW'],
+    closes: [SHOP, BACK],
+  },
+  {
+    refuses: '^ip6tables-restore\n.*\\*filter',
+    feature: 'table filter of ip6tables',
+    lacks: ['ip6tables TSFLANNEL-FORWARD', 'ip6tables TSFLANNEL-ROUTING', 'ipv6 forwarding'],
+  },
+];
+
+const RULES: readonly Case[] = [
+  { refuses: 'maxseg', feature: 'MSS clamping', lacks: [] },
+  { refuses: 'tsf-allowed-sources', feature: '"AllowedSources"', lacks: [] },
+  { refuses: '-m mark', feature: 'named networks in the table filter', lacks: [], closes: [SHOP, BACK] },
+  { refuses: 'tsf-record-and-drop', feature: 'isolate named networks', lacks: [], closes: [SHOP, BACK] },
+];
+
+test.each([...TABLES, ...RULES])(
+  'a refusal of $refuses is reported, and takes nothing else with it',
+  async (one) => {
+    refused = new RegExp(one.refuses, 's');
+    await firewall.apply(ENCRYPTED);
+    expect(await missing()).toEqual(one.lacks.toSorted());
+    expect(reported()).toContainEqual(expect.stringContaining(one.feature));
+    expect(closedNetworks()).toEqual(one.closes ?? []);
+  },
+);
+
+test('each table is refused by some test', () => {
+  // The agent writes these; see test/scenarios/refused-rules.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
+  const elsewhere = ['tsflannel-names', 'tsflannel-fast', 'tsflannel-fast6', 'tsflannel-handover'];
+  const isRefused = (name: string): boolean => TABLES.some(({ refuses }) => refuses.includes(` ${name} {`));
+  expect(TABLE_NAMES.filter((name) => !isRefused(name) && !elsewhere.includes(name))).toEqual([]);
+});
+
+test('a refused table for bridge ports is reported where br_netfilter does not do its work', async () => {
+  await host.sysctl('net.bridge.bridge-nf-call-iptables', 0);
+  refused = /table bridge /;
+  await firewall.apply(ENCRYPTED);
+  expect(reported()).toEqual([expect.stringContaining('Cannot filter frames')]);
+  expect(closedNetworks()).toEqual([]);
+});
+
+test('iptables accepts neither allowed sources nor named networks whose checks were refused', async () => {
+  refused = /tsf-allowed-sources|tsf-record-and-drop/;
+  await firewall.apply(ENCRYPTED);
+  const rules = await runTool(host, 'iptables-save');
+  expect(rules).toContain('-s 10.5.0.0/16 -d 10.5.1.0/24 -j ACCEPT');
+  expect(rules).not.toMatch(/192\.168\.1\.0|10\.6\.0\.0|--mark/);
+  expect(await isolation()).toMatch(/fib daddr oifname "tsfl-\*".* drop/);
+});
+
+describe('on a host whose rules worked before', () => {
+  const withMember = (config: FirewallConfig): FirewallConfig => ({
+    ...config,
+    families: config.families.map((one) => ({ ...one, memberIps: [...one.memberIps, toIp('192.0.2.99')] })),
+  });
+
+  test('a refused update leaves the earlier table and its accepts, also after a restart', async () => {
+    await firewall.apply(ENCRYPTED);
+    refused = /table ip tsflannel\b(?!-)/;
+    restart();
+    await firewall.apply(withMember(ENCRYPTED));
+    expect([await missing(), firewall.protection.unfiltered]).toEqual([[], []]);
+    expect(reported()).toEqual([expect.stringContaining('the earlier ones stay')]);
+  });
+
+  test('the accepts go when the table is flushed and cannot be restored', async () => {
+    await firewall.apply(ENCRYPTED);
+    refused = /table ip tsflannel \{/;
+    await runTool(host, 'nft flush table ip tsflannel');
+    await firewall.apply(ENCRYPTED);
+    expect(await missing()).toEqual(expect.arrayContaining([...ACCEPTS('iptables')]));
+    expect([firewall.protection.unfiltered, closedNetworks()]).toEqual([[4], [SHOP, BACK]]);
+  });
+
+  test('a new network whose rules are refused leaves the others up to date', async () => {
+    await firewall.apply(withNetworks(ENCRYPTED, [SHOP]));
+    refused = /tsf-internal/;
+    const families = ENCRYPTED.families.map((one) =>
+      one.named ? { ...one, clearTextPeers: [toIp('192.0.2.99')] } : one,
+    );
+    await firewall.apply({ ...ENCRYPTED, families });
+    expect(closedNetworks()).toEqual([BACK]);
+    expect(await isolation()).toMatch(new RegExp(`${SHOP}.*192\\.0\\.2\\.99`, 's'));
+  });
+});

@@ -1,0 +1,74 @@
+/**
+ * An upgrade of a cluster with a named network. Host a has an nft that refuses the rules of 0.2.0, whose chain `vxlan` is a
+ * keyword there; host b has one that accepts them.
+ */
+import { afterAll, expect, test } from 'vitest';
+import { Agent, executable } from '../lab/agent.ts';
+import { healthy, routed } from '../lab/cluster.ts';
+import { eventually, passes } from '../lab/eventually.ts';
+import type { Container, Lab } from '../lab/lab.ts';
+import { reaches, startTraffic } from '../lab/probes.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { unpackReleasedBuild } from '../released/build.ts';
+import { releaseUnderTest } from '../released/releases.ts';
+import { commits, exchange } from './rolling.ts';
+
+const released = await unpackReleasedBuild(releaseUnderTest());
+afterAll(() => released[Symbol.asyncDispose]());
+
+let lab: Lab;
+let a: Agent;
+let b: Agent;
+let shopA: Container;
+let shopB: Container;
+
+useLab(async (made) => {
+  lab = made;
+  const l2 = await lab.l2('x');
+  a = new Agent(await lab.host('a', { l2, address: '10.99.1.11/24', tools: 'trixie' }), released.executable);
+  b = new Agent(
+    await lab.host('b', { l2, address: '10.99.1.12/24', tools: 'bookworm' }),
+    released.executable,
+  );
+  const { token } = await b.init(['--iface', 'eth0']);
+  await a.join(token, [b.host.address], ['--learner']);
+  await routed([a, b]);
+  // The command would wait for host a until its timeout.
+  b.host.start(b.commandLine(['network', 'create', 'shop']), { env: b.env });
+});
+
+test('a host that 0.2.0 has left without rules heals when it is upgraded', async () => {
+  const { id } = await eventually('the network', async () => (await b.ask('networkList', {})).data[0]);
+  expect((await a.reports('firewall-refused')).text).toContain('unexpected vxlan');
+  await a.stop();
+  await a.host.run(['sh', '-c', 'nft flush ruleset; sysctl -q net.ipv4.ip_forward=0']);
+  await a.start(['agent']).line(/unexpected vxlan/);
+
+  await a.stop();
+  a.executable = executable();
+  await a.agent();
+  await healthy([a]);
+  const container = (agent: Agent, slot: number) =>
+    lab.container(`shop-${agent.host.name}`, agent.host, {
+      bridge: `tsfl-${id}`,
+      address: `10.6.${slot}.2/16`,
+      gateway: `10.6.${slot}.1/16`,
+    });
+  [shopB, shopA] = [await container(b, 1), await container(a, 2)];
+  await reaches(shopA, shopB.address);
+});
+
+test('a named network loses no packet when a host is upgraded and rolled back', async () => {
+  const traffic = await startTraffic([[shopA, shopB]]);
+  for (const [path, chain] of [
+    [executable(), 'tsf-vxlan'],
+    [released.executable, 'vxlan'],
+  ] as const) {
+    await exchange(b, path);
+    await commits([a, b]);
+    await passes('the table is rewritten', () =>
+      b.host.run(['nft', `list chain ip tsflannel-networks ${chain}`]),
+    );
+  }
+  expect(await traffic.lost()).toBe(0);
+});
