@@ -80,7 +80,6 @@ export const ROUTE_PROBLEMS = {
     check: 'D16',
     explainedBy: [
       'network-in-use',
-      'network-covered',
       'named-network-conflict',
       'docker-network-overlap',
       'network-overlaps-docker',

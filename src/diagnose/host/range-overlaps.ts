@@ -58,9 +58,10 @@ export interface AddressUses {
 export function rangeOverlaps(ranges: readonly ClusterRange[], found: AddressUses): readonly Problem[] {
   return ranges.flatMap((cluster) => {
     const { range, name, bridges, own, reachable } = cluster;
-    // A foreign route to exactly a peer's subnet is the problem `foreign-route`.
+    // A foreign route to exactly a peer's subnet is the problem `foreign-route`. A summary route around the shared network,
+    // such as 10.0.0.0/8, is common and names nothing inside it; `doctor` lists it as `network-covered`.
     const isForeign = (used: OccupiedRange): boolean =>
-      cidrsOverlap(used.range, range) &&
+      (name === null ? cidrCovers(range, used.range) : cidrsOverlap(range, used.range)) &&
       !bridges.includes(used.iface ?? '') &&
       !own.some((part) => cidrCovers(part, used.range)) &&
       !reachable.includes(used.range);

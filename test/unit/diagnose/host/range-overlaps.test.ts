@@ -27,7 +27,7 @@ const overlaps = (found: Partial<AddressUses>, network: HostNetwork = shop): str
 
 test.each<[string, Partial<AddressUses>, RegExp]>([
   ['a route in the shared network', route('10.5.200.0/24', 'tun0'), /shared network overlaps the route/],
-  ['a route that covers both ranges', route('10.0.0.0/8', 'tun0'), /shared network.*network shop/],
+  ['a route that covers a named network', route('10.6.0.0/15', 'tun0'), /network shop overlaps the route/],
   ['a DNS server', { resolvers: [toIp('10.5.0.53')] }, /shared network overlaps the DNS server 10.5.0.53/],
   [
     "a peer in another host's slice",
@@ -46,6 +46,10 @@ test.each<[string, Partial<AddressUses>]>([
   ['a connection with a container', { peers: ['10.5.1.2', '10.5.2.2', '10.6.1.2'].map(toIp) }],
 ])('%s is not reported', (_, found) => {
   expect(overlaps(found)).toBe('');
+});
+
+test('a summary route around the shared network, as cloud providers and VPNs add, is not reported', () => {
+  expect(overlaps(route('10.0.0.0/8', 'eth1'))).not.toContain('shared network');
 });
 
 test('a network that this host takes no part in hides nothing', () => {
