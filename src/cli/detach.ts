@@ -1,6 +1,6 @@
 /**
  * `--detach`: runs the same command in a background process with a session of its own, and returns when the agent there
- * is ready or has failed. The two processes exchange one message over Node's IPC channel. Secrets are handed over on
+ * is ready or has failed. It sends its warnings, then the outcome, over Node's IPC channel. Secrets are handed over on
  * standard input, so that they are on no command line. If our systemd unit is installed, `init` and `join` then replace
  * the background process with the enabled service.
  */
@@ -32,7 +32,7 @@ const REASON_MS = 5_000;
 /** How long to wait for an agent to exit. An agent obeys SIGTERM within 5 s. */
 const STOP_MS_MAX = 5_000;
 
-/** The one message from the background process to the command that started it. */
+/** The last message from the background process to the command that started it. */
 type Message =
   | { readonly kind: 'ready'; readonly report: Report }
   | { readonly kind: 'failed'; readonly refusal: UserError };
@@ -47,7 +47,12 @@ export function isDetached({ terminal }: Context): boolean {
   return terminal.environment[DETACHED_VARIABLE] === '1' && process.send !== undefined;
 }
 
-/** Sends the message from the background process, and closes the channel. Does nothing if no parent is connected. */
+/** Sends a warning from the background process. Does nothing if no parent is connected. */
+export function warnParent(text: string): void {
+  if (process.connected) process.send?.(text, undefined, {}, () => undefined);
+}
+
+/** Sends the last message from the background process, and closes the channel. Does nothing if no parent is connected. */
 export async function tellParent(message: Message): Promise<void> {
   if (process.send === undefined || !process.connected) return;
   await new Promise((resolve) => process.send?.(message, undefined, {}, resolve));
@@ -122,10 +127,13 @@ async function receiveMessage(context: Context, child: ChildProcess, timeoutMs: 
   const interrupted = new AbortController();
   const interrupt = (): void => interrupted.abort();
   process.once('SIGINT', interrupt).once('SIGTERM', interrupt);
-  const [first, exit] = [once(child, 'message'), once(child, 'exit')];
   const outcome = Promise.race([
-    first.then(([received]): unknown => received),
-    exit.then(([code, killedBy]) => {
+    new Promise<unknown>((resolve) =>
+      child.on('message', (received) =>
+        typeof received === 'string' ? context.output.remark(`Warning: ${received}`) : resolve(received),
+      ),
+    ),
+    once(child, 'exit').then(([code, killedBy]) => {
       throw endedEarly(code ?? killedBy, logFile);
     }),
   ]);

@@ -8,7 +8,7 @@ import { EXIT, type ExitCode, TsflannelError, userError } from '../lib/errors.ts
 import type { Log } from '../lib/log.ts';
 import { type NotifyState, notifySystemd } from '../linux/sd-notify.ts';
 import type { Context } from './context.ts';
-import { isDetached, tellParent } from './detach.ts';
+import { isDetached, tellParent, warnParent } from './detach.ts';
 import type { Report } from './output.ts';
 import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
 
@@ -41,7 +41,10 @@ async function supervise<R extends Ready>(
   const { log, runDir } = options;
   stop.whenRequested(interruptStart);
   const launcher = await context.deps.launcher();
-  const running = await plan.launch(launcher, options);
+  const running = await plan.launch(
+    launcher,
+    isDetached(context) ? { ...options, showWarning: warnParent } : options,
+  );
   // Both promises may reject. The first error is thrown below; the second must not become an unhandled rejection.
   running.ready.catch(() => undefined);
   running.stopped.catch(() => undefined);

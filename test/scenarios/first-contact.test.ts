@@ -1,10 +1,12 @@
 /** init and join: interrupted and resumed, at the same time, in the background, and with their token hidden. */
+
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent, type InitResult } from '../lab/agent.ts';
 import { fourHosts, type Hosts, routed } from '../lab/cluster.ts';
 import { hasEnded } from '../lab/command.ts';
+import { Echo } from '../lab/echo.ts';
 import { until } from '../lab/eventually.ts';
 import { listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -71,8 +73,13 @@ describe('init and join', () => {
     }
   });
 
-  test('--detach returns when the agent is ready, and the agent keeps running', async () => {
-    const result = await a.json<InitResult>(['init', '--detach']);
+  test('--detach warns of a connection that the network cuts, and returns when the agent is ready', async () => {
+    await hosts.router.ip('address add 10.5.0.50/32 dev lo');
+    using _ = await Echo.open(hosts.a, hosts.router, '10.5.0.50');
+    const { stdout, stderr } = await a.cli(['init', '--detach', '--json']);
+    await hosts.router.ip('address delete 10.5.0.50/32 dev lo');
+    expect(stderr).toMatch(/Warning: .*10\.5\.0\.0\/16.* a connection with 10\.5\.0\.50/);
+    const result: InitResult = JSON.parse(stdout);
     expect(result.joinCommand).toContain(result.token);
     const pid = Number(readFileSync(join(a.runDir, 'agent.pid'), 'utf8'));
     expect(hasEnded(pid)).toBe(false);

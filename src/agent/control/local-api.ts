@@ -29,6 +29,8 @@ export interface StartOptions extends Directories {
   /** How long to wait for other hosts. Then the start is refused (exit 4 or 8) and names the hosts that did not respond. */
   readonly timeoutMs: number;
   readonly log: ProcessLog;
+  /** Shows a warning to a user who does not see the log. */
+  readonly showWarning?: (text: string) => void;
 }
 
 export interface InitOptions extends StartOptions {

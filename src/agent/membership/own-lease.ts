@@ -10,7 +10,7 @@ import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { dataFiles } from './data-directory.ts';
 import { flannelKey } from './flannel-takeover.ts';
-import { requireNoConflicts } from './host-conflicts.ts';
+import { requireNoConflicts, warnOfCutConnections } from './host-conflicts.ts';
 import type { HostResources } from './host-resources.ts';
 import { type Describing, describeSelf } from './self-description.ts';
 
@@ -38,6 +38,7 @@ export async function takeFirstLease(
   watcher.requireAll(state.config);
   const leases = [...state.leases.values()];
   const taken = await requireNoConflicts(resources, state.config, nodeId, leases);
+  await warnOfCutConnections(resources, state.config);
   const { dataDir } = resources.start;
   // Copies flannel's key to the data directory: flannel keeps it below /run, which a reboot empties.
   const key = await flannelKey(leases, watcher.require());

@@ -9,7 +9,10 @@ import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { changeEvents } from '../../cluster/fixtures.ts';
 import { cluster, joinCommand, node, profile } from '../../cluster/state/samples.ts';
 
-vi.mock('../../../../src/agent/membership/host-conflicts.ts', () => ({ requireNoConflicts: vi.fn() }));
+vi.mock('../../../../src/agent/membership/host-conflicts.ts', () => ({
+  requireNoConflicts: vi.fn(),
+  warnOfCutConnections: vi.fn(),
+}));
 
 /** Starts to take the lease of host 2, whose replica has the state `first`. */
 function join(replicaId: number, first: ClusterState) {
