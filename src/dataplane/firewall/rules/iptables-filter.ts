@@ -5,6 +5,7 @@
  */
 import { BRIDGE_PREFIX } from '../../../cluster/state/named-network.ts';
 import { type Cidr, hostCidr } from '../../../lib/net/cidr.ts';
+import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import {
   type ChainTable,
   fill,
@@ -53,27 +54,20 @@ export interface FilterWanted {
 }
 
 /**
- * The rules of TSFLANNEL-FORWARD, spelled as iptables prints them. They accept traffic between this host's subnets and
- * the container network, packets of the allowed sources, and new connections from the members' own addresses.
- * The conntrack rules accept replies and
- * routers' ICMP errors on hosts where no Docker rule does. Only the rules for members grow with the cluster, so they
- * come last, behind a RETURN.
+ * The rules of TSFLANNEL-FORWARD, spelled as iptables prints them. They accept traffic within the container networks, and
+ * direct connections from the allowed sources and the members. Published ports and outbound connections are left to the
+ * administrator's rules in DOCKER-USER and to Docker's, as on any Docker network. Only the rules for members grow with the
+ * cluster, so they come last, behind a RETURN.
  */
 export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[] = []): readonly string[] {
   const { network, allowedSources = [] } = family;
   const subnets = containerSubnets(family);
-  const isMarked = `-m mark --mark ${hex(SAME_NETWORK_MARK)}/${hex(SAME_NETWORK_MARK)}`;
   return [
-    // Packets within a named network, which the isolation table has checked and marked.
-    ...(family.named?.local.length ? ['-i', '-o'] : []).map(
-      (side) => `${side} ${BRIDGE_PREFIX}+ ${isMarked} -j ACCEPT`,
-    ),
     ...subnets.flatMap((subnet) => [
       `-s ${subnet} -d ${network} -j ACCEPT`,
       `-s ${network} -d ${subnet} -j ACCEPT`,
-      `-m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst ${subnet} -j ACCEPT`,
-      `-d ${subnet} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
     ]),
+    ...namedNetworks(family),
     ...relayedPackets(family),
     ...new Set(
       subnets.flatMap((subnet) =>
@@ -83,6 +77,12 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
         ]),
       ),
     ),
+    '-m conntrack --ctstate DNAT -j RETURN',
+    ...subnets.flatMap((subnet) => [
+      `-s ${subnet} -m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst ${subnet} -j ACCEPT`,
+      // The ICMP errors of routers.
+      `-d ${subnet} -m conntrack --ctstate RELATED --ctorigdst ${network} -j ACCEPT`,
+    ]),
     // The first rule has no state: a host that passes packets on to a peer may never see the replies.
     ...allowedSources.flatMap((source) =>
       [network, ...former].flatMap((part) => [
@@ -90,11 +90,25 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
         `-s ${part} -d ${source} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT`,
       ]),
     ),
-    '-m conntrack ! --ctstate NEW -j RETURN',
+    ...(subnets.length === 1 ? [`-m conntrack ! --ctorigdst ${family.subnet} -j RETURN`] : []),
     ...subnets.flatMap((subnet) =>
       memberAddresses(family).map((member) => `-s ${hostCidr(member)} -d ${subnet} -j ACCEPT`),
     ),
   ].map((rule) => `-A ${FORWARD_CHAIN} ${rule}`);
+}
+
+/**
+ * Accepts the packets that the isolation table has checked and marked. The mark alone proves nothing, because another
+ * program's may contain the same bit.
+ */
+function namedNetworks({ named }: FirewallFamily): readonly string[] {
+  const ranges = mergeCidrs(named?.local.map(({ range }) => range) ?? []);
+  if (ranges.length === 0) return [];
+  const isMarked = `-m mark --mark ${hex(SAME_NETWORK_MARK)}/${hex(SAME_NETWORK_MARK)}`;
+  return [
+    ...ranges.map((range) => `-s ${range} -d ${range} ${isMarked} -j ACCEPT`),
+    `-o ${BRIDGE_PREFIX}+ -p icmp -m conntrack --ctstate RELATED ${isMarked} -j ACCEPT`,
+  ];
 }
 
 /** Accepts the WireGuard packets that the relay table has readdressed. */

@@ -72,14 +72,15 @@ describe('the nftables table', () => {
 });
 
 describe('the iptables chain', () => {
-  test('accepts the container network, replies, and new connections from members', () => {
+  test('accepts the container network and members, and leaves published ports to the rules behind it', () => {
     expect(forwardChainRules(firewallFamily())).toMatchInlineSnapshot(`
       [
         "-A TSFLANNEL-FORWARD -s 10.5.1.0/24 -d 10.5.0.0/16 -j ACCEPT",
         "-A TSFLANNEL-FORWARD -s 10.5.0.0/16 -d 10.5.1.0/24 -j ACCEPT",
-        "-A TSFLANNEL-FORWARD -m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst 10.5.1.0/24 -j ACCEPT",
-        "-A TSFLANNEL-FORWARD -d 10.5.1.0/24 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
-        "-A TSFLANNEL-FORWARD -m conntrack ! --ctstate NEW -j RETURN",
+        "-A TSFLANNEL-FORWARD -m conntrack --ctstate DNAT -j RETURN",
+        "-A TSFLANNEL-FORWARD -s 10.5.1.0/24 -m conntrack --ctstate RELATED,ESTABLISHED --ctorigdst 10.5.1.0/24 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -d 10.5.1.0/24 -m conntrack --ctstate RELATED --ctorigdst 10.5.0.0/16 -j ACCEPT",
+        "-A TSFLANNEL-FORWARD -m conntrack ! --ctorigdst 10.5.1.0/24 -j RETURN",
         "-A TSFLANNEL-FORWARD -s 192.0.2.11/32 -d 10.5.1.0/24 -j ACCEPT",
         "-A TSFLANNEL-FORWARD -s 192.0.2.12/32 -d 10.5.1.0/24 -j ACCEPT",
         "-A TSFLANNEL-FORWARD -s 192.0.2.13/32 -d 10.5.1.0/24 -j ACCEPT",
@@ -293,7 +294,7 @@ test('a draining subnet gets the same firewall rules as the current one until it
     rules.filter((rule) => rule.includes(left)).map((rule) => rule.replaceAll(left, '10.5.1.0/24'));
   const forward = forwardChainRules(family);
   expect(like(forward)).toEqual(
-    forwardChainRules(firewallFamily()).filter((rule) => rule.includes('10.5.1.0/24')),
+    forwardChainRules(firewallFamily()).filter((rule) => /10\.5\.1\.0\/24.* ACCEPT/.test(rule)),
   );
   const raw = rawChainRules(firewallConfig(), family);
   expect(
