@@ -61,7 +61,11 @@ export default defineConfig({
     projects: [
       project('unit', UNIT_TIMEOUT_MS, {
         ...FIRST,
-        include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/released/{surface,log}.test.ts', 'test/rulesets/golden.test.ts'],
+        include: [
+          'test/{unit,paper,golden}/**/*.test.ts',
+          'test/released/{surface,log}.test.ts',
+          'test/rulesets/golden.test.ts',
+        ],
         exclude: MOCKING,
       }),
       project('unit-mocking', UNIT_TIMEOUT_MS, { ...FIRST, include: MOCKING, isolate: true }),
@@ -89,7 +93,11 @@ export default defineConfig({
       project('ui', 60_000, THEN),
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),
-      project('lab', 60_000, { ...THEN, include: ['test/lab/**/*.test.ts', 'test/rulesets/load.test.ts'], exclude: longOnly('lab', 'lab') }),
+      project('lab', 60_000, {
+        ...THEN,
+        include: ['test/lab/**/*.test.ts', 'test/rulesets/load.test.ts'],
+        exclude: longOnly('lab', 'lab'),
+      }),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })] : []),
     ],

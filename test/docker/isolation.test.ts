@@ -12,8 +12,9 @@ import type { Conclusion } from '../../src/api/why.ts';
 import { NetworksBootFilter } from '../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { Agent } from '../lab/agent.ts';
 import { directPaths, fourHosts, startCluster, voters } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
-import { isBlocked, listen, PORT, seenAs } from '../lab/firewall/sockets.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
+import { vxlanHeader } from '../lab/firewall/lab-firewall.ts';
+import { isBlocked, listen, open, PORT, seenAs } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -26,6 +27,8 @@ const NETWORKS = [...Object.keys(NAMED), 'bridge', 'other'];
 /** The host port at which each container of `shop` is published. */
 const PUBLISHED = 8081;
 const UDP_PORT = 9000;
+const VXLAN_PORT = 8472;
+const AS_NOBODY = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups'];
 /** The wait for datagrams that must be dropped, after all others have arrived. */
 const DROPPED_MS = 200;
 
@@ -98,6 +101,7 @@ useLab(async (lab) => {
   b = new Site(cluster.agent('b'), 2, ENGINES[2]);
   d = new Site(cluster.agent('d'), 3, ENGINES[process.env['TSFLANNEL_TEST_LONG'] === '1' ? 1 : 2]);
   sites = [a, b, d];
+  for (const { host } of sites) await listen(host);
   await Promise.all(sites.map((site) => site.startEngine()));
   for (const [name, prefix] of Object.entries(NAMED)) {
     const options = ['--subnet', `${prefix}.0.0/16`, ...(name === 'back' ? ['--internal'] : [])];
@@ -216,6 +220,48 @@ async function checkMatrix(connected: readonly Site[], gateway: Site): Promise<v
   } finally {
     for (const socket of sockets) socket.close();
   }
+  await checkHostServices(connected);
+  await checkTunnelPort(connected);
+}
+
+/** A container of the internal network reaches the services of its own host, and of no other. */
+async function checkHostServices(connected: readonly Site[]): Promise<void> {
+  const pairs = connected.flatMap((from) => connected.map((to) => [from, to] as const));
+  const blocked = pairs.map(([from, to]) => {
+    const [{ namespace }, gateway] = [from.container('back'), `${NAMED.back}.${to.slot}.1`];
+    return from === to ? seenAs(namespace, gateway).then(() => false) : isBlocked(namespace, gateway);
+  });
+  expect(await Promise.all(blocked)).toEqual(pairs.map(([from, to]) => from !== to));
+}
+
+/**
+ * Neither a container of any host nor an unprivileged user of a connected one gets a VXLAN packet of the cluster out. The
+ * external host stands in for a peer, whose kernel would consume the packet. Another VNI shows that the way is open.
+ */
+async function checkTunnelPort(connected: readonly Site[]): Promise<void> {
+  const receiver = await bind(external, '0.0.0.0', VXLAN_PORT);
+  const arrived: string[] = [];
+  receiver.on('message', (message) => arrived.push(`${message.subarray(8)} VNI ${message[6]}`));
+  const packets = (sender: string) =>
+    [1, 2].map((vni) => Buffer.concat([vxlanHeader(vni), Buffer.from(sender)]));
+  const containers = sites.flatMap((site) => site.containers).filter(({ network }) => network !== 'back');
+  for (const { name, namespace } of containers) {
+    const socket = await bind(namespace, '0.0.0.0', 0);
+    for (const packet of packets(name))
+      await new Promise((sent) => socket.send(packet, VXLAN_PORT, external.address, sent));
+    socket.close();
+  }
+  const users = connected.map(({ host }) => ({ host, name: `nobody@${host.name}` }));
+  for (const { host, name } of users)
+    for (const packet of packets(name))
+      await host.tryRun([...AS_NOBODY, 'bash', '-c', `cat >/dev/udp/${external.address}/${VXLAN_PORT}`], {
+        input: packet.toString('latin1'),
+      });
+  const expected = [...containers, ...users].map(({ name }) => `${name} VNI 2`);
+  // Each sender's packet with the cluster's VNI left before this one.
+  await until('the other VNI', () => arrived.length >= expected.length, 20_000).catch(() => undefined);
+  receiver.close();
+  expect(arrived.sort()).toEqual(expected.sort());
 }
 
 /** Checks what Docker defines: outbound traffic except from the internal network, and published ports. */
@@ -243,6 +289,44 @@ describe('named networks on Docker 20.10 and 28', () => {
   test('outbound traffic and published ports work, and an internal network has no way out', async () => {
     await Promise.all(sites.map(checkDockerPaths));
   });
+
+  test("an unprivileged user of a host reaches the default network's containers through the tunnel", async () => {
+    const { address } = d.container('bridge');
+    expect(await a.host.run([...AS_NOBODY, 'bash', '-c', `cat </dev/tcp/${address}/${PORT}`])).toBe(
+      `${a.agent.tunnelAddress}\n`,
+    );
+  });
+
+  test.each(['bridge', 'shop'])(
+    'a ban in DOCKER-USER ends an open connection to a published port on %s',
+    async (network) => {
+      const echo = ['nc', '-ll', '-p', '7', '-e', 'cat'];
+      await b.engine.runContainer('echo', ['--network', network, '--publish', '7007:7'], echo);
+      const socket = await eventually('an echo', async () => {
+        const attempt = open(external, b.host.address, 7007);
+        attempt.write('before');
+        await once(attempt, 'data');
+        return attempt;
+      });
+      const ban = [
+        'DOCKER-USER',
+        '-s',
+        external.address,
+        '-p',
+        'tcp',
+        '-j',
+        'REJECT',
+        '--reject-with',
+        'tcp-reset',
+      ];
+      // Behind tsflannel's rule, where the agent moves a ban that was inserted in front.
+      await b.host.run(['iptables', '-A', ...ban]);
+      socket.write('after');
+      await expect(once(socket, 'data')).rejects.toThrow('ECONNRESET');
+      await b.host.run(['iptables', '-D', ...ban]);
+      await b.engine.docker(['rm', '--force', 'echo']);
+    },
+  );
 
   test('a container on two networks is reached on both from another host', async () => {
     const proxy = await d.engine.runContainer('proxy', ['--network', 'shop']);
@@ -380,7 +464,7 @@ describe('named networks on Docker 20.10 and 28', () => {
     mkdirSync(units, { recursive: true });
     writeFileSync(join(units, 'docker.service'), '[Service]\nExecStart=/usr/sbin/dockerd\n');
     const bootFilter = new NetworksBootFilter(a.host.directory);
-    await bootFilter.write();
+    await bootFilter.write({ port: VXLAN_PORT, vni: 1 });
     for (const { key, value } of parseUnit(readFileSync(bootFilter.path, 'utf8')))
       if (key === 'ExecStartPre') await a.host.run(execArguments(value.slice(1)));
     await a.startEngine();
@@ -393,7 +477,7 @@ describe('named networks on Docker 20.10 and 28', () => {
   test("isolation and traffic are back after a flush, without Docker's own rules", async () => {
     for (const { host } of sites) await host.run(['nft', 'flush', 'ruleset']);
     for (const { host } of sites)
-      await until('the repair', async () => (await host.run(['iptables-save'])).includes('-o tsfl-+'));
+      await until('the repair', async () => (await host.run(['iptables-save'])).includes('--mark'));
     await checkMatrix(sites, a);
     await checkMatrix(sites, b);
   });

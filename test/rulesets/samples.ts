@@ -4,7 +4,7 @@
  */
 import { type Interception, namesTables } from '../../src/dataplane/dns/ruleset.ts';
 import { handoverTables } from '../../src/dataplane/endpoints/handover-table.ts';
-import { BRIDGE_FILTER } from '../../src/dataplane/firewall/rules/bridge-filter.ts';
+import { bridgeFilterTable } from '../../src/dataplane/firewall/rules/bridge-filter.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,
@@ -19,11 +19,8 @@ import {
   rawChainRules,
   repairRaw,
 } from '../../src/dataplane/firewall/rules/iptables-raw.ts';
-import {
-  arpTables,
-  bridgePortTables,
-  isolationTables,
-} from '../../src/dataplane/firewall/rules/isolation-tables.ts';
+import { isolationTables } from '../../src/dataplane/firewall/rules/isolation-tables.ts';
+import { arpTables, bridgePortTables } from '../../src/dataplane/firewall/rules/link-tables.ts';
 import { mainTable, type TableNeeds } from '../../src/dataplane/firewall/rules/main-table.ts';
 import { relayTables } from '../../src/dataplane/firewall/rules/relay-table.ts';
 import { routingRules } from '../../src/dataplane/firewall/rules/routing-filter.ts';
@@ -122,6 +119,7 @@ export const PLAIN: FirewallConfig = {
   randomFully: true,
   forwardRules: true,
   fastPath: true,
+  foreignBridges: ['virbr0', 'vmbr1'],
 };
 
 const relayTo = (...bases: readonly string[]) => ({
@@ -191,10 +189,10 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     networks: [
       ...isolationTables(PLAIN, [STRAY_BRIDGE]),
       ...arpTables(localNetworks(PLAIN)),
-      ...bridgePortTables(localNetworks(PLAIN)),
+      ...bridgePortTables(PLAIN),
     ],
     'networks-encrypted': isolationTables(ENCRYPTED, []),
-    'networks-closed': [BRIDGE_FILTER],
+    'networks-closed': [bridgeFilterTable(VXLAN)],
   },
   'tsflannel-names': {
     names: FAMILIES.map((family) => namesTables(INTERCEPTION)(family, 'rewrite')),

@@ -41,7 +41,9 @@ const DISCARD_PRIORITY = 'security + 50';
 const REDIRECT_PRIORITY = '-110';
 /** The conntrack zone of redirected queries. Without it, the next query from the same socket would follow them. */
 const REDIRECT_ZONE = 6474;
-/** After packets with forged sources are dropped, and before connection tracking. */
+/** The main table checks packets from foreign bridges only after routing. */
+const HAS_TRUE_SOURCE = 'fib saddr . iif oif exists';
+/** After most packets with forged sources are dropped, and before connection tracking. */
 const PRIORITY = 'raw - 5';
 /**
  * A container that sends more queries for the cluster's names than this gets no response until a second after it has slowed
@@ -113,7 +115,10 @@ function namesTable(
       ...(hasNetworks ? [`udp dport ${DNS_PORT} iifname "${BRIDGE_PREFIX}*" goto tsf-networks`] : []),
       ...subnets
         .filter((subnet) => cidrFamily(subnet) === family)
-        .map((subnet) => `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" goto tsf-query`),
+        .map(
+          (subnet) =>
+            `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" ${HAS_TRUE_SOURCE} goto tsf-query`,
+        ),
     ]),
     filterChain('tsf-output', 'output', PRIORITY, [
       acceptUnlessUdp,

@@ -43,6 +43,7 @@ import {
 } from './firewall.ts';
 import { foreignDrops } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
+import { findForeignBridges } from './rules/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
 import { NFT_TABLE } from './rules/ingress-filter.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables-filter.ts';
@@ -203,8 +204,9 @@ export class HostFirewall implements Firewall {
     return this.#enqueue(() => this.#remove());
   }
 
-  async #apply(config: FirewallConfig): Promise<boolean> {
+  async #apply(given: FirewallConfig): Promise<boolean> {
     const interfaces = await this.#interfaces();
+    const config = { ...given, foreignBridges: findForeignBridges(given, interfaces.links) };
     const text = JSON.stringify([config, interfaces.links.map(({ name, master }) => [name, master])]);
     this.#config = config;
     const failures = new Failures();

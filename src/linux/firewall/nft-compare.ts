@@ -53,7 +53,7 @@ function normal(frame: string): string {
     .replaceAll('tcp flags & (syn | rst) == syn', 'tcp flags syn / syn,rst')
     .replace(/ snat ip6? prefix /g, ' snat prefix ')
     .replace(/ & 255\.255\.255\.0 == ([\d.]+)/g, ' $1/24')
-    .replaceAll(' check missing', ' oif missing')
+    .replace(/ check (missing|exists)/g, ' oif $1')
     .replace(/\s+/g, ' ')
     .trim();
 }

@@ -12,7 +12,7 @@ import type { Mac } from '../../../src/lib/net/mac.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
-import type { Container, Host } from '../lab.ts';
+import type { Container, Host, Lab } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
 import {
   allowing,
@@ -55,10 +55,12 @@ interface Side {
 }
 
 let [a, b] = [] as unknown as [Side, Side];
+let lab: Lab;
 let external: Host;
 let onDefault: Container;
 
-useLab(async (lab) => {
+useLab(async (made) => {
+  lab = made;
   const hosts = await twoHosts(lab);
   external = hosts.externalHost;
   onDefault = await plainContainer(lab, hosts.a, 1);
@@ -67,14 +69,14 @@ useLab(async (lab) => {
     const container = async (name: keyof typeof NETWORKS): Promise<Container> => {
       const { bridge, range, length, at } = NETWORKS[name];
       const suffix = range.slice(range.indexOf('/'));
-      const made = await lab.container(`${name}${slot}`, host, {
+      const created = await lab.container(`${name}${slot}`, host, {
         bridge,
         address: at(slot, 2) + suffix,
         gateway: at(slot, 1) + suffix,
       });
       await host.ip(`route add ${at(3 - slot, 0)}/${length} via ${MEMBERS[2 - slot]}`);
-      await listen(made);
-      return made;
+      await listen(created);
+      return created;
     };
     await iptables(host, 'nft', '-P FORWARD DROP');
     const { firewall } = firewallOn(host);
@@ -173,6 +175,45 @@ test("a container cannot send the cluster's VXLAN packets through its host's mas
     expect(await arrives({ ...datagram, payload: vxlanHeader(1) }, false)).toBe(false);
   }
   await iptables(a.host, 'nft', ...rules.map((rule) => rule.replace('-I', '-D')));
+});
+
+test("a container is another's gateway with NAT, but cannot pass on an address of the cluster or a new connection", async () => {
+  const client = await lab.container('client', a.host, {
+    bridge: NETWORKS.large.bridge,
+    address: '10.6.1.3/16',
+    gateway: '10.6.1.2/16',
+  });
+  await a.large.run([
+    'sh',
+    '-ec',
+    `sysctl -q net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0
+    iptables -t nat -A POSTROUTING -s ${client.address} -j MASQUERADE`,
+  ]);
+  await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
+  expect(await seenAs(client, external.address)).toBe(a.large.address);
+  for (const source of ['10.6.2.9', a.small.address, '10.5.2.9', b.host.address, '192.0.2.1']) {
+    await a.large.ip(`address add ${source}/32 dev lo`);
+    expect(
+      await arrives({ from: a.large, to: client, destination: client.address, source }, false),
+      source,
+    ).toBe(false);
+    await a.large.ip(`address delete ${source}/32 dev lo`);
+  }
+  await iptables(a.host, 'nft', '-D FORWARD -j ACCEPT');
+});
+
+test("another program's mark that contains our bit opens nothing, and stays as it is", async () => {
+  const vpn = '0x6d6f6c65';
+  const rules = [
+    `-A FORWARD -d ${external.address} -j DROP`,
+    `-t mangle -A PREROUTING -i tsfl-+ -j MARK --set-mark ${vpn}`,
+    `-t mangle -A POSTROUTING -s ${a.large.address} -m mark ! --mark ${vpn} -j DROP`,
+  ];
+  await iptables(a.host, 'nft', ...rules);
+  expect(await seenAs(a.large, b.large.address)).toBe(a.large.address);
+  // That rule stands for those of Docker and the administrator, which come after ours.
+  expect(await arrives({ from: a.large, to: external, destination: external.address }, false)).toBe(false);
+  await iptables(a.host, 'nft', ...rules.map((rule) => rule.replace('-A', '-D')));
 });
 
 test('in an encrypted network, packets do not leave by a route outside the tunnel', async () => {

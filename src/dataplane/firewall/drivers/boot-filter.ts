@@ -16,8 +16,10 @@ import { type RulesetDropIn, rulesetDropInText, rulesetIn } from '../../../runti
 import type { Runtime } from '../../../runtime/runtime.ts';
 import { DOCKER, DOCKER_SNAP } from '../../../runtime/runtimes.ts';
 import { usesSnap } from '../../../runtime/snap.ts';
-import { BRIDGE_FILTER, ISOLATION_TABLE } from '../rules/bridge-filter.ts';
+import { bridgeFilterTable, ISOLATION_TABLE } from '../rules/bridge-filter.ts';
+import type { VxlanId } from '../rules/config.ts';
 import { ingressFilterRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';
+import { findVxlanId } from '../rules/tunnel-filter.ts';
 
 const FILE_BYTES_MAX: number = 256 << 10;
 
@@ -108,13 +110,14 @@ export class NetworksBootFilter extends DropInFile {
     super(root, ISOLATION_TABLE, runtime);
   }
 
-  /** Idempotent. */
-  write(): Promise<void> {
-    return this.install({
+  /** Idempotent. Without `vxlan`, the drop-in keeps the tunnel that it names. */
+  async write(vxlan?: VxlanId | null): Promise<void> {
+    const tunnel = vxlan === undefined ? findVxlanId(await this.readRuleset()) : vxlan;
+    await this.install({
       comment: `# Created by tsflannel: keeps the networks of "tsflannel network create" closed while no agent runs.
 # To remove it: "docker network rm" for each of them, then "tsflannel down" or delete this file.`,
       table: ISOLATION_TABLE,
-      ruleset: tableText(ISOLATION_TABLE, BRIDGE_FILTER),
+      ruleset: tableText(ISOLATION_TABLE, bridgeFilterTable(tunnel)),
     });
   }
 }

@@ -5,9 +5,11 @@ import { systemReason } from '../../../lib/errors.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import type { Sysctls } from '../../../linux/sysctl.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
-import { BRIDGE_FILTER, ISOLATION_TABLE, isNetworkBridge } from '../rules/bridge-filter.ts';
-import { type FirewallConfig, localNetworks } from '../rules/config.ts';
-import { arpTables, bridgePortTables, isolationTables } from '../rules/isolation-tables.ts';
+import { bridgeFilterTable, ISOLATION_TABLE, isNetworkBridge } from '../rules/bridge-filter.ts';
+import { type FirewallConfig, localNetworks, vxlanIdOf } from '../rules/config.ts';
+import { isolationTables } from '../rules/isolation-tables.ts';
+import { arpTables, bridgePortTables } from '../rules/link-tables.ts';
+import { findVxlanId } from '../rules/tunnel-filter.ts';
 import { type Variant, withNetworks, withoutClamps } from '../rules/variants.ts';
 import type { NetworksBootFilter } from './boot-filter.ts';
 import { type Failures, refusalOf } from './failures.ts';
@@ -59,14 +61,14 @@ export class Isolation {
     const { wrote, variant, error } = await this.#table.set<Variant>(
       [{ config }, ...withoutClamps(config), ...(hasBoth ? [earlier] : [])],
       (each) => isolationTables(each.config, links),
-      [BRIDGE_FILTER],
+      [bridgeFilterTable(vxlanIdOf(config))],
     );
     const inKernel = variant === 'earlier' ? earlier : variant;
     const isolated = inKernel === 'closed' ? [] : localNetworks(inKernel.config);
     // If one of these is refused, an outdated table would drop valid frames, so the fallback is no table.
     const wroteOthers = [
       await this.#arp.set(arpTables(networks), []),
-      await this.#ports.set(bridgePortTables(networks), []),
+      await this.#ports.set(bridgePortTables(config), []),
     ];
     this.#problems = [
       ...(await this.#optionalTableProblems()),
@@ -101,7 +103,9 @@ export class Isolation {
     const bridges = networkBridges(interfaces);
     this.#problems = [];
     await this.setProxyArp([], interfaces);
-    await setOrThrow(this.#table.claim, bridges.length > 0 ? [BRIDGE_FILTER] : []);
+    const stays =
+      bridges.length > 0 ? [bridgeFilterTable(findVxlanId((await this.#table.list()) ?? ''))] : [];
+    await setOrThrow(this.#table.claim, stays);
     for (const claim of [this.#arp, this.#ports]) await setOrThrow(claim, []);
     return bridges;
   }
@@ -118,11 +122,12 @@ export class Isolation {
     ];
   }
 
-  async #keepBootFilter({ engine }: FirewallConfig, isNeeded: boolean): Promise<readonly Problem[]> {
+  async #keepBootFilter(config: FirewallConfig, isNeeded: boolean): Promise<readonly Problem[]> {
+    const { engine } = config;
     const filter = this.#bootFilter;
     if (filter === null) return [];
     try {
-      if (isNeeded) await filter.write();
+      if (isNeeded) await filter.write(vxlanIdOf(config));
       // Docker creates its bridges when it starts. Until then it may have networks that no bridge shows.
       else if (engine !== null && engine.isStopped !== true) await filter.remove();
       return [];

@@ -20,12 +20,13 @@ export interface Installed<V> {
 
 export class ProtectingTable {
   readonly claim: TableClaim;
-  readonly #list: () => Promise<string | null>;
+  /** The text of the table, as `NftTables.list` gives it. */
+  readonly list: () => Promise<string | null>;
   #isClosed = false;
 
   constructor(tables: NftTables, family: TableFamily, name: TableName) {
     this.claim = tables.claim(name, [family]);
-    this.#list = () => tables.list(family, name);
+    this.list = () => tables.list(family, name);
   }
 
   /** Installs the first variant that the kernel accepts. `tablesOf` describes a variant. */
@@ -46,16 +47,16 @@ export class ProtectingTable {
     return { wrote, variant: variant ?? (this.#isClosed ? 'closed' : 'earlier'), error: claim.error };
   }
 
-  /** Only a working table has NAT rules. One that exists while nft cannot list it is taken to work. */
+  /** Only a working table has a NAT chain, and a flushed one has no rules. One that exists while nft cannot list it is taken to work. */
   async #hasEarlierTable(): Promise<boolean> {
-    const text = await this.#list().catch((error: unknown) => {
+    const text = await this.list().catch((error: unknown) => {
       if (!(error instanceof TsflannelError)) throw error;
       return '';
     });
     if (text === null) return false;
     return (
       text === '' ||
-      parseNftRuleset(text).some(({ hook, rules }) => hook === 'postrouting' && rules.length > 0)
+      (text.includes('type nat hook') && parseNftRuleset(text).some(({ rules }) => rules.length > 0))
     );
   }
 }

@@ -1,11 +1,13 @@
 /**
  * The bridge filter keeps the bridges of named networks closed without any knowledge of the cluster: after `down`, after a
- * boot without the agent, and for a bridge whose network no longer exists. It names no address, so it has no effect once
+ * boot without the agent, and for a bridge whose network no longer exists. It names no address, so it closes nothing once
  * the bridges are gone. Outbound traffic and published ports pass, because their inbound packets are addressed to the
  * host. Pure.
  */
 import { BRIDGE_PREFIX } from '../../../cluster/state/named-network.ts';
 import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import type { VxlanId } from './config.ts';
+import { departuresChain } from './tunnel-filter.ts';
 
 /** The name of the nftables tables that isolate named networks. */
 export const ISOLATION_TABLE = 'tsflannel-networks';
@@ -27,8 +29,8 @@ export function closedBridgeRules(bridges: string): readonly string[] {
   ];
 }
 
-export const BRIDGE_FILTER: Table = {
-  family: 'ip',
-  sets: [],
-  chains: [filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, closedBridgeRules(ANY_BRIDGE))],
-};
+/** With `vxlan`, it also keeps this host's containers out of the cluster's tunnel. */
+export function bridgeFilterTable(vxlan: VxlanId | null): Table {
+  const closed = filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, closedBridgeRules(ANY_BRIDGE));
+  return { family: 'ip', sets: [], chains: vxlan === null ? [closed] : [closed, departuresChain(vxlan)] };
+}

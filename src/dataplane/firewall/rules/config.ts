@@ -60,7 +60,12 @@ export interface FirewallNetwork {
 export interface FirewallTunnel {
   readonly device: string;
   /** The outer packets that only members may send. Left out for a tunnel that authenticates its peers itself. */
-  readonly membersOnly?: { readonly port: number; readonly vni: number };
+  readonly membersOnly?: VxlanId;
+}
+
+export interface VxlanId {
+  readonly port: number;
+  readonly vni: number;
 }
 
 export function familyOf({ network }: FirewallFamily): Family {
@@ -170,6 +175,13 @@ export interface FirewallConfig {
   readonly forwardRules: boolean;
   /** Whether established connections between containers are cached (`--fast-path`, or `FastPath` in the configuration). */
   readonly fastPath?: boolean;
+  /** The bridges of other programs, such as those of virtual machines. The firewall fills them in. */
+  readonly foreignBridges?: readonly string[];
+}
+
+/** The port and VNI of the IPv4 tunnel, which carries named networks; null unless it is VXLAN. */
+export function vxlanIdOf({ families }: FirewallConfig): VxlanId | null {
+  return families.find((family) => familyOf(family) === 4)?.tunnel?.membersOnly ?? null;
 }
 
 /** The named networks that this host takes part in. */

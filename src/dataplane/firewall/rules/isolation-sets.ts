@@ -8,12 +8,19 @@
 
 import { hostCapacity, sliceLength } from '../../../cluster/state/named-network.ts';
 import { type Cidr, cidrBase, cidrLength, netmask } from '../../../lib/net/cidr.ts';
-import { commonPrefix } from '../../../lib/net/cidr-set.ts';
+import { commonPrefix, mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { type Ip, ipFromBigInt } from '../../../lib/net/ip.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
-import type { ObjectName } from '../../../linux/firewall/nft-description.ts';
-import { hashSet, prefixLengths, type SetLookup } from '../../../linux/firewall/nft-text.ts';
-import type { FirewallNetwork, FirewallNetworks } from './config.ts';
+import type { NamedSet, ObjectName } from '../../../linux/firewall/nft-description.ts';
+import { hashSet, intervalSet, prefixLengths, type SetLookup } from '../../../linux/firewall/nft-text.ts';
+import {
+  type FirewallConfig,
+  type FirewallFamily,
+  type FirewallNetwork,
+  type FirewallNetworks,
+  formerSubnets,
+  memberAddresses,
+} from './config.ts';
 
 /** The length of the IPv4 and TCP headers together. */
 const TCP_HEADERS_BYTES = 40;
@@ -33,6 +40,24 @@ function sizeClasses(local: readonly FirewallNetwork[]): readonly SizeClass[] {
     return first === undefined ? [] : { length, networks, sample: first.range };
   });
 }
+
+/** The sets of all named networks, of the default network and of the members. */
+export function clusterAddresses(config: FirewallConfig, family: FirewallFamily): readonly NamedSet[] {
+  const ranges = family.named?.local.map(({ range }) => range) ?? [];
+  return [
+    intervalSet('tsf-ranges', 'ipv4_addr', mergeCidrs(ranges)),
+    intervalSet(
+      'tsf-default-network',
+      'ipv4_addr',
+      mergeCidrs([family.network, ...formerSubnets(config, family)]),
+    ),
+    hashSet('tsf-members', 'ipv4_addr', memberAddresses(family)),
+  ];
+}
+
+/** Matches a source that is in none of those sets. */
+export const FROM_OUTSIDE =
+  'ip saddr != @tsf-ranges ip saddr != @tsf-default-network ip saddr != @tsf-members';
 
 /** Matches packets whose source and destination are in the same network. */
 export function sameNetwork(local: readonly FirewallNetwork[]): readonly SetLookup[] {

@@ -1,12 +1,13 @@
 /**
- * Describes the nftables tables that isolate named networks. Pure.
+ * Describes the nftables table that isolates named networks. Pure.
  *
  * Two checks make the isolation. Before conntrack, a source address in a named network is accepted only from the bridge of
  * its slice or from a path of its holder. After routing, a packet for a named network passes only if its source is in the
  * same network, or if it belongs to a published port or an outbound connection. Packets within a network get a mark, and
- * iptables accepts only by that mark, so nothing is accepted while this table is missing.
+ * iptables accepts only those, so nothing is accepted while this table is missing.
  */
-import type { Cidr } from '../../../lib/net/cidr.ts';
+import { gatewayOf } from '../../../cluster/state/named-network.ts';
+import { type Cidr, cidrLast } from '../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
 import {
@@ -19,30 +20,37 @@ import {
 import { anyOf, hashSet, hex, intervalSet } from '../../../linux/firewall/nft-text.ts';
 import {
   ANY_BRIDGE,
-  BRIDGE_FILTER,
+  bridgeFilterTable,
   closedBridgeRules,
   isNetworkBridge,
   SOURCES_PRIORITY,
 } from './bridge-filter.ts';
+import { type Exemption, exemptBridged } from './bridged-frames.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,
-  type FirewallNetwork,
   type FirewallNetworks,
-  formerSubnets,
-  memberAddresses,
   uplinks,
+  vxlanIdOf,
 } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
 import { FILTER_PRIORITY } from './ingress-filter.ts';
-import { clampLookups, fromHolder, onOwnBridge, sameNetwork } from './isolation-sets.ts';
+import {
+  clampLookups,
+  clusterAddresses,
+  FROM_OUTSIDE,
+  fromHolder,
+  onOwnBridge,
+  sameNetwork,
+} from './isolation-sets.ts';
+import { arrivalsChain, usersChain, vxlanPacket } from './tunnel-filter.ts';
 
 /** The bit of the packet mark by which iptables accepts. Docker's nftables backend is advised to accept the same. */
 export const SAME_NETWORK_MARK = 0x4000_0000;
 const MARK_AND_ACCEPT = `meta mark set meta mark | ${hex(SAME_NETWORK_MARK)} accept`;
 /** Before Docker's masquerade and the main table: the first NAT rule that matches a connection decides. */
 const NAT_PRIORITY = 'srcnat - 2';
-/** Multicast and the limited broadcast address. They stay on their bridge, but pass `forward` with br_netfilter. */
+/** Multicast and the limited broadcast address. */
 const NOT_ROUTED = '224.0.0.0/3';
 
 /** The values from which each chain is written. */
@@ -54,6 +62,9 @@ interface Context {
   readonly all: Cidr;
   /** The bridges of networks that this host does not take part in, as an nft expression; null if there are none. */
   readonly strays: string | null;
+  /** The match for the cluster's VXLAN packets; none if it has no VXLAN. */
+  readonly vxlan: readonly string[];
+  readonly bridged: Exemption;
 }
 
 /** The tables for this configuration, on a host that has interfaces with the names in `links`. */
@@ -62,11 +73,26 @@ export function isolationTables(config: FirewallConfig, links: readonly string[]
   const named = family?.named;
   const all = commonPrefix(named?.local.map(({ range }) => range) ?? []);
   if (family === undefined || named === undefined || all === undefined)
-    return named !== undefined || links.some(isNetworkBridge) ? [BRIDGE_FILTER] : [];
+    return named !== undefined || links.some(isNetworkBridge) ? [bridgeFilterTable(vxlanIdOf(config))] : [];
   const known = new Set(named.local.map(({ bridge }) => bridge));
   const strays = links.filter((name) => isNetworkBridge(name) && !known.has(name) && isMatchable(name));
-  const context: Context = { config, family, named, all, strays: strays.length === 0 ? null : anyOf(strays) };
-  return [ipTable(context)];
+  const id = vxlanIdOf(config);
+  const vxlan = id === null ? [] : [vxlanPacket(id)];
+  const bridged = exemptBridged(config, 'ip', [
+    ...fromHolder(named).map(({ rule }) => `ip saddr @tsf-ranges ${rule} accept`),
+    ...forgeries(vxlan),
+  ]);
+  return [
+    ipTable({
+      config,
+      family,
+      named,
+      all,
+      strays: strays.length === 0 ? null : anyOf(strays),
+      vxlan,
+      bridged,
+    }),
+  ];
 }
 
 /** A part of a table. */
@@ -76,17 +102,16 @@ interface Part {
 }
 
 function ipTable(context: Context): Table {
-  const ranges = intervalSet(
-    'tsf-ranges',
-    'ipv4_addr',
-    mergeCidrs(context.named.local.map(({ range }) => range)),
-  );
-  const parts = [tunnelInjection, sources, clamp, forward, postrouting, clearText].map((part) =>
-    part(context),
-  );
+  const parts = [
+    context.bridged,
+    ...[tunnel, sources, clamp, forward, postrouting, clearText].map((part) => part(context)),
+  ];
   return {
     family: 'ip',
-    sets: [ranges, ...new Set(parts.flatMap(({ sets }) => sets))],
+    sets: [
+      ...clusterAddresses(context.config, context.family),
+      ...new Set(parts.flatMap(({ sets }) => sets)),
+    ],
     chains: parts.flatMap(({ chains }) => chains),
   };
 }
@@ -94,50 +119,56 @@ function ipTable(context: Context): Table {
 const NOTHING: Part = { sets: [], chains: [] };
 
 /** Drops packets with a forged source. A packet of a named network costs one lookup, any other packet none. */
-function sources(context: Context): Part {
-  const { named, all, strays } = context;
+function sources({ named, all, strays, vxlan, bridged }: Context): Part {
   const [own, held] = [onOwnBridge(named.local, 'ip saddr', 'slice'), fromHolder(named)];
-  const injection = vxlanPacket(context).map((match) => `${match} jump tsf-vxlan`);
+  const unrelated = vxlan.length === 0 ? [] : [...bridged.prerouting, ...checkVxlan(vxlan)];
+  // The addresses at which a container of an internal network would reach the services of this host.
+  const gateways = named.local.flatMap(({ internal, slice, range }) =>
+    internal ? [gatewayOf(slice), cidrLast(range)] : [],
+  );
   const rules = [
     ...(strays === null ? [] : [...closedBridgeRules(strays), `iifname ${strays} accept`]),
-    `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${injection.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
+    `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${unrelated.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
     ...own.map(({ rule }) => `iifname ${ANY_BRIDGE} ${rule} accept`),
+    ...(gateways.length > 0 ? ['ip daddr @tsf-internal-gateways iifname != "lo" drop'] : []),
     ...held.map(({ rule }) => `${rule} accept`),
+    // What a gateway container passes on to its neighbours. `forward` lets only replies through.
+    ...onOwnBridge(named.local, 'ip daddr', 'slice').map(
+      ({ rule }) => `${rule} ${FROM_OUTSIDE} fib daddr type unicast accept`,
+    ),
     `iifname ${ANY_BRIDGE} drop`,
-    'ip saddr @tsf-ranges iifname != "lo" drop',
-    ...injection,
+    ...bridged.prerouting,
+    ...forgeries(vxlan),
   ];
   return {
-    sets: [...own, ...held].map(({ set }) => set),
+    sets: [
+      ...[...own, ...held].map(({ set }) => set),
+      ...(gateways.length > 0 ? [hashSet('tsf-internal-gateways', 'ipv4_addr', gateways)] : []),
+    ],
     chains: [
-      ...(injection.length > 0 ? [regularChain('tsf-unrelated', injection)] : []),
+      ...(unrelated.length > 0 ? [regularChain('tsf-unrelated', unrelated)] : []),
       filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, rules),
+      ...(bridged.routed.length > 0
+        ? [filterChain('tsf-input', 'input', FILTER_PRIORITY, bridged.routed)]
+        : []),
     ],
   };
 }
 
-/** The match for the cluster's VXLAN packets; none if it has no VXLAN. */
-function vxlanPacket({ family }: Context): readonly string[] {
-  const vxlan = family.tunnel?.membersOnly;
-  return vxlan === undefined ? [] : [`udp dport ${vxlan.port} @th,96,24 0x${vxlan.vni.toString(16)}`];
+/** The drops for packets that come neither from a network's bridge nor from the holder of their source. */
+function forgeries(vxlan: Context['vxlan']): readonly string[] {
+  return ['ip saddr @tsf-ranges iifname != "lo" drop', ...checkVxlan(vxlan)];
 }
 
-/**
- * Drops the cluster's VXLAN packets if a container sends them. Masqueraded to this host's address they would count as a
- * member's, and could carry any source into any network. `forward` does the same for containers of named networks.
- */
-function tunnelInjection({ config, family }: Context): Part {
-  if (family.tunnel?.membersOnly === undefined) return NOTHING;
-  const rules = [
-    `iifname ${anyOf(uplinks(config, family))} return`,
-    'meta iifkind "bridge" fib saddr . iif oif missing drop',
-    // Members may be virtual machines on this host, and a nested cluster keeps to its bridge.
-    'meta iifkind "bridge" ip saddr != @tsf-members fib daddr . iif oif missing drop',
-  ];
-  return {
-    sets: [hashSet('tsf-members', 'ipv4_addr', memberAddresses(family))],
-    chains: [{ name: 'tsf-vxlan', rules }],
-  };
+function checkVxlan(vxlan: Context['vxlan']): readonly string[] {
+  return vxlan.map((match) => `${match} jump tsf-vxlan`);
+}
+
+/** Keeps containers and unprivileged users out of the tunnel. `forward` does the same for containers of named networks. */
+function tunnel({ config, family }: Context): Part {
+  const id = vxlanIdOf(config);
+  if (id === null) return NOTHING;
+  return { sets: [], chains: [arrivalsChain(uplinks(config, family)), usersChain(id, SAME_NETWORK_MARK)] };
 }
 
 function clamp({ named }: Context): Part {
@@ -150,18 +181,19 @@ function clamp({ named }: Context): Part {
 }
 
 /** Decides who reaches whom. A packet within a network leaves at the first lookup. */
-function forward(context: Context): Part {
-  const { config, family, named, all, strays } = context;
+function forward({ config, family, named, all, strays, vxlan, bridged }: Context): Part {
   const same = sameNetwork(named.local);
   const internal = mergeCidrs(named.local.filter((network) => network.internal).map(({ range }) => range));
-  const shared = mergeCidrs([family.network, ...formerSubnets(config, family)]);
+  const pairs = named.local.map(({ bridge }) => `${nftName(bridge)} . ${nftName(bridge)}`);
   const rules = [
+    ...bridged.routed,
     `ip saddr != ${all} ip daddr != ${all} iifname != ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} accept`,
     ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
     ...same.map(({ rule }) => `${rule} ${MARK_AND_ACCEPT}`),
-    `ip daddr ${NOT_ROUTED} iifname ${ANY_BRIDGE} oifname ${ANY_BRIDGE} accept`,
+    // With br_netfilter, frames that stay on their bridge come here too: multicast, and those for a gateway container.
+    'iifname . oifname @tsf-own-bridges ip saddr @tsf-ranges accept',
     ...(internal.length > 0 ? [`ip saddr @tsf-internal ${RECORD_AND_DROP}`] : []),
-    ...vxlanPacket(context).map((match) => `iifname ${ANY_BRIDGE} ${match} drop`),
+    ...vxlan.map((match) => `iifname ${ANY_BRIDGE} ${match} drop`),
     // Published ports, in both directions.
     'ct status dnat accept',
     `ip saddr @tsf-ranges ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
@@ -179,17 +211,18 @@ function forward(context: Context): Part {
     sets: [
       ...same.map(({ set }) => set),
       ...(internal.length > 0 ? [intervalSet('tsf-internal', 'ipv4_addr', internal)] : []),
-      intervalSet('tsf-default-network', 'ipv4_addr', shared),
+      hashSet('tsf-own-bridges', 'ifname . ifname', pairs),
       ...DROP_RECORD.sets,
     ],
     chains: [...DROP_RECORD.chains, filterChain('tsf-forward', 'forward', FILTER_PRIORITY, rules)],
   };
 }
 
-function postrouting({ config }: Context): Part {
+function postrouting({ config, bridged }: Context): Part {
   const leaves = `oifname != ${ANY_BRIDGE} oifname != "lo"`;
   const masquerade = `masquerade${config.randomFully ? ' fully-random' : ''}`;
   const rules = [
+    ...bridged.postrouting,
     // A host reaches only its own containers, also if a program binds to a gateway address.
     `ip daddr @tsf-ranges ${leaves} fib saddr type local drop`,
     // A source NAT to the same address changes nothing, but keeps Docker's masquerade from applying.
@@ -201,10 +234,11 @@ function postrouting({ config }: Context): Part {
 }
 
 /** Drops packets for other hosts that a foreign route would send unencrypted. */
-function clearText({ family: { tunnel, clearTextPeers }, all }: Context): Part {
+function clearText({ family: { tunnel, clearTextPeers }, all, bridged }: Context): Part {
   if (tunnel === null || clearTextPeers === undefined) return NOTHING;
   const rules = [
     `ip daddr != ${all} accept`,
+    ...bridged.postrouting,
     ...[nftName(tunnel.device), ANY_BRIDGE, '"lo"'].map((iface) => `oifname ${iface} accept`),
     'rt ip nexthop @tsf-direct-peers accept',
     'ip daddr @tsf-ranges drop',
@@ -213,37 +247,4 @@ function clearText({ family: { tunnel, clearTextPeers }, all }: Context): Part {
     sets: [hashSet('tsf-direct-peers', 'ipv4_addr', clearTextPeers)],
     chains: [filterChain('tsf-clear-text', 'postrouting', FILTER_PRIORITY, rules)],
   };
-}
-
-/** Limits proxy ARP to a bridge's own range. The kernel would answer for every address that it routes elsewhere. */
-export function arpTables(local: readonly FirewallNetwork[]): readonly Table[] {
-  if (local.length === 0) return [];
-  const lookups = onOwnBridge(local, 'arp daddr ip', 'range');
-  const rules = [
-    ...lookups.map(({ rule }) => `${rule} accept`),
-    `iifname ${anyOf(local.map(({ bridge }) => bridge))} arp operation request drop`,
-  ];
-  const chains = [filterChain('tsf-input', 'input', 'filter', rules)];
-  return [{ family: 'arp', sets: lookups.map(({ set }) => set), chains }];
-}
-
-/**
- * Checks the sources of frames between the containers of one bridge, which the `ip` table sees only with br_netfilter.
- * Otherwise a container could claim another host's address by ARP, or have a container that is on two networks route
- * forged packets into the second.
- */
-export function bridgePortTables(local: readonly FirewallNetwork[]): readonly Table[] {
-  if (local.length === 0) return [];
-  const [packets = [], arp = []] = ['ip saddr', 'arp saddr ip'].map((source) =>
-    onOwnBridge(local, source, 'slice', 'meta ibrname'),
-  );
-  const rules = [
-    `meta ibrname != ${ANY_BRIDGE} accept`,
-    ...[...packets, ...arp].map(({ rule }) => `${rule} accept`),
-    // The sender of an ARP probe has no address yet.
-    'arp saddr ip 0.0.0.0 accept',
-    `meta ibrname ${anyOf(local.map(({ bridge }) => bridge))} ether type { ip, arp, vlan, 8021ad } drop`,
-  ];
-  const chains = [filterChain('tsf-forward', 'forward', 'filter', rules)];
-  return [{ family: 'bridge', sets: packets.map(({ set }) => set), chains }];
 }

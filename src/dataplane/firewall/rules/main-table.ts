@@ -21,6 +21,7 @@ import {
   prefixLengths,
   type SetLookup,
 } from '../../../linux/firewall/nft-text.ts';
+import { type Exemption, exemptBridged } from './bridged-frames.ts';
 import {
   containerSubnets,
   type FirewallConfig,
@@ -95,15 +96,17 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...(former.length > 0 ? [intervalSet('tsf-former-subnets', type, former)] : []),
     ...(family.allowedSources ? [intervalSet('tsf-allowed-sources', type, family.allowedSources)] : []),
   ];
+  const bridged = exemptBridged(config, ip, [...knownSources(context, lookups), ...forgedSources(context)]);
   const chains = [
-    preroutingChain(context, lookups),
+    ...bridged.chains,
+    preroutingChain(context, lookups, bridged),
     ...marksChain(context, needs.acceptMark),
-    ...inputChain(context),
-    ...forwardChains(context, needs),
-    postroutingChain(context),
-    ...clearTextChain(context),
+    ...inputChain(context, bridged),
+    ...forwardChains(context, needs, bridged),
+    postroutingChain(context, bridged),
+    ...clearTextChain(context, bridged),
   ];
-  return { family: ip, sets, chains };
+  return { family: ip, sets: [...sets, ...bridged.sets], chains };
 }
 
 /** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
@@ -133,35 +136,45 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
 
 /**
  * Drops packets with a forged source. Every packet of a container passes this chain on both hosts, so the accepts come
- * first, the cheapest in front. The last rule covers all other interfaces with a reverse path check in the routing
- * table.
+ * first, the cheapest in front.
  */
-function preroutingChain(context: Context, lookups: readonly SetLookup[]): Chain {
-  const { family, ip, f, uplinks } = context;
+function preroutingChain(context: Context, lookups: readonly SetLookup[], bridged: Exemption): Chain {
+  const { family, ip, uplinks } = context;
   const { bridge } = family;
-  const own = containerSubnets(family);
   const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
-  const ifEncrypted = (...rules: readonly string[]): readonly string[] =>
-    family.clearTextPeers ? rules : [];
   return filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, [
     ...(hasBridge ? [`${fromSubnet(context)} iifname ${nftName(bridge)} accept`] : []),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
-    ...ifEncrypted(
-      ...own.map(
-        (to) =>
-          `${ip} daddr ${to} ${ip} saddr @tsf-members ${ip} saddr != @tsf-direct-peers iifname != "lo" drop`,
-      ),
+    ...(family.clearTextPeers ? containerSubnets(family) : []).map(
+      (to) =>
+        `${ip} daddr ${to} ${ip} saddr @tsf-members ${ip} saddr != @tsf-direct-peers iifname != "lo" drop`,
     ),
     ...forgedAllowedSources(context),
+    ...knownSources(context, lookups),
+    ...bridged.prerouting,
+    ...forgedSources(context),
+  ]);
+}
+
+/** Accepts packets from outside the network, and those that come by a path of their subnet's holder. */
+function knownSources(context: Context, lookups: readonly SetLookup[]): readonly string[] {
+  return [
     `${outsideNetwork(context, 'saddr')} accept`,
     ...lookups.map(({ rule }) => rule),
-    ...(f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
+    ...(context.f === 6 ? [NEIGHBOUR_DISCOVERY] : []),
+  ];
+}
+
+/** Drops the remaining packets from uplinks. All other interfaces get a reverse path check in the routing table. */
+function forgedSources({ family, ip, uplinks }: Context): readonly string[] {
+  const isNotOwn = containerSubnets(family).map((own) => `${ip} saddr != ${own}`);
+  return [
     `iifname ${anyOf(uplinks)} drop`,
     // With encryption, only this host's own subnets may reach the reverse path check below. Otherwise another program's
     // route to a peer's subnet would let unencrypted packets in on that route's interface.
-    ...ifEncrypted(`${own.map((from) => `${ip} saddr != ${from}`).join(' ')} drop`),
+    ...(family.clearTextPeers ? [`${isNotOwn.join(' ')} drop`] : []),
     'fib saddr . iif oif missing drop',
-  ]);
+  ];
 }
 
 /**
@@ -207,9 +220,9 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[]
  * another VXLAN network on this host may share the port. The chain also marks each probe with the path that it arrived
  * on, so that the kernel's reply takes the same path.
  */
-function inputChain({ config, family, ip, f, uplinks }: Context): readonly Chain[] {
+function inputChain({ config, family, ip, f, uplinks }: Context, bridged: Exemption): readonly Chain[] {
   const { network, base, draining = [] } = family;
-  const rules: string[] = [];
+  const rules = [...bridged.routed];
   if (family.tunnel?.membersOnly !== undefined) {
     const { vni, port } = family.tunnel.membersOnly;
     const senders = family.natAddresses ? ['@tsf-members', '@tsf-nat-addresses'] : ['@tsf-members'];
@@ -245,9 +258,10 @@ function clampsByMtu({
 }
 
 /** The one base chain for forwarded packets, and the chain that it sends SYNs to. None if there is nothing to do. */
-function forwardChains(context: Context, needs: TableNeeds): readonly Chain[] {
+function forwardChains(context: Context, needs: TableNeeds, bridged: Exemption): readonly Chain[] {
   const clamps = clampRules(context);
   const rules = [
+    ...bridged.routed,
     ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
     ...ingressRules(context, needs),
   ];
@@ -285,7 +299,7 @@ function ingressRules(context: Context, { filterSubnet, openBridges }: TableNeed
   return drops.length === 0 ? [] : [...accepts, ...drops];
 }
 
-function postroutingChain(context: Context): Chain {
+function postroutingChain(context: Context, bridged: Exemption): Chain {
   const { config, family, ip, f } = context;
   const parts = networkParts(context);
   const { network, subnet } = family;
@@ -297,6 +311,7 @@ function postroutingChain(context: Context): Chain {
   const masquerade = (from: string): string =>
     `${ip} saddr ${from} ${ip} daddr != ${network} ${ip} daddr != ${MULTICAST[f]} masquerade${random}`;
   const rules = [
+    ...bridged.postrouting,
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
     // A source NAT to the same address changes nothing, but keeps later foreign masquerade rules from applying.
@@ -362,13 +377,14 @@ function outsideNetwork(context: Context, side: 'saddr' | 'daddr'): string {
  * Drops packets for other hosts that would leave unencrypted. Our routes never send them that way, but another
  * program's route may, and so does the default route if our routes are flushed while no agent runs.
  */
-function clearTextChain(context: Context): readonly Chain[] {
+function clearTextChain(context: Context, bridged: Exemption): readonly Chain[] {
   const { family, ip } = context;
   const { tunnel, clearTextPeers } = family;
   if (tunnel === null || clearTextPeers === undefined) return [];
   return [
     filterChain('tsf-clear-text', 'postrouting', FILTER_PRIORITY, [
       `${outsideNetwork(context, 'daddr')} accept`,
+      ...bridged.postrouting,
       `oifname ${nftName(tunnel.device)} accept`,
       ...containerSubnets(family).map((own) => `${ip} daddr ${own} accept`),
       `rt ${ip} nexthop @tsf-direct-peers accept`,

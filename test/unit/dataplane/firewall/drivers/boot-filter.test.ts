@@ -14,7 +14,7 @@ test('an update rewrites outdated drop-ins for the same bridges, and leaves curr
   const { root } = new FileTree(UNIT);
   const [ingress, networks] = [new BootFilter(root), new NetworksBootFilter(root, PODMAN)];
   await ingress.write(['tsfl0', 'a\\b', 'c*', "d'$$%"]);
-  await networks.write();
+  await networks.write({ port: 8472, vni: 1 });
   for (const { path } of [ingress, networks]) {
     const current = readFileSync(path, 'utf8');
     writeFileSync(path, current.replaceAll('chain ', 'chain former-'));

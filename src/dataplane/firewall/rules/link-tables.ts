@@ -1,0 +1,51 @@
+/** Describes the nftables tables of named networks that see ARP and bridged frames. Pure. */
+import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { anyOf } from '../../../linux/firewall/nft-text.ts';
+import { ANY_BRIDGE } from './bridge-filter.ts';
+import { type FirewallConfig, type FirewallNetwork, localNetworks } from './config.ts';
+import { clusterAddresses, FROM_OUTSIDE, onOwnBridge } from './isolation-sets.ts';
+
+/** Limits proxy ARP to a bridge's own range. The kernel would answer for every address that it routes elsewhere. */
+export function arpTables(local: readonly FirewallNetwork[]): readonly Table[] {
+  if (local.length === 0) return [];
+  const lookups = onOwnBridge(local, 'arp daddr ip', 'range');
+  const rules = [
+    ...lookups.map(({ rule }) => `${rule} accept`),
+    `iifname ${anyOf(local.map(({ bridge }) => bridge))} arp operation request drop`,
+  ];
+  const chains = [filterChain('tsf-input', 'input', 'filter', rules)];
+  return [{ family: 'arp', sets: lookups.map(({ set }) => set), chains }];
+}
+
+/**
+ * Checks the sources of frames between the containers of one bridge, which the `ip` table sees only with br_netfilter.
+ * Otherwise a container could claim another host's address by ARP, or have a container that is on two networks route
+ * forged packets into the second.
+ */
+export function bridgePortTables(config: FirewallConfig): readonly Table[] {
+  const local = localNetworks(config);
+  const family = config.families.find(({ named }) => named !== undefined);
+  if (local.length === 0 || family === undefined) return [];
+  const [packets = [], arp = []] = ['ip saddr', 'arp saddr ip'].map((source) =>
+    onOwnBridge(local, source, 'slice', 'meta ibrname'),
+  );
+  const rules = [
+    `meta ibrname != ${ANY_BRIDGE} accept`,
+    ...[...packets, ...arp].map(({ rule }) => `${rule} accept`),
+    // The replies that a gateway container passes on.
+    ...onOwnBridge(local, 'ip daddr', 'slice', 'meta ibrname').map(
+      ({ rule }) => `${rule} ${FROM_OUTSIDE} accept`,
+    ),
+    // The sender of an ARP probe has no address yet.
+    'arp saddr ip 0.0.0.0 accept',
+    `meta ibrname ${anyOf(local.map(({ bridge }) => bridge))} ether type { ip, arp, vlan, 8021ad } drop`,
+  ];
+  const chains = [filterChain('tsf-forward', 'forward', 'filter', rules)];
+  return [
+    {
+      family: 'bridge',
+      sets: [...packets.map(({ set }) => set), ...clusterAddresses(config, family)],
+      chains,
+    },
+  ];
+}
