@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Conclusion } from '../../src/api/why.ts';
 import { NetworksBootFilter } from '../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { Agent } from '../lab/agent.ts';
@@ -292,6 +292,10 @@ describe('named networks on Docker 20.10 and 28', () => {
 
   test("an unprivileged user of a host reaches the default network's containers through the tunnel", async () => {
     const { address } = d.container('bridge');
+    // As on a host with several uplinks. It clears the mark of the tunnel's packets.
+    const restoreMark = ['OUTPUT', '-t', 'mangle', '-j', 'CONNMARK', '--restore-mark'];
+    await a.host.run(['iptables', '-A', ...restoreMark]);
+    onTestFinished(async () => void (await a.host.run(['iptables', '-D', ...restoreMark])));
     expect(await a.host.run([...AS_NOBODY, 'bash', '-c', `cat </dev/tcp/${address}/${PORT}`])).toBe(
       `${a.agent.tunnelAddress}\n`,
     );

@@ -127,6 +127,19 @@ describe.each(BRIDGES)('on %s', (bridge) => {
   });
 });
 
+test('a guest cannot have such a source routed back onto its bridge and masqueraded', async () => {
+  await apply();
+  const [from] = guests.get('vmbr0') ?? expect.unreachable();
+  const destination = '10.99.1.77';
+  await b.ip(`address add ${destination}/32 dev eth0`);
+  await from.configure([
+    `route add ${destination} dev eth0`,
+    `neighbour replace ${destination} lladdr 02:00:00:00:00:11 dev eth0`,
+  ]);
+  for (const source of ['10.6.1.101', '10.5.1.101'])
+    expect(await arrives({ from, to: b, destination, source }, false), source).toBe(false);
+});
+
 test("the peer's packets still arrive on the bridge that is the uplink", async () => {
   await apply();
   expect(await arrives({ from: b, to: shop, destination: shop.address, source: '10.6.2.1' }, true)).toBe(

@@ -44,19 +44,23 @@ export interface Exemption {
   readonly postrouting: readonly string[];
 }
 
-/** `checks` are the rules that are put off; those that accept a packet pass it on. Needs the set `tsf-members`. */
+/**
+ * `checks` are the rules for `sources` that are put off; those that accept a packet pass it on. Needs the set `tsf-members`.
+ */
 export function exemptBridged(
   { foreignBridges = [] }: FirewallConfig,
   ip: string,
+  sources: readonly string[],
   checks: readonly string[],
 ): Exemption {
   if (foreignBridges.length === 0)
     return { sets: [], chains: [], prerouting: [], routed: [], postrouting: [] };
   const bridges = anyOf(foreignBridges);
   const pairs = foreignBridges.map(nftName).map((name) => `${name} . ${name}`);
+  const staysOnBridge = `iifname . oifname @tsf-foreign-bridges rt ${ip} nexthop != @tsf-members`;
   const rules = [
     // A packet that this host routes to a peer may leave by its own bridge too, and would get this host's MAC.
-    `iifname . oifname @tsf-foreign-bridges rt ${ip} nexthop != @tsf-members accept`,
+    `${staysOnBridge} accept`,
     ...checks.map((rule) => rule.replace(/ accept$/, ' return')),
   ];
   return {
@@ -64,7 +68,10 @@ export function exemptBridged(
     chains: [regularChain('tsf-from-bridge', rules)],
     prerouting: [`iifname ${bridges} accept`],
     routed: [`iifname ${bridges} jump tsf-from-bridge`],
-    // Here a bridged frame has no input interface, like the host's own packets.
-    postrouting: [`iif 0 oifname ${bridges} fib saddr type != local accept`],
+    // Here a bridged frame has no input interface, like the host's own packets. One that has was routed, and is unchecked.
+    postrouting: [
+      `iif 0 oifname ${bridges} fib saddr type != local accept`,
+      ...sources.map((source) => `${ip} saddr ${source} ${staysOnBridge} drop`),
+    ],
   };
 }

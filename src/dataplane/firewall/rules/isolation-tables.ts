@@ -43,7 +43,7 @@ import {
   onOwnBridge,
   sameNetwork,
 } from './isolation-sets.ts';
-import { arrivalsChain, usersChain, vxlanPacket } from './tunnel-filter.ts';
+import { arrivalsChain, usersChains, vxlanPacket } from './tunnel-filter.ts';
 
 /** The bit of the packet mark by which iptables accepts. Docker's nftables backend is advised to accept the same. */
 export const SAME_NETWORK_MARK = 0x4000_0000;
@@ -78,10 +78,12 @@ export function isolationTables(config: FirewallConfig, links: readonly string[]
   const strays = links.filter((name) => isNetworkBridge(name) && !known.has(name) && isMatchable(name));
   const id = vxlanIdOf(config);
   const vxlan = id === null ? [] : [vxlanPacket(id)];
-  const bridged = exemptBridged(config, 'ip', [
-    ...fromHolder(named).map(({ rule }) => `ip saddr @tsf-ranges ${rule} accept`),
-    ...forgeries(vxlan),
-  ]);
+  const bridged = exemptBridged(
+    config,
+    'ip',
+    ['@tsf-ranges'],
+    [...fromHolder(named).map(({ rule }) => `ip saddr @tsf-ranges ${rule} accept`), ...forgeries(vxlan)],
+  );
   return [
     ipTable({
       config,
@@ -132,9 +134,10 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
     ...own.map(({ rule }) => `iifname ${ANY_BRIDGE} ${rule} accept`),
     ...(gateways.length > 0 ? ['ip daddr @tsf-internal-gateways iifname != "lo" drop'] : []),
     ...held.map(({ rule }) => `${rule} accept`),
-    // What a gateway container passes on to its neighbours. `forward` lets only replies through.
+    // What a gateway container passes on to its neighbours. `forward` lets only replies through. An expiring TTL or an IP
+    // option would make this host quote the packet in an ICMP error to the claimed source.
     ...onOwnBridge(named.local, 'ip daddr', 'slice').map(
-      ({ rule }) => `${rule} ${FROM_OUTSIDE} fib daddr type unicast accept`,
+      ({ rule }) => `${rule} ${FROM_OUTSIDE} ip ttl > 1 ip hdrlength 5 fib daddr type unicast accept`,
     ),
     `iifname ${ANY_BRIDGE} drop`,
     ...bridged.prerouting,
@@ -168,7 +171,10 @@ function checkVxlan(vxlan: Context['vxlan']): readonly string[] {
 function tunnel({ config, family }: Context): Part {
   const id = vxlanIdOf(config);
   if (id === null) return NOTHING;
-  return { sets: [], chains: [arrivalsChain(uplinks(config, family)), usersChain(id, SAME_NETWORK_MARK)] };
+  return {
+    sets: [],
+    chains: [arrivalsChain(uplinks(config, family)), ...usersChains(id, SAME_NETWORK_MARK)],
+  };
 }
 
 function clamp({ named }: Context): Part {

@@ -20,7 +20,7 @@ export function arpTables(local: readonly FirewallNetwork[]): readonly Table[] {
 /**
  * Checks the sources of frames between the containers of one bridge, which the `ip` table sees only with br_netfilter.
  * Otherwise a container could claim another host's address by ARP, or have a container that is on two networks route
- * forged packets into the second.
+ * packets with a source in the cluster into the second.
  */
 export function bridgePortTables(config: FirewallConfig): readonly Table[] {
   const local = localNetworks(config);

@@ -96,7 +96,10 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...(former.length > 0 ? [intervalSet('tsf-former-subnets', type, former)] : []),
     ...(family.allowedSources ? [intervalSet('tsf-allowed-sources', type, family.allowedSources)] : []),
   ];
-  const bridged = exemptBridged(config, ip, [...knownSources(context, lookups), ...forgedSources(context)]);
+  const bridged = exemptBridged(config, ip, networkParts(context), [
+    ...knownSources(context, lookups),
+    ...forgedSources(context),
+  ]);
   const chains = [
     ...bridged.chains,
     preroutingChain(context, lookups, bridged),

@@ -6,8 +6,10 @@ import { type Chain, filterChain, regularChain } from '../../../linux/firewall/n
 import { anyOf, hex } from '../../../linux/firewall/nft-text.ts';
 import type { VxlanId } from './config.ts';
 
+/** Before other programs set or clear marks. */
+const CHECK_PRIORITY = 'raw - 10';
 /** After NAT and other programs' marks. */
-const OUTPUT_PRIORITY = '110';
+const MARK_PRIORITY = '110';
 /** After masquerading. */
 const MASQUERADED_PRIORITY = 'srcnat + 1';
 /** The usual names of container bridges. */
@@ -39,12 +41,14 @@ export function arrivalsChain(uplinks: readonly string[]): Chain {
  * to a user if a program of this host talks to a remote container. They also inherit its mark, which such a user cannot set.
  * Needs `tsf-default-network`, in which the tunnel's next hops are.
  */
-export function usersChain(vxlan: VxlanId, mark: number): Chain {
+export function usersChains(vxlan: VxlanId, mark: number): readonly Chain[] {
   const unprivileged = `meta skuid != 0 meta mark ${hex(0)}`;
-  return filterChain('tsf-output', 'output', OUTPUT_PRIORITY, [
-    `${vxlanPacket(vxlan)} ${unprivileged} drop`,
-    `${unprivileged} rt ip nexthop @tsf-default-network meta mark set ${hex(mark)}`,
-  ]);
+  return [
+    filterChain('tsf-output', 'output', CHECK_PRIORITY, [`${vxlanPacket(vxlan)} ${unprivileged} drop`]),
+    filterChain('tsf-marks', 'output', MARK_PRIORITY, [
+      `${unprivileged} rt ip nexthop @tsf-default-network meta mark set ${hex(mark)}`,
+    ]),
+  ];
 }
 
 /** The chain for a member that has no other rules for named networks. Frames that are only bridged have no input interface here. */
