@@ -113,7 +113,7 @@ test('without the DNS table everything else works, and DNS returns by itself', a
   await reaches(boxB, boxA.address);
   refuse(null);
   await until('DNS works', resolves);
-  expect(await a.problemCodes()).not.toContain('names-unavailable');
+  await until('the problem is gone', async () => !(await a.problemCodes()).includes('names-unavailable'));
 });
 
 test('config set fails if this host refuses the rules of the feature, and other changes still succeed', async () => {
