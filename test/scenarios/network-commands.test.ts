@@ -125,7 +125,8 @@ describe('tsflannel network', () => {
     for (const ip of ['10.12.0.50', '10.13.0.50']) await router.ip(`address add ${ip}/32 dev lo`);
     using tcp = await Echo.open(c.host, router, '10.12.0.50');
     using udp = await Echo.open(b.host, router, '10.13.0.50', { protocol: 'udp' });
-    expect(await udp.echoesTimes(1)).toBe(true);
+    // "rm" waits for Docker's networks. The routes and rules of the range go a moment later, and UDP does not retransmit.
+    await until('the removed range is reached through the router again', () => udp.echoes());
     expect((await create('beside')).subnet).toBe('10.14.0.0/16');
     await expect(
       a.ask('networkCreate', { name: 'over', subnet: toCidr('10.12.0.0/20'), internal: false }),
