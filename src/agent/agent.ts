@@ -21,8 +21,6 @@ import { view } from '../cluster/state/state.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { DataPlane } from '../dataplane/data-plane.ts';
-import { hostNetworks } from '../dataplane/dns/host-networks.ts';
-import { NameService } from '../dataplane/dns/name-service.ts';
 import { BootFilter, updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
 import { Cleanup } from '../lib/cleanup.ts';
@@ -36,6 +34,8 @@ import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/eng
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
 import { inTermsOf } from '../runtime/runtimes.ts';
+import { hostNetworks } from '../services/announce/container-networks.ts';
+import { NameService } from '../services/dns/name-service.ts';
 import type { Observer } from './applications/observer.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
@@ -56,12 +56,12 @@ import type { StartedMember } from './membership/replica-start.ts';
 import { Sightings } from './membership/sightings.ts';
 import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
-import { Diagnoses } from './operations/any-host.ts';
-import { answerStatus } from './operations/host-status.ts';
-import { packetViewer } from './operations/host-view.ts';
-import { respondToNetworkQuery } from './operations/network-queries.ts';
 import type { RunningAgent } from './operations/operation.ts';
-import { Outages } from './operations/outages.ts';
+import { Diagnoses } from './operations/queries/any-host.ts';
+import { answerStatus } from './operations/queries/host-status.ts';
+import { packetViewer } from './operations/queries/host-view.ts';
+import { respondToNetworkQuery } from './operations/queries/network-queries.ts';
+import { Outages } from './operations/reports/outages.ts';
 import { RangeWatch } from './range-watch.ts';
 import { Readiness } from './readiness.ts';
 
@@ -269,7 +269,7 @@ export class Agent implements RunningAgent {
         ip: options.healthzIp,
         port: options.healthzPort,
         isReady: () => dataPlane.ready,
-        metrics: async () => (await import('./operations/metrics.ts')).scrape(this),
+        metrics: async () => (await import('./operations/reports/metrics.ts')).scrape(this),
       });
       this.#cleanup.add(health);
     }

@@ -18,9 +18,9 @@ import { checkInit, FOUNDING_MS, initCluster, initHints } from './membership/ini
 import { joinExisting, requireToken } from './membership/join.ts';
 import { alreadyMember, requireMember } from './membership/life.ts';
 import { endpointOf, resumeMember } from './membership/replica-start.ts';
+import { joinCommand } from './operations/cluster/tokens.ts';
 import { change } from './operations/operation.ts';
-import { leaseStatus, nodeStatus } from './operations/status.ts';
-import { joinCommand } from './operations/tokens.ts';
+import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
 
 const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
 

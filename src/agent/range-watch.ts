@@ -22,7 +22,7 @@ import { connectionPeers } from '../linux/connection-peers.ts';
 import type { ActualRoute } from '../linux/kernel.ts';
 import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
 import { ROUTE_PROTOCOL } from '../linux/ownership.ts';
-import { readResolvers } from './operations/network-ranges.ts';
+import { readResolvers } from './operations/networks/network-ranges.ts';
 
 /** The kernel sends no events for a VPN's own routing table, and none exist for DNS servers. */
 const INTERVAL_MS = 30_000;

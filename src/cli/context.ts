@@ -9,7 +9,6 @@ import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
 import type { LogLevel } from '../lib/log-level.ts';
-import { duration } from './format.ts';
 import {
   DATA_DIR,
   DEFAULT_DATA_DIR,
@@ -24,8 +23,9 @@ import {
   TIMEOUT,
   YES,
 } from './options.ts';
-import { hasColours, type Output, type Sink } from './output.ts';
-import { type ServiceManager, systemd } from './service-manager.ts';
+import { type ServiceManager, systemd } from './service/service-manager.ts';
+import { duration } from './text/format.ts';
+import { hasColours, type Output, type Sink } from './text/output.ts';
 
 export interface Terminal {
   readonly stdin: Readable & { readonly isTTY?: boolean | undefined };

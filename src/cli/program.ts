@@ -17,7 +17,7 @@ import {
   type OptionHelp,
   parseBoolean,
 } from './options.ts';
-import { Output, userErrorOf } from './output.ts';
+import { Output, userErrorOf } from './text/output.ts';
 import { throwUsageErrors, withAdvice } from './usage-errors.ts';
 
 const version: CommandSpec = {
@@ -124,7 +124,7 @@ export async function execute(words: readonly string[], deps: CliDeps): Promise<
   } catch (error) {
     if (error instanceof CommanderError) return EXIT.ok; // the help or the version, which has been printed
     if (environment[DETACHED_VARIABLE] !== undefined) {
-      const { tellParent } = await import('./detach.ts');
+      const { tellParent } = await import('./start/detach.ts');
       await tellParent({ kind: 'failed', refusal: userErrorOf(error) });
     }
     return output.failure(error);

@@ -4,7 +4,7 @@
  */
 import type { ExitCode } from '../lib/errors.ts';
 import type { CliDeps } from './context.ts';
-import { withoutSecret } from './format.ts';
+import { withoutSecret } from './text/format.ts';
 
 /**
  * Runs the command line. `argv` is that of the process: the interpreter and the script come first. The caller has to leave

@@ -5,7 +5,7 @@
 import type { Command, CommanderError, Option } from 'commander';
 import { parseAddressList } from '../config/user-input.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
-import { withoutSecret } from './format.ts';
+import { withoutSecret } from './text/format.ts';
 
 /** Creates a usage error. Without a `fix`, the user is told to read the help of the command. */
 export function usageError(text: string, fix = ''): TsflannelError {

@@ -1,10 +1,10 @@
 /** The argument of `why`: an address, a container name or a host name, each with an optional TCP port. */
 import type { WhyAnswer } from '../api/answers.ts';
 import { PORT_MAX } from '../config/limits.ts';
-import { requireOneOwner } from '../dataplane/dns/ambiguous-name.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
+import { requireOneOwner } from '../services/dns/resolve/ambiguous-name.ts';
 import type { Context } from './context.ts';
 import { usageError } from './usage-errors.ts';
 

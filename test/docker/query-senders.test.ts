@@ -2,7 +2,7 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { QuerySenders } from '../../src/dataplane/dns/query-senders.ts';
+import { QuerySenders } from '../../src/services/dns/senders/query-senders.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';

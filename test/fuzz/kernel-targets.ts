@@ -1,7 +1,5 @@
 /** Fuzz targets for netlink and raw sockets. Their bytes come from the kernel, but others can choose many of them. */
 
-import { readQuestion, reverseAddress, writeAnswer } from '../../src/dataplane/dns/message.ts';
-import { readDatagram as readUdp, writeDatagram } from '../../src/dataplane/dns/packet.ts';
 import {
   decodeProbe,
   encodeProbe,
@@ -22,8 +20,10 @@ import {
 } from '../../src/linux/netlink/messages.ts';
 import { requestsOf } from '../../src/linux/netlink/requests.ts';
 import { parseMessages } from '../../src/linux/netlink/structs.ts';
+import { readDatagram as readUdp, writeDatagram } from '../../src/services/dns/intercept/packet.ts';
+import { readQuestion, reverseAddress, writeAnswer } from '../../src/services/dns/resolve/message.ts';
 import { isLengthError } from '../support/netlink-errors.ts';
-import { query } from '../unit/dataplane/dns/query.ts';
+import { query } from '../unit/services/query.ts';
 import { type Target, throwing } from './target.ts';
 
 const device = {

@@ -6,15 +6,15 @@ import { randomBytes, randomInt } from 'node:crypto';
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
-import { QuerySenders } from '../../src/dataplane/dns/query-senders.ts';
-import { query } from '../unit/dataplane/dns/query.ts';
+import { QuerySenders } from '../../src/services/dns/senders/query-senders.ts';
+import { query } from '../unit/services/query.ts';
 import { run } from './command.ts';
 import { cgroupOf } from './leftovers.ts';
 import type { Namespace } from './namespace.ts';
 import { useLab } from './use-lab.ts';
 
 const MOUNT = existsSync('/sys/fs/cgroup/cgroup.procs') ? '/sys/fs/cgroup' : '/sys/fs/cgroup/unified';
-const MODULE = new URL('../../dist/src/dataplane/dns/query-senders.js', import.meta.url).href;
+const MODULE = new URL('../../dist/src/services/dns/senders/query-senders.js', import.meta.url).href;
 const [A, AAAA] = [1, 28];
 
 /** Sends the messages on its input, one a line, and fails unless the last one arrives. */

@@ -2,7 +2,7 @@
  * Every set of firewall rules that tsflannel can write, with all its optional parts. Parts that exclude each other have
  * samples of their own. `golden/` holds the samples as text.
  */
-import { type Interception, namesTables } from '../../src/dataplane/dns/ruleset.ts';
+
 import { handoverTables } from '../../src/dataplane/endpoints/handover-table.ts';
 import { bridgeFilterTable } from '../../src/dataplane/firewall/rules/bridge-filter.ts';
 import {
@@ -30,6 +30,7 @@ import { FAMILIES, toIp } from '../../src/lib/net/ip.ts';
 import { localMac } from '../../src/lib/net/mac.ts';
 import { NO_CHAINS, transaction } from '../../src/linux/firewall/iptables-text.ts';
 import type { Table, TableName } from '../../src/linux/firewall/nft-description.ts';
+import { type Interception, namesTables } from '../../src/services/dns/intercept/ruleset.ts';
 
 const mac = (last: number) => localMac(Uint8Array.of(0, 0, 0, 0, 0, last));
 

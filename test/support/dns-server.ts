@@ -5,8 +5,8 @@
  */
 import { createSocket } from 'node:dgram';
 import { createServer } from 'node:net';
-import { readQuestion, writeAnswer } from '../../src/dataplane/dns/message.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
+import { readQuestion, writeAnswer } from '../../src/services/dns/resolve/message.ts';
 
 const PORT = 53;
 const [, , address = '0.0.0.0', ...names] = process.argv;

@@ -31,7 +31,9 @@ interface ImportRule {
 }
 
 /** The top-level folders of `src/`, lowest first. A folder may import only itself and the folders before it. */
-export const LAYERS = 'lib config api linux cluster runtime dataplane diagnose agent ui cli'.split(' ');
+export const LAYERS = 'lib config api linux cluster runtime dataplane services diagnose agent ui cli'.split(
+  ' ',
+);
 
 /** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
 const FIREWALL_BASICS = [
@@ -77,10 +79,9 @@ const importRules: readonly ImportRule[] = [
     allows: (target) => !/^src\/api\/|^raft\/(index|core\/types)\.ts$/.test(target),
   },
   {
-    // DNS is the exception: it announces the names of this host's containers to the cluster.
     name: 'the data plane reads the replicated state, but knows nothing of consensus',
-    paths: ['src/dataplane/dns', 'src/cluster/state', 'raft/index.ts'],
-    from: /^src\/dataplane\/(?!dns\/)/,
+    paths: ['src/dataplane', 'src/cluster/state', 'raft/index.ts'],
+    from: /^src\/dataplane\//,
     allows: (target) => !/^raft\/index\.ts$|^src\/cluster\/(?!state\/)/.test(target),
   },
   {

@@ -3,14 +3,14 @@ import type { ContainerNetwork } from '../../api/applications.ts';
 import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
 import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
-import type { HostNetwork } from '../../dataplane/dns/host-networks.ts';
-import { composeOf, localContainers } from '../../dataplane/dns/local-containers.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { EngineContainer } from '../../runtime/containers.ts';
 import type { EngineNetwork } from '../../runtime/engine.ts';
 import { word } from '../../runtime/engine-fields.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
+import type { HostNetwork } from '../../services/announce/container-networks.ts';
+import { composeOf, localContainers } from '../../services/announce/local-containers.ts';
 import { ADDRESSES_PER_NETWORK_MAX, type HostContainer, NETWORKS_PER_CONTAINER_MAX } from './reports.ts';
 
 export interface HostRuntime {

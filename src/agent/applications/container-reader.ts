@@ -1,7 +1,7 @@
 /** Reports this host's containers from what the agent knows of the runtime anyway, without a request to it. */
 import { createHash } from 'node:crypto';
 import { subnetsOf } from '../../cluster/state/lease.ts';
-import { hostNetworks } from '../../dataplane/dns/host-networks.ts';
+import { hostNetworks } from '../../services/announce/container-networks.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { describeContainers, forLearners } from './container-list.ts';
 import {

@@ -12,20 +12,20 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import type { ProcessLog } from '../../lib/log.ts';
 import type { LogLevel } from '../../lib/log-level.ts';
 import { programVersion } from '../../lib/version.ts';
-import { hostChecks, hostWhy } from './any-host.ts';
-import { configHistory, rollbackConfig, setConfig } from './config.ts';
-import { rekey } from './encryption.ts';
-import { hostStatus } from './host-status.ts';
-import { leaseHistory, listLeases, releaseLease, reserveLease } from './leases.ts';
-import { leaveCluster } from './leave.ts';
-import { changeRole, listMembers, removeMember, transferLeader } from './members.ts';
-import { listNames } from './names.ts';
-import { createNetwork, inspectNetwork, listNetworks, removeNetwork } from './networks.ts';
+import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
+import { rekey } from './cluster/encryption.ts';
+import { leaseHistory, listLeases, releaseLease, reserveLease } from './cluster/leases.ts';
+import { changeRole, listMembers, removeMember, transferLeader } from './cluster/members.ts';
+import { createToken, listTokens, revokeToken } from './cluster/tokens.ts';
+import { createNetwork, inspectNetwork, listNetworks, removeNetwork } from './networks/networks.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
-import { ping } from './ping.ts';
-import { examinedStatus, listRoutes, waitFor } from './status.ts';
-import { createToken, listTokens, revokeToken } from './tokens.ts';
-import { why } from './why.ts';
+import { hostChecks, hostWhy } from './queries/any-host.ts';
+import { hostStatus } from './queries/host-status.ts';
+import { listNames } from './reports/names.ts';
+import { ping } from './reports/ping.ts';
+import { examinedStatus, listRoutes, waitFor } from './reports/status.ts';
+import { why } from './reports/why.ts';
+import { leaveCluster } from './teardown/leave.ts';
 
 export function agentApi(agent: RunningAgent): AgentApi {
   const requireReplica = (): Replica => {

@@ -18,7 +18,6 @@ import { type NodeId, toNodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
-import type { NameService } from '../../dataplane/dns/name-service.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
@@ -26,8 +25,9 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import type { OnDemand } from '../../lib/on-demand.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
+import type { NameService } from '../../services/dns/name-service.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
-import { explainLevel } from './feature-level.ts';
+import { explainLevel } from './cluster/feature-level.ts';
 
 /** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
 export interface RunningAgent {

@@ -1,9 +1,9 @@
 /** `agent` runs the agent of a host that is a member; `log-level` and `rekey` change the running agent. */
 import { type Address, parseAddress } from '../../config/user-input.ts';
 import { LOG_LEVELS, type LogLevel } from '../../lib/log-level.ts';
-import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from '../agent-start.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { type OptionSpec, YES } from '../options.ts';
+import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from '../start/agent-start.ts';
 import { usageError } from '../usage-errors.ts';
 
 const CONTACT: OptionSpec<Address> = {

@@ -2,6 +2,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Applications } from '../../api/applications.ts';
 import { EXIT, type ExitCode } from '../../lib/errors.ts';
+import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { switchOption } from '../options.ts';
 import {
   bridgeNote,
   connectionTable,
@@ -12,12 +15,9 @@ import {
   selectConnections,
   selectContainers,
   whyHint,
-} from '../application-text.ts';
-import type { CommandSpec } from '../command-tree.ts';
-import type { Context } from '../context.ts';
-import { count, wrap } from '../format.ts';
-import { switchOption } from '../options.ts';
-import { type WatchedReport, watchReports } from '../watch.ts';
+} from '../text/application-text.ts';
+import { count, wrap } from '../text/format.ts';
+import { type WatchedReport, watchReports } from '../text/watch.ts';
 
 const WATCH = switchOption('watch', 'show the list again whenever it changes');
 const POLL_MS = 1_000;

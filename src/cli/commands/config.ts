@@ -22,10 +22,10 @@ import {
   disconnectNotice,
   ownContainers,
   reachablePeers,
-} from '../disconnected-containers.ts';
-import { moment, table } from '../format.ts';
+} from '../docker/disconnected-containers.ts';
 import { readInputFile } from '../input-file.ts';
 import { type OptionSpec, YES } from '../options.ts';
+import { moment, table } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
 
 const ACCEPT_DISRUPTION: OptionSpec<boolean> = {

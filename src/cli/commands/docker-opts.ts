@@ -8,9 +8,9 @@ import type { LeasePlaces } from '../../runtime/drop-in.ts';
 import { type DockerOptions, formatArgs, formatEnv, formatJson } from '../../runtime/options.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
+import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../docker/subnet-env.ts';
 import { SUBNET_FILE, switchOption, wordOption } from '../options.ts';
-import { isService } from '../service-manager.ts';
-import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../subnet-env.ts';
+import { isService } from '../service/service-manager.ts';
 import { usageError } from '../usage-errors.ts';
 
 const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin'], 'output format (default args)');
@@ -38,7 +38,7 @@ export const dockerOpts: CommandSpec = {
     if (flags.isOn(APPLY)) return await apply(context, format, options, places);
     const text =
       format === 'dropin'
-        ? await (await import('../docker-apply.ts')).dropInText(places, new DockerUnit())
+        ? await (await import('../docker/docker-apply.ts')).dropInText(places, new DockerUnit())
         : { args: formatArgs, env: formatEnv, json: formatJson }[format ?? 'args'](options);
     output.report({ document: { ...options, mtu: Number(options.mtu) }, text });
   },
@@ -56,7 +56,7 @@ async function apply(
       'Use it alone for a Docker network, or with --format dropin for docker0.',
     );
   const { applyDropIn, applyNetwork, rememberNetwork, requireFreeOptions } = await import(
-    '../docker-apply.ts'
+    '../docker/docker-apply.ts'
   );
   const { environment } = context.terminal;
   const unit = new DockerUnit();

@@ -8,8 +8,8 @@ import type { HostRecord } from '../../diagnose/doctor/host-record.ts';
 import { EXIT, type ExitCode, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { type Paint, problemList, wrap } from '../format.ts';
 import { type OptionHelp, SUBNET_FILE, switchOption, textOption } from '../options.ts';
+import { type Paint, problemList, wrap } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
 
 /** The default timeout for the checks of another host. It exceeds the agent's own, so that the agent's error is shown. */

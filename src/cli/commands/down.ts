@@ -14,11 +14,11 @@ import {
   disconnectNotice,
   disconnectWarning,
   ownContainers,
-} from '../disconnected-containers.ts';
-import { shortId } from '../format.ts';
+} from '../docker/disconnected-containers.ts';
 import { switchOption, YES } from '../options.ts';
-import { agentPid, isAgent } from '../run-directory.ts';
-import { isService } from '../service-manager.ts';
+import { isService } from '../service/service-manager.ts';
+import { agentPid, isAgent } from '../start/run-directory.ts';
+import { shortId } from '../text/format.ts';
 
 const PURGE = switchOption('purge', "also delete this host's identity and data");
 

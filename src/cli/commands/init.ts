@@ -15,16 +15,16 @@ import {
 import { type Address, parseAddressList } from '../../config/user-input.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
-import { AGENT_OPTIONS, DETACH, readyText, startOptions } from '../agent-start.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { isDetached } from '../detach.ts';
 import { errorInFile, readInputFile } from '../input-file.ts';
 import { type Flags, type OptionSpec, switchOption, textOption } from '../options.ts';
-import type { Report } from '../output.ts';
 import { readCredentials } from '../setup/credentials.ts';
 import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
 import { joinLineFor } from '../setup/join-line.ts';
+import { AGENT_OPTIONS, DETACH, readyText, startOptions } from '../start/agent-start.ts';
+import { isDetached } from '../start/detach.ts';
+import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
 
 const PEERS: OptionSpec<readonly Address[]> = {
@@ -97,7 +97,7 @@ export const init: CommandSpec = {
     const peers = flags.get(PEERS) ?? [];
     const { notices, ...network } = await readNetwork(flags);
     if (flags.isOn(DRY_RUN)) {
-      const { showFlannelPlan } = await import('../import-flannel.ts');
+      const { showFlannelPlan } = await import('../setup/import-flannel.ts');
       const options = adoptFlannel(flags, await startOptions(context));
       return await showFlannelPlan(context, { ...options, peers, ...network });
     }
@@ -132,7 +132,7 @@ async function readNetwork(
   const texts = Object.entries(NETWORK_OPTIONS).map(([key, option]) => [key, flags.get(option)] as const);
   const options: NetworkOptions = Object.fromEntries(texts.filter(([, text]) => text !== undefined));
   if (dump !== undefined) {
-    const { readFlannelDump } = await import('../import-flannel.ts');
+    const { readFlannelDump } = await import('../setup/import-flannel.ts');
     return await readFlannelDump(dump, options, flags.isOn(DRY_RUN));
   }
   const file = path === undefined ? undefined : await readInputFile(path, CONFIG_BYTES_MAX);

@@ -5,11 +5,11 @@ import { findToken, formatToken } from '../../cluster/admission/token.ts';
 import { type Address, parseAddressList, parseDuration } from '../../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
-import { AGENT_OPTIONS, DETACH, readyReport } from '../agent-start.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { readInput, readInputFile } from '../input-file.ts';
 import { type Environment, type Flags, type OptionSpec, switchOption, TOKEN_VARIABLE } from '../options.ts';
 import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
+import { AGENT_OPTIONS, DETACH, readyReport } from '../start/agent-start.ts';
 import { usageError } from '../usage-errors.ts';
 
 const VOTER = switchOption('voter', 'join as a voter, if the token allows it');

@@ -12,9 +12,9 @@ import {
   disconnectNotice,
   ownContainers,
   reachablePeers,
-} from '../disconnected-containers.ts';
-import { both, fromNow, moment, table } from '../format.ts';
+} from '../docker/disconnected-containers.ts';
 import { type OptionSpec, YES } from '../options.ts';
+import { both, fromNow, moment, table } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
 
 const HISTORY: OptionSpec<Cidr> = {

@@ -3,9 +3,9 @@ import type { Member, MemberRole, RemovedMember } from '../../api/answers.ts';
 import type { PeerStatus } from '../../api/status.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { containersOf, disconnectNotice, reachablePeers } from '../disconnected-containers.ts';
-import { duration, hostAddresses, orDash, shortId, table } from '../format.ts';
+import { containersOf, disconnectNotice, reachablePeers } from '../docker/disconnected-containers.ts';
 import { DEFAULT_WAIT_MS, YES } from '../options.ts';
+import { duration, hostAddresses, orDash, shortId, table } from '../text/format.ts';
 import { matchPeer } from './paths.ts';
 
 export const members: CommandSpec = {

@@ -6,7 +6,7 @@ import { DOMAIN } from '../../config/domain.ts';
 import { EXIT } from '../../lib/errors.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import type { CommandSpec } from '../command-tree.ts';
-import { table } from '../format.ts';
+import { table } from '../text/format.ts';
 
 export const names: CommandSpec = {
   usage: 'names [name]',

@@ -8,8 +8,8 @@ import { EXIT, type ExitCode, shortList, TsflannelError, type UserError } from '
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { count, orDash, pairs, table, wrap } from '../format.ts';
 import { type OptionSpec, switchOption, YES } from '../options.ts';
+import { count, orDash, pairs, table, wrap } from '../text/format.ts';
 
 const LENGTHS = [NETWORK_LENGTH_MIN, NETWORK_LENGTH_MAX] as const;
 const SUBNET: OptionSpec<Cidr> = {

@@ -13,7 +13,7 @@ import {
   type Row,
   table,
   wrap,
-} from '../format.ts';
+} from '../text/format.ts';
 
 export const paths: CommandSpec = {
   usage: 'paths [peer]',

@@ -7,8 +7,8 @@ import type { PingAnswer } from '../../api/answers.ts';
 import { relayedBy } from '../../api/relayed.ts';
 import { EXIT } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
-import { named, type Paint } from '../format.ts';
 import { integerOption, switchOption } from '../options.ts';
+import { named, type Paint } from '../text/format.ts';
 
 const COUNT = integerOption(
   'count',

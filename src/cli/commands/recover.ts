@@ -7,10 +7,10 @@ import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { both, count, orDash, pairs, shortId, table } from '../format.ts';
 import { switchOption, YES } from '../options.ts';
-import type { Report } from '../output.ts';
 import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';
+import { both, count, orDash, pairs, shortId, table } from '../text/format.ts';
+import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
 
 const FORCE_NEW_CLUSTER = switchOption(

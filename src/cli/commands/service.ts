@@ -11,9 +11,9 @@ import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, systemReason, TsflannelError, userError } from '../../lib/errors.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
-import { agentPid } from '../run-directory.ts';
 import { installHostFiles, removeHostFiles } from '../service/host-files.ts';
 import { isUnedited, unitText } from '../service/unit-text.ts';
+import { agentPid } from '../start/run-directory.ts';
 
 const UNIT_FILE = '/etc/systemd/system/tsflannel.service';
 const PACKAGED_UNIT_FILE = '/usr/lib/systemd/system/tsflannel.service';

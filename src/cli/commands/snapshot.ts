@@ -16,12 +16,12 @@ import { formatNetworkConfig } from '../../config/network-config.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
-import { AGENT_OPTIONS, startOptions } from '../agent-start.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
-import { duration, moment, pairs } from '../format.ts';
 import { readInputBytes } from '../input-file.ts';
 import { YES } from '../options.ts';
-import { type Report, unwritable } from '../output.ts';
+import { AGENT_OPTIONS, startOptions } from '../start/agent-start.ts';
+import { duration, moment, pairs } from '../text/format.ts';
+import { type Report, unwritable } from '../text/output.ts';
 import { newEpochReport, overviewText } from './recover.ts';
 
 /** `snapshot save`. Needs no quorum: it saves this host's copy of the cluster state, and how stale that copy is. */

@@ -20,6 +20,8 @@ import type { WaitTarget } from '../../diagnose/status/health.ts';
 import { EXIT, type ExitCode, shortList, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
+import { readSubnetEnv } from '../docker/subnet-env.ts';
+import { DEFAULT_WAIT_MS, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import {
   both,
   byteSize,
@@ -35,13 +37,11 @@ import {
   shortId,
   table,
   wrap,
-} from '../format.ts';
-import { networkStatusTexts } from '../network-status.ts';
-import { DEFAULT_WAIT_MS, SUBNET_FILE, switchOption, wordOption } from '../options.ts';
-import type { Report } from '../output.ts';
-import { readSubnetEnv } from '../subnet-env.ts';
+} from '../text/format.ts';
+import { networkStatusTexts } from '../text/network-status.ts';
+import type { Report } from '../text/output.ts';
+import { type WatchedReport, watchReports } from '../text/watch.ts';
 import { usageError } from '../usage-errors.ts';
-import { type WatchedReport, watchReports } from '../watch.ts';
 
 const WAIT = wordOption('wait', WAIT_TARGETS, 'wait until this host has reached that state');
 const ALL = switchOption('all', 'show the status of every host in the cluster');
@@ -89,7 +89,7 @@ async function readHostView(context: Context): Promise<View> {
 }
 
 async function readNetworkView(context: Context): Promise<View> {
-  const { networkHealth, networkText, readNetworkStatus } = await import('../status-all.ts');
+  const { networkHealth, networkText, readNetworkStatus } = await import('../text/status-all.ts');
   const network = await readNetworkStatus(context);
   const steady = network.hosts.map(({ lastContactMs: _, matchIndex: __, status, ...host }) => ({
     ...host,

@@ -7,9 +7,9 @@ import { tokenId } from '../../cluster/state/token.ts';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../config/limits.ts';
 import { accepts } from '../../lib/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
-import { fromNow, pairs, table } from '../format.ts';
 import { durationOption, type Flags, integerOption, wordOption } from '../options.ts';
 import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';
+import { fromNow, pairs, table } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
 
 const ROLE = wordOption(

@@ -11,7 +11,7 @@ import { desktopUser, openBrowser } from '../browser.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import type { OptionSpec } from '../options.ts';
-import { networkHealth, problemsOnce, readNetworkStatus } from '../status-all.ts';
+import { networkHealth, problemsOnce, readNetworkStatus } from '../text/status-all.ts';
 import { askWhy } from '../why-target.ts';
 import { examineHost, OTHER_HOST_MS } from './doctor.ts';
 

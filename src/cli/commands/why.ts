@@ -15,8 +15,8 @@ import type {
 import { EXIT } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import type { CommandSpec } from '../command-tree.ts';
-import { named, orDash, type Paint, pairs, wrap } from '../format.ts';
 import { type OptionSpec, textOption } from '../options.ts';
+import { named, orDash, type Paint, pairs, wrap } from '../text/format.ts';
 import { askWhy } from '../why-target.ts';
 
 const FROM: OptionSpec<Ip> = {

@@ -7,7 +7,7 @@ import { probe } from '../../cluster/probe.ts';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { type Address, formatAddress } from '../../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
-import type { Output } from '../output.ts';
+import type { Output } from '../text/output.ts';
 
 const PROBE_MS = 2_000;
 const RETRY_MS = 1_000;

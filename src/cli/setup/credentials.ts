@@ -12,7 +12,7 @@ import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
 import { readInput, readInputFile } from '../input-file.ts';
 import { CREDENTIALS_VARIABLE } from '../options.ts';
-import { unwritable } from '../output.ts';
+import { unwritable } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
 
 /** Generates credentials into a new file that only its owner can read. Never overwrites a file. */

@@ -12,9 +12,9 @@ import {
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
 import type { Context } from '../context.ts';
-import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../docker-apply.ts';
+import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../docker/docker-apply.ts';
+import { dockerOptionsOf, readLastSubnetEnv } from '../docker/subnet-env.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
-import { dockerOptionsOf, readLastSubnetEnv } from '../subnet-env.ts';
 
 const POLL_MS = 250;
 const USER_DIRECTORIES = '/run/user';

@@ -6,9 +6,9 @@ import type { CheckResult } from '../../diagnose/doctor/checks.ts';
 import { checkPreconditions } from '../../diagnose/doctor/preconditions.ts';
 import { readPreconditions } from '../../diagnose/doctor/read-preconditions.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { readAgentFlags } from '../agent-start.ts';
 import type { Context } from '../context.ts';
-import { type Paint, pairs } from '../format.ts';
+import { readAgentFlags } from '../start/agent-start.ts';
+import { type Paint, pairs } from '../text/format.ts';
 
 /** Runs the checks for the options that the user would give to `init`. */
 export async function preflight(context: Context): Promise<readonly CheckResult[]> {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { rangesInUseHere } from '../../../src/agent/operations/network-ranges.ts';
+import { rangesInUseHere } from '../../../src/agent/operations/networks/network-ranges.ts';
 import type { RunningAgent } from '../../../src/agent/operations/operation.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import type { Namespace } from '../namespace.ts';

@@ -28,7 +28,7 @@ vi.mock('../../../src/agent/host-checks.ts', () => ({
     async close(): Promise<void> {}
   },
 }));
-vi.mock('../../../src/dataplane/dns/name-service.ts', () => ({
+vi.mock('../../../src/services/dns/name-service.ts', () => ({
   NameService: class {
     problems = [];
     follow(): void {}

@@ -1,10 +1,10 @@
 /** `leave` and `down` notice containers that are on named networks only. */
 import { describe, expect, it, vi } from 'vitest';
-import { leaveCluster } from '../../../src/agent/operations/leave.ts';
 import type { Operation } from '../../../src/agent/operations/operation.ts';
+import { leaveCluster } from '../../../src/agent/operations/teardown/leave.ts';
 import type { Context } from '../../../src/cli/context.ts';
-import { ownContainers } from '../../../src/cli/disconnected-containers.ts';
-import { readLastSubnetEnv } from '../../../src/cli/subnet-env.ts';
+import { ownContainers } from '../../../src/cli/docker/disconnected-containers.ts';
+import { readLastSubnetEnv } from '../../../src/cli/docker/subnet-env.ts';
 
 const BRIDGES = vi.hoisted<Record<string, { cidr: string; ports: string[] }>>(() => ({
   tsfl0: { cidr: '10.5.3.1/24', ports: [] },
@@ -22,7 +22,7 @@ vi.mock('node:fs/promises', async (load) => ({
   ...(await load<object>()),
   readdir: async (path: string) => BRIDGES[path.split('/').at(-2) ?? '']?.ports ?? [],
 }));
-vi.mock('../../../src/cli/subnet-env.ts');
+vi.mock('../../../src/cli/docker/subnet-env.ts');
 
 describe('containers on named networks', () => {
   it('make leave refuse without --yes', async () => {

@@ -7,7 +7,7 @@ import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { toReplicaId } from '../../../raft/core/types.ts';
-import { adviseMember } from '../../../src/cli/already-member.ts';
+import { adviseMember } from '../../../src/cli/start/already-member.ts';
 import { certificateDigest, formatToken } from '../../../src/cluster/admission/token.ts';
 import { makeCa } from '../../../src/cluster/certificates/certificate-authority.ts';
 import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';

@@ -6,8 +6,8 @@ import {
   connectionTable,
   selectConnections,
   whyHint,
-} from '../../../src/cli/application-text.ts';
-import { forTerminal, PAINT } from '../../../src/cli/paint.ts';
+} from '../../../src/cli/text/application-text.ts';
+import { forTerminal, PAINT } from '../../../src/cli/text/paint.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { hostA, hostB } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';

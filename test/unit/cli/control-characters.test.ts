@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Output } from '../../../src/cli/output.ts';
+import { Output } from '../../../src/cli/text/output.ts';
 import { createLog } from '../../../src/lib/log.ts';
 import { useFakeHost } from './harness.ts';
 

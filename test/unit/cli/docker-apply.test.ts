@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker-apply.ts';
+import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker/docker-apply.ts';
 import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { DockerUnit } from '../../../src/runtime/docker-unit.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { pairs } from '../../../src/cli/format.ts';
+import { pairs } from '../../../src/cli/text/format.ts';
 
 test('a long name in formatted output leaves room for the values', () => {
   const host = 'ip-10-0-0-12.eu-west-1.compute.internal';

@@ -1,7 +1,7 @@
 import { closeSync, openSync, readFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { rotateLog } from '../../../src/cli/run-directory.ts';
+import { rotateLog } from '../../../src/cli/start/run-directory.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 test('a log that is too long is rotated, and its writer continues', async () => {

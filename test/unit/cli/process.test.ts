@@ -17,7 +17,7 @@ import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
 import { afterEach, beforeAll, describe, expect, test, vi } from 'vitest';
-import { agentPid, isAgent } from '../../../src/cli/run-directory.ts';
+import { agentPid, isAgent } from '../../../src/cli/start/run-directory.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
 import { refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';

@@ -1,7 +1,7 @@
 /** What a started agent reports to the command line, and a host without systemd. */
 
 import type { InitReady, Ready } from '../../../src/agent/control/local-api.ts';
-import type { ServiceManager } from '../../../src/cli/service-manager.ts';
+import type { ServiceManager } from '../../../src/cli/service/service-manager.ts';
 import { parseNetworkConfig } from '../../../src/config/network-config.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';

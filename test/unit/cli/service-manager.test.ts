@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { systemd } from '../../../src/cli/service-manager.ts';
+import { systemd } from '../../../src/cli/service/service-manager.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 test('a systemctl failure is reported with its cause, without the "Created symlink" lines', async () => {

@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { InitReady, Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
-import { readyText } from '../../../src/cli/agent-start.ts';
+import { readyText } from '../../../src/cli/start/agent-start.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';

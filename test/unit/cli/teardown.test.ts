@@ -6,7 +6,7 @@ import { mkdirSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { Teardown } from '../../../src/agent/control/local-api.ts';
 import type { AgentApi } from '../../../src/api/protocol.ts';
-import { isService } from '../../../src/cli/service-manager.ts';
+import { isService } from '../../../src/cli/service/service-manager.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
 import { hostA, refusing } from '../agent/control/fake-agent.ts';
 import { useFakeHost } from './harness.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { dropInText } from '../../../src/cli/docker-apply.ts';
+import { dropInText } from '../../../src/cli/docker/docker-apply.ts';
 import { DockerUnit } from '../../../src/runtime/docker-unit.ts';
 import { engineSocket } from '../../../src/runtime/engine-socket.ts';
 import { runtimeOf } from '../../../src/runtime/runtimes.ts';

@@ -1,8 +1,8 @@
 /** The route of a query to another member, and the limits of the voter that forwards it. */
 import { expect, test } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../raft/index.ts';
-import { askMember } from '../../../../src/agent/operations/ask-member.ts';
-import { queryRangesInUse } from '../../../../src/agent/operations/network-queries.ts';
+import { askMember } from '../../../../src/agent/operations/queries/ask-member.ts';
+import { queryRangesInUse } from '../../../../src/agent/operations/queries/network-queries.ts';
 import {
   FORWARDS_MAX,
   FORWARDS_PER_SENDER_MAX,

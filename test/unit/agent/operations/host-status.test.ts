@@ -1,8 +1,8 @@
 /** What an agent makes of the status of another host, and whom it asks. */
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import { answerStatus, hostStatus } from '../../../../src/agent/operations/host-status.ts';
 import type { RunningAgent } from '../../../../src/agent/operations/operation.ts';
+import { answerStatus, hostStatus } from '../../../../src/agent/operations/queries/host-status.ts';
 import type { RpcAnswer } from '../../../../src/cluster/rpc.ts';
 import { buildStatus } from '../../../../src/diagnose/status/health.ts';
 import { TsflannelError, userError } from '../../../../src/lib/errors.ts';

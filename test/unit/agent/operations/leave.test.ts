@@ -1,7 +1,7 @@
 /** Which hosts the cluster can do without. */
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import { quorumError } from '../../../../src/agent/operations/leave.ts';
+import { quorumError } from '../../../../src/agent/operations/teardown/leave.ts';
 import type { Replica } from '../../../../src/cluster/replica.ts';
 import type { Member } from '../../../../src/cluster/state/member.ts';
 

@@ -5,8 +5,8 @@ import type { RequestOf } from '../../../../src/cluster/rpc.ts';
 import { claimsOf } from '../../../../src/cluster/state/address-claims.ts';
 import { matchMember } from '../../../../src/cluster/state/member-match.ts';
 import { view } from '../../../../src/cluster/state/state.ts';
-import { hostsOf } from '../../../../src/dataplane/dns/directory.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
+import { hostsOf } from '../../../../src/services/dns/resolve/directory.ts';
 import { acquireCommand, attributes, cluster, joinCommand, member, node, profile } from './samples.ts';
 
 const ROUTER = toIp('198.51.100.7');

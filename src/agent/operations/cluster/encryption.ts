@@ -1,0 +1,132 @@
+/**
+ * Changes of encryption: the checks before the network switches WireGuard on or off, and `rekey`. A host whose agent
+ * misses such a change is cut off until the agent is back, so every host is asked before anything changes.
+ */
+
+import { isDeepStrictEqual } from 'node:util';
+import { WIREGUARD_OBSTACLES } from '../../../api/problems/kernel.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
+import type { NetworkConfig } from '../../../config/network-config.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { accepts, looseObject, nullable, oneOf } from '../../../lib/strict-json.ts';
+import {
+  checkWireguard,
+  type WireguardCheck,
+  wireguardUnavailable,
+} from '../../membership/host-conflicts.ts';
+import { change, newestState, nodeRef, type Operation } from '../operation.ts';
+import { askMember } from '../queries/ask-member.ts';
+import { hostStatus } from '../queries/host-status.ts';
+
+/** The timeout for a host's answer. The host may have to load a kernel module first. */
+const ASK_MS = 5_000;
+const NAMED_MAX = 10;
+
+const wireguardCheck = looseObject({ obstacle: nullable(oneOf(...WIREGUARD_OBSTACLES)) });
+
+/**
+ * Asks all hosts before a configuration changes how packets are encrypted. Throws TsflannelError with the names of the hosts
+ * that cannot have WireGuard (exit 7), or that do not answer (exit 9, unless `yes` accepts that they are cut off).
+ */
+export async function checkEncryptionChange(
+  operation: Operation,
+  state: ClusterState,
+  config: NetworkConfig,
+  yes: boolean,
+): Promise<void> {
+  const { Encryption: scope, WireGuard: wireguard } = config;
+  if (scope === state.config.Encryption && isDeepStrictEqual(wireguard, state.config.WireGuard)) return;
+  if (wireguard === undefined) return await requireAllAgents(operation, state, yes);
+  const port = wireguard.ListenPort;
+  const hosts = leaseHolders(state);
+  const checks = await Promise.all(hosts.map((host) => askForCheck(operation, state, host, port)));
+  for (const obstacle of WIREGUARD_OBSTACLES) {
+    const unable = hosts.filter((_, place) => checks[place]?.obstacle === obstacle);
+    if (unable.length > 0)
+      throw new TsflannelError(wireguardUnavailable(obstacle, namesOf(operation, unable), port));
+  }
+  const silent = hosts.filter((_, place) => checks[place] === null);
+  if (!yes) refuseSilent(operation, silent);
+}
+
+/** Asks one host whether it can use WireGuard; null if it does not respond, or does not know the request. */
+async function askForCheck(
+  { agent, replica, signal }: Operation,
+  { members }: ClusterState,
+  host: NodeId,
+  port: number,
+): Promise<WireguardCheck | null> {
+  if (host === agent.nodeId) return await checkWireguard(agent.kernel, port);
+  const member = members.get(host);
+  const answer =
+    member &&
+    (await askMember(
+      replica,
+      member.replicaId,
+      { method: 'wireguard-check', port },
+      deadline(ASK_MS, signal),
+    ));
+  return answer?.kind === 'host-view' && accepts(wireguardCheck, answer.view) ? answer.view : null;
+}
+
+/** Replaces the WireGuard key of this host, and resolves with the new public key. Throws TsflannelError. */
+export async function rekey(operation: Operation, yes: boolean): Promise<string> {
+  const { nodeId, keys } = operation.agent;
+  const state = await newestState(operation);
+  const attributes = ownLease(state, nodeId)?.attributes;
+  if (attributes?.wireguard === undefined) throw new TsflannelError(noKey());
+  await requireAllAgents(operation, state, yes);
+  const wireguard = keys.create();
+  await change(
+    operation,
+    { kind: 'update-attributes', nodeId, attributes: { ...attributes, wireguard } },
+    'attributes-updated',
+  );
+  return wireguard.publicKey;
+}
+
+async function requireAllAgents(operation: Operation, state: ClusterState, yes: boolean): Promise<void> {
+  if (yes) return;
+  const hosts = leaseHolders(state);
+  const answers = await Promise.all(hosts.map((host) => hostStatus(operation.agent, host, operation.signal)));
+  const silent = hosts.filter((_, place) => answers[place]?.status === null);
+  refuseSilent(operation, silent);
+}
+
+/**
+ * All hosts with a lease. This includes hosts that were removed or still run flannel: their containers are reachable
+ * now, but they have no agent that would apply a change of encryption.
+ */
+function leaseHolders({ leases }: ClusterState): readonly NodeId[] {
+  return [...new Set([...leases.values()].map(({ nodeId }) => nodeId))];
+}
+
+function refuseSilent(operation: Operation, silent: readonly NodeId[]): void {
+  if (silent.length === 0) return;
+  throw new TsflannelError(
+    userError(
+      'hosts-would-miss-change',
+      EXIT.unsafe,
+      `The agent on ${namesOf(operation, silent)} is unreachable or outdated, so ` +
+        'changing encryption would disconnect the containers there.',
+      'Start or upgrade those agents first. With --yes, those hosts keep their old settings, possibly ' +
+        'unencrypted, and are disconnected from the others until their agents return.',
+    ),
+  );
+}
+
+function namesOf({ replica }: Operation, hosts: readonly NodeId[]): string {
+  const names = hosts.map((host) => nodeRef(replica, host).name).sort();
+  return shortList(names, NAMED_MAX);
+}
+
+function noKey(): UserError {
+  return userError(
+    'no-wireguard-key',
+    EXIT.failed,
+    'This host has no WireGuard key to replace.',
+    'Hosts get their keys when you enable "Encryption" with "tsflannel config set".',
+  );
+}

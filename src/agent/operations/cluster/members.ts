@@ -1,0 +1,142 @@
+/**
+ * `members`, and `member promote`, `demote`, `remove` and `transfer-leader`. Changes are decided on the newest state of
+ * the cluster, by the same rules as automatic changes. A change that would cost the quorum is refused, and the refusal
+ * says which voters are missing.
+ */
+
+import type {
+  Member as MemberEntry,
+  MemberRole,
+  NewLeader,
+  RemovedMember,
+  RoleChange,
+} from '../../../api/answers.ts';
+import type { NodeRef } from '../../../api/status.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import { shownAddress } from '../../../cluster/state/address-claims.ts';
+import { leaseKey } from '../../../cluster/state/lease.ts';
+import type { Member } from '../../../cluster/state/member.ts';
+import { memberToChange } from '../../../cluster/state/member-match.ts';
+import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
+import { roleProspect } from '../../../cluster/state/voters.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { ipFamily } from '../../../lib/net/ip.ts';
+import { change, localState, newestState, type Operation } from '../operation.ts';
+import { quorumError } from '../teardown/leave.ts';
+import { blockedLearners } from './voting.ts';
+
+export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
+  const { leader, progress, last } = replica.raft;
+  const contact = new Map(replica.peers().map((peer) => [peer.replica, peer.lastHeardMs]));
+  return [...state.members.values()].map((member) => ({
+    id: member.nodeId,
+    name: member.name,
+    ...publicAddresses(state, member),
+    ...(member.behindNat && { behindNat: true }),
+    ...(member.localAddress && { localAddress: member.localAddress }),
+    port: member.port,
+    role: roleOf(replica, member),
+    leader: member.replicaId === leader,
+    lastContactMs: member.replicaId === replica.id ? 0 : (contact.get(member.replicaId) ?? null),
+    matchIndex:
+      member.replicaId === replica.id ? last.index : (progress.get(member.replicaId)?.match ?? null),
+  }));
+}
+
+/**
+ * A member's IPv4 and IPv6 addresses: one comes from its member record, and that of the other family from its lease.
+ * Null where the member has lost its address to another host.
+ */
+function publicAddresses(
+  state: ClusterState,
+  { nodeId, address }: Member,
+): Pick<MemberEntry, 'publicIp' | 'publicIpv6'> {
+  const attributes = ownLease(state, nodeId)?.attributes;
+  return ipFamily(address) === 4
+    ? { publicIp: shownAddress(address), publicIpv6: shownAddress(attributes?.publicIpv6) }
+    : { publicIp: shownAddress(attributes?.publicIp), publicIpv6: shownAddress(address) };
+}
+
+/**
+ * Records whether the member should vote, and waits until it has that role. Does not wait if the change also needs
+ * another host to join or change its role, because the number of voters stays odd, or if the voters cannot connect to it.
+ */
+export async function changeRole(operation: Operation, node: string, role: MemberRole): Promise<RoleChange> {
+  const { replica } = operation;
+  const { state, member } = await findMember(operation, node);
+  const { voters } = replica.raft.configuration;
+  const wantsVoter = role === 'voter';
+  const blocked = await blockedLearners(replica, state, member);
+  const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked });
+  if (prospect.kind === 'refused') throw new TsflannelError(prospect.refusal);
+  const command = { kind: 'member-role', nodeId: member.nodeId, wantsVoter } as const;
+  await change(operation, command, 'member-updated');
+  const reached = prospect.kind === 'soon' ? await roleReached(operation, member, role) : false;
+  if (prospect.kind === 'soon' && !reached) throw new TsflannelError(notYet(member, role));
+  return {
+    node: refOf(member),
+    role: reached ? role : roleOf(replica, member),
+    pending: prospect.kind === 'waits' ? prospect.text : null,
+  };
+}
+
+/** Removes a member. `yes` frees its subnet at once; else the subnet stays reserved until the host leaves or joins again. */
+export async function removeMember(operation: Operation, node: string, yes: boolean): Promise<RemovedMember> {
+  const { state, member } = await findMember(operation, node);
+  const refusal = quorumError(operation.replica, member);
+  if (refusal !== null && state.members.size > 1) throw new TsflannelError(refusal);
+  const lease = ownLease(state, member.nodeId);
+  const subnet = lease === undefined ? null : leaseKey(lease);
+  const command = { kind: 'member-remove', nodeId: member.nodeId, keepsLease: !yes } as const;
+  await change(operation, command, 'member-removed');
+  return { node: refOf(member), subnet, released: subnet !== null && yes };
+}
+
+/** Makes another voter the leader. With a null `node` the leader chooses which one. */
+export async function transferLeader(operation: Operation, node: string | null): Promise<NewLeader> {
+  const { replica, signal } = operation;
+  const target = node === null ? null : (await findMember(operation, node)).member;
+  const leader = await replica.transferLeadership(target?.replicaId ?? null, signal);
+  const member = memberByReplica(localState(replica), leader);
+  return { leader: member === undefined ? { id: '', name: `replica ${leader}` } : refOf(member) };
+}
+
+/** Waits until the member has this role. False if the call times out first. */
+async function roleReached(
+  { replica, signal }: Operation,
+  member: Member,
+  role: MemberRole,
+): Promise<boolean> {
+  const hasRole = (): true | undefined =>
+    roleOf(replica, member) === role && replica.raft.configuration.outgoing.length === 0 ? true : undefined;
+  return (await replica.until(hasRole, signal)) === true;
+}
+
+function roleOf(replica: Replica, { replicaId }: Member): MemberRole {
+  return replica.raft.configuration.voters.includes(replicaId) ? 'voter' : 'learner';
+}
+
+/** Finds a member in the newest state by its name, its id, or a unique prefix. */
+export async function findMember(
+  operation: Operation,
+  node: string,
+): Promise<{ readonly state: ClusterState; readonly member: Member }> {
+  const state = await newestState(operation);
+  const found = memberToChange(state, node);
+  if (!found.ok) throw new TsflannelError(found.refusal);
+  return { state, member: found.member };
+}
+
+function refOf({ nodeId, name }: Member): NodeRef {
+  return { id: nodeId, name };
+}
+
+function notYet({ name }: Member, role: MemberRole): UserError {
+  const text = role === 'voter' ? `Host ${name} is not a voter yet.` : `Host ${name} is still a voter.`;
+  return userError(
+    'role-not-reached',
+    EXIT.timeout,
+    text,
+    'The change continues as soon as the hosts involved have caught up with the leader. Check them with "tsflannel members".',
+  );
+}

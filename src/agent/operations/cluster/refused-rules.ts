@@ -1,0 +1,71 @@
+/** Makes a command fail if a host refuses the firewall rules of the feature that the command has turned on. */
+import type { NetworkHost } from '../../../api/networks.ts';
+import type { Problem } from '../../../api/status.ts';
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { EXIT, shortList, TsflannelError, userError } from '../../../lib/errors.ts';
+import type { Operation, RunningAgent } from '../operation.ts';
+
+const NAMED_MAX = 10;
+const APPLY_TIMEOUT_MS = 5_000;
+/** The warnings that stand for the refused rules of a feature. The other features have `DataPlane.failures`. */
+const FEATURE_WARNINGS: readonly string[] = [
+  'names-unavailable',
+  'fast-path-unavailable',
+  'relay-rules-failed',
+];
+
+/** Throws TsflannelError (exit 1) if a host has refused the rules of a network that was just created. */
+export function checkNetworkRules(name: string, hosts: readonly NetworkHost[]): void {
+  const refusing = hosts.filter(({ rulesRefused }) => rulesRefused);
+  const [first] = refusing;
+  if (first === undefined) return;
+  const names = shortList(
+    refusing.map(({ node }) => node.name),
+    NAMED_MAX,
+  );
+  throw refused(
+    `Network ${name} was created, but does not work on ${names}. ${first.reason}`,
+    `Follow the advice of "tsflannel status" there; the network then becomes ready by itself. Or remove it with "tsflannel network rm ${name}".`,
+  );
+}
+
+/** The features of this host whose rules are refused now. */
+export function refusedFeatures({ dataPlane, names }: RunningAgent): readonly Problem[] {
+  // Encryption turns the fast path off by design.
+  const expected = dataPlane.snapshot?.config.Encryption === undefined ? null : 'fast-path-unavailable';
+  const warnings = [...dataPlane.problems, ...(names?.problems ?? [])].filter(
+    ({ code }) => FEATURE_WARNINGS.includes(code) && code !== expected,
+  );
+  return [...dataPlane.failures, ...warnings];
+}
+
+/**
+ * Waits until this host has applied a new configuration. Throws TsflannelError (exit 1) if a feature is refused that was not
+ * `before`. The change is committed, so a timeout only ends the wait.
+ */
+export async function checkConfigRules(
+  operation: Operation,
+  before: readonly Problem[],
+  revision: number,
+): Promise<void> {
+  const { agent, replica } = operation;
+  const signal = deadline(APPLY_TIMEOUT_MS, operation.signal);
+  const apply = async (): Promise<void> => {
+    await replica.until(() => (replica.state?.configRevision ?? 0) >= revision || undefined, signal);
+    await agent.dataPlane.flush();
+    await agent.names?.flush();
+  };
+  await untilAborted(apply(), signal);
+  // The tool's message follows the colon. It may differ for the same cause, as in a line number.
+  const featureOf = ({ text }: Problem): string | undefined => text.split(': ')[0];
+  const added = refusedFeatures(agent).find((one) => !before.map(featureOf).includes(featureOf(one)));
+  if (added === undefined) return;
+  throw refused(
+    `The configuration was changed to revision ${revision}, but this host cannot apply it. ${added.text}`,
+    `${added.fix} To undo the change, run "tsflannel config rollback ${revision - 1}".`,
+  );
+}
+
+function refused(text: string, fix: string): TsflannelError {
+  return new TsflannelError(userError('firewall-refused', EXIT.failed, text, fix));
+}

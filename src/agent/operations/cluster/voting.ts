@@ -1,0 +1,108 @@
+/**
+ * Collects what `status`, the metrics and `member promote` say about the voters: which are connected to each other, and which hosts the
+ * leader has found to accept no connections. The voters are asked on demand, so an idle cluster pays nothing for it.
+ */
+import { setTimeout as delay } from 'node:timers/promises';
+import type { ReplicaId } from '../../../../raft/index.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import { CONNECT_TARGETS_MAX } from '../../../cluster/rpc.ts';
+import type { Member } from '../../../cluster/state/member.ts';
+import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
+import { attemptConnections } from '../../../cluster/voting/connect-attempts.ts';
+import {
+  type Blocked,
+  disconnectedPairs,
+  failedWitnesses,
+  failureTolerance,
+  type SessionReports,
+} from '../../../cluster/voting/connectivity.ts';
+import type { VotingState } from '../../../diagnose/status/agent-state.ts';
+import { deadline } from '../../../lib/deadline.ts';
+
+/** A voter that takes longer to respond counts as failed. The voters would elect a new leader after the same time. */
+const RESPONSE_MS = 1_000;
+/** How long voters get to connect to each other after a promotion or restart, before they count as disconnected. */
+const SETTLE_MS = 250;
+
+export async function votingState(replica: Replica | null): Promise<VotingState | undefined> {
+  if (replica === null) return undefined;
+  const { voters } = replica.raft.configuration;
+  const [reports, blocked] = await Promise.all([settledSessions(replica, voters), blockedHosts(replica)]);
+  const namesOf = (ids: readonly ReplicaId[]): readonly string[] => ids.map((id) => replica.nameOf(id));
+  return {
+    failureTolerance: failureTolerance(voters, reports),
+    disconnected: disconnectedPairs(voters, reports).map(namesOf),
+    blocked: [...blocked].flatMap(([id, from]) => {
+      const member = memberByReplica(replica.state, id);
+      if (member === undefined) return [];
+      const { nodeId, name, address, port, wantsVoter } = member;
+      const role = voters.includes(id) ? 'voter' : wantsVoter === true ? 'requested' : 'learner';
+      return [{ id: nodeId, name, address, port, role, from: namesOf(from) } as const];
+    }),
+  };
+}
+
+/**
+ * The learners that the voters cannot connect to, each with the names of those voters. Those that matter most when
+ * `target` changes its role are checked now; for the others, the leader's last result counts.
+ */
+export async function blockedLearners(
+  replica: Replica,
+  { members }: ClusterState,
+  target: Member,
+): Promise<ReadonlyMap<ReplicaId, readonly string[]>> {
+  const { voters } = replica.raft.configuration;
+  if (!voters.includes(replica.id)) return new Map();
+  const others = [...members.values()].filter((one) => one !== target && one.wantsVoter !== false);
+  const witnesses = others.map(({ replicaId }) => replicaId).filter((id) => voters.includes(id));
+  const checked = [target, ...others.toSorted((a, b) => Number(b.wantsVoter) - Number(a.wantsVoter))]
+    .map(({ replicaId }) => replicaId)
+    .filter((id) => !voters.includes(id) && replica.hears(id))
+    .slice(0, CONNECT_TARGETS_MAX);
+  const [known, attempts] = await Promise.all([
+    blockedHosts(replica),
+    attemptConnections(replica, witnesses, checked),
+  ]);
+  const found = new Map([
+    ...known,
+    ...checked.map((id) => [id, failedWitnesses(attempts, witnesses, id)] as const),
+  ]);
+  const blocked = [...found].filter(([id, from]) => !voters.includes(id) && from.length > 0);
+  return new Map(blocked.map(([id, from]) => [id, from.map((voter) => replica.nameOf(voter))]));
+}
+
+/** The hosts that the leader has found to accept no connections; none if it cannot be asked. */
+async function blockedHosts(replica: Replica): Promise<Blocked> {
+  const { leader } = replica.raft;
+  if (leader === replica.id) return replica.leadership.blocked;
+  if (leader === null || !replica.hears(leader)) return new Map();
+  const response = await replica.ask(leader, { method: 'blocked-hosts' }, deadline(RESPONSE_MS));
+  const hosts = response?.kind === 'blocked-hosts' ? response.hosts : [];
+  return new Map(hosts.map((host) => [host.replica, host.from]));
+}
+
+/** The voters' reports. If running voters are disconnected from each other, they are asked again after SETTLE_MS. */
+async function settledSessions(replica: Replica, voters: readonly ReplicaId[]): Promise<SessionReports> {
+  const reports = await sessions(replica, voters);
+  const isAnyDown = [...reports.values()].some((connected) => connected.length === 0);
+  if (isAnyDown || disconnectedPairs(voters, reports).length === 0) return reports;
+  await delay(SETTLE_MS);
+  return await sessions(replica, voters);
+}
+
+/** Asks each connected voter which voters it is connected to. */
+async function sessions(replica: Replica, voters: readonly ReplicaId[]): Promise<SessionReports> {
+  const connected = voters.filter((voter) => replica.hears(voter));
+  const reports = await Promise.all(
+    connected.map(async (voter) => {
+      const request = { method: 'whereabouts', replicas: voters } as const;
+      const response = await replica.ask(voter, request, deadline(RESPONSE_MS));
+      // The sessions of a host that has lost power look open for a while. The empty report contradicts them.
+      return [
+        voter,
+        response?.kind === 'whereabouts' ? response.known.map((one) => one.replica) : [],
+      ] as const;
+    }),
+  );
+  return new Map([...reports, ...(voters.includes(replica.id) ? [[replica.id, connected] as const] : [])]);
+}

@@ -1,0 +1,240 @@
+/**
+ * `network create`, `ls`, `inspect` and `rm`. A change is checked against every responding host first, and returns when those
+ * hosts have carried it out. The others do so when they are back.
+ */
+import { randomBytes } from 'node:crypto';
+import { setTimeout } from 'node:timers/promises';
+import {
+  INTERNAL_DNS_NOTICE,
+  type NetworkDetails,
+  type NetworkEntry,
+  type NetworkHost,
+} from '../../../api/networks.ts';
+import type { Params } from '../../../api/protocol.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import {
+  isNetworkRange,
+  isRemoved,
+  type NamedNetwork,
+  networkNameError,
+} from '../../../cluster/state/named-network.ts';
+import { creationError, rangeError, rangeInUse } from '../../../cluster/state/network-commands.ts';
+import { freeRange, poolOf } from '../../../cluster/state/network-pool.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import { untilAborted } from '../../../lib/deadline.ts';
+import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { type Cidr, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
+import { checkNetworkRules } from '../cluster/refused-rules.ts';
+import { change, localState, newestState, nodeRef, type Operation } from '../operation.ts';
+import { queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
+import type { RangeInUse } from './network-ranges.ts';
+
+const POLL_MS = 100;
+const NAMED_MAX = 10;
+/** A shorter prefix is more likely a name, such as `db`, and must not select a network to remove by chance. */
+const ID_PREFIX_MIN = 6;
+
+export function listNetworks(replica: Replica, state: ClusterState): readonly NetworkEntry[] {
+  return state.networks
+    .map((network) => ({
+      ...summaryOf(network),
+      removingOn: network.removingOn.map((nodeId) => nodeRef(replica, nodeId).name).sort(),
+    }))
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+/** Works without a quorum, from this host's copy of the state. */
+export async function inspectNetwork(operation: Operation, reference: string): Promise<NetworkDetails> {
+  const state = localState(operation.replica);
+  const network = findNetwork(state, reference);
+  return detailsOf(state, network, await queryHosts(operation, state, network));
+}
+
+/**
+ * Throws TsflannelError: a name or range that is taken (exit 7) or that this cluster cannot have (exit 2), or a host that
+ * refuses the network's rules (exit 1).
+ */
+export async function createNetwork(
+  operation: Operation,
+  { name, subnet, internal }: Params<'networkCreate'>,
+): Promise<NetworkDetails> {
+  refuse(networkNameError(name));
+  if (subnet !== null && !isNetworkRange(subnet))
+    refuse(
+      userError(
+        'usage',
+        EXIT.usage,
+        `A network cannot have the range ${subnet}.`,
+        'See "tsflannel network create --help".',
+      ),
+    );
+  let state = await newestState(operation);
+  refuse(creationError(state, name));
+  const occupied = await queryRangesInUse(operation, state, subnet ?? poolOf(state.config));
+  const id = randomBytes(5).toString('hex');
+  for (;;) {
+    const range = subnet === null ? chooseRange(state, occupied) : checkRange(state, occupied, subnet);
+    const created = await change(
+      operation,
+      { kind: 'network-create', id, name, range, internal },
+      'network-created',
+    ).catch((error: unknown) => {
+      // A concurrent command has taken the range. The newer state shows that, so the next attempt differs.
+      if (!(error instanceof TsflannelError) || error.refusal.code !== 'network-range-in-use') throw error;
+    });
+    state = await newestState(operation);
+    if (created === undefined) continue;
+    const hosts = await queryHosts(operation, state, created.network, (host) => host.state === 'pending');
+    checkNetworkRules(name, hosts);
+    return detailsOf(state, created.network, hosts);
+  }
+}
+
+function chooseRange(state: ClusterState, occupied: readonly RangeInUse[]): Cidr {
+  const range = freeRange(
+    state,
+    occupied.map((one) => one.range),
+  );
+  if (range !== null) return range;
+  const [widest] = occupied.toSorted((a, b) => cidrLength(a.range) - cidrLength(b.range));
+  throw new TsflannelError(
+    userError(
+      'network-pool-exhausted',
+      EXIT.conflict,
+      `The pool ${poolOf(state.config)} has no free range${widest === undefined ? '' : `; the largest in use is ${widest.range}, ${widest.by}`}.`,
+      'Choose a free range with --subnet, or set another "NetworkPool" with "tsflannel config set".',
+    ),
+  );
+}
+
+function checkRange(state: ClusterState, occupied: readonly RangeInUse[], range: Cidr): Cidr {
+  refuse(rangeError(state, range));
+  const used = occupied.find((one) => cidrsOverlap(one.range, range));
+  refuse(used === undefined ? null : rangeInUse(range, used));
+  return range;
+}
+
+/**
+ * Throws TsflannelError: running containers (exit 7); without `yes` also stopped containers, and hosts whose containers are
+ * not known (exit 9). A container that is connected after this check keeps the Docker network on its host, which the result shows.
+ */
+export async function removeNetwork(
+  operation: Operation,
+  { network: reference, yes }: Params<'networkRemove'>,
+): Promise<NetworkDetails> {
+  const state = await newestState(operation);
+  const network = findNetwork(state, reference);
+  if (!isRemoved(network)) {
+    refuse(removalError(network, await queryHosts(operation, state, network), yes));
+    await change(operation, { kind: 'network-remove', id: network.id }, 'network-removed');
+  }
+  const removed = { ...network, removingOn: [...state.slots.keys()] };
+  const isBusy = (host: NetworkHost): boolean =>
+    host.state === 'removing'
+      ? host.reason === null
+      : host.state !== 'removed' && host.state !== 'unreachable';
+  const hosts = await queryHosts(operation, state, removed, isBusy);
+  // The range is free for the next command only after the hosts' confirmations.
+  const confirming = hosts.filter((host) => host.state === 'removed').map(({ node }) => node.id);
+  const { replica, signal } = operation;
+  await replica.until(() => {
+    const awaited = replica.state?.networks.find(({ id }) => id === network.id);
+    const isDone =
+      awaited === undefined ||
+      (isRemoved(awaited) && !awaited.removingOn.some((one) => confirming.includes(one)));
+    return isDone ? true : undefined;
+  }, signal);
+  return detailsOf(state, removed, hosts);
+}
+
+function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes: boolean): UserError | null {
+  const users = (isRunning: boolean): readonly string[] =>
+    hosts.flatMap(({ node, containers }) =>
+      (containers ?? [])
+        .filter(({ running }) => running === isRunning)
+        .map((one) => `${one.name} on ${node.name}`),
+    );
+  if (users(true).length > 0)
+    return userError(
+      'network-has-containers',
+      EXIT.conflict,
+      `Network ${name} is in use by ${shortList(users(true), NAMED_MAX)}.`,
+      `Remove these containers, or run "docker network disconnect ${name} CONTAINER" on their hosts.`,
+    );
+  const unknown = hosts
+    .filter(({ containers }) => containers === null)
+    .map(
+      ({ node, state }) =>
+        `${node.name} (${state === 'unreachable' ? 'not responding' : 'Docker is not responding'})`,
+    );
+  const risks = [
+    users(false).length > 0 &&
+      `These stopped containers use network ${name} and cannot start without it: ${shortList(users(false), NAMED_MAX)}.`,
+    unknown.length > 0 &&
+      `Containers on ${shortList(unknown, NAMED_MAX)} may still use network ${name}. Each of these hosts removes it when it is back and no running container uses it; until then the range stays reserved.`,
+  ].filter((text) => text !== false);
+  if (yes || risks.length === 0) return null;
+  return userError('needs-yes', EXIT.unsafe, risks.join(' '), 'Add --yes to remove the network anyway.');
+}
+
+/** The state of a network on each host. Queries a host again while `isBusy` holds, until the command's deadline. */
+async function queryHosts(
+  operation: Operation,
+  state: ClusterState,
+  network: NamedNetwork,
+  isBusy: (host: NetworkHost) => boolean = () => false,
+): Promise<readonly NetworkHost[]> {
+  const { signal } = operation;
+  // A host that was removed from the cluster has a slot for as long as its subnet is reserved.
+  const hosts = [...state.slots.keys()].map(async (nodeId) => {
+    let host = await queryNetworkHost(operation, state, network, nodeId);
+    while (isBusy(host) && !signal.aborted) {
+      const next = setTimeout(POLL_MS).then(() => queryNetworkHost(operation, state, network, nodeId));
+      host = (await untilAborted(next, signal)) ?? host;
+    }
+    return host;
+  });
+  return (await Promise.all(hosts)).sort((a, b) => (a.node.name < b.node.name ? -1 : 1));
+}
+
+/** Finds a network by its name, or else by its id or a unique prefix of it. One in use comes before a removed one. */
+function findNetwork({ networks }: ClusterState, reference: string): NamedNetwork {
+  const named = networks.filter(({ name }) => name === reference);
+  const byId = networks.filter(({ id }) => reference.length >= ID_PREFIX_MIN && id.startsWith(reference));
+  const found =
+    named.find((one) => !isRemoved(one)) ?? named.at(-1) ?? (byId.length === 1 ? byId[0] : undefined);
+  if (found !== undefined) return found;
+  throw new TsflannelError(
+    userError(
+      'no-such-network',
+      EXIT.failed,
+      `Network ${reference.slice(0, 64)} not found.`,
+      'List the networks with "tsflannel network ls".',
+    ),
+  );
+}
+
+function summaryOf({ id, name, range, internal }: NamedNetwork): Omit<NetworkEntry, 'removingOn'> {
+  return { id, name, subnet: range, internal };
+}
+
+function detailsOf(
+  { config }: ClusterState,
+  network: NamedNetwork,
+  hosts: readonly NetworkHost[],
+): NetworkDetails {
+  const notices = [
+    network.internal && INTERNAL_DNS_NOTICE,
+    config.EnableIPv6 &&
+      `Network ${network.name} has IPv4 only. Containers get IPv6 addresses on the default network.`,
+  ];
+  return {
+    ...summaryOf(network),
+    hosts,
+    notices: isRemoved(network) ? [] : notices.filter((text) => text !== false),
+  };
+}
+
+function refuse(error: UserError | null): void {
+  if (error !== null) throw new TsflannelError(error);
+}

@@ -1,0 +1,189 @@
+/**
+ * How a host routes and filters packets between two addresses: examines this host, requests the same from another one,
+ * and serves such requests. A member may only ask about packets to or from this host's own containers.
+ */
+import { TokenBucket } from '../../../../raft/token-bucket.ts';
+import { type HostView, type PacketQuery, type PeerAnswer, parseHostView } from '../../../api/why.ts';
+import { HOST_VIEW_VERSION, type HostViewRequest } from '../../../cluster/rpc.ts';
+import { shownAddress } from '../../../cluster/state/address-claims.ts';
+import {
+  type Lease,
+  type LeaseSnapshot,
+  leaseSide,
+  subnetOf,
+  subnetsOf,
+} from '../../../cluster/state/lease.ts';
+import type { NetworkConfig } from '../../../config/network-config.ts';
+import { SAME_NETWORK_MARK } from '../../../dataplane/firewall/rules/isolation-tables.ts';
+import { hostAddress } from '../../../dataplane/interface/interface-selection.ts';
+import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
+import { AddressBook } from '../../../diagnose/connections/address-book.ts';
+import { networkAt } from '../../../diagnose/why/named-networks.ts';
+import { type TracedHost, tracePackets } from '../../../diagnose/why/trace.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
+import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import { KernelError } from '../../../linux/kernel.ts';
+import type { RunningAgent } from '../operation.ts';
+import { askMember, firstHop, mayPassOn, passOn } from './ask-member.ts';
+
+export type Snapshot = LeaseSnapshot<NetworkConfig>;
+
+const REQUEST_MS = 5_000;
+/** The rate limit for `host-view` requests from all members together: each costs a few processes and a ping. */
+const REQUESTS_MAX = 5;
+const REQUESTS_PER_SECOND = 2;
+
+/**
+ * The lease snapshot for tracing packets between two addresses, with `own` set to the lease of this host that contains
+ * one of them. If no lease does, a draining lease is preferred, because the containers of a host that moves to another
+ * subnet are still on the old one.
+ */
+export function snapshotFor(
+  { dataPlane: { snapshot } }: RunningAgent,
+  ...ends: readonly [Ip, Ip]
+): Snapshot | null {
+  if (snapshot === null || snapshot.own === null) return snapshot;
+  const { own, draining = [] } = snapshot;
+  const held = [...draining.filter((lease) => subnetOf(lease, ipFamily(ends[0])) !== null), own];
+  const isAtEnd = (subnet: Cidr): boolean => ends.some((ip) => cidrContains(subnet, ip));
+  return { ...snapshot, own: held.find((lease) => subnetsOf(lease).some(isAtEnd)) ?? held[0] ?? own };
+}
+
+/** The lease of the peer whose subnet contains the address. */
+export function peerLeaseOf({ peers }: Snapshot, ip: Ip): Lease | undefined {
+  return peers.find((lease) => subnetsOf(lease).some((subnet) => cidrContains(subnet, ip)));
+}
+
+/** The lease of the peer that has the address in its subnet, or in its slice of a named network. */
+export function holderOf(snapshot: Snapshot, ip: Ip): Lease | undefined {
+  if (!isInNamedNetwork(snapshot, ip)) return peerLeaseOf(snapshot, ip);
+  const { nodeId } = new AddressBook(snapshot).locate(ip);
+  const leases = snapshot.peers.filter((lease) => lease.nodeId === nodeId);
+  return leases.find(({ state }) => state !== 'draining') ?? leases[0];
+}
+
+function isInNamedNetwork({ networks }: Snapshot, ip: Ip): boolean {
+  return networks?.list.some(({ range }) => cidrContains(range, ip)) === true;
+}
+
+/** This host's part of the network in which the address lies. */
+function ownPart({ dataPlane }: RunningAgent, { own }: Snapshot, ip: Ip): Cidr | null {
+  const named = networkAt(dataPlane.networks.list, ip);
+  return named === undefined ? own && subnetOf(own, ipFamily(ip)) : named.slice;
+}
+
+/** How this host treats the packets; null if it has no lease or the kernel cannot be queried. */
+export async function viewOfThisHost(
+  agent: RunningAgent,
+  snapshot: Snapshot,
+  query: PacketQuery,
+  signal: AbortSignal,
+): Promise<HostView | null> {
+  const host = tracedHost(agent, snapshot, query, signal);
+  if (host === null) return null;
+  return await tracePackets(host, query).catch((error: unknown) => {
+    if (error instanceof KernelError) return null;
+    throw error;
+  });
+}
+
+function tracedHost(
+  agent: RunningAgent,
+  snapshot: Snapshot,
+  { src, dst }: PacketQuery,
+  signal: AbortSignal,
+): TracedHost | null {
+  const family = ipFamily(src);
+  const { host } = agent.dataPlane;
+  const lease = ownPart(agent, snapshot, dst);
+  if (lease === null) return null;
+  const tunnel = tunnelOf(snapshot.config);
+  const outerFamily = tunnel?.outerFamily(family) ?? family;
+  const peerLease = holderOf(snapshot, cidrContains(lease, src) ? dst : src);
+  const peer = shownAddress(peerLease && leaseSide(peerLease, outerFamily)?.publicIp);
+  const own = host && hostAddress(host, outerFamily);
+  return {
+    host: agent.options.name,
+    lease,
+    ...(isInNamedNetwork(snapshot, dst) && { mark: SAME_NETWORK_MARK }),
+    uplink: host?.iface ?? null,
+    device: tunnel?.device(family) ?? null,
+    tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },
+    signal,
+  };
+}
+
+/** Requests the view of the host that holds `peer`. */
+export async function viewOfPeer(
+  { replica, dataPlane }: RunningAgent,
+  peer: Lease,
+  { isTunnelled, ...query }: PacketQuery,
+  signal: AbortSignal,
+): Promise<PeerAnswer> {
+  const target = replica?.state?.members.get(peer.nodeId)?.replicaId;
+  if (replica === null || target === undefined) return { kind: 'silent' };
+  const way = isTunnelled ? 'vxlan' : 'direct';
+  const request = { method: 'host-view', version: HOST_VIEW_VERSION, way, ...query } as const;
+  const response = await askMember(replica, target, request, deadline(REQUEST_MS, signal));
+  // Without a leader this host may be the one that is cut off from the voters.
+  if (response === undefined && firstHop(replica, target) === null) return { kind: 'apart' };
+  if (response?.kind === 'refused') {
+    const { code } = response.refusal;
+    // An older agent does not know that addresses of named networks concern it.
+    const isNamed = networkAt(dataPlane.networks.list, query.dst) !== undefined;
+    if (code === 'not-understood' || (code === 'not-concerned' && isNamed)) return { kind: 'old' };
+    return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
+  }
+  const view = response?.kind === 'host-view' ? parseHostView(response.view) : undefined;
+  return view === undefined ? { kind: 'silent' } : { kind: 'view', view };
+}
+
+/** Creates the handler for `host-view` requests. The handler throws TsflannelError for a request that is not allowed. */
+export function packetViewer(agent: RunningAgent): (request: HostViewRequest) => Promise<object> {
+  const requests = new TokenBucket({ burst: REQUESTS_MAX, intervalMs: 1_000 / REQUESTS_PER_SECOND });
+  return async (request) => {
+    const { method: _, version: __, way, ...query } = request;
+    if (!requests.tryTake(performance.now())) throw new TsflannelError(rateLimited());
+    const snapshot = snapshotFor(agent, query.src, query.dst);
+    if (snapshot === null) throw new TsflannelError(notInvolved());
+    if (!isWithPeer(agent, snapshot, query.src, query.dst))
+      return await forwardToHolder(agent, snapshot, request);
+    const isTunnelled = way !== 'direct';
+    const view = await viewOfThisHost(agent, snapshot, { ...query, isTunnelled }, deadline(REQUEST_MS));
+    if (view === null) throw new TsflannelError(notInvolved());
+    return view;
+  };
+}
+
+/** Forwards a `host-view` request to the learner whose lease contains the destination address. */
+async function forwardToHolder(
+  { replica }: RunningAgent,
+  snapshot: Snapshot,
+  request: HostViewRequest,
+): Promise<object> {
+  const holder = peerLeaseOf(snapshot, request.dst);
+  const target = holder && replica?.state?.members.get(holder.nodeId)?.replicaId;
+  if (replica === null || target === undefined || !mayPassOn(replica, target))
+    throw new TsflannelError(notInvolved());
+  return await passOn(replica, target, request, REQUEST_MS);
+}
+
+/** Whether one of the addresses is in this host's part of a network, and the other in a peer's part of the same. */
+function isWithPeer(agent: RunningAgent, snapshot: Snapshot, src: Ip, dst: Ip): boolean {
+  const subnet = ownPart(agent, snapshot, src);
+  if (subnet === null || subnet !== ownPart(agent, snapshot, dst)) return false;
+  const [other, ...more] = [src, dst].filter((ip) => !cidrContains(subnet, ip));
+  return other !== undefined && more.length === 0 && holderOf(snapshot, other) !== undefined;
+}
+
+export function rateLimited(): UserError {
+  const text = 'The other host has received too many diagnostic requests.';
+  return userError('asked-too-often', EXIT.failed, text, 'Try again in a second.');
+}
+
+function notInvolved(): UserError {
+  const text = 'The other host does not carry traffic between these addresses.';
+  return userError('not-concerned', EXIT.refused, text, 'Query the host that holds the subnet.');
+}

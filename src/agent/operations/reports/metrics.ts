@@ -1,0 +1,89 @@
+/**
+ * Answers one request for /metrics from the counters of the agent's parts and the resource usage of the process. Keeps
+ * nothing between two requests. The module is loaded at the first request, so an agent without monitoring does not pay
+ * for it.
+ */
+import { readdir } from 'node:fs/promises';
+import type { Replica } from '../../../cluster/replica.ts';
+import { subnetOf } from '../../../cluster/state/lease.ts';
+import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
+import { subnetRange } from '../../../config/network-config.ts';
+import { subnetCount } from '../../../config/subnet-range.ts';
+import { FAMILIES } from '../../../lib/net/ip.ts';
+import {
+  type ClusterMetrics,
+  type MetricInputs,
+  metricsText,
+  type ProcessMetrics,
+  type RaftMetrics,
+} from '../../monitoring/metrics.ts';
+import { votingState } from '../cluster/voting.ts';
+import type { RunningAgent } from '../operation.ts';
+import { agentState } from './status.ts';
+
+export async function scrape(agent: RunningAgent): Promise<string> {
+  const backupAgeMs = agent.backups?.ageMs ?? null;
+  const { replica, dataPlane } = agent;
+  const { passes, passSeconds, repairs } = dataPlane.reconciler.stats;
+  const { firewallCounters: firewall, paths } = dataPlane;
+  const inputs: MetricInputs = {
+    agent: { voting: await votingState(replica), ...agentState(agent) },
+    raft: replica === null ? null : raftMetrics(replica),
+    cluster: replica === null || replica.state === null ? null : clusterMetrics(replica.state),
+    backupAgeSeconds: backupAgeMs === null ? null : backupAgeMs / 1000,
+    pathSwitches: paths.switches,
+    probes: paths.probes,
+    passes: { count: passes, seconds: passSeconds },
+    repairs,
+    firewall: { count: firewall.passes, seconds: firewall.seconds, repairs: firewall.repairs },
+    questions: agent.names?.questions ?? { answered: 0, passedOn: 0 },
+    process: await processMetrics(),
+  };
+  return metricsText(inputs);
+}
+
+function raftMetrics(replica: Replica): RaftMetrics {
+  const { counters, traffic, state } = replica;
+  const { last, progress } = replica.raft;
+  const lag = [...progress].flatMap(([peer, { match }]) => {
+    const member = state === null ? undefined : memberByReplica(state, peer);
+    if (member === undefined) return [];
+    return [{ node: { id: member.nodeId, name: member.name }, entries: Math.max(0, last.index - match) }];
+  });
+  return { ...counters, lastIndex: last.index, traffic, lag };
+}
+
+function clusterMetrics({ members, leases, reservations, config }: ClusterState): ClusterMetrics {
+  const all = [...leases.values()];
+  const number = (state: string): number => all.filter((lease) => lease.state === state).length;
+  const free = FAMILIES.flatMap((family) => {
+    const range = subnetRange(config, family);
+    if (range === null) return [];
+    const held = new Set(all.map((lease) => subnetOf(lease, family)).filter((subnet) => subnet !== null));
+    const kept = [...reservations.keys()].filter(
+      (subnet) => subnet.includes(':') === (family === 6) && !held.has(subnet),
+    );
+    const subnets = Math.max(0, subnetCount(range) - held.size - kept.length);
+    return [{ family: `ipv${family}`, subnets } as const];
+  });
+  return {
+    members: members.size,
+    leases: { active: number('active'), absent: number('absent'), draining: number('draining') },
+    free,
+  };
+}
+
+async function processMetrics(): Promise<ProcessMetrics> {
+  const { user, system } = process.cpuUsage();
+  const { rss, heapUsed } = process.memoryUsage();
+  return {
+    nodeVersion: process.version,
+    cpuSeconds: (user + system) / 1e6,
+    residentBytes: rss,
+    heapBytes: heapUsed,
+    // Minus one for the file descriptor that `readdir` itself has open.
+    openFiles: (await readdir('/proc/self/fd')).length - 1,
+    startedAtSeconds: performance.timeOrigin / 1000,
+    busySeconds: performance.eventLoopUtilization().active / 1000,
+  };
+}

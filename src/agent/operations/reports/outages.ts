@@ -1,0 +1,176 @@
+/**
+ * Collects the evidence about peers to which no path works: whether their agent responds, at which addresses the two
+ * agents see each other, and what both firewalls do. This costs processes on both hosts, so it happens only when a user
+ * runs `status`, `doctor` or `why`, and results are reused for a moment.
+ */
+import type { RelayCandidate } from '../../../api/problems/nat-fault.ts';
+import type { PeerFault } from '../../../api/problems/peer-fault.ts';
+import { isPathUp, tunnelStatus } from '../../../api/status.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
+import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
+import { diagnoseOutage, type PathEnd, type PeerEvidence } from '../../../diagnose/peers/diagnosis.ts';
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { type Cidr, cidrBase, cidrFamily } from '../../../lib/net/cidr.ts';
+import { type Family, type Ip, parseIp } from '../../../lib/net/ip.ts';
+import { type DeadSubnet, nodeRef, type RunningAgent } from '../operation.ts';
+import { firstHop } from '../queries/ask-member.ts';
+import { viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+
+/** How long evidence is reused before the hosts are examined again. */
+const FRESH_MS = 2_000;
+/** How long evidence stands in while a new examination is slow. */
+const USABLE_MS = 10_000;
+const ADDRESS_LOOKUP_MS = 2_000;
+const EXAMINATION_MS = 6_000;
+
+interface Examination {
+  readonly evidence: PeerEvidence;
+  readonly atMs: number;
+  /** When the path entered its state. Evidence from an earlier outage does not apply. */
+  readonly since: Date | undefined;
+}
+
+export class Outages {
+  readonly #agent: RunningAgent;
+  readonly #done = new Map<Cidr, Examination>();
+  readonly #running = new Map<Cidr, Promise<void>>();
+
+  constructor(agent: RunningAgent) {
+    this.#agent = agent;
+  }
+
+  /** Examines the hosts unless that has just been done. If the signal aborts, the examination continues unawaited. */
+  async examine(dead: DeadSubnet, signal: AbortSignal): Promise<void> {
+    const { subnet } = dead;
+    if (this.#evidence(subnet, FRESH_MS) !== null) return;
+    const running = this.#running.get(subnet) ?? this.#run(dead).finally(() => this.#running.delete(subnet));
+    this.#running.set(subnet, running);
+    await untilAborted(running, signal);
+  }
+
+  /** The diagnosis from what is known now. */
+  diagnose({ lease, subnet, paths }: DeadSubnet): PeerFault {
+    const { dataPlane, options, replica } = this.#agent;
+    const tunnel = dataPlane.snapshot && tunnelOf(dataPlane.snapshot.config);
+    const family = tunnel?.outerFamily(cidrFamily(subnet)) ?? cidrFamily(subnet);
+    const states = subnetsOf(lease).map((each) =>
+      each === subnet ? 'down' : dataPlane.paths.current.get(each)?.state,
+    );
+    const here = pathEnd(options.name, dataPlane.snapshot?.own ?? null, family);
+    const there = pathEnd(nodeRef(replica, lease.nodeId).name, lease, family);
+    const evidence = this.#evidence(subnet, USABLE_MS);
+    return diagnoseOutage({
+      here,
+      there,
+      ...(evidence && here.behindNat && there.behindNat && { relays: relayCandidates(this.#agent, lease) }),
+      paths,
+      tunnel,
+      family,
+      isOtherFamilyUp: states.some((state) => state !== undefined && isPathUp(state)),
+      evidence,
+    });
+  }
+
+  async #run(dead: DeadSubnet): Promise<void> {
+    const since = this.#since(dead.subnet);
+    const evidence = await collectEvidence(this.#agent, dead, deadline(EXAMINATION_MS));
+    for (const subnet of this.#done.keys())
+      if (this.#evidence(subnet, USABLE_MS) === null) this.#done.delete(subnet);
+    if (evidence !== null) this.#done.set(dead.subnet, { evidence, since, atMs: performance.now() });
+  }
+
+  #evidence(subnet: Cidr, ageMsMax: number): PeerEvidence | null {
+    const done = this.#done.get(subnet);
+    if (done === undefined || done.since !== this.#since(subnet)) return null;
+    return performance.now() - done.atMs < ageMsMax ? done.evidence : null;
+  }
+
+  #since(subnet: Cidr): Date | undefined {
+    return this.#agent.dataPlane.paths.current.get(subnet)?.since;
+  }
+}
+
+function pathEnd(host: string, lease: Lease | null, family: Family): PathEnd {
+  const {
+    publicIp = null,
+    publicIpv6 = null,
+    interfaceIp = null,
+    behindNat = false,
+  } = lease?.attributes ?? {};
+  return family === 4
+    ? { host, announced: publicIp, local: interfaceIp ?? publicIp, behindNat }
+    : { host, announced: publicIpv6, local: publicIpv6, behindNat };
+}
+
+/** The other hosts that accept connections. A voter does so even behind NAT, as on a cloud's floating address. */
+function relayCandidates({ dataPlane, replica }: RunningAgent, target: Lease): readonly RelayCandidate[] {
+  const voters = replica?.raft.configuration.voters ?? [];
+  return (dataPlane.snapshot?.peers ?? []).flatMap((lease): RelayCandidate | [] => {
+    const { nodeId, attributes, state } = lease;
+    const member = replica?.state?.members.get(nodeId);
+    const isVoter = member !== undefined && voters.includes(member.replicaId);
+    if (nodeId === target.nodeId || state !== 'active' || (attributes.behindNat && !isVoter)) return [];
+    const host = nodeRef(replica, nodeId).name;
+    if (attributes.noRelay) return { host, state: 'refuses' };
+    return {
+      host,
+      state: isPathUp(dataPlane.paths.current.get(leaseKey(lease))?.state ?? 'down') ? 'up' : 'down',
+    };
+  });
+}
+
+/** Traces a probe on both hosts. Null if there is nothing to trace, or the peer is rate-limiting such requests. */
+async function collectEvidence(
+  agent: RunningAgent,
+  { lease, subnet, paths }: DeadSubnet,
+  signal: AbortSignal,
+): Promise<PeerEvidence | null> {
+  const { snapshot } = agent.dataPlane;
+  const own = snapshot?.own && subnetOf(snapshot.own, cidrFamily(subnet));
+  if (snapshot === null || own == null) return null;
+  const isTunnelled = tunnelStatus(paths).path?.state !== 'impossible';
+  const probe = { src: cidrBase(own), dst: cidrBase(subnet), isTunnelled };
+  const { agentResponds, ownAt, peerAt } = await lookUpAddresses(agent.replica, lease, signal);
+  const [view, response] = await Promise.all([
+    viewOfThisHost(agent, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
+    agentResponds ? viewOfPeer(agent, lease, { ...probe, ...(peerAt && { seenAt: peerAt }) }, signal) : null,
+  ]);
+  if (response?.kind === 'busy') return null;
+  return {
+    agentResponds,
+    here: { seenAt: ownAt, view },
+    there: { seenAt: peerAt, view: response?.kind === 'view' ? response.view : null },
+  };
+}
+
+interface Connection extends Pick<PeerEvidence, 'agentResponds'> {
+  readonly ownAt: Ip | null;
+  readonly peerAt: Ip | null;
+}
+
+/** The addresses at which two agents see each other. For two learners, those at which the leader sees them. */
+async function lookUpAddresses(
+  replica: Replica | null,
+  { nodeId }: Lease,
+  signal: AbortSignal,
+): Promise<Connection> {
+  const unknown = { agentResponds: null, ownAt: null, peerAt: null };
+  const peer = replica?.state?.members.get(nodeId)?.replicaId;
+  if (replica?.state == null) return unknown;
+  // The host was removed, or still runs flannel.
+  if (peer === undefined) return { ...unknown, agentResponds: false };
+  const hop = firstHop(replica, peer);
+  if (hop === null) return unknown;
+  const request = { method: 'whereabouts', replicas: [replica.id, peer] } as const;
+  const response = replica.hears(hop)
+    ? await replica.ask(hop, request, deadline(ADDRESS_LOOKUP_MS, signal))
+    : undefined;
+  if (response?.kind !== 'whereabouts')
+    return hop === peer ? { ...unknown, agentResponds: response !== undefined } : unknown;
+  const known = hop === peer ? [...response.known, ...replica.peers()] : response.known;
+  const addressOf = (id: number): Ip | null =>
+    parseIp(known.find((each) => each.replica === id)?.endpoint?.host ?? '') ?? null;
+  const peerAt = addressOf(peer);
+  return { agentResponds: hop === peer || peerAt !== null, ownAt: addressOf(replica.id), peerAt };
+}

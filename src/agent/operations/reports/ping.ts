@@ -1,0 +1,147 @@
+/**
+ * One echo request of `tsflannel ping`. It goes out from the first address of this host's lease, or from its gateway
+ * in a named network, so it takes the path that
+ * packets of containers take, and the answer names that path.
+ */
+import type { PingAnswer } from '../../../api/answers.ts';
+import { relayInUse } from '../../../api/relayed.ts';
+import type { NodeRef } from '../../../api/status.ts';
+import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
+import { matchMember } from '../../../cluster/state/member-match.ts';
+import { sliceOf } from '../../../cluster/state/named-network.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import { type Cidr, cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
+import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
+import { pingOnce } from '../../../linux/icmp/ping.ts';
+import { hostNetworks, networkAt } from '../../../services/announce/container-networks.ts';
+import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
+import { addressesOf } from '../../../services/dns/resolve/directory.ts';
+import { holdersOf } from '../../../services/dns/resolve/network-lookup.ts';
+import { nodeRef, type RunningAgent } from '../operation.ts';
+import { pathOf } from './why.ts';
+
+const WAIT_MS = 1_000;
+/** Length of the IP header and the ICMP header. */
+const HEADERS_BYTES = { 4: 28, 6: 48 } as const;
+
+export async function ping(
+  agent: RunningAgent,
+  { target, size }: { readonly target: string; readonly size: number | null },
+  signal: AbortSignal,
+): Promise<PingAnswer> {
+  const { own, ip, lease } = destination(agent, target);
+  const family = ipFamily(ip);
+  const subnet = own === null ? null : subnetOf(own, family);
+  if (own === null || subnet === null) throw new TsflannelError(noLease(family));
+  const network = networkAt(hostNetworks(agent.dataPlane.snapshot).named, ip);
+  if (network !== undefined && lease !== own)
+    throw new TsflannelError(isolated(ip, network.name, refOf(agent, lease).name));
+  const source = network?.gateway ?? cidrBase(subnet);
+  const length = size === null ? null : size + HEADERS_BYTES[family];
+  const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
+  if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
+  const to = subnetOf(lease, family);
+  const path = lease === own || to === null ? null : pathOf(agent, to);
+  const relay = path && relayInUse(path);
+  return {
+    ip,
+    source,
+    node: refOf(agent, lease),
+    result: echo.kind,
+    name: agent.names?.scope.directory.fullNameOf(ip) ?? null,
+    rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
+    path: lease === own ? 'local' : (path?.path ?? 'unproven'),
+    ...(relay !== null && { relay }),
+    mtu: path?.mtu ?? null,
+  };
+}
+
+interface Destination {
+  readonly own: Lease | null;
+  readonly ip: Ip;
+  readonly lease: Lease;
+}
+
+/**
+ * Resolves `target` to an address. The target is an address of the network, the name of a host (which stands for the
+ * first address of its lease), or the name of a container.
+ */
+function destination(agent: RunningAgent, target: string): Destination {
+  const { own = null, peers = [], networks } = agent.dataPlane.snapshot ?? {};
+  const leases = own === null ? peers : [own, ...peers];
+  const ip = parseIp(target) ?? containerAddress(agent, target);
+  const slicesOf = (lease: Lease): readonly Cidr[] => {
+    const slot = networks?.slots.find(({ nodeId }) => nodeId === lease.nodeId)?.slot;
+    return slot === undefined
+      ? []
+      : (networks?.list ?? []).flatMap(({ range }) => sliceOf(range, slot) ?? []);
+  };
+  const holder = leases.find(
+    (each) =>
+      ip !== undefined && [...subnetsOf(each), ...slicesOf(each)].some((subnet) => cidrContains(subnet, ip)),
+  );
+  if (ip !== undefined && holder !== undefined) return { own, ip, lease: holder };
+  const match = matchMember(
+    leases
+      .filter(({ state }) => state !== 'draining')
+      .map((lease) => ({
+        nodeId: lease.nodeId,
+        name: refOf(agent, lease).name,
+        address: lease.attributes.publicIp ?? lease.attributes.publicIpv6,
+        lease,
+      })),
+    target,
+  );
+  if (!match.ok) throw new TsflannelError(ip === undefined ? match.refusal : notLeased(target));
+  const { lease } = match.member;
+  const subnet = FAMILIES.map((family) => subnetOf(lease, family)).find((each) => each !== null);
+  if (subnet === undefined || subnet === null) throw new TsflannelError(notLeased(target));
+  return { own, ip: cidrBase(subnet), lease };
+}
+
+/** The address of the named container; undefined if there is none, or if a host has that name: hosts come first. */
+function containerAddress({ names, replica }: RunningAgent, target: string): Ip | undefined {
+  const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
+  if (isHost || names === null) return undefined;
+  const { directory } = names.scope;
+  const holders = holdersOf(directory, target);
+  requireOneOwner(
+    target,
+    holders.map((each) => ({ network: directory.networkOf(each), project: each.container?.project })),
+  );
+  const holder = holders.find(({ host }) => host.isReachable) ?? holders[0];
+  return holder && addressesOf(holder)[0];
+}
+
+function refOf({ replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {
+  return lease.nodeId === nodeId ? { id: nodeId, name: options.name } : nodeRef(replica, lease.nodeId);
+}
+
+function noLease(family: number): UserError {
+  const text = `This host has no IPv${family} lease to ping from yet.`;
+  return userError('no-lease', EXIT.failed, text, 'Wait for it with "tsflannel status --wait lease".');
+}
+
+function notLeased(target: string): UserError {
+  const text = `${target} is not in the subnet of any host.`;
+  return userError(
+    'not-leased',
+    EXIT.failed,
+    text,
+    'List the subnets with "tsflannel leases", or use ping(8) for other addresses.',
+  );
+}
+
+function isolated(ip: Ip, network: string, host: string): UserError {
+  return userError(
+    'network-isolated',
+    EXIT.failed,
+    `${ip} is in network ${network} on host ${host}. Only that host and the network's containers can reach it.`,
+    `Run "tsflannel why ${ip}" to check the path, or ping it from a container on ${network}.`,
+  );
+}
+
+function noSocket(source: Ip): UserError {
+  const text = `The agent cannot open a socket to ping from ${source}.`;
+  return userError('no-socket', EXIT.failed, text, 'Run the agent as root or with CAP_NET_RAW.');
+}

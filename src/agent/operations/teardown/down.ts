@@ -1,0 +1,257 @@
+/**
+ * Cleans up a host after its agent has stopped, for `down`, `leave` and --purge: removes our routes, devices, rules,
+ * settings and files. Anything that containers still rely on or that protects them stays, and the user is told how to
+ * remove it.
+ */
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { hostname } from 'node:os';
+import { loadIdentity } from '../../../cluster/certificates/identity.ts';
+import { loadClusterFile } from '../../../cluster/cluster-file.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { readAgentOptions, resolveAgentOptions } from '../../../config/agent-options.ts';
+import { BootFilter, NetworksBootFilter } from '../../../dataplane/firewall/drivers/boot-filter.ts';
+import type { FirewallRemains } from '../../../dataplane/firewall/firewall.ts';
+import { HostFirewall } from '../../../dataplane/firewall/host-firewall.ts';
+import type { HostInterfaces } from '../../../dataplane/firewall/inspection/routing-zones.ts';
+import { ISOLATION_TABLE, isNetworkBridge } from '../../../dataplane/firewall/rules/bridge-filter.ts';
+import { POLICY_NAME } from '../../../dataplane/firewall/rules/firewalld-policy.ts';
+import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
+import { Reconciler } from '../../../dataplane/kernel/reconciler.ts';
+import { isSpecialFile } from '../../../lib/atomic-file.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import { runningFlanneld } from '../../../linux/flanneld.ts';
+import type { OpFailure } from '../../../linux/kernel.ts';
+import { NetlinkKernel } from '../../../linux/netlink/kernel.ts';
+import { isOurDevice, isOurRoute } from '../../../linux/ownership.ts';
+import { removeAllFilters } from '../../../linux/tc-filters.ts';
+import { DockerUnit } from '../../../runtime/docker-unit.ts';
+import { DEFAULT_SOCKET, engineSocket } from '../../../runtime/engine-socket.ts';
+import { NETWORK_DEVICE, NETWORK_NAME } from '../../../runtime/names.ts';
+import type { Runtime } from '../../../runtime/runtime.ts';
+import { runtimeOf } from '../../../runtime/runtimes.ts';
+import { readSubnetFile } from '../../../runtime/subnet-file.ts';
+import { isForeignSubnetFile } from '../../../runtime/subnet-file-owner.ts';
+import type { TeardownOptions, TeardownResult } from '../../control/local-api.ts';
+import { dataFiles, foundFile, lockDirectory } from '../../membership/data-directory.ts';
+import { removeDockerNetworks } from './network-teardown.ts';
+import { purgeDataDirectory } from './purge.ts';
+
+/**
+ * Removes tsflannel's routes, devices, rules and files from this host, and nothing else. Fails on the directory lock
+ * while an agent runs.
+ */
+export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
+  await using _lock = await lockDirectory(dataDir);
+  const identity = await loadIdentity(dataDir);
+  // The user may now remove the network `tsflannel`. An agent that finds it still there marks it again.
+  if (identity !== null) await rm(dataFiles(dataDir).managedNetwork, { force: true });
+  const staysMember = !purge && (await loadClusterFile(dataDir).catch(() => 'damaged')) !== null;
+  // A member keeps its Docker networks. Their removal precedes the firewall's, which keeps the rules of remaining bridges.
+  const networks = staysMember
+    ? { removed: [], stays: [] }
+    : await removeDockerNetworks(engineSocket(process.env), dataFiles(dataDir).dockerNetworks);
+  const removed = [...networks.removed];
+  const stays = [...networks.stays];
+  const hadRules = existsSync(foundFile(runDir));
+  const runtime = runtimeOf(engineSocket(process.env));
+  const transient = (await runtime.transientBridges()).filter(isNetworkBridge);
+  const kernel = NetlinkKernel.open();
+  try {
+    if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
+    await removeAllFilters();
+    const firewall = new HostFirewall({
+      foundFile: foundFile(runDir),
+      watch: null,
+      counters: null,
+      interfaces: async () => withBridges(await kernel.interfaces(), transient),
+    });
+    const remains = await firewall.remove();
+    if (
+      (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
+      !remains.openBridges.includes(NETWORK_DEVICE)
+    )
+      stays.push(NETWORK_STAYS);
+    stays.push(...remains.forwards.map(forwardingText), ...(await keepIngressFilter(kernel, remains)));
+    stays.push(...(await keepBridgeFilter(kernel, remains, runtime)));
+  } finally {
+    kernel.close();
+  }
+  if (hadRules) removed.push('firewall rules');
+  if (!staysMember) {
+    const freed = await takeDockerOffLease(dataDir);
+    removed.push(...freed.removed);
+    stays.push(...freed.stays);
+  }
+  if (purge) {
+    const wasUsed = identity !== null || (await loadClusterFile(dataDir).catch(() => null)) !== null;
+    const purged = await purgeDataDirectory(dataDir, wasUsed);
+    removed.push(...purged.removed);
+    stays.push(...purged.stays);
+  }
+  return { removed: removed.map(runtime.reword), stays: stays.map(runtime.reword) };
+}
+
+/** Adds bridges that have no device now, but get one with the next container, and so must stay closed. */
+function withBridges(interfaces: HostInterfaces, bridges: readonly string[]): HostInterfaces {
+  const missing = bridges.filter((bridge) => !interfaces.links.some(({ name }) => name === bridge));
+  const links = missing.map((name) => ({ index: 0, name, kind: 'bridge', master: null, loopback: false }));
+  return { ...interfaces, links: [...interfaces.links, ...links] };
+}
+
+/** Removes tsflannel's routes and devices from the kernel. Throws TsflannelError if the kernel refuses. */
+async function removeFromKernel(kernel: NetlinkKernel, nodeId: NodeId): Promise<readonly string[]> {
+  const { routes, links } = await kernel.read();
+  const ours = routes.filter(isOurRoute).length;
+  const devices = links.filter((link) => isOurDevice(link, nodeId)).map(({ name }) => `device ${name}`);
+  await using reconciler = new Reconciler({ kernel, nodeId });
+  const [failure] = await reconciler.removeAll();
+  if (failure !== undefined) throw new TsflannelError(notRemoved(failure));
+  return ours === 0 ? devices : [`${ours} ${ours === 1 ? 'route' : 'routes'}`, ...devices];
+}
+
+function notRemoved({ op, text }: OpFailure): UserError {
+  return userError(
+    'not-removed',
+    EXIT.failed,
+    `The kernel rejected an operation (${op.kind}): ${text}.`,
+    'Run "tsflannel down" again, or manually remove what remains in "ip route show proto 139" and "ip link".',
+  );
+}
+
+/**
+ * Removes subnet.env and the systemd drop-in that makes Docker read it: Docker must still start, but must not use a
+ * subnet that was released.
+ */
+async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
+  const files = dataFiles(dataDir);
+  const stored = await readAgentOptions(files.options);
+  const resolved = resolveAgentOptions({ flags: {}, stored, hostName: hostname() });
+  if (!resolved.ok) throw new TsflannelError(resolved.refusal);
+  const { subnetFile } = resolved.options;
+  const hasRun = existsSync(files.options);
+  const removed = hasRun && (await isOwnSubnetFile(subnetFile, files.subnetFileCopy)) ? [subnetFile] : [];
+  for (const path of hasRun ? [...removed, files.subnetFileCopy] : []) await rm(path, { force: true });
+  const unit = new DockerUnit();
+  // Beside another program's subnet.env the drop-in reads only the copy.
+  const hadDropIn = (await unit.removeDropIn(subnetFile)) || (await unit.removeDropIn(files.subnetFileCopy));
+  const readers = existsSync(subnetFile) ? [] : await unit.readersOf(subnetFile);
+  return {
+    removed: [...removed, ...(hadDropIn ? [unit.dropInPath] : [])],
+    stays: [...(hadDropIn ? [DOCKER0] : []), ...readers.map((path) => readerText(path, subnetFile))],
+  };
+}
+
+/** Whether there is a subnet.env that tsflannel wrote. After a return to flannel, flanneld writes the very same text. */
+async function isOwnSubnetFile(path: string, copyPath: string): Promise<boolean> {
+  if ((await isSpecialFile(path)) || (await readSubnetFile(path)) === undefined) return false;
+  const copy = await readSubnetFile(copyPath);
+  // The first release kept no copy.
+  await using kernel = copy === undefined ? NetlinkKernel.open() : null;
+  const addresses = (await kernel?.read())?.addresses;
+  return (
+    (await runningFlanneld()) === null && !(await isForeignSubnetFile(path, { texts: [copy], addresses }))
+  );
+}
+
+/**
+ * The advice that is shown after Docker's systemd drop-in is removed. Docker keeps the subnet of docker0, even across a
+ * reboot, until it is given another subnet.
+ */
+const DOCKER0 =
+  'Docker no longer starts with the subnet of this host, but docker0 keeps its current addresses. ' +
+  'To change them, set "bip" in /etc/docker/daemon.json and restart Docker.';
+
+function readerText(path: string, subnetFile: string): string {
+  return (
+    `Kept ${path}, which was edited or not written by tsflannel. It makes Docker read ${subnetFile}, which no ` +
+    'longer exists: remove that reference and run "systemctl daemon-reload", or Docker may fail to start.'
+  );
+}
+
+function forwardingText(family: Family): string {
+  return `IPv${family} forwarding stays on, because containers, virtual machines or a gateway on this host rely on it. Firewall rules keep external hosts from routing through it. "tsflannel down" turns it off once their interfaces and NAT rules are gone.`;
+}
+
+/**
+ * Keeps or removes the boot filter, which restores after a reboot the firewall rules that keep external hosts off Docker's
+ * open bridges (bridges on which Docker accepts packets from any sender). The filter stays as long as there are such
+ * bridges. Returns the texts that tell the user what stays.
+ */
+async function keepIngressFilter(
+  kernel: NetlinkKernel,
+  { openBridges, hasPolicy }: FirewallRemains,
+): Promise<readonly string[]> {
+  const bootFilter = new BootFilter();
+  const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
+  if (openBridges.length > 0) {
+    if (isService) await bootFilter.write(openBridges);
+    return hasPolicy ? [POLICY_STAYS] : ingressFilterTexts(openBridges);
+  }
+  if (!isService || !bootFilter.exists()) return [];
+  // Docker makes the devices of its networks when it starts. Without docker0 it has not started, so its networks are
+  // unknown.
+  const { links } = await kernel.read();
+  if (!links.some(({ name }) => name === 'docker0')) return [unknownNetworks(bootFilter.path)];
+  await bootFilter.remove();
+  return [];
+}
+
+/** Keeps the filter that closes named networks at boot for as long as Docker has one. Returns the texts for the user. */
+async function keepBridgeFilter(
+  kernel: NetlinkKernel,
+  { networkBridges }: FirewallRemains,
+  runtime: Runtime,
+): Promise<readonly string[]> {
+  const bootFilter = new NetworksBootFilter('/', runtime);
+  const socket = engineSocket(process.env);
+  const isService = socket.path === DEFAULT_SOCKET || socket.runtime !== undefined;
+  if (networkBridges !== undefined) {
+    if (isService) await bootFilter.write();
+    return [
+      `Kept the nftables table ${ISOLATION_TABLE}, which isolates this host's named networks. To ` +
+        'remove it, delete them with "docker network rm", then run "tsflannel down".',
+    ];
+  }
+  if (!isService || !bootFilter.exists()) return [];
+  if (runtime.name === 'Docker' && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
+    return [
+      `Kept ${bootFilter.path}: Docker has not started since the last boot and may still have ` +
+        'named networks. Start Docker and run "tsflannel down" again.',
+    ];
+  await bootFilter.remove();
+  return [];
+}
+
+const NETWORK_STAYS = `Kept the Docker network ${NETWORK_NAME}. To remove it, run "docker network rm ${NETWORK_NAME}".`;
+const FILTER_STAYS = `so the nftables table ${NFT_TABLE} was kept to block external hosts`;
+const POLICY_STAYS =
+  `The firewalld policy ${POLICY_NAME} allows all traffic to containers, ${FILTER_STAYS}. To remove both, run ` +
+  `"firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
+
+function ingressFilterTexts(openBridges: readonly string[]): readonly string[] {
+  const others = openBridges.filter((bridge) => bridge !== NETWORK_DEVICE);
+  return [
+    ...(openBridges.includes(NETWORK_DEVICE)
+      ? [
+          `Docker allows all traffic into its network ${NETWORK_NAME}, ${FILTER_STAYS}. To remove ` +
+            `both, run "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
+        ]
+      : []),
+    ...(others.length > 0
+      ? [
+          `Docker is configured to allow direct access to containers on ${others.join(', ')}, ` +
+            `${FILTER_STAYS}. To remove it, delete "allow-direct-routing" and "bridge-accept-fwmark" from ` +
+            '/etc/docker/daemon.json, restart Docker, then run "tsflannel down".',
+        ]
+      : []),
+  ];
+}
+
+function unknownNetworks(path: string): string {
+  return (
+    `Kept ${path}: Docker has not started since the last boot, so its network ${NETWORK_NAME} may still ` +
+    'exist. Start Docker and run "tsflannel down" again, or remove the file.'
+  );
+}

@@ -1,0 +1,159 @@
+/**
+ * `leave`: gives the lease of this host back and removes the host from the cluster. Refused if the cluster would lose
+ * its quorum, or containers would lose their network. The command line cleans up the kernel after the agent has
+ * stopped.
+ */
+
+import type { Left } from '../../../api/answers.ts';
+import { returnLeases } from '../../../cluster/admission/admission-request.ts';
+import { knownEndpoints } from '../../../cluster/member-endpoints.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import { leaseKey, subnetsOf } from '../../../cluster/state/lease.ts';
+import type { Member } from '../../../cluster/state/member.ts';
+import { bridgeOf } from '../../../cluster/state/named-network.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { ownAddress } from '../../../dataplane/interface/interface-selection.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
+import type { Family } from '../../../lib/net/ip.ts';
+import {
+  leaseContainers,
+  leaseContainersText,
+  namedNetworkContainers,
+} from '../../../runtime/lease-containers.ts';
+import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
+
+/** The timeout for a removed host to release its lease. */
+const RETURN_MS = 5_000;
+const NAMED_MAX = 5;
+
+export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
+  const { nodeId, dataPlane } = agent;
+  const refusal = (await containersError(agent, yes)) ?? (await leaveError(nodeId, replica, signal));
+  if (refusal !== null) throw new TsflannelError(refusal);
+  const node = nodeRef(replica, nodeId);
+  if (replica.removedBy !== null) return { node, subnet: await returnKeptLease(agent, replica, signal) };
+  const own = dataPlane.snapshot?.own ?? null;
+  const subnet = own && leaseKey(own);
+  if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(agent, replica, signal);
+  return { node, subnet };
+}
+
+/**
+ * Takes this host out of the cluster and frees its lease. False if the cluster does not know the host any more: somebody
+ * has removed it meanwhile, or the answer to an earlier attempt was lost.
+ */
+async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<boolean> {
+  // The leader does not answer a host that it has removed, so abort the request as soon as this host learns of its
+  // removal.
+  const asking = new AbortController();
+  void replica.until(() => replica.removedBy ?? undefined, signal).then(() => asking.abort());
+  try {
+    const { result } = await replica.propose(
+      { kind: 'member-remove', nodeId, keepsLease: false },
+      asking.signal,
+    );
+    if (result.kind === 'refused') throw new TsflannelError(result.refusal);
+    return true;
+  } catch (error) {
+    const isUnknown = error instanceof TsflannelError && error.refusal.code === 'not-a-member';
+    if (isUnknown || replica.removedBy !== null) return false;
+    throw error;
+  }
+}
+
+/**
+ * Releases the lease that `member remove` has left reserved for this host, so that the others do not wait for a host
+ * that is gone permanently. Returns the subnet, or null if no lease was kept: this host was removed with `--yes`, or an
+ * earlier `leave` was interrupted. Also returns null if the cluster cannot be reached. The host then leaves all the
+ * same, and `tsflannel status` on the other hosts tells how to free the subnet.
+ */
+async function returnKeptLease(
+  { watcher: { selection } }: RunningAgent,
+  replica: Replica,
+  signal: AbortSignal,
+): Promise<Cidr | null> {
+  if (selection === null) return null;
+  const { identity, credentials, state } = replica;
+  const known = replica.knownVoters();
+  const request = {
+    identity,
+    contacts: knownEndpoints(known, [selection.host.address, selection.host.address6]),
+    membership: { known, caCert: credentials.caCert(state) },
+    own: (family: Family) => ownAddress(selection, family),
+  };
+  try {
+    const [subnet = null] = await returnLeases(request, deadline(RETURN_MS, signal));
+    return subnet;
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    return null;
+  }
+}
+
+/** The reason why this host may not leave; null if the cluster can do without it, or has removed it already. */
+async function leaveError(nodeId: NodeId, replica: Replica, signal: AbortSignal): Promise<UserError | null> {
+  const isDecided = (): true | undefined =>
+    replica.raft.leader !== null || replica.removedBy !== null ? true : undefined;
+  if ((await replica.until(isDecided, signal)) === undefined) return replica.noQuorum();
+  if (replica.removedBy !== null) return null;
+  const { state } = replica;
+  if (state?.members.size === 1) return lastMember();
+  const member = state?.members.get(nodeId);
+  return member === undefined ? null : quorumError(replica, member);
+}
+
+/**
+ * The refusal if the cluster would lose its quorum without this member, else null. A voter counts as alive if it is
+ * this host or is connected to this host.
+ */
+export function quorumError(replica: Replica, { replicaId, name }: Member): UserError | null {
+  const { voters } = replica.raft.configuration;
+  if (!voters.includes(replicaId)) return null;
+  const others = voters.filter((voter) => voter !== replicaId);
+  const alive = others.filter((voter) => voter === replica.id || replica.hears(voter)).length;
+  if (others.length > 0 && alive > others.length / 2) return null;
+  return userError(
+    'costs-the-quorum',
+    EXIT.failed,
+    `Without ${name} the cluster would have no quorum: ${alive} of ${others.length} other voters are reachable.`,
+    others.length === 0
+      ? 'Add voters until there are three ("tsflannel token create --role voter").'
+      : 'Start the unreachable voters first, or add new ones.',
+  );
+}
+
+function lastMember(): UserError {
+  return userError(
+    'last-member',
+    EXIT.failed,
+    'This host is the last member of the cluster.',
+    'Run "tsflannel down --purge" to delete the cluster.',
+  );
+}
+
+async function containersError({ dataPlane }: RunningAgent, yes: boolean): Promise<UserError | null> {
+  const { own = null, draining = [], config } = dataPlane.snapshot ?? {};
+  if (yes || own === null || config === undefined) return null;
+  const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
+  const containers = await leaseContainers([...networks, ...draining.flatMap(subnetsOf)]);
+  const users = containers === null ? await namedNetworkUsers(dataPlane) : leaseContainersText(containers);
+  if (users === null) return null;
+  return userError(
+    'containers-on-lease',
+    EXIT.unsafe,
+    `${users} and would be disconnected.`,
+    'Stop them first, or run "tsflannel leave --yes".',
+  );
+}
+
+/** The named networks that have containers on this host, as the beginning of a sentence; null if there are none. */
+async function namedNetworkUsers({ snapshot }: RunningAgent['dataPlane']): Promise<string | null> {
+  const used = new Set((await namedNetworkContainers()).map(({ bridge }) => bridge));
+  const names = (snapshot?.networks?.list ?? [])
+    .filter((one) => used.has(bridgeOf(one)))
+    .map(({ name }) => name);
+  if (names.length === 0) return null;
+  return `Containers on this host use the ${names.length === 1 ? 'network' : 'networks'} ${shortList(names, NAMED_MAX)}`;
+}

@@ -1,0 +1,47 @@
+/** Removes the Docker networks of named networks from a host that has left its cluster. */
+import { existsSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
+import { shortList } from '../../../lib/errors.ts';
+import { readEngineInfo, readNetworks } from '../../../runtime/engine.ts';
+import { EngineClient, EngineError } from '../../../runtime/engine-client.ts';
+import { type EngineSocket, isEngineRunning } from '../../../runtime/engine-socket.ts';
+import { LABELS, networkDriver } from '../../../runtime/network-driver.ts';
+import type { TeardownResult } from '../../control/local-api.ts';
+
+const NAMED_MAX = 5;
+
+/** Removes those without containers. `markerPath` is the file that exists while Docker may have any. */
+export async function removeDockerNetworks(
+  socket: EngineSocket,
+  markerPath: string,
+): Promise<TeardownResult> {
+  if (!existsSync(markerPath)) return { removed: [], stays: [] };
+  const removed: string[] = [];
+  const stays: string[] = [];
+  try {
+    // A connection would make systemd start a stopped Docker.
+    if (!(await isEngineRunning(socket))) throw new EngineError('it is not running');
+    using client = await EngineClient.connect(socket.path);
+    const driver = networkDriver(client, await readEngineInfo(client));
+    for (const network of await readNetworks(client, 'all')) {
+      const { name, labels, containers } = network;
+      if (labels[LABELS.network] === undefined) continue;
+      if (containers.length > 0) {
+        stays.push(
+          `Kept the Docker network ${name}, which containers still use: ` +
+            `${shortList(containers, NAMED_MAX)}. Remove them, then run "docker network rm ${name}".`,
+        );
+        continue;
+      }
+      await driver.remove(network);
+      removed.push(`Docker network ${name}`);
+    }
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    stays.push(
+      `Docker may still have named networks (${error.message}). Remove them with "docker network prune --filter label=${LABELS.network}".`,
+    );
+  }
+  if (stays.length === 0) await rm(markerPath, { force: true });
+  return { removed, stays };
+}

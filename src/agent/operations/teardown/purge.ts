@@ -1,0 +1,58 @@
+/**
+ * Deletes the data directory for `down --purge`. Only files with our names are deleted, because `--data-dir` may be
+ * mistyped, or name a directory that holds other things as well.
+ */
+import { readdir, rm, rmdir } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { IDENTITY_FILE } from '../../../cluster/certificates/identity.ts';
+import { CLUSTER_FILE, EPOCH_FILE } from '../../../cluster/cluster-file.ts';
+import { finalName } from '../../../lib/atomic-file.ts';
+import { shortList } from '../../../lib/errors.ts';
+import type { TeardownResult } from '../../control/local-api.ts';
+import { BACKUP_FILE, dataFiles, LOCK_FILE } from '../../membership/data-directory.ts';
+
+const NAMED_MAX = 5;
+
+/**
+ * Deletes our files in the data directory. `wasUsed` is false if nothing shows that tsflannel has ever used the
+ * directory. Entries named `raft` or `ca.key` may then belong to another program, so only the lock file is deleted.
+ */
+export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Promise<TeardownResult> {
+  if (wasUsed) {
+    const { backups, ...files } = dataFiles(dataDir);
+    const names = [CLUSTER_FILE, ...Object.values(files).map((path) => basename(path))];
+    await removeEntries(backups, (name) => BACKUP_FILE.test(name));
+    await removeEntries(dataDir, (name) => names.includes(name) || EPOCH_FILE.test(name));
+  }
+  // The identity is deleted last, so that an interrupted purge can be repeated.
+  const left = await removeEntries(dataDir, (name) => name === IDENTITY_FILE || name === LOCK_FILE);
+  if (left.length === 0) return { removed: [dataDir], stays: [] };
+  return {
+    removed: wasUsed ? [`tsflannel's files in ${dataDir}`] : [],
+    stays: [`Kept ${dataDir}, which contains unknown files: ${shortList(left, NAMED_MAX)}.`],
+  };
+}
+
+/**
+ * Removes the entries of a directory that `isOurs` accepts, and the directory itself if it is then empty. Resolves with
+ * the names that are left.
+ */
+async function removeEntries(
+  directory: string,
+  isOurs: (name: string) => boolean,
+): Promise<readonly string[]> {
+  const left: string[] = [];
+  for (const name of (await readdir(directory).catch(ignore('ENOENT', 'ENOTDIR'))) ?? []) {
+    if (isOurs(finalName(name))) await rm(join(directory, name), { recursive: true, force: true });
+    else left.push(name);
+  }
+  // Some directories cannot be removed and stay empty: a mount point, such as a container's volume, or a symlink.
+  if (left.length === 0) await rmdir(directory).catch(ignore('ENOENT', 'ENOTDIR', 'EBUSY', 'EROFS'));
+  return left;
+}
+
+function ignore(...codes: readonly string[]): (error: NodeJS.ErrnoException) => undefined {
+  return (error) => {
+    if (!codes.includes(error.code ?? '')) throw error;
+  };
+}

@@ -1,0 +1,265 @@
+/**
+ * `docker-opts --apply`: makes a network in the running Docker engine, or writes the drop-in that puts docker0 on the lease.
+ * Only one of the two is possible, because Docker refuses two networks with one subnet. Docker is never restarted.
+ */
+
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
+import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { parseCidr } from '../../lib/net/cidr.ts';
+import type { DockerUnit } from '../../runtime/docker-unit.ts';
+import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../../runtime/drop-in.ts';
+import { type EngineNetwork, readEngineInfo, readNetworks } from '../../runtime/engine.ts';
+import { EngineClient, EngineError, isAbsent } from '../../runtime/engine-client.ts';
+import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../../runtime/engine-socket.ts';
+import { type NetworkPlan, type NetworkSpec, planNetwork } from '../../runtime/managed-network.ts';
+import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
+import { MANAGED_NETWORK_FILE, markManagedNetwork } from '../../runtime/network-marker.ts';
+import { type DockerOptions, routesDirectly, setInDaemonJson } from '../../runtime/options.ts';
+import { placementProblem } from '../../runtime/problems.ts';
+import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
+import { SNAP_UNIT } from '../../runtime/snap.ts';
+import type { Environment } from '../options.ts';
+
+export interface Applied {
+  readonly applied: 'network' | 'docker0' | 'dropin';
+  /** False if everything was in place before. */
+  readonly changed: boolean;
+  readonly text: string;
+}
+
+/**
+ * Throws TsflannelError (exit 7) where daemon.json sets a tsflannel option, because dockerd does not start with an option
+ * that is also on its command line.
+ */
+export async function requireFreeOptions(unit: DockerUnit): Promise<void> {
+  const text = await unit.readDaemonJson();
+  const set = text === undefined ? [] : setInDaemonJson(text);
+  const path = unit.daemonJsonPath;
+  if (set === undefined)
+    throw conflict(
+      'daemon-json',
+      `${path} is not valid JSON, so Docker cannot start.`,
+      'Correct the file, then run the command again.',
+    );
+  if (set.length === 0) return;
+  const keys = set.map((key) => `"${key}"`).join(', ');
+  throw conflict(
+    'daemon-json',
+    `${path} already sets ${keys}. Docker does not start with an option that is also on its command line.`,
+    `Remove ${keys} from the file, then run the command again.`,
+  );
+}
+
+export async function applyNetwork(
+  options: DockerOptions,
+  unit: DockerUnit,
+  environment: Environment,
+): Promise<Applied> {
+  const found = engineSocket(environment);
+  const socket = found.path;
+  let runtime = runtimeOf(found);
+  try {
+    using client = await EngineClient.connect(socket);
+    runtime = runtimeOf({ ...found, runtime: client.runtime });
+    const plan = planNetwork(await requireReachable(client), client.apiMinor, networkSettings(options));
+    // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
+    if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
+    const applied = await applyPlan(plan, client, options);
+    // Only now does it show for an engine that had no bridge, or whose docker0 has a namesake on the host.
+    if (plan.kind === 'create')
+      await requireReachable(client).catch(async (error: unknown) => {
+        if (error instanceof TsflannelError) await client.delete(`/networks/${NETWORK_NAME}`);
+        throw error;
+      });
+    if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)
+      await filterAtBoot(unit, [NETWORK_DEVICE]);
+    return { ...applied, text: runtime.reword(applied.text) };
+  } catch (error) {
+    if (!(error instanceof EngineError || error instanceof TsflannelError)) throw error;
+    const refusal = error instanceof EngineError ? engineFailure(error, socket) : error.refusal;
+    throw new TsflannelError(inTermsOf(runtime, refusal), { cause: error });
+  }
+}
+
+/** Reads the engine's networks. Throws TsflannelError (exit 1) if no other host could reach them, and EngineError. */
+async function requireReachable(client: EngineClient): Promise<readonly EngineNetwork[]> {
+  const networks = await readNetworks(client, 'all');
+  const misplaced = placementProblem({ ...(await readEngineInfo(client)), networks }, NETWORK_NAME);
+  if (misplaced === null) return networks;
+  throw new TsflannelError(userError(misplaced.code, EXIT.failed, misplaced.text, misplaced.fix));
+}
+
+/**
+ * The networks of a running engine; none for a stopped one, to which a connection would make systemd start it. Throws
+ * TsflannelError (exit 1) if no other host could reach them.
+ */
+export async function checkEngine(environment: Environment): Promise<readonly EngineNetwork[]> {
+  const socket = engineSocket(environment);
+  if (!(await isEngineRunning(socket))) return [];
+  let runtime = runtimeOf(socket);
+  try {
+    using client = await EngineClient.connect(socket.path);
+    runtime = runtimeOf({ ...socket, runtime: client.runtime });
+    return await requireReachable(client);
+  } catch (error) {
+    if (error instanceof EngineError) return [];
+    throw error instanceof TsflannelError ? new TsflannelError(inTermsOf(runtime, error.refusal)) : error;
+  }
+}
+
+/** Makes a member's agent recreate the network after a prune. A running agent does so as soon as it sees the network. */
+export async function rememberNetwork({ applied }: Pick<Applied, 'applied'>, dataDir: string): Promise<void> {
+  const path = join(dataDir, MANAGED_NETWORK_FILE);
+  if (applied === 'network' && existsSync(join(dataDir, CLUSTER_FILE)))
+    await markManagedNetwork(path, true).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
+}
+
+function engineFailure(error: EngineError, socket: string): UserError {
+  return userError(
+    'docker-engine',
+    EXIT.failed,
+    isAbsent(error)
+      ? `Docker is not running on this host: nothing listens at ${socket}.`
+      : `Docker at ${socket} returned an error: ${error.message}.`,
+    'Check that "docker info" works, then run the command again. --format dropin --apply works without a running Docker.',
+  );
+}
+
+/**
+ * Installs the boot filter (boot-filter.ts) for bridges that Docker opens to every host of the LAN. The agent's rules
+ * protect those bridges while it runs; the boot filter protects them from a boot until the agent starts.
+ */
+async function filterAtBoot(unit: DockerUnit, openBridges: readonly string[]): Promise<void> {
+  const bootFilter = new BootFilter(unit.root);
+  await bootFilter
+    .write(openBridges)
+    .catch((cause: Error) => Promise.reject(notWritten(bootFilter.path, cause)));
+}
+
+async function applyPlan(plan: NetworkPlan, client: EngineClient, options: DockerOptions): Promise<Applied> {
+  const subnet = networkSettings(options).subnets.join(' and ');
+  switch (plan.kind) {
+    case 'refuse':
+      throw new TsflannelError(plan.refusal);
+    case 'docker0':
+      return {
+        applied: 'docker0',
+        changed: false,
+        text: `Docker's default bridge docker0 already has the subnet ${subnet} of this host.`,
+      };
+    case 'keep':
+      return {
+        applied: 'network',
+        changed: false,
+        text: `The Docker network ${NETWORK_NAME} already has the subnet ${subnet} of this host.`,
+      };
+    case 'create':
+      if (plan.remove !== null) await client.delete(`/networks/${plan.remove}`);
+      await runtimeOf(client).createNetwork(client, plan.request);
+      return {
+        applied: 'network',
+        changed: true,
+        text:
+          `The Docker network ${NETWORK_NAME} has the subnet ${subnet} of this host. Use it with "docker run --network ${NETWORK_NAME}", or in compose.yaml:\n` +
+          `networks:\n  default:\n    name: ${NETWORK_NAME}\n    external: true\n`,
+      };
+  }
+}
+
+/** Writes the drop-in, which takes effect when the user restarts Docker. */
+export async function applyDropIn(
+  places: LeasePlaces,
+  unit: DockerUnit,
+  environment: Environment,
+): Promise<Applied> {
+  const text = await dropInText(places, unit);
+  if ((await checkEngine(environment)).some(({ name }) => name === NETWORK_NAME))
+    throw conflict(
+      'subnet-in-docker',
+      `The Docker network ${NETWORK_NAME} has the subnet of this host, so docker0 cannot have it.`,
+      `Remove it first: "docker network rm ${NETWORK_NAME}".`,
+    );
+  const path = unit.dropInPath;
+  const before = await unit.readDropIn();
+  // The first release's drop-in is compared with its own command, because an update of Docker may have changed the unit's.
+  if (before !== undefined && before !== '' && !isAsWritten(before, execStart([before]) ?? ''))
+    throw conflict(
+      'drop-in-edited',
+      `${path} was edited, or not written by tsflannel, and would be overwritten.`,
+      'Move your settings to another drop-in, remove the file, and run the command again.',
+    );
+  const changed = before !== text;
+  if (changed) await unit.writeDropIn(text).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
+  if (routesDirectly((await unit.readDaemonJson()) ?? '')) await filterAtBoot(unit, ['docker0']);
+  return {
+    applied: 'dropin',
+    changed,
+    text: changed
+      ? `Wrote ${path}. It takes effect with "systemctl daemon-reload && ` +
+        'systemctl restart docker", which stops the containers.'
+      : `${path} is up to date.`,
+  };
+}
+
+export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise<string> {
+  if (unit.name === SNAP_UNIT)
+    throw new TsflannelError(
+      userError(
+        'no-docker-unit',
+        EXIT.failed,
+        'Cannot create the drop-in: Docker is installed as a snap, which takes its options from daemon.json.',
+        `Use a Docker network ("tsflannel docker-opts --apply"), or add the output of "tsflannel docker-opts --format json" to ${unit.daemonJsonPath}.`,
+      ),
+    );
+  const command = execStart(await unit.texts());
+  if (command !== undefined) return dropIn(command, places);
+  throw new TsflannelError(
+    userError(
+      'no-docker-unit',
+      EXIT.failed,
+      'Cannot create the drop-in: this host has no docker.service with an ExecStart line.',
+      'Install Docker first, or start dockerd with the options that "tsflannel docker-opts" prints.',
+    ),
+  );
+}
+
+function networkSettings({ bip, bip6, mtu, ipMasq }: DockerOptions): NetworkSpec {
+  const subnets = [bip, bip6].filter((text) => text !== null).map(parseCidr);
+  const size = Number(mtu);
+  if (subnets.includes(undefined) || !Number.isSafeInteger(size))
+    throw new TsflannelError(
+      userError(
+        'invalid-subnet-file',
+        EXIT.failed,
+        `subnet.env is invalid: its subnets are ${bip ?? 'none'} and ${bip6 ?? 'none'}, its MTU is ${mtu}.`,
+        'Restart the agent, which writes the file again.',
+      ),
+    );
+  return { subnets: subnets.filter((subnet) => subnet !== undefined), mtu: size, masquerade: ipMasq ?? true };
+}
+
+function dropInConflict(unit: DockerUnit): TsflannelError {
+  return conflict(
+    'drop-in-waits',
+    `${unit.dropInPath} assigns the subnet of this host to docker0 when ` +
+      'Docker restarts, so no other network can use it.',
+    'Restart Docker to use docker0. To use a network, remove that file, run "systemctl daemon-reload" and this command again.',
+  );
+}
+
+function notWritten(path: string, cause: Error): TsflannelError {
+  const refusal = userError(
+    'not-written',
+    EXIT.failed,
+    `${path} cannot be written: ${systemReason(cause)}.`,
+    'Run the command as root.',
+  );
+  return new TsflannelError(refusal, { cause });
+}
+
+function conflict(code: string, text: string, fix: string): TsflannelError {
+  return new TsflannelError(userError(code, EXIT.conflict, text, fix));
+}

@@ -1,0 +1,83 @@
+/**
+ * Reads subnet.env without an agent. Its path is the one that the user gives, else the one stored for this host, else the
+ * default.
+ */
+import { hostname } from 'node:os';
+import { join } from 'node:path';
+import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import { type DockerOptions, dockerOptions } from '../../runtime/options.ts';
+import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
+import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
+import type { Context } from '../context.ts';
+import { SUBNET_FILE } from '../options.ts';
+
+export interface SubnetEnv {
+  readonly path: string;
+  /** The content of subnet.env; undefined where the file does not exist. */
+  readonly text: string | undefined;
+  readonly variables: ReadonlyMap<string, string>;
+}
+
+/** Reads subnet.env. If another program has taken this host's subnet.env, reads the copy in the data directory. */
+export async function readSubnetEnv(context: Context): Promise<SubnetEnv> {
+  const { dataDir } = context.directories;
+  const path = context.flags.get(SUBNET_FILE) ?? (await storedPath(dataDir));
+  const copy = await readCopy(dataDir);
+  const isTaken =
+    copy.text !== undefined &&
+    (await isForeignSubnetFile(path, { texts: [copy.text] })) &&
+    path === (await storedPath(dataDir));
+  return isTaken ? copy : subnetEnv(path, await readSubnetFile(path));
+}
+
+/** Reads subnet.env, or else its copy in the data directory: /run is empty after a boot until the agent has started. */
+export async function readLastSubnetEnv(context: Context): Promise<SubnetEnv> {
+  const file = await readSubnetEnv(context);
+  if (file.text !== undefined) return file;
+  return { ...(await readCopy(context.directories.dataDir)), path: file.path };
+}
+
+async function readCopy(dataDir: string): Promise<SubnetEnv> {
+  const path = join(dataDir, SUBNET_FILE_COPY);
+  return subnetEnv(path, await readSubnetFile(path).catch(() => undefined)); // only root may read the copy
+}
+
+function subnetEnv(path: string, text: string | undefined): SubnetEnv {
+  return { path, text, variables: parseEnvFile(text ?? '') };
+}
+
+async function storedPath(dataDir: string): Promise<string> {
+  const stored = await readAgentOptions(join(dataDir, AGENT_OPTIONS_FILE)).catch(ignoreForbidden);
+  const result = resolveAgentOptions({ flags: {}, stored, hostName: hostname() });
+  if (!result.ok) throw new TsflannelError(result.refusal);
+  return result.options.subnetFile;
+}
+
+/** Treats EACCES as no stored options: everybody may read subnet.env, but only root the data directory. */
+function ignoreForbidden(error: unknown): Record<never, never> {
+  if (error instanceof Error && 'code' in error && error.code === 'EACCES') return {};
+  throw error;
+}
+
+/** Docker's options for the subnet in subnet.env. Throws TsflannelError if the file or one of its values is missing. */
+export function dockerOptionsOf({ path, text, variables }: SubnetEnv): DockerOptions {
+  if (text === undefined) throw noSubnet(`${path} does not exist`);
+  const result = dockerOptions(variables);
+  if (!result.ok) throw new TsflannelError(result.refusal);
+  const { bip, bip6, mtu } = result.options;
+  if (bip === null && bip6 === null) throw noSubnet(`${path} has no FLANNEL_SUBNET`);
+  if (mtu === null) throw noSubnet(`${path} has no FLANNEL_MTU`);
+  return result.options;
+}
+
+function noSubnet(reason: string): TsflannelError {
+  return new TsflannelError(
+    userError(
+      'no-subnet-file',
+      EXIT.failed,
+      `This host has no subnet for Docker: ${reason}.`,
+      'On a new host run "tsflannel init" or "tsflannel join". On a member start the agent, and wait with "tsflannel status --wait lease".',
+    ),
+  );
+}

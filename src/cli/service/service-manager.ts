@@ -1,0 +1,92 @@
+/**
+ * Starts and stops the agent through systemd on hosts where it runs as the service. Bypassing systemd would not work: it
+ * would restart an agent that `down` has stopped, and `init --detach` could leave two agents.
+ */
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { promisify } from 'node:util';
+import type { Directories } from '../../agent/control/local-api.ts';
+import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
+
+const UNIT = 'tsflannel.service';
+/** A directory that exists only where systemd runs, as in sd_booted(3). */
+const BOOTED = '/run/systemd/system';
+
+export interface ServiceManager {
+  /** Whether systemd runs and has our unit. */
+  hasUnit(): Promise<boolean>;
+  /** Whether the service starts at boot. */
+  isEnabled(): Promise<boolean>;
+  /**
+   * Enables and starts the service. Returns when the agent is ready (`Type=notify`). Throws TsflannelError when it does not
+   * become ready.
+   */
+  enableAndStart(): Promise<void>;
+  /** Restarts the service if it is running, and returns whether it was. Throws like `enableAndStart`. */
+  restartIfRunning(): Promise<boolean>;
+  stop(): Promise<void>;
+  disableAndStop(): Promise<void>;
+  /** Makes systemd read its unit files again. Does nothing where systemd does not run. */
+  reload(): Promise<void>;
+}
+
+export const systemd: ServiceManager = {
+  hasUnit: async () => existsSync(BOOTED) && (await succeeds('cat', UNIT)),
+  isEnabled: () => succeeds('is-enabled', UNIT),
+  enableAndStart: () => change('start', ['enable', '--now', UNIT]),
+  async restartIfRunning() {
+    if (!existsSync(BOOTED)) return false;
+    await change('restart', ['try-restart', UNIT]);
+    return await succeeds('is-active', UNIT);
+  },
+  stop: () => change('stop', ['stop', UNIT]),
+  disableAndStop: () => change('stop', ['disable', '--now', UNIT]),
+  async reload() {
+    if (!existsSync(BOOTED)) return;
+    await mustRun(
+      ['daemon-reload'],
+      'systemd did not reload its unit files',
+      'Run "systemctl daemon-reload".',
+    );
+  },
+};
+
+/** Whether systemd manages the agent for these directories: our unit is installed and they are the default ones. */
+export async function isService(
+  services: ServiceManager,
+  { dataDir, runDir }: Directories,
+): Promise<boolean> {
+  return dataDir === DEFAULT_DATA_DIR && runDir === DEFAULT_RUN_DIR && (await services.hasUnit());
+}
+
+function succeeds(...args: readonly string[]): Promise<boolean> {
+  return systemctl(...args).then(
+    () => true,
+    () => false,
+  );
+}
+
+function change(verb: string, args: readonly string[]): Promise<void> {
+  return mustRun(
+    args,
+    `The service ${UNIT} did not ${verb}`,
+    `See "systemctl status ${UNIT}" and "journalctl -u ${UNIT}".`,
+  );
+}
+
+/** Runs systemctl. If it fails, throws TsflannelError with `failure` and systemctl's message. */
+async function mustRun(args: readonly string[], failure: string, fix: string): Promise<void> {
+  try {
+    await systemctl(...args);
+  } catch (cause) {
+    const output = cause instanceof Error && 'stderr' in cause ? String(cause.stderr).trim() : String(cause);
+    const reason = output.replace(/\.?(\n.*)?$/s, '');
+    throw new TsflannelError(userError('service', EXIT.failed, `${failure}: ${reason}.`, fix), { cause });
+  }
+}
+
+/** Runs systemctl with --quiet, so that stderr holds only the error and no "Created symlink" messages. */
+async function systemctl(...args: readonly string[]): Promise<void> {
+  await promisify(execFile)('systemctl', ['--quiet', ...args]);
+}

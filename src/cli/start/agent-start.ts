@@ -1,0 +1,216 @@
+/**
+ * What `init`, `join` and `agent` share: the options of an agent, the start in this process or in the background, and the
+ * report when the agent is ready.
+ */
+
+import { stat } from 'node:fs/promises';
+import { hostname } from 'node:os';
+import type { Ready, StartOptions } from '../../agent/control/local-api.ts';
+import { ENCRYPT_FOR_NAT } from '../../api/problems/peer-fault.ts';
+import type { AgentOptionName, RawAgentOptions } from '../../config/agent-options.ts';
+import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
+import { closestWord } from '../../config/user-input.ts';
+import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
+import { FAMILIES } from '../../lib/net/ip.ts';
+import type { Context } from '../context.ts';
+import {
+  DETACHED_VARIABLE,
+  environmentName,
+  type Flags,
+  GLOBAL_OPTIONS,
+  type OptionHelp,
+  switchOption,
+  TOKEN_VARIABLE,
+} from '../options.ts';
+import { both, fromNow, hostAddresses, orDash, pairs, shortId } from '../text/format.ts';
+import type { Report } from '../text/output.ts';
+import { usageError } from '../usage-errors.ts';
+import type { DetachOptions } from './detach.ts';
+import type { Launch } from './foreground.ts';
+import { requireUsableRunDirectory } from './run-directory.ts';
+
+export const DETACH = switchOption('detach', 'run the agent in the background and return when it is ready');
+
+/** The help texts of the agent's options. src/config parses the values, and stores only those that were given. */
+export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionName })[] = [
+  { name: 'name', hint: 'NAME', help: 'name of this host in the cluster (default: host name)' },
+  {
+    name: 'iface',
+    hint: 'IFACE',
+    help: 'interface (name or IP) that reaches the other hosts; repeatable',
+    repeatable: true,
+  },
+  {
+    name: 'iface-regex',
+    hint: 'REGEX',
+    help: 'use the first interface whose IP or name matches; repeatable',
+    repeatable: true,
+  },
+  { name: 'iface-can-reach', hint: 'IP', help: 'use the interface that routes to this address' },
+  { name: 'public-ip', hint: 'IP', help: 'address that other hosts use to reach this host' },
+  { name: 'public-ipv6', hint: 'IP', help: 'IPv6 address that other hosts use to reach this host' },
+  { name: 'port', hint: 'PORT', help: 'UDP and TCP port of the agent (default 6473)' },
+  {
+    name: 'subnet-file',
+    hint: 'FILE',
+    help: 'where subnet.env is written (default /run/flannel/subnet.env)',
+  },
+  { name: 'ip-masq', hint: null, help: 'masquerade traffic that leaves the container network' },
+  { name: 'ip-masq-fully-random-disable', hint: null, help: 'masquerade without fully random ports' },
+  { name: 'iptables-forward-rules', hint: null, help: 'accept forwarding for containers (default true)' },
+  { name: 'iptables-resync', hint: 'SECONDS', help: 'how often the firewall rules are checked (default 5)' },
+  { name: 'ip-blackhole-route', hint: null, help: 'accepted for compatibility with flannel; has no effect' },
+  {
+    name: 'names',
+    hint: null,
+    help: 'enable DNS for container names (default true)',
+  },
+  { name: 'healthz-ip', hint: 'IP', help: 'address of /healthz, /readyz and /metrics (default 127.0.0.1)' },
+  { name: 'healthz-port', hint: 'PORT', help: 'port of /healthz, /readyz and /metrics (default 0: off)' },
+  {
+    name: 'subnet-lease-renew-margin',
+    hint: 'MINUTES',
+    help: 'renew the lease this long before it expires (default 60)',
+  },
+  {
+    name: 'fast-path',
+    hint: null,
+    help: 'let established connections between containers skip the firewall',
+  },
+  { name: 'relay', hint: null, help: 'relay traffic between hosts behind NAT (default true)' },
+  { name: 'adopt-flannel', hint: null, help: "take over flannel's devices and routes on this host" },
+];
+
+export interface StartPlan<R extends Ready> extends Launch<R>, DetachOptions {
+  /** Whether the agent runs in a background process. */
+  readonly background: boolean;
+  /** Warnings about parts of the user's input that are ignored. */
+  readonly notices?: readonly string[];
+}
+
+export async function startAgent<R extends Ready>(context: Context, plan: StartPlan<R>): Promise<ExitCode> {
+  try {
+    const notices = [...(plan.notices ?? []), ...(await ignoredVariables(context))];
+    await requireUsableRunDirectory(context.directories.runDir);
+    if (plan.background) {
+      await readAgentFlags(context.flags); // an invalid value is reported before the run directory is created
+      for (const notice of notices) context.output.remark(notice);
+      const { runDetached } = await import('./detach.ts');
+      const report = await runDetached(context, plan);
+      context.output.report((await plan.conclude?.(report)) ?? report);
+      return EXIT.ok;
+    }
+    const { runInForeground } = await import('./foreground.ts');
+    const options = await startOptions(context);
+    for (const notice of notices) options.log.warn('input-ignored', notice);
+    return await runInForeground(context, plan, options);
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    const { adviseMember } = await import('./already-member.ts');
+    const refusal = await adviseMember(error.refusal, context.directories, plan.token?.text ?? null);
+    throw new TsflannelError(refusal, { cause: error });
+  }
+}
+
+/** A notice for each variable TSFLANNEL_<NAME> that belongs to no option. Loads the other commands only if needed. */
+async function ignoredVariables({ terminal, allOptions }: Context): Promise<readonly string[]> {
+  const prefix = environmentName('');
+  const ofAgents = [...GLOBAL_OPTIONS, DETACH, ...AGENT_OPTIONS];
+  const known = new Set([
+    TOKEN_VARIABLE,
+    DETACHED_VARIABLE,
+    ...ofAgents.map(({ name }) => environmentName(name)),
+  ]);
+  const written = Object.keys(terminal.environment).filter(
+    (name) => name.startsWith(prefix) && !known.has(name),
+  );
+  if (written.length === 0) return [];
+  for (const { name } of await allOptions()) known.add(environmentName(name));
+  const names = [...known].map((name) => name.slice(prefix.length));
+  return written
+    .filter((name) => !known.has(name))
+    .map((name) => {
+      const meant = closestWord(name.slice(prefix.length), names);
+      return `The variable ${name} is ignored${meant === undefined ? '.' : `: did you mean ${prefix}${meant}?`}`;
+    });
+}
+
+export async function startOptions(context: Context): Promise<StartOptions> {
+  return {
+    ...context.directories,
+    flags: await readAgentFlags(context.flags),
+    timeoutMs: context.timeoutMs(),
+    log: await context.log(),
+  };
+}
+
+/** Reads the agent options that the user gave. Throws TsflannelError (exit 2) for an invalid value. */
+export async function readAgentFlags(flags: Flags): Promise<RawAgentOptions> {
+  const raw: { -readonly [K in AgentOptionName]?: readonly string[] } = {};
+  for (const { name } of AGENT_OPTIONS) {
+    const texts = flags.texts(name);
+    if (texts !== undefined) raw[name] = texts;
+  }
+  const { resolveAgentOptions } = await import('../../config/agent-options.ts');
+  const result = resolveAgentOptions({ flags: raw, stored: {}, hostName: hostname() });
+  if (!result.ok) throw new TsflannelError(result.refusal);
+  const { subnetFile } = result.options;
+  if (raw['subnet-file'] !== undefined && (await stat(subnetFile).catch(() => null))?.isDirectory())
+    throw usageError(`--subnet-file must be a file, but ${subnetFile} is a directory.`);
+  return raw;
+}
+
+/** The report of `join` and `agent`. */
+export function readyReport(ready: Ready): Report {
+  const { node, lease } = ready;
+  return { document: { node, lease }, text: readyText(ready) };
+}
+
+export function readyText(ready: Ready): string {
+  const { clusterId, node, lease, network, previousSubnets, subnetFile, awaitsPromotionAt: port } = ready;
+  const rows: [string, string][] = [
+    ['cluster', clusterId],
+    ['node', `${node.name} (${shortId(node.id)})`],
+    ['interface', `${orDash(node.iface)}, address ${hostAddresses(node)}`],
+    ['network', networkText(network)],
+    ['backend', backendText(network)],
+    ...(node.behindNat ? natAdvice(network) : []),
+  ];
+  if (port !== undefined)
+    rows.push(['role', `learner until the voters reach port ${port} here; see "tsflannel status"`]);
+  for (const { text, fix } of ready.failures ?? []) rows.push(['problem', `${text} ${fix}`]);
+  if (lease === null) return pairs([...rows, ['lease', 'none; "tsflannel status" says why']]);
+  const previous = previousSubnets.join(', ') || 'none';
+  return pairs([
+    ...rows,
+    ['lease', `${both(lease.subnet, lease.ipv6Subnet)}, mtu ${lease.mtu}, previous subnet ${previous}`],
+    ['expires', `${fromNow(lease.expiresAt)}, renews automatically`],
+    ['written', subnetFile],
+  ]);
+}
+
+/** What a host behind NAT needs in an unencrypted network. */
+function natAdvice({ Backend: backend, Encryption }: NetworkConfig): readonly [string, string][] {
+  if (Encryption !== undefined || backend.Type === 'alloc') return [];
+  if (backend.Type === 'host-gw' && backend.Fallback === 'none')
+    return [['NAT', `Without a tunnel, containers are not reachable through NAT. ${ENCRYPT_FOR_NAT}`]];
+  const port = `UDP port ${backend.Port}`;
+  return [['NAT', `Containers are reachable only if ${port} is forwarded to this host. ${ENCRYPT_FOR_NAT}`]];
+}
+
+function networkText(config: NetworkConfig): string {
+  return FAMILIES.flatMap((family) => {
+    const range = subnetRange(config, family);
+    if (range === null) return [];
+    return `${range.network}, subnets /${range.length} from ${range.min} to ${range.max}`;
+  }).join('; ');
+}
+
+function backendText({ Backend: backend, Encryption, WireGuard }: NetworkConfig): string {
+  if (WireGuard !== undefined)
+    return `WireGuard to ${Encryption === 'sites' ? 'hosts without a direct path' : 'all hosts'} (port ${WireGuard.ListenPort})`;
+  if (backend.Type === 'alloc') return 'alloc (leases only)';
+  const vxlan = `vxlan (VNI ${backend.VNI}, port ${backend.Port})`;
+  if (backend.Type === 'vxlan') return vxlan;
+  return backend.Fallback === 'none' ? 'host-gw' : `host-gw, falling back to ${vxlan}`;
+}

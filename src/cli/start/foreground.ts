@@ -1,0 +1,184 @@
+/**
+ * Runs an agent in this process from its start to its exit code: reports when it is ready, tells systemd, keeps agent.pid,
+ * and ends the agent within 5 s of SIGTERM or SIGINT. An agent that `--detach` started reports to its parent and prints
+ * nothing, so that no token gets into the log.
+ */
+import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
+import { EXIT, type ExitCode, TsflannelError, userError } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
+import { type NotifyState, notifySystemd } from '../../linux/sd-notify.ts';
+import type { Context } from '../context.ts';
+import type { Report } from '../text/output.ts';
+import { isDetached, tellParent, warnParent } from './detach.ts';
+import { limitLogFile, logFileIn, removePidFile, writePidFile } from './run-directory.ts';
+
+/** How `init`, `join` or `agent` starts its agent, and what it prints when the agent is ready. */
+export interface Launch<R extends Ready> {
+  readonly launch: (launcher: Launcher, options: StartOptions) => Promise<Running<R>>;
+  readonly report: (ready: R) => Report;
+  /** Runs in the agent's process when the agent is ready, before anything is reported. */
+  readonly onReady?: (ready: R) => Promise<void>;
+  /** The last step, which completes the report. It runs in the process that prints the report. */
+  readonly conclude?: (report: Report) => Promise<Report>;
+}
+
+export async function runInForeground<R extends Ready>(
+  context: Context,
+  plan: Launch<R>,
+  options: StartOptions,
+): Promise<ExitCode> {
+  using stop = new StopRequest();
+  await using _ = isDetached(context) ? limitLogFile(logFileIn(options.runDir)) : null;
+  return await Promise.race([supervise(context, plan, options, stop), stop.overdue]);
+}
+
+async function supervise<R extends Ready>(
+  context: Context,
+  plan: Launch<R>,
+  options: StartOptions,
+  stop: StopRequest,
+): Promise<ExitCode> {
+  const { log, runDir } = options;
+  stop.whenRequested(interruptStart);
+  const launcher = await context.deps.launcher();
+  const running = await plan.launch(
+    launcher,
+    isDetached(context) ? { ...options, showWarning: warnParent } : options,
+  );
+  // Both promises may reject. The first error is thrown below; the second must not become an unhandled rejection.
+  running.ready.catch(() => undefined);
+  running.stopped.catch(() => undefined);
+  stop.whenRequested(async () => {
+    await notify(log, 'STOPPING=1');
+    await running.stop();
+  });
+  await writePidFile(runDir);
+  try {
+    const ready = await Promise.race([running.ready, running.stopped.then(() => null)]);
+    if (ready === null) return await running.stopped;
+    await announce(context, plan, ready);
+    await notify(log, 'READY=1');
+    return await untilStopped(running, log);
+  } catch (error) {
+    await running.stop();
+    if (stop.requested) return await running.stopped; // the error only says that the start was interrupted
+    throw error;
+  } finally {
+    await removePidFile(runDir);
+  }
+}
+
+async function announce<R extends Ready>(context: Context, plan: Launch<R>, ready: R): Promise<void> {
+  await plan.onReady?.(ready);
+  const report = plan.report(ready);
+  if (isDetached(context)) return await tellParent({ kind: 'ready', report });
+  const { output } = context;
+  output.report((await plan.conclude?.(report)) ?? report);
+  if (output.isTerminal && !output.json) output.remark(RUNS_HERE);
+}
+
+/** The note shown at a terminal when the agent stays in the foreground, so that the command does not seem to hang. */
+const RUNS_HERE =
+  '\nThe agent runs here until you press Ctrl-C. Containers stay connected without it.\n' +
+  'Use --detach to run it in the background.';
+
+/** Throws the error for an interrupted start. Nothing has to be undone: the next start continues from there. */
+async function interruptStart(): Promise<never> {
+  throw new TsflannelError(
+    userError(
+      'interrupted',
+      EXIT.failed,
+      'Interrupted before the agent was running.',
+      'Run the command again to continue.',
+    ),
+  );
+}
+
+/** Waits for the end of an agent that was ready, and returns its exit code. */
+async function untilStopped(running: Running<Ready>, log: Log): Promise<ExitCode> {
+  try {
+    return await running.stopped;
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    // Logs the error instead of printing it: the command has already printed its result, and prints only one.
+    const { code, text, fix, exitCode } = error.refusal;
+    log.error(code, text, { fix });
+    await running.stop();
+    return exitCode;
+  }
+}
+
+/** Tells systemd the agent's state. A failure is only logged, because containers do not depend on it. */
+async function notify(log: Log, state: NotifyState): Promise<void> {
+  try {
+    await notifySystemd(state);
+  } catch (error) {
+    log.warn('sd-notify-failed', `Cannot notify systemd of ${state}`, { err: error });
+  }
+}
+
+/** The time limit of a stop: a little less than the promised 5 s, because leaving the process takes time as well. */
+const STOP_MS_MAX = 4_500;
+const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
+
+/** Listens for SIGTERM and SIGINT, which start a graceful stop. Gives up after STOP_MS_MAX or at a second signal. */
+class StopRequest implements Disposable {
+  /** Rejects when stopping took too long. The caller then leaves the process, whatever is unfinished. */
+  readonly overdue: Promise<ExitCode>;
+  readonly #listener = (): void => this.#onSignal();
+  #requested = false;
+  #react: (() => Promise<void>) | undefined;
+  #giveUp: (error: unknown) => void = () => undefined;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor() {
+    this.overdue = new Promise((_, reject) => {
+      this.#giveUp = reject;
+    });
+    this.overdue.catch(() => undefined); // it may reject when nobody waits for it any more
+    for (const signal of SIGNALS) process.on(signal, this.#listener);
+  }
+
+  get requested(): boolean {
+    return this.#requested;
+  }
+
+  /**
+   * Sets the function to run on SIGTERM or SIGINT, replacing the previous one. Runs it at once if a signal has already
+   * arrived. If `react` rejects, `overdue` rejects with its error.
+   */
+  whenRequested(react: () => Promise<void>): void {
+    this.#react = react;
+    if (this.#requested) this.#run();
+  }
+
+  [Symbol.dispose](): void {
+    clearTimeout(this.#timer);
+    for (const signal of SIGNALS) process.off(signal, this.#listener);
+  }
+
+  #onSignal(): void {
+    if (this.#requested) {
+      this.#giveUp(stoppedEarly('a second signal arrived'));
+      return;
+    }
+    this.#requested = true;
+    this.#timer = setTimeout(() => this.#giveUp(stoppedEarly('shutdown took more than 5 s')), STOP_MS_MAX);
+    this.#run();
+  }
+
+  #run(): void {
+    this.#react?.().catch(this.#giveUp);
+  }
+}
+
+function stoppedEarly(reason: string): TsflannelError {
+  return new TsflannelError(
+    userError(
+      'stop-overdue',
+      EXIT.failed,
+      `The agent was terminated before it finished shutting down: ${reason}.`,
+      'No data is lost: the next start resumes from disk. The log shows what the agent was doing.',
+    ),
+  );
+}

@@ -1,0 +1,201 @@
+/** The text of `ps` and `connections`, and the selection by their argument. Pure. */
+import type {
+  ApplicationHost,
+  Applications,
+  Connection,
+  ConnectionEnd,
+  Container,
+  Outcome,
+} from '../../api/applications.ts';
+import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../api/bridge-traffic.ts';
+import { endName, isFailing } from '../../api/connections.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { ipFamily } from '../../lib/net/ip.ts';
+import { type Column, fittedTable } from './fitted-table.ts';
+import { count, duration, fromNow, type Paint, wrap } from './format.ts';
+
+/** A note names this many hosts, and counts the others. */
+const NAMED_HOSTS_MAX = 5;
+
+/** The containers with this name, id, service, project, host, network, DNS name or address. */
+export function selectContainers(containers: readonly Container[], text: string): readonly Container[] {
+  const wanted = text.toLowerCase();
+  return containers.filter(({ name, id, service, project, node, networks }) =>
+    [
+      name,
+      id,
+      service,
+      project,
+      node.name,
+      ...networks.flatMap((one) => [one.name, ...one.names, ...one.addresses]),
+    ].some((each) => each?.toLowerCase() === wanted),
+  );
+}
+
+export function hasHost({ hosts }: Applications, text: string): boolean {
+  return hosts.some(({ name }) => name.toLowerCase() === text.toLowerCase());
+}
+
+/** The connections of the containers that `selectContainers` finds, or of the host or address; null if nothing has that name. */
+export function selectConnections(all: Applications, text: string): readonly Connection[] | null {
+  const { containers, connections } = all;
+  const wanted = text.toLowerCase();
+  const keys = new Set(selectContainers(containers, text).map(({ node, name }) => `${node.id} ${name}`));
+  const isWanted = ({ kind, node, name, address }: ConnectionEnd): boolean =>
+    [name, node?.name, address].some((each) => each?.toLowerCase() === wanted) ||
+    (kind === 'container' && keys.has(`${node?.id} ${name}`));
+  const selected = connections.filter(({ client, server }) => isWanted(client) || isWanted(server));
+  const isKnown = keys.size > 0 || hasHost(all, text);
+  return isKnown || selected.length > 0 ? selected : null;
+}
+
+export function containerTable(containers: readonly Container[], paint: Paint): string {
+  const columns: readonly Column<Container>[] = [
+    { title: 'NAME', lines: ({ name }) => [name], shrinks: 'cut' },
+    { title: 'HOST', lines: ({ node }) => [node.name], shrinks: 'cut' },
+    { title: 'IMAGE', lines: ({ image }) => [shortImage(image)], shrinks: 'extra' },
+    { title: 'STATUS', lines: (one) => [statusOf(one)], paint: (text, one) => paint[colourOf(one)](text) },
+    { title: 'NETWORK', lines: ({ networks }) => networks.map(({ name }) => name), shrinks: 'cut' },
+    {
+      title: 'ADDRESS',
+      lines: ({ networks }) => networks.map(({ addresses }) => addresses[0] ?? '-'),
+      shrinks: 'cut',
+    },
+  ];
+  const hasImages = containers.some(({ image }) => image !== null);
+  return fittedTable(
+    columns.filter(({ title }) => hasImages || title !== 'IMAGE'),
+    containers,
+  );
+}
+
+/** An image without its registry, path and digest. */
+function shortImage(image: string | null): string {
+  if (image?.startsWith('sha256:')) return image.slice(7, 19);
+  return image?.replace(/@.*/, '').replace(/.*\//, '') ?? '-';
+}
+
+function statusOf({ state, health, exitCode, stale }: Container): string {
+  if (stale) return 'unknown';
+  return state === 'stopped' && exitCode !== null ? `exited (${exitCode})` : (health ?? state);
+}
+
+function colourOf({ state, health, exitCode, stale }: Container): keyof Paint {
+  if (stale) return 'warn';
+  if (health === 'unhealthy' || state === 'restarting' || (exitCode ?? 0) !== 0) return 'bad';
+  return state === 'running' && health !== 'starting' ? 'good' : 'warn';
+}
+
+export function containerCount(containers: readonly Container[]): string {
+  const hosts = new Set(containers.map(({ node }) => node.id));
+  const states = groupBy(containers, ({ stale, health, state }) =>
+    stale ? 'unknown' : health === 'unhealthy' ? health : state,
+  );
+  const parts = [...states]
+    .sort(([, a], [, b]) => b.length - a.length)
+    .map(([state, all]) => `${all.length} ${state}`);
+  return wrap(
+    `${count(containers.length, 'container')} on ${count(hosts.size, 'host')}: ${parts.join(', ')}`,
+  );
+}
+
+const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
+  established: 'ok',
+  'no-reply': 'no reply',
+  refused: 'refused',
+  dropped: 'dropped',
+};
+
+export function connectionTable(connections: readonly Connection[], paint: Paint): string {
+  const colour = (one: Connection): keyof Paint =>
+    one.outcome === 'established' ? 'good' : isFailing(one) ? 'bad' : 'warn';
+  return fittedTable(
+    [
+      { title: 'CLIENT', lines: ({ client }) => [endText(client)], shrinks: 'cut' },
+      { title: 'SERVER', lines: ({ server }) => [endText(server)], shrinks: 'cut' },
+      { title: 'PORT', lines: (one) => [portText(one)] },
+      { title: 'COUNT', lines: (one) => [String(one.count)] },
+      {
+        title: 'STATE',
+        lines: ({ outcome }) => [OUTCOME_WORDS[outcome]],
+        paint: (text, one) => paint[colour(one)](text),
+      },
+      ...(connections.some(({ ageSeconds }) => ageSeconds !== null) ? [LAST_ATTEMPT] : []),
+    ],
+    connections,
+  );
+}
+
+const LAST_ATTEMPT: Column<Connection> = {
+  title: 'LAST',
+  lines: ({ ageSeconds }) =>
+    ageSeconds === null ? [] : [ageSeconds ? `${duration(ageSeconds * 1_000)} ago` : 'now'],
+  shrinks: 'extra',
+};
+
+function endText(end: ConnectionEnd): string {
+  if (end.kind === 'host') return `host ${endName(end)}`;
+  return end.node === null ? endName(end) : `${endName(end)}@${end.node.name}`;
+}
+
+function portText({ protocol, port, publishedPort }: Connection): string {
+  return port === null
+    ? protocol
+    : `${publishedPort === null ? '' : `${publishedPort}->`}${port}/${protocol}`;
+}
+
+/** The command that explains the first failure between containers; none if there is no such failure. */
+export function whyHint(connections: readonly Connection[], restricted: boolean): readonly string[] {
+  const failed = connections.find(
+    (one) =>
+      isFailing(one) &&
+      one.client.kind === 'container' &&
+      one.server.kind === 'container' &&
+      !one.publishedPort,
+  );
+  if (!failed?.client.node || !failed.server.address) return [];
+  const { client, server, protocol, port } = failed;
+  const address = ipFamily(failed.server.address) === 6 ? `[${server.address}]` : server.address;
+  const target = protocol === 'tcp' ? `${address}:${port}` : server.address;
+  // The id is shorter than a long name, and safe to paste into a shell.
+  const { name, id } = failed.client.node;
+  const host = /^[\w.-]{1,16}$/.test(name) ? name : id.slice(0, 8);
+  const command = `  tsflannel why ${target} --from ${client.address}${restricted ? '' : ` --host ${host}`}`;
+  return [
+    `${wrap(`To see why ${endName(client)} cannot reach ${endName(server)}, run${restricted ? ` on ${name}` : ''}:`)}\n${command}`,
+  ];
+}
+
+/** What the lists lack, and why. Hosts with the same note share it. */
+export function hostNotes({ hosts, truncated }: Applications): readonly string[] {
+  const notes = hosts.flatMap((host) => notesOf(host).map((note) => ({ note, name: host.name })));
+  const lines = [...groupBy(notes, ({ note }) => note)].map(([note, all]) => `${hostNames(all)}: ${note}`);
+  const isCutHere = truncated && !hosts.some((host) => host.truncated);
+  return [...lines, ...(isCutHere ? ['The list has reached its size limit, and is incomplete.'] : [])].map(
+    (line) => wrap(line),
+  );
+}
+
+/** Says on which hosts the traffic of the `chosen` containers is partly invisible, and how to see it. */
+export function bridgeNote(all: Applications, chosen: readonly Container[]): readonly string[] {
+  const hosts = hostsHidingTraffic(all, chosen);
+  if (hosts.length === 0) return [];
+  const { text, fix, commands, sideEffects } = BRIDGE_TRAFFIC;
+  return [
+    wrap(`${hostNames(hosts)}: ${text} ${fix}`),
+    ...commands.map((line) => `  ${line}`),
+    wrap(sideEffects),
+  ];
+}
+
+function hostNames(hosts: readonly { readonly name: string }[]): string {
+  const names = hosts.slice(0, NAMED_HOSTS_MAX).map(({ name }) => name);
+  return `${names.join(', ')}${hosts.length > names.length ? ` and ${hosts.length - names.length} more` : ''}`;
+}
+
+function notesOf({ state, lastSeen, truncated, warnings }: ApplicationHost): readonly string[] {
+  if (state === 'unreachable')
+    return [`Not responding${lastSeen === null ? '' : `, last seen ${fromNow(lastSeen)}`}.`];
+  if (state === 'old') return ['Runs an older version, which reports only the DNS names of its containers.'];
+  return truncated ? [...warnings, 'A limit was reached, so the list is incomplete.'] : warnings;
+}

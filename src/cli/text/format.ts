@@ -1,0 +1,179 @@
+/** Text for people: tables, lists of names and values, wrapped sentences, durations and counts. Pure. */
+import { type PathKind, pathStateText } from '../../api/path-kinds.ts';
+import type { PathStatus, Problem } from '../../api/status.ts';
+import { forTerminal, type Paint } from './paint.ts';
+
+export type { Paint };
+
+/** The columns of the narrowest usual terminal. */
+const WIDTH = 80;
+
+/** The colour of every state that a host, a path or a route can have. */
+const STATE_COLOURS = {
+  healthy: 'good',
+  direct: 'good',
+  vxlan: 'good',
+  wireguard: 'good',
+  proven: 'good',
+  installed: 'good',
+  degraded: 'warn',
+  unproven: 'warn',
+  unknown: 'warn',
+  stale: 'warn',
+  'no-quorum': 'bad',
+  down: 'bad',
+  dead: 'bad',
+  missing: 'bad',
+  foreign: 'bad',
+} as const satisfies Record<PathKind, 'good'> & Record<string, string>;
+
+export function paintState(state: keyof typeof STATE_COLOURS | 'impossible', paint: Paint): string {
+  return state === 'impossible' ? state : paint[STATE_COLOURS[state]](pathStateText(state));
+}
+
+/** Each problem with a mark for its severity, and what to do about it below. */
+export function problemList(problems: readonly Problem[], paint: Paint): string {
+  return problems
+    .map(({ severity, text, fix }) => {
+      const mark = severity === 'error' ? paint.bad('!') : paint.warn('?');
+      return `${mark} ${wrap(text, 2)}\n  ${wrap(fix, 2)}`;
+    })
+    .join('\n');
+}
+
+/** A table row: a list of cells, each of which may have several lines, or one string that spans all columns. */
+export type Row = readonly string[] | string;
+
+/** Formats a table. Columns are two spaces apart, and each is as wide as its widest cell. */
+export function table(header: readonly string[], rows: readonly Row[]): string {
+  const lines = [header, ...rows].flatMap((row): readonly Row[] =>
+    typeof row === 'string' ? [row] : linesOf(row),
+  );
+  const widthOf = (cell = ''): number => forTerminal(cell, false).length;
+  const widths = header.map((_, column) =>
+    Math.max(...lines.map((line) => (typeof line === 'string' ? 0 : widthOf(line[column])))),
+  );
+  const padded = (cell: string, column: number): string =>
+    cell + ' '.repeat((widths[column] ?? 0) - widthOf(cell));
+  return lines
+    .map((line) => (typeof line === 'string' ? line : line.map(padded).join('  ').trimEnd()))
+    .join('\n');
+}
+
+function linesOf(row: readonly string[]): readonly Row[] {
+  const cells = row.map((cell) => cell.split('\n'));
+  const height = Math.max(...cells.map((lines) => lines.length));
+  return Array.from({ length: height }, (_, at) => cells.map((lines) => lines[at] ?? ''));
+}
+
+/** The greatest width of the name column. A longer name, such as a cloud host's, would leave no room for the values. */
+const NAME_WIDTH = 24;
+
+/** Formats name-value pairs in two columns. A long name gets a line of its own above its value. */
+export function pairs(rows: readonly (readonly [name: string, value: string])[]): string {
+  const width = Math.max(0, ...rows.map(([name]) => name.length).filter((length) => length <= NAME_WIDTH));
+  const left = (name: string): string =>
+    name.length > NAME_WIDTH ? `${name}\n${' '.repeat(width)}` : name.padEnd(width);
+  return rows.map(([name, value]) => `${left(name)}  ${wrap(value, width + 2)}`.trimEnd()).join('\n');
+}
+
+/**
+ * Breaks a text between words, so that it fits beside `indent` columns. Quoted text stays on one line, because it
+ * may be a command to copy.
+ */
+export function wrap(text: string, indent = 0): string {
+  const lines: string[] = [];
+  for (const word of text.match(/[^\s"]*"[^"]*"\S*|\S+/g) ?? []) {
+    const longer = `${lines.at(-1) ?? ''} ${word}`;
+    if (lines.length > 0 && longer.length <= WIDTH - indent) lines[lines.length - 1] = longer;
+    else lines.push(word);
+  }
+  return lines.join(`\n${' '.repeat(indent)}`);
+}
+
+export function orDash(value: string | number | null): string {
+  return value === null ? '-' : String(value);
+}
+
+/** The public addresses of a host, marked if they are those of a NAT router. */
+export function hostAddresses(
+  host: {
+    readonly publicIp: string | null;
+    readonly publicIpv6?: string | null;
+    readonly behindNat?: boolean;
+  },
+  separator?: string,
+): string {
+  return `${both(host.publicIp, host.publicIpv6, separator)}${host.behindNat ? ' (NAT)' : ''}`;
+}
+
+/** An IPv4 and an IPv6 value, or the one of them that exists. Tables separate them by a line break. */
+export function both(ipv4: string | null, ipv6: string | null | undefined, separator = ', '): string {
+  return [ipv4, ipv6].filter((one) => typeof one === 'string').join(separator) || '-';
+}
+
+/** How far away a time is: `in 23 h`, `5 min ago`. */
+export function fromNow(time: string | null): string {
+  if (time === null) return '-';
+  const ms = Date.parse(time) - Date.now();
+  return ms >= 0 ? `in ${duration(ms)}` : `${duration(-ms)} ago`;
+}
+
+/** An ISO 8601 time without milliseconds, in the form that `leases --at` takes. */
+export function moment(time: string): string {
+  return time.replace(/\.\d+Z$/, 'Z');
+}
+
+/** A rounded duration: `340 ms`, `12 s`, `5 min`, `3 h`, `2 days`. */
+export function duration(ms: number): string {
+  if (ms < 1_000) return `${Math.round(ms)} ms`;
+  const steps = [
+    { unit: 'days', ms: 86_400_000 },
+    { unit: 'h', ms: 3_600_000 },
+    { unit: 'min', ms: 60_000 },
+  ];
+  const step = steps.find((candidate) => ms >= 2 * candidate.ms) ?? { unit: 's', ms: 1_000 };
+  return `${Math.floor(ms / step.ms)} ${step.unit}`;
+}
+
+/** A rounded amount of data, in the decimal units by which providers bill: `340 B`, `1.5 GB`. */
+export function byteSize(bytes: number): string {
+  const units = ['kB', 'MB', 'GB', 'TB'];
+  const step = units.findLastIndex((_, at) => bytes >= 1_000 ** (at + 1));
+  return step < 0 ? `${bytes} B` : `${(bytes / 1_000 ** (step + 1)).toFixed(1)} ${units[step]}`;
+}
+
+export function count(n: number, singular: string, plural = `${singular}s`): string {
+  return `${n} ${n === 1 ? singular : plural}`;
+}
+
+/** The first digits of an id, which commands accept in place of the whole. */
+export function shortId(id: string): string {
+  return id.slice(0, 8);
+}
+
+/** The cells RTT, LOSS and MTU for a path. */
+export function measurementCells({
+  rttMs,
+  loss,
+  mtu,
+}: Pick<PathStatus, 'rttMs' | 'loss' | 'mtu'>): readonly string[] {
+  return [
+    rttMs === null ? '-' : `${rttMs} ms`,
+    loss === null ? '-' : `${Math.round(loss * 100)} %`,
+    orDash(mtu),
+  ];
+}
+
+/**
+ * Replaces a join token in a command-line argument with `TOKEN`. The rest of the argument goes too, because the token
+ * may have been copied with a line break.
+ */
+export function withoutSecret(word: string): string {
+  return word.replace(/tsfc?1\..*/s, 'TOKEN');
+}
+
+/** An address with the short name of the container or host that has it, where that is known: `10.5.42.7 (web)`. */
+export function named({ ip, name }: { readonly ip: string; readonly name?: string | null }): string {
+  return name === undefined || name === null ? ip : `${ip} (${name.replace(/\..*/, '')})`;
+}

@@ -1,0 +1,131 @@
+/**
+ * `status --all`: the whole network on one screen. Every host is asked for its own view, which reveals a path that works in
+ * one direction only. Each problem is listed once, with the hosts that have it.
+ */
+
+import type { HostAnswer, Member, NetworkStatus } from '../../api/answers.ts';
+import { PATH_KINDS, pathStateText } from '../../api/path-kinds.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { SharedProblem } from '../../api/problems/explain.ts';
+import { sharedProblems } from '../../api/problems/explain.ts';
+import { pathInUse, relayInUse } from '../../api/relayed.ts';
+import type { Health, PeerStatus } from '../../api/status.ts';
+import { isPathUp } from '../../api/status.ts';
+import type { Context } from '../context.ts';
+import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
+
+/** How many hosts are asked at once. This host's agent has 64 connections for all its clients. */
+const ASKED_AT_ONCE = 16;
+
+export async function readNetworkStatus(
+  context: Context,
+  askHost = (id: string): Promise<HostAnswer> => context.ask('hostStatus', { id }),
+): Promise<NetworkStatus> {
+  const { data: members } = await context.ask('members', {});
+  const waiting = members.entries();
+  const answers: HostAnswer[] = [];
+  const askNext = async (): Promise<void> => {
+    for (const [at, { id }] of waiting) answers[at] = await askHost(id);
+  };
+  // During an outage each status waits for an examination, so this host's is not read before the others.
+  const [{ cluster }] = await Promise.all([
+    context.ask('status', {}),
+    ...Array.from({ length: ASKED_AT_ONCE }, askNext),
+  ]);
+  const silent: HostAnswer = { status: null, reason: 'silent' };
+  return { cluster, hosts: members.map((member, at) => ({ ...member, ...(answers[at] ?? silent) })) };
+}
+
+type Host = Member & HostAnswer;
+
+/**
+ * The worst health that any host reports. A host that does not answer counts as degraded. One whose version is too
+ * old to be asked counts as healthy, because hosts are upgraded one by one.
+ */
+export function networkHealth({ hosts }: NetworkStatus): Health {
+  const unseen = { silent: 'degraded', old: 'healthy' } as const;
+  const found = new Set(hosts.map(({ status, reason }) => status?.health ?? unseen[reason ?? 'silent']));
+  return (['no-quorum', 'degraded'] as const).find((health) => found.has(health)) ?? 'healthy';
+}
+
+export function networkText(network: NetworkStatus, paint: Paint): string {
+  const { hosts } = network;
+  const health = networkHealth(network);
+  const leader = hosts.find((host) => host.leader)?.name ?? 'none';
+  const voters = hosts.filter(({ role }) => role === 'voter').length;
+  const head = `${count(hosts.length, 'host')}, ${count(voters, 'voter')}, leader ${leader}`;
+  return [
+    `${paintState(health, paint)}: ${head}`,
+    ...problemText(hosts, paint),
+    table(
+      ['HOST', 'SUBNET', 'ROLE', 'HEALTH', 'PATHS TO OTHERS'],
+      hosts.map((host) => hostRow(host, hosts, paint)),
+    ),
+  ].join('\n\n');
+}
+
+/** Every problem once, the worst first, with the names of the hosts that report it. */
+export function problemsOnce(hosts: readonly Host[]): readonly SharedProblem[] {
+  const reports = hosts.map(({ name, status }) => ({ name, problems: status?.problems ?? [] }));
+  return [...sharedProblems(reports), ...unreportedLearners(hosts)];
+}
+
+const REPORTS_HOST: readonly string[] = ['learner-missing', 'peer-down'];
+
+/** A problem for each learner whose agent is not responding, unless another host already reports that learner. */
+function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
+  const statuses = hosts.flatMap(({ status }) => status ?? []);
+  const problems = statuses.flatMap((status) => status.problems);
+  const silent = hosts.filter(({ reason, role }) => reason === 'silent' && role !== 'voter');
+  return silent.flatMap(({ id, name }) => {
+    const paths = statuses.flatMap(({ peers }) => peers.find((peer) => peer.id === id)?.path ?? []);
+    const isHostUp = paths.some(isPathUp);
+    const isListed = problems.some(({ code, peers }) => REPORTS_HOST.includes(code) && peers?.includes(name));
+    // An older agent reports an unreachable peer without naming it in `peers`.
+    if (isListed || (!isHostUp && paths.includes('down'))) return [];
+    return [{ ...problem('learner-missing', { name, isHostUp }), hosts: [name] }];
+  });
+}
+
+function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {
+  const problems = problemsOnce(hosts).map(({ hosts: names, ...problem }) => {
+    const affected = names.length > NAMES_MAX ? count(names.length, 'host') : names.join(', ');
+    return { ...problem, text: `${affected}: ${problem.text}` };
+  });
+  return problems.length === 0 ? [] : [problemList(problems, paint)];
+}
+
+/** The most host names that are listed for one problem. With more hosts, only their number is shown. */
+const NAMES_MAX = 5;
+
+function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
+  const { name, behindNat, role, leader, status, reason } = host;
+  const unreached = reason === 'old' ? paint.warn('too old') : paint.bad('no answer');
+  const health = status === null ? unreached : paintState(status.health, paint);
+  return [
+    behindNat ? `${name} (NAT)` : name,
+    orDash(subnetOf(host, hosts)),
+    leader ? 'leader' : role,
+    health,
+    pathsText(status?.peers ?? []),
+  ];
+}
+
+/** A host's subnet, from its own status or, if it does not respond, from that of another host. */
+function subnetOf({ id, status }: Host, hosts: readonly Host[]): string | null {
+  const seen = hosts.flatMap((host) => host.status?.peers.find((peer) => peer.id === id) ?? []);
+  const lease = status?.lease ?? seen[0];
+  return lease?.subnet ?? lease?.ipv6Subnet ?? null;
+}
+
+/** The number of peers by path state, such as `3 direct, 1 down`. */
+function pathsText(peers: readonly PeerStatus[]): string {
+  const relayed = new Set(peers.filter(relayInUse).map(pathInUse).sort());
+  const states = peers.map(pathInUse);
+  const kinds = [...PATH_KINDS, ...relayed, 'unproven', 'down'];
+  const parts = kinds.flatMap((kind) => {
+    const found = states.filter((state) => state === kind).length;
+    return found === 0 ? [] : [`${found} ${pathStateText(kind)}`];
+  });
+  return parts.join(', ') || '-';
+}

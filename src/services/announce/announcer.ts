@@ -1,0 +1,134 @@
+/**
+ * Announces changes in the names of this host's containers to the cluster. It compares with the names in the log, so a host
+ * that was removed or came back with another lease announces all of them again.
+ *
+ * Projects and health need feature level 7. Below it the names go first, without them. Then the announcer proposes the
+ * whole, which makes the leader raise the level as soon as all hosts support it.
+ */
+import { setTimeout as delay } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+import type { Replica } from '../../cluster/replica.ts';
+import { differenceBetween, LEVEL_6_NAMES_MAX, type NamesDifference } from '../../cluster/state/names.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { CONTAINER_NAMES_MAX } from '../../config/limits.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { HostNames } from '../dns/resolve/directory.ts';
+
+export interface AnnouncerOptions {
+  readonly nodeId: NodeId;
+  /** This host's replica; null while its database is damaged. */
+  readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
+  /** This host's current names; null while they are not known, which leaves the announced ones as they are. */
+  readonly own: () => HostNames | null;
+  readonly onError: (error: unknown) => void;
+}
+
+const ATTEMPT_MS = 10_000;
+const PAUSE_MS = 500;
+/** The pause between two attempts to have the feature level raised. */
+const RAISE_PAUSE_MS = 10_000;
+
+export class Announcer implements AsyncDisposable {
+  readonly #options: AnnouncerOptions;
+  readonly #worker: Worker;
+  /** The log index of the last announcement. Comparing with an older state would repeat that announcement. */
+  #awaitedIndex = 0;
+  /** When to propose details again that the cluster has rejected; null if it has not. */
+  #raiseAtMs: number | null = null;
+
+  constructor(options: AnnouncerOptions) {
+    this.#options = options;
+    this.#worker = new Worker({ run: (signal) => this.#announce(signal), onError: options.onError });
+  }
+
+  /** The error of the last attempt to announce this host's names; null if there was none. */
+  get error(): unknown {
+    return this.#worker.error;
+  }
+
+  /** Whether projects or health wait for other hosts to be upgraded. */
+  get withholdsDetails(): boolean {
+    return this.#raiseAtMs !== null;
+  }
+
+  /** Announces any changed names. To be called when the containers or the names in the log may have changed. */
+  wake(): void {
+    this.#worker.wake();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#worker.close();
+  }
+
+  async #announce(signal: AbortSignal): Promise<void> {
+    const state = this.#options.replica()?.state ?? null;
+    const own = this.#options.own();
+    if (state === null || own === null) return;
+    if (state.index < this.#awaitedIndex) return this.#worker.wake(PAUSE_MS);
+    const hasLevel = state.featureLevel >= 7;
+    const difference = this.#difference(state, hasLevel ? own : withoutDetails(own));
+    if (difference !== null) await this.#propose(difference, signal);
+    const details = hasLevel || !hasDetails(own) ? null : this.#difference(state, own);
+    if (details === null) this.#raiseAtMs = null;
+    else await this.#raiseLevel(details, signal);
+    if (difference !== null) await delay(PAUSE_MS, undefined, { signal });
+  }
+
+  async #raiseLevel(details: NamesDifference, signal: AbortSignal): Promise<void> {
+    try {
+      if (performance.now() >= (this.#raiseAtMs ?? 0)) {
+        await this.#propose(details, signal);
+        this.#raiseAtMs = null;
+        return;
+      }
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+      this.#raiseAtMs = performance.now() + RAISE_PAUSE_MS;
+    }
+    this.#worker.wake((this.#raiseAtMs ?? 0) - performance.now());
+  }
+
+  /** What the log lacks of `own`; null if nothing. */
+  #difference({ names, services }: ClusterState, own: HostNames): NamesDifference | null {
+    const { nodeId } = this.#options;
+    const difference = differenceBetween(
+      names.get(nodeId) ?? [],
+      own.containers.slice(0, CONTAINER_NAMES_MAX),
+    );
+    if (!isDeepStrictEqual(services.get(nodeId) ?? [], own.services))
+      return { ...difference, services: own.services };
+    return difference.containers.length + difference.gone.length > 0 ? difference : null;
+  }
+
+  async #propose(difference: NamesDifference, signal: AbortSignal): Promise<void> {
+    const { nodeId, replica } = this.#options;
+    const applied = await replica()?.propose(
+      { kind: 'set-names', nodeId, ...difference },
+      deadline(ATTEMPT_MS, signal),
+    );
+    this.#awaitedIndex = applied?.index ?? 0;
+    if (applied?.result.kind === 'refused') throw new TsflannelError(applied.result.refusal);
+  }
+}
+
+function hasDetails({ containers, services }: HostNames): boolean {
+  return (
+    services.length > 0 ||
+    containers.some(
+      ({ names, project, healthy }) => project || healthy === false || names.length > LEVEL_6_NAMES_MAX,
+    )
+  );
+}
+
+function withoutDetails({ containers }: HostNames): HostNames {
+  return {
+    containers: containers.map(({ names, addresses }) => ({
+      names: names.slice(0, LEVEL_6_NAMES_MAX),
+      addresses,
+    })),
+    services: [],
+  };
+}

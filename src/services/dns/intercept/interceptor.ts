@@ -1,0 +1,211 @@
+/**
+ * The kernel's side of DNS: keeps the table of ruleset.ts and its heartbeat, receives the queries that it takes, and sends
+ * responses in the name of the resolver that was asked.
+ */
+import { randomInt } from 'node:crypto';
+import { constants } from 'node:os';
+import { setTimeout as delay } from 'node:timers/promises';
+import { CpuBudget } from '../../../lib/cpu-budget.ts';
+import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
+import { Worker } from '../../../lib/worker.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { type LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.ts';
+import * as libc from '../../../linux/syscalls/libc.ts';
+import { ADDRESS_FAMILY, IPPROTO_RAW, SO_MARK, SOL_SOCKET, Socket } from '../../../linux/syscalls/socket.ts';
+import { DNS_PORT } from '../resolve/message.ts';
+import { type Datagram, fragments, readDatagram, writeDatagram } from './packet.ts';
+import {
+  type Diversion,
+  GOODBYE_PORT,
+  HEARTBEAT_PORT,
+  type Interception,
+  LOG_GROUP,
+  LOOPBACK,
+  NAMES_MARK,
+  namesTables,
+} from './ruleset.ts';
+
+/** A datagram that our nftables rules have intercepted. */
+export interface Query extends Datagram {
+  /**
+   * `container`: it came from an address in this host's subnet. Otherwise it was sent in the host's own network namespace,
+   * to a resolver on this host (`host-local`) or elsewhere (`host-remote`).
+   */
+  readonly origin: 'container' | 'host-local' | 'host-remote';
+  /** The interface that link-local addresses in it belong to. */
+  readonly interfaceIndex: number;
+}
+
+export interface InterceptorOptions {
+  readonly tables: Pick<NftTables, 'claim'>;
+  /** What to intercept; null for nothing. */
+  readonly wanted: () => Interception | null;
+  readonly onQuery: (query: Query) => void;
+  /** Called when DNS queries cannot be intercepted, and again each time the reason changes. */
+  readonly onError: (error: unknown) => void;
+}
+
+interface FamilyEntry {
+  readonly socket: Socket;
+  readonly claim: TableClaim;
+  /** The ways to divert the host's own queries that are still to be tried, the better one first. */
+  diversions: readonly Diversion[];
+}
+
+/** A third of the time for which a heartbeat keeps the set `alive` filled. */
+const HEARTBEAT_MS = 500;
+const RETRY_MS = 5_000;
+/** The wait at shutdown for queries that the kernel has already passed to us. */
+const DRAIN_MS = 30;
+const LOOPBACK_INDEX = 1;
+
+export class Interceptor implements AsyncDisposable {
+  readonly #options: InterceptorOptions;
+  /** The socket and table of each address family that the kernel has. */
+  readonly #families = new Map<Family, FamilyEntry>();
+  readonly #writer: Worker;
+  readonly #heartbeat: Worker;
+  readonly #budget = new CpuBudget({ share: 0.1, burstMs: 200 });
+  #packetLog: PacketLog | null = null;
+  /** How often `wake` was called, and how many of these calls the last write has served. */
+  #wakes = 0;
+  #writtenWakes = 0;
+
+  /** Opens its sockets in the network namespace of this process. The table stays as it is until the first `wake`. */
+  constructor(options: InterceptorOptions) {
+    const { tables, onError } = options;
+    this.#options = options;
+    for (const family of FAMILIES) {
+      const socket = markedSocket(family, IPPROTO_RAW);
+      if (socket !== null)
+        this.#families.set(family, {
+          socket,
+          claim: tables.claim('tsflannel-names', [FAMILY_WORDS[family].ip]),
+          diversions: ['rewrite', 'redirect'],
+        });
+    }
+    this.#writer = new Worker({
+      run: () => this.#budget.charge(() => this.#write()),
+      retryMs: RETRY_MS,
+      onError,
+    });
+    this.#heartbeat = new Worker({
+      intervalMs: HEARTBEAT_MS,
+      run: async () => this.#signal(HEARTBEAT_PORT),
+      onError,
+    });
+  }
+
+  /** The error that keeps DNS queries from being intercepted; null if interception works. */
+  get error(): unknown {
+    return this.#writer.error ?? this.#tableError;
+  }
+
+  /** Updates the table soon. To be called when what is wanted may have changed. */
+  wake(): void {
+    this.#wakes += 1;
+    this.#writer.wake(this.#budget.waitMs);
+  }
+
+  /** Resolves when the table reflects all calls of `wake` so far, or the attempt has failed. */
+  async flush(): Promise<void> {
+    if (this.#writtenWakes < this.#wakes) await this.#writer.finish();
+  }
+
+  respond({ from, fromPort, to, toPort, interfaceIndex }: Query, payload: Buffer): void {
+    this.#send({ from: to, fromPort: toPort, to: from, toPort: fromPort, payload }, interfaceIndex);
+  }
+
+  /** Releases the names that need not be ours to their resolvers at once, then closes the sockets. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#heartbeat.close();
+    await this.#writer.close();
+    if (this.#packetLog !== null) {
+      this.#signal(GOODBYE_PORT);
+      await delay(DRAIN_MS);
+      this.#packetLog.close();
+    }
+    for (const { socket } of this.#families.values()) socket.close();
+  }
+
+  async #write(): Promise<void> {
+    const wakes = this.#wakes;
+    let wanted = this.#options.wanted();
+    let logError: unknown = null;
+    try {
+      if (wanted !== null) this.#packetLog ??= new PacketLog(LOG_GROUP, (packet) => this.#receive(packet));
+    } catch (error) {
+      // A table without a reader would discard queries forever.
+      logError = error;
+      wanted = null;
+    }
+    const tableOf = wanted && namesTables(wanted);
+    const before = String(this.#tableError);
+    for (const [family, entry] of this.#families) {
+      const { claim, diversions } = entry;
+      const [tables = [], ...fallbacks] =
+        tableOf === null ? [] : diversions.map((each) => [tableOf(family, each)]);
+      await claim.set(tables, ...fallbacks);
+      // Both work, so the one that was refused is not tried again.
+      if (claim.choice === 1) {
+        entry.diversions = diversions.slice(1);
+        await claim.set(fallbacks[0] ?? []);
+      }
+    }
+    if (wanted === null) {
+      this.#packetLog?.close();
+      this.#packetLog = null;
+    }
+    this.#signal(HEARTBEAT_PORT);
+    this.#writtenWakes = wakes;
+    if (logError !== null) throw logError;
+    if (this.#tableError !== null && String(this.#tableError) !== before)
+      this.#options.onError(this.#tableError);
+  }
+
+  /** Why a family has no table, or an outdated one; null if all are right. The owner of the tables tries again by itself. */
+  get #tableError(): unknown {
+    return [...this.#families.values()].find(({ claim }) => claim.choice === null)?.claim.error ?? null;
+  }
+
+  /** Sends a control packet, which the table consumes. */
+  #signal(toPort: number): void {
+    if (this.#packetLog === null) return;
+    for (const family of this.#families.keys()) {
+      const loopback = LOOPBACK[family];
+      this.#send({ from: loopback, fromPort: DNS_PORT, to: loopback, toPort, payload: Buffer.alloc(0) }, 0);
+    }
+  }
+
+  #receive({ bytes, inputIndex, outputIndex }: LoggedPacket): void {
+    const datagram = readDatagram(bytes);
+    if (datagram === null) return;
+    const fromHost = outputIndex === LOOPBACK_INDEX ? 'host-local' : 'host-remote';
+    this.#options.onQuery({
+      ...datagram,
+      payload: Buffer.from(datagram.payload), // the packet's bytes are valid only during this call
+      origin: outputIndex === null ? 'container' : fromHost,
+      interfaceIndex: outputIndex ?? inputIndex ?? 0,
+    });
+  }
+
+  /** Sends a datagram with any source address. If that fails, the client retries its query. */
+  #send(datagram: Datagram, interfaceIndex: number): void {
+    const family = ipFamily(datagram.to);
+    const socket = this.#families.get(family)?.socket;
+    const packet = writeDatagram(datagram);
+    if (socket === undefined || socket.sendTo(datagram.to, packet, interfaceIndex)) return;
+    if (libc.errno() !== constants.errno.EMSGSIZE) return;
+    for (const fragment of fragments(packet, family, randomInt(1, 0x1_0000)))
+      socket.sendTo(datagram.to, fragment, interfaceIndex);
+  }
+}
+
+/** Opens a socket whose packets the table leaves alone. Null if the kernel refuses: no privilege, or no such family. */
+export function markedSocket(family: Family, protocol: number, type?: number): Socket | null {
+  const socket = Socket.open(ADDRESS_FAMILY[family], protocol, type);
+  if (socket?.setOption(SOL_SOCKET, SO_MARK, NAMES_MARK)) return socket;
+  socket?.close();
+  return null;
+}

@@ -1,0 +1,105 @@
+/** Chooses the names that the kernel hands to the agent, and what happens to each while no agent runs. Pure. */
+import { isShortId, nameOfKey, networkOfKey, projectOfKey } from '../../../cluster/state/names.ts';
+import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { Directory } from '../resolve/directory.ts';
+import { reverseName } from '../resolve/message.ts';
+import type { Usage } from '../usage.ts';
+import type { Grace } from './ruleset.ts';
+
+/** The longest name that DNS allows. */
+const NAME_LENGTH_MAX = 253;
+
+/** With more containers in the cluster, each change of an exact list would cost every host too much. */
+const LISTED_CONTAINERS_MAX = 2_048;
+
+/** Whether the cluster has too many names to list. The agent then takes every query, and only those in use are listed. */
+export function hasTooManyNames({ hosts }: Directory): boolean {
+  return hosts.reduce((sum, { containers }) => sum + containers.length, 0) > LISTED_CONTAINERS_MAX;
+}
+
+export function interceptedNames(
+  directory: Directory,
+  containers: readonly LocalContainer[],
+  { answered, passedOn, external }: Pick<Usage, 'answered' | 'passedOn' | 'external'>,
+): ReadonlyMap<string, Grace> {
+  // The kernel cannot tell for which container Docker forwards a query, nor Docker from other programs of root.
+  const forwarded = containers.filter(({ isRunning, usesDockerDns }) => isRunning && usesDockerDns);
+  const servesNetwork = forwarded.some(({ getsShortNames }) => getsShortNames);
+  const networksOf = networksByName(directory);
+  const isOn = ({ isOnNetwork, networks }: LocalContainer, name: string): boolean =>
+    (isOnNetwork && (networksOf.get(name)?.has(undefined) ?? true)) ||
+    networks.some((id) => networksOf.get(name)?.has(id) ?? true);
+  // Containers with the same networks count once, because each name is compared with each of them.
+  const kinds = (list: readonly LocalContainer[]): readonly LocalContainer[] => [
+    ...new Map(
+      list.map((each) => [`${each.getsShortNames} ${each.isOnNetwork} ${each.networks}`, each]),
+    ).values(),
+  ];
+  const [forwardedKinds, allKinds] = [kinds(forwarded), kinds(containers)];
+  const servesOthers = (name: string): boolean =>
+    forwardedKinds.some((each) => !each.getsShortNames || !isOn(each, name));
+  /** Whether a name is only on named networks that no container of this host is on. */
+  const isForeign = (name: string): boolean =>
+    networksOf.get(name)?.has(undefined) === false && !allKinds.some((each) => isOn(each, name));
+  const names = new Map<string, Grace>();
+  const hold = (name: string, mayBeWantedByOthers: boolean): void => {
+    const isOnlyOurs = !passedOn.get(name) && (answered.get(name) ?? !mayBeWantedByOthers);
+    names.set(name, servesNetwork && isOnlyOurs ? 'held' : 'held-for-containers');
+  };
+  const isWanted = (name: string): boolean => !external.get(name) && name.length <= NAME_LENGTH_MAX;
+  const addDotted = (name: string): void => {
+    if (!isWanted(name)) return;
+    if (answered.get(name) ?? !endsLikePublicName(name)) hold(name, false);
+    else names.set(name, 'released');
+  };
+  for (const { links } of containers) for (const alias of links.keys()) hold(alias, servesOthers(alias));
+  // A project's name is denied while its service is stopped, and must not go to a machine of the LAN.
+  const projects = new Set(
+    containers.flatMap((each) => (each.isRunning && each.isOnNetwork ? each.project : [])),
+  );
+  for (const key of directory.hosts.find(({ isOwn }) => isOwn)?.services ?? [])
+    if (networkOfKey(key) === undefined && projects.has(projectOfKey(key))) hold(nameOfKey(key), true);
+  for (const name of directory.hosts.flatMap(({ services }) => services.filter(networkOfKey).map(nameOfKey)))
+    if (!isForeign(name)) hold(name, true);
+  if (hasTooManyNames(directory)) {
+    for (const name of answered.keys()) hold(name, false);
+    return names;
+  }
+  for (const host of directory.hosts) {
+    for (const container of host.containers)
+      for (const name of container.names) {
+        const hasDottedForm = !isShortId(name) || name === container.names[0];
+        const dotted = hasDottedForm ? host.names.map((hostName) => `${name}.${hostName}`) : [];
+        if (isForeign(name))
+          for (const each of [name, ...dotted].filter(isWanted)) names.set(each, 'released');
+        else {
+          hold(name, servesOthers(name));
+          for (const each of dotted) addDotted(each);
+        }
+      }
+    for (const name of host.names) name.includes('.') ? addDotted(name) : hold(name, true);
+    for (const { addresses } of [host, ...host.containers])
+      for (const ip of addresses) names.set(reverseName(ip), 'released');
+  }
+  return names;
+}
+
+/** The ids of the networks that have each name; undefined stands for the shared one. Empty without named networks. */
+function networksByName({
+  hosts,
+  networks,
+}: Directory): ReadonlyMap<string, ReadonlySet<string | undefined>> {
+  const byName = new Map<string, Set<string | undefined>>();
+  const add = (name: string, network: string | undefined): void =>
+    void byName.set(name, (byName.get(name) ?? new Set()).add(network));
+  for (const { containers, services } of networks.length > 0 ? hosts : []) {
+    for (const { names, network } of containers) for (const name of names) add(name, network);
+    for (const key of services) add(nameOfKey(key), networkOfKey(key));
+  }
+  return byName;
+}
+
+/** Whether the last label could be a top-level domain. */
+function endsLikePublicName(name: string): boolean {
+  return /\.([a-z]{2,}|xn--[^.]+)$/.test(name);
+}

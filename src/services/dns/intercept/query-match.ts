@@ -1,0 +1,112 @@
+/**
+ * nftables sets and rules that recognise DNS queries by their name. Pure.
+ *
+ * nftables compares at most 16 bytes at a time, at a fixed offset, and cannot read beyond a packet's end. So there is one
+ * rule for each length that a name has. A name of up to 16 bytes is one element of a set, and a longer one is looked up in
+ * pieces. Bit 5 of every byte is set on both sides, which makes letters match in either case.
+ */
+
+import { DOMAIN } from '../../../config/domain.ts';
+import type { NamedSet, ObjectName } from '../../../linux/firewall/nft-description.ts';
+import { nameBytes, TYPE } from '../resolve/message.ts';
+
+/** Where the name of a query begins, after the UDP and DNS headers. */
+const NAME_AT = 20;
+const PIECE_BYTES = 16;
+/** The length of the shortest name. */
+const START_BYTES = 3;
+/** The rules for our domain before which a query that is too short for them leaves. Most queries are. */
+const LENGTH_CHECKS: readonly number[] = [1, 4, 8, 16];
+const CASE_BIT = 0x20;
+/** The longest text before our domain that can be a name of the cluster: NAME.PROJECT.project, each label with its length byte. */
+const PREFIX_BYTES_MAX = 64 + 64 + 8;
+/** A piece that begins at one of the first three bytes of our domain still tells it from other domains. */
+const DOMAIN_STRIDE = 3;
+
+export interface Match {
+  readonly sets: readonly NamedSet[];
+  readonly rules: readonly string[];
+}
+
+/** The types of queries that are about a container, as in Docker's own DNS server. Others, such as DS, are never ours. */
+export const TYPES_SET: NamedSet = {
+  name: 'tsf-types',
+  declaration: [`typeof ${payload(0, 2)}`],
+  elements: [TYPE.a, TYPE.ptr, TYPE.mx, TYPE.aaaa].map((type) => `0x${type.toString(16)}`),
+};
+
+/** Accepts a query unless it begins like one of `names`. That spares most external names the rules of `matchNames`. */
+export function acceptOthers(names: Iterable<string>): Match {
+  const starts = new Set([...names].map((name) => element(nameBytes(name), 0, START_BYTES)));
+  return {
+    sets: [pieceSet('tsf-starts', START_BYTES, [...starts])],
+    rules: [`${lookUp(0, START_BYTES, 'tsf-starts', '!=')} accept`],
+  };
+}
+
+/** Jumps to the chain `target` with a query for exactly one of `names`. Needs TYPES_SET. */
+export function matchNames(target: ObjectName, names: Iterable<string>): Match {
+  const elements = new Map<number, Set<string>>();
+  const lengths = new Set<number>();
+  for (const name of names) {
+    const bytes = nameBytes(name);
+    const width = Math.min(bytes.length, PIECE_BYTES);
+    const pieces = elements.get(width) ?? new Set();
+    for (const at of pieceOffsets(bytes.length)) pieces.add(element(bytes, at, width));
+    elements.set(width, pieces);
+    lengths.add(bytes.length);
+  }
+  const setOf = (width: number): ObjectName => `${target}-${width}`;
+  return {
+    sets: [...elements]
+      .sort(([a], [b]) => a - b)
+      .map(([width, pieces]) => pieceSet(setOf(width), width, [...pieces])),
+    rules: [...lengths]
+      .sort((a, b) => a - b)
+      .map((length) => {
+        const width = Math.min(length, PIECE_BYTES);
+        const pieces = pieceOffsets(length).map((at) => lookUp(at, width, setOf(width)));
+        return `${payload(length, 2)} @${TYPES_SET.name} ${pieces.join(' ')} goto ${target}`;
+      }),
+  };
+}
+
+/** Jumps to the chain `target` with a query of any type whose name contains our domain. */
+export function matchDomain(target: ObjectName): Match {
+  const domain = nameBytes(DOMAIN);
+  const pieces = Array.from({ length: DOMAIN_STRIDE }, (_, at) => element(domain, at, PIECE_BYTES));
+  const offsets = Array.from(
+    { length: Math.ceil(PREFIX_BYTES_MAX / DOMAIN_STRIDE) + 1 },
+    (_, i) => i * DOMAIN_STRIDE,
+  );
+  return {
+    sets: [pieceSet('tsf-domain', PIECE_BYTES, pieces)],
+    rules: offsets.flatMap((at, place) => [
+      ...(LENGTH_CHECKS.includes(place) ? [`udp length < ${NAME_AT + at + domain.length} return`] : []),
+      `${lookUp(at, PIECE_BYTES, 'tsf-domain')} goto ${target}`,
+    ]),
+  };
+}
+
+/** Where the pieces of a name begin. The last piece ends with the name, and may overlap the one before. */
+function pieceOffsets(length: number): readonly number[] {
+  const last = Math.max(0, length - PIECE_BYTES);
+  return Array.from({ length: Math.ceil(length / PIECE_BYTES) }, (_, i) => Math.min(i * PIECE_BYTES, last));
+}
+
+function pieceSet(name: ObjectName, width: number, elements: readonly string[]): NamedSet {
+  return { name, declaration: [`typeof ${payload(0, width)}`], elements };
+}
+
+function element(bytes: Buffer, at: number, width: number): string {
+  return `0x${Buffer.from(bytes.subarray(at, at + width).map((byte) => byte | CASE_BIT)).toString('hex')}`;
+}
+
+function lookUp(at: number, width: number, set: ObjectName, operator = '=='): string {
+  return `${payload(at, width)} | 0x${CASE_BIT.toString(16).repeat(width)} ${operator} @${set}`;
+}
+
+/** The bytes of a query from offset `at` of its name on. */
+function payload(at: number, bytes: number): string {
+  return `@th,${8 * (NAME_AT + at)},${8 * bytes}`;
+}

@@ -1,0 +1,227 @@
+/**
+ * The nftables table that hands DNS queries for the cluster's names to the agent, for one address family. Pure.
+ *
+ * The kernel copies such a query to the agent and discards it. Every other query is left alone, so it takes the route, NAT
+ * and interface that it would take without this table. Nothing listens on a port, and rules for INPUT do not apply.
+ *
+ * The agent's heartbeat packets fill the sets `alive` and `recent`. Without an agent, a query that can only be ours is still
+ * discarded for a while: clients retry a lost query, but they cache the denial that their resolver would send.
+ */
+
+import { BRIDGE_PREFIX, bridgeOf } from '../../../cluster/state/named-network.ts';
+import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily, toIp } from '../../../lib/net/ip.ts';
+import {
+  type Chain,
+  filterChain,
+  type NamedSet,
+  type ObjectName,
+  regularChain,
+  type Table,
+} from '../../../linux/firewall/nft-description.ts';
+import { FAMILY_WORDS, hex } from '../../../linux/firewall/nft-text.ts';
+import type { HostNetwork } from '../../announce/container-networks.ts';
+import { DNS_PORT } from '../resolve/message.ts';
+import { acceptOthers, type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
+
+/** The nflog group by which DNS queries reach the agent. */
+export const LOG_GROUP = 6473;
+/** The firewall mark on the DNS packets that the agent sends. Probe marks use other values of the same bits. */
+export const NAMES_MARK = 0x3000_0000;
+/** The destination ports of the agent's control packets, whose source port is 53. */
+export const HEARTBEAT_PORT = 3;
+export const GOODBYE_PORT = 4;
+export const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6: toIp('::1') };
+
+/** The mark of a query of this host that the agent has a copy of. */
+const TAKEN_MARK = NAMES_MARK + 1;
+/** After the host's firewall, which has to see such a query as it was sent. */
+const DISCARD_PRIORITY = 'security + 50';
+/** Before the NAT rules of other programs, because the first that matches decides. */
+const REDIRECT_PRIORITY = '-110';
+/** The conntrack zone of redirected queries. Without it, the next query from the same socket would follow them. */
+const REDIRECT_ZONE = 6474;
+/** The main table checks packets from foreign bridges only after routing. */
+const HAS_TRUE_SOURCE = 'fib saddr . iif oif exists';
+/** After most packets with forged sources are dropped, and before connection tracking. */
+const PRIORITY = 'raw - 5';
+/**
+ * A container that sends more queries for the cluster's names than this gets no response until a second after it has slowed
+ * down. Serving it up to the limit would keep the agent busy, and its neighbours waiting.
+ */
+const QUERIES_PER_SECOND_MAX = 5_000;
+const BURST_QUERIES_MAX = 2_000;
+const SENDERS_MAX = 4_096;
+/** The size of a set with one element. An expired element keeps its place until the kernel collects it. */
+const BEATS_MAX = 16;
+
+/** What happens to queries for a name in the 30 seconds after the agent has gone. */
+const GRACES = ['held', 'held-for-containers', 'released'] as const;
+/**
+ * `held`: discarded if a container or root sends them, because Docker forwards queries as root. `held-for-containers`:
+ * discarded only if they come from a container's own address. `released`: left to the resolver.
+ */
+export type Grace = (typeof GRACES)[number];
+
+export interface Interception {
+  /** The subnets of this host's containers, of both families. */
+  readonly subnets: readonly Cidr[];
+  readonly networks: readonly HostNetwork[];
+  /** The names to intercept beside those in our domain. */
+  readonly names: ReadonlyMap<string, Grace>;
+  /** Whether every other query is intercepted too, while the agent runs. */
+  readonly takesAll: boolean;
+  /** The containers that are DNS servers. Their queries are never held. */
+  readonly dnsServers: readonly Ip[];
+}
+
+/**
+ * How a query of the host itself is sent to loopback. `rewrite` changes its header after the host's firewall. A kernel may forbid
+ * that in a user namespace, as in an unprivileged LXC container; `redirect` uses NAT, which comes before the host's firewall.
+ */
+export type Diversion = 'rewrite' | 'redirect';
+
+/** Returns a function that describes the table of a family. The matches for the names are computed once. */
+export function namesTables(interception: Interception): (family: Family, diversion: Diversion) => Table {
+  const names = [...interception.names];
+  const listed = GRACES.map((grace) =>
+    matchNames(
+      `tsf-${grace}`,
+      names.filter(([, each]) => each === grace).map(([name]) => name),
+    ),
+  );
+  const filter = interception.takesAll ? [] : [acceptOthers(interception.names.keys())];
+  return (family, diversion) => namesTable(family, diversion, interception, [...filter, ...listed]);
+}
+
+function namesTable(
+  family: Family,
+  diversion: Diversion,
+  { subnets, networks, takesAll, dnsServers }: Interception,
+  listed: readonly Match[],
+): Table {
+  const { ip, type } = FAMILY_WORDS[family];
+  const taken = `meta mark ${hex(TAKEN_MARK)}`;
+  const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
+  // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
+  const acceptUnlessUdp = `${family === 4 ? 'ip protocol' : 'meta l4proto'} != udp accept`;
+  const domain = matchDomain('tsf-take');
+  const hasNetworks = networks.length > 0;
+  const chains: readonly Chain[] = [
+    filterChain('tsf-prerouting', 'prerouting', PRIORITY, [
+      // Every packet of the host passes this chain, and most leave at its first rule.
+      acceptUnlessUdp,
+      `${taken} drop`,
+      ...(hasNetworks ? [`udp dport ${DNS_PORT} iifname "${BRIDGE_PREFIX}*" goto tsf-networks`] : []),
+      ...subnets
+        .filter((subnet) => cidrFamily(subnet) === family)
+        .map(
+          (subnet) =>
+            `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" ${HAS_TRUE_SOURCE} goto tsf-query`,
+        ),
+    ]),
+    filterChain('tsf-output', 'output', PRIORITY, [
+      acceptUnlessUdp,
+      `meta mark ${hex(NAMES_MARK)} goto tsf-agent`,
+      `udp dport ${DNS_PORT} goto tsf-query`,
+    ]),
+    // A drop in the output hook would make the sender's call fail, so a query goes to loopback and is dropped there.
+    diversion === 'rewrite'
+      ? {
+          name: 'tsf-discard',
+          base: { type: 'route', hook: 'output', priority: DISCARD_PRIORITY },
+          rules: [`${taken} ${ip} daddr set ${LOOPBACK[family]}`],
+        }
+      : {
+          name: 'tsf-discard',
+          base: { type: 'nat', hook: 'output', priority: REDIRECT_PRIORITY },
+          rules: [`${taken} redirect`],
+        },
+    {
+      name: 'tsf-agent',
+      rules: [
+        `udp dport ${HEARTBEAT_PORT} ${ip} daddr ${LOOPBACK[family]} update @tsf-alive { udp sport } update @tsf-recent { udp sport } drop`,
+        `udp dport ${GOODBYE_PORT} ${ip} daddr ${LOOPBACK[family]} update @tsf-alive { udp sport timeout 10ms } drop`,
+        // Connection tracking has not seen the query, and must not rewrite its response.
+        `udp sport ${DNS_PORT} notrack`,
+      ],
+    },
+    {
+      name: 'tsf-query',
+      rules: [
+        'jump tsf-domain',
+        // The agent passes queries on as root and with its own mark, which would change the route and rules of others.
+        `${fromHost} oif != "lo" meta skuid != 0 accept`,
+        `${fromHost} oif != "lo" meta mark != ${hex(0)} accept`,
+        ...listed.flatMap(({ rules }) => rules),
+        ...(takesAll ? ['goto tsf-released'] : []),
+      ],
+    },
+    ...(hasNetworks
+      ? [regularChain('tsf-networks', [...(family === 4 ? networks.flatMap(networkRules) : []), 'accept'])]
+      : []),
+    { name: 'tsf-domain', rules: domain.rules },
+    {
+      name: 'tsf-held',
+      rules: [`${fromHost} meta skuid 0 udp dport @tsf-recent goto tsf-take`, 'goto tsf-held-for-containers'],
+    },
+    {
+      name: 'tsf-held-for-containers',
+      rules: [
+        `${fromContainer} ${ip} saddr != @tsf-dns-servers udp dport @tsf-recent goto tsf-take`,
+        'goto tsf-released',
+      ],
+    },
+    { name: 'tsf-released', rules: ['udp dport @tsf-alive goto tsf-take'] },
+    {
+      name: 'tsf-take',
+      rules: [
+        `${fromContainer} update @tsf-senders { ${ip} saddr limit rate over ${QUERIES_PER_SECOND_MAX}/second burst ${BURST_QUERIES_MAX} packets } update @tsf-flooders { ${ip} saddr }`,
+        `${fromContainer} ${ip} saddr @tsf-flooders drop`,
+        `log group ${LOG_GROUP}`,
+        ...(diversion === 'redirect' ? [`${fromHost} ct zone set ${REDIRECT_ZONE}`] : []),
+        `${fromHost} meta mark set ${hex(TAKEN_MARK)} accept`,
+        'drop',
+      ],
+    },
+  ];
+  const sets: readonly NamedSet[] = [
+    dynamicSet('tsf-alive', 'inet_service', BEATS_MAX, '1s500ms', [String(DNS_PORT)]),
+    dynamicSet('tsf-recent', 'inet_service', BEATS_MAX, '30s', [String(DNS_PORT)]),
+    dynamicSet('tsf-senders', type, SENDERS_MAX, '10s', []),
+    dynamicSet('tsf-flooders', type, SENDERS_MAX, '1s', []),
+    {
+      name: 'tsf-dns-servers',
+      declaration: [`type ${type}`],
+      elements: dnsServers.filter((each) => ipFamily(each) === family),
+    },
+    TYPES_SET,
+    ...[domain, ...listed].flatMap((match) => match.sets),
+  ];
+  return { family: ip, sets, chains };
+}
+
+/** The source address says which network a query is from, so it counts only on that network's bridge. */
+function networkRules(network: HostNetwork): readonly string[] {
+  const { slice, range } = network;
+  const fromSlice = `iifname "${bridgeOf(network)}" ip saddr ${slice}`;
+  // The agent could not pass a query on to a resolver in the network on another host, so that one gets all but our domain.
+  return [
+    `${fromSlice} ip daddr ${range} ip daddr != ${slice} goto tsf-domain`,
+    `${fromSlice} goto tsf-query`,
+  ];
+}
+
+function dynamicSet(
+  name: ObjectName,
+  type: string,
+  size: number,
+  timeout: string,
+  elements: readonly string[],
+): NamedSet {
+  return {
+    name,
+    declaration: [`type ${type}`, `size ${size}`, 'flags dynamic,timeout', `timeout ${timeout}`],
+    elements,
+  };
+}

@@ -1,0 +1,193 @@
+/** The problems of DNS that `status` reports. Pure. */
+
+import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { nameOfKey, projectOfKey } from '../../cluster/state/names.ts';
+import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import { shortList, TsflannelError } from '../../lib/errors.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { LocalContainer } from '../announce/local-containers.ts';
+import type { Directory } from './resolve/directory.ts';
+import type { Scope } from './resolve/lookup.ts';
+import { isVisible, shortName } from './resolve/network-lookup.ts';
+import type { Shadow } from './upstream/lan-names.ts';
+import { findNdots, type ResolverSettings } from './upstream/resolver-settings.ts';
+import type { Obstacle } from './upstream/upstream.ts';
+import type { Crossing } from './usage.ts';
+
+/** How many projects are named for an ambiguous name. */
+const SHOWN = 5;
+
+/** The problems that follow from which containers exist. */
+export function namingProblems(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
+  const directory = scope.directory.shared;
+  const holders = projectsByName(directory);
+  return [
+    ...dockerConflicts(holders, containers),
+    ...networkConflicts(scope, containers),
+    ...ambiguousNames(holders),
+    ...hostLikeProjects(directory, holders),
+    ...omittedNames(containers),
+  ];
+}
+
+/** For each name of a running container, the projects of its holders; null stands for no project. */
+type Holders = ReadonlyMap<string, ReadonlySet<string | null>>;
+
+function projectsByName({ hosts }: Directory): Holders {
+  const holders = new Map<string, Set<string | null>>();
+  for (const container of hosts.flatMap((host) => host.containers)) {
+    const { project } = container;
+    if (project !== undefined)
+      for (const name of container.names) holders.set(name, (holders.get(name) ?? new Set()).add(project));
+  }
+  return holders;
+}
+
+/** Docker resolves the names of this host's containers before the agent sees a query, and knows no projects. */
+function dockerConflicts(holders: Holders, containers: readonly LocalContainer[]): readonly Problem[] {
+  const attached = containers.filter(({ isRunning, hasDockerNames }) => isRunning && hasDockerNames);
+  const projects = new Set(attached.flatMap(({ project }) => project ?? []));
+  const services = new Set(
+    containers.flatMap(({ project, services }) => services.map((name) => `${name} ${project}`)),
+  );
+  const conflicts = attached.flatMap((holder) =>
+    holder.names.flatMap((name) =>
+      [...projects]
+        .filter((project) => project !== holder.project)
+        .filter((project) => services.has(`${name} ${project}`) || holders.get(name)?.has(project))
+        .map((project) => `"${name}" may resolve to ${holder.name} for project ${project}`),
+    ),
+  );
+  return problemIf(conflicts, (conflicts) => problem('names-conflict', { conflicts }));
+}
+
+/** For a container on several networks, Docker takes a container of this host from any of them. */
+function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
+  const { directory } = scope;
+  const clients = containers.filter(
+    (each) => each.isRunning && each.networks.length + Number(each.hasDockerNames) > 1,
+  );
+  if (clients.length === 0) return [];
+  const services = groupBy(new Set(directory.hosts.flatMap((host) => host.services)), projectOfKey);
+  const ownHost = directory.hosts.filter(({ isOwn }) => isOwn);
+  const conflicts = clients.flatMap((client) =>
+    (services.get(client.project ?? '.') ?? []).map(nameOfKey).flatMap((name) => {
+      const meant = shortName(scope, client, name)?.map(({ container }) => container?.names[0]);
+      return directory
+        .containersNamed(name, ownHost)
+        .filter(
+          (holder) => isVisible(client, holder) && meant?.includes(holder.container?.names[0]) === false,
+        )
+        .map(({ container }) => `"${name}" may resolve to ${container?.names[0]} for ${client.name}`);
+    }),
+  );
+  return problemIf(conflicts, (conflicts) => problem('names-network-conflict', { conflicts }));
+}
+
+export function ambiguityProblems(
+  ambiguities: readonly Pick<Crossing, 'container' | 'name'>[],
+): readonly Problem[] {
+  const uses = ambiguities.map(({ container, name }) => `"${name}" for ${container}`);
+  return problemIf(uses, (uses) => problem('names-network-ambiguous', { uses }));
+}
+
+function ambiguousNames(holders: Holders): readonly Problem[] {
+  const names = [...holders]
+    .filter(([, projects]) => projects.size > 1)
+    .map(
+      ([name, projects]) =>
+        `${name} (${shortList([...projects].map((each) => each ?? 'no project').sort(), SHOWN)})`,
+    );
+  return problemIf(names, (names) => problem('names-ambiguous', { names, isHostName: false }));
+}
+
+function hostLikeProjects(directory: Directory, holders: Holders): readonly Problem[] {
+  const projects = new Set([...holders.values()].flatMap((each) => [...each]));
+  const names = directory.hosts.flatMap((host) => host.names).filter((name) => projects.has(name));
+  return problemIf(names, (names) => problem('names-ambiguous', { names, isHostName: true }));
+}
+
+function omittedNames(containers: readonly LocalContainer[]): readonly Problem[] {
+  const named = containers.filter((each) => each.isRunning && each.isPublished && each.addresses.length > 0);
+  const attachments = named.flatMap(({ name, attachments }) =>
+    attachments.map(({ names }) => ({ name, names })),
+  );
+  const crowded = attachments
+    .filter(({ names }) => names.length > NAMES_PER_CONTAINER_MAX)
+    .map(({ name, names }) => `${name} (from "${names[NAMES_PER_CONTAINER_MAX]}" on)`);
+  const tooMany = problem('names-not-shared', { cause: 'too-many-containers' });
+  return [
+    ...problemIf(crowded, (crowded) =>
+      problem('names-not-shared', { cause: 'too-many-names', containers: crowded }),
+    ),
+    ...(attachments.length > CONTAINER_NAMES_MAX ? [tooMany] : []),
+  ];
+}
+
+export function crossingProblems(crossings: readonly Crossing[]): readonly Problem[] {
+  const describe = (wasAnswered: boolean, verb: string): readonly string[] =>
+    crossings
+      .filter((each) => each.wasAnswered === wasAnswered)
+      .map(({ container, name, project }) => `${container} ${verb} "${name}" of project ${project}`);
+  return [
+    ...problemIf(describe(true, 'uses'), (uses) => problem('names-cross-project', { uses })),
+    ...problemIf(describe(false, 'was not given'), (uses) => problem('names-withheld', { uses })),
+  ];
+}
+
+export function resolverProblems(
+  containers: readonly LocalContainer[],
+  { ndots }: ResolverSettings,
+  lan: { readonly wildcards: readonly string[]; readonly shadows: readonly Shadow[] },
+): readonly Problem[] {
+  const withNdots = containers
+    .filter(({ isRunning, hasDockerNames, networks }) => isRunning && (hasDockerNames || networks.length > 0))
+    .flatMap(({ name, dnsOptions }) => {
+      if (dnsOptions.length === 0) return ndots === null ? [] : `${ndots.option} in ${ndots.file}`;
+      const option = findNdots(dnsOptions);
+      return option === undefined ? [] : `${option} of container ${name}`;
+    });
+  const shadows = lan.shadows.map(({ name, lanName }) => (name === lanName ? name : `${name} (${lanName})`));
+  return [
+    ...problemIf(withNdots, (places) => problem('names-ndots', { places })),
+    ...problemIf(lan.wildcards, (searchDomains) => problem('names-wildcard-search', { searchDomains })),
+    ...problemIf(shadows, (names) => problem('names-shadow-lan', { names })),
+  ];
+}
+
+export function unavailable(error: unknown): Problem {
+  return problem('names-unavailable', errorFacts(error));
+}
+
+export function notShared(error: unknown): Problem {
+  return problem('names-not-shared', { cause: 'error', ...errorFacts(error) });
+}
+
+export const DETAILS_NOT_SHARED: Problem = problem('names-not-shared', { cause: 'older-hosts' });
+
+export function sendersUnknown(error: unknown): Problem {
+  return problem('names-senders-unknown', errorFacts(error));
+}
+
+export function resolverUnreached([resolver, obstacle]: readonly [Ip, Obstacle]): Problem {
+  return problem(obstacle === 'dropped' ? 'names-resolver-closed' : 'names-resolver-unreachable', {
+    resolver,
+  });
+}
+
+function problemIf(
+  cases: readonly string[],
+  create: (cases: readonly string[]) => Problem,
+): readonly Problem[] {
+  return cases.length === 0 ? [] : [create(cases)];
+}
+
+export function textOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+function errorFacts(error: unknown): FactsOf<'names-unavailable'> {
+  return { reason: textOf(error), advice: error instanceof TsflannelError ? error.refusal.fix : null };
+}

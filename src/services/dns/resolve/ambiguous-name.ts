@@ -1,0 +1,37 @@
+/** The error of a command that was given a name which containers of several networks or Compose projects have. */
+import { EXIT, shortList, TsflannelError, userError } from '../../../lib/errors.ts';
+import { NETWORK_NAME } from '../../../runtime/names.ts';
+
+interface Owner {
+  /** Null on the shared network. */
+  readonly network?: string | null | undefined;
+  /** Null for no project, and undefined if that is unknown. */
+  readonly project?: string | null | undefined;
+}
+
+/** Throws TsflannelError (exit 2) unless the holders of a name are on one network and in one project. */
+export function requireOneOwner(name: string, owners: readonly Owner[]): void {
+  const fail = (text: string, choices: ReadonlySet<string>, fix: string): never => {
+    const list = shortList([...choices].sort(), 5);
+    throw new TsflannelError(
+      userError('name-ambiguous', EXIT.usage, `${text} are named ${name}: ${list}.`, fix),
+    );
+  };
+  const networks = new Set(owners.map(({ network }) => network ?? NETWORK_NAME));
+  const projects = new Set(
+    owners.flatMap(({ project }) => (project === undefined ? [] : (project ?? 'no project'))),
+  );
+  const example = `${name.replace(/\..*/, '')}.${owners.find(({ network }) => network)?.network}`;
+  if (networks.size > 1)
+    fail(
+      'Containers on several networks',
+      networks,
+      `Add the network, as in "${example}", or use an address from "tsflannel names ${name}".`,
+    );
+  if (projects.size > 1)
+    fail(
+      'Containers in several Compose projects',
+      projects,
+      `Use the full container name; "tsflannel names ${name}" lists them.`,
+    );
+}

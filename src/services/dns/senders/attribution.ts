@@ -1,0 +1,173 @@
+/**
+ * Finds out who sent a DNS query. A container's own address tells, except where Docker forwards the query from the host's
+ * network namespace: Docker 28 and later always do, and earlier versions for a resolver on loopback. Then QuerySenders tells.
+ */
+import { readFileSync } from 'node:fs';
+import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import { type HostNetwork, networkAt } from '../../announce/container-networks.ts';
+import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { Query } from '../intercept/interceptor.ts';
+import { type Client, UNLISTED_CLIENT } from '../resolve/lookup.ts';
+import { QuerySenders } from './query-senders.ts';
+
+export type Sender =
+  /** One of these containers, usually the only one. */
+  | { readonly kind: 'container'; readonly clients: readonly (Client | LocalContainer)[] }
+  /** A program of the host. If `isUnsure`, Docker may be retrying a query from before the agent started. */
+  | { readonly kind: 'host'; readonly isUnsure: boolean }
+  /** A program of the host, or Docker for one of these containers. */
+  | { readonly kind: 'unknown'; readonly clients: readonly Client[] }
+  /** Possibly a container that Docker has not described yet. */
+  | { readonly kind: 'pending' };
+
+export interface AttributionOptions {
+  /** Whether Docker's list of containers is up to date. */
+  readonly isCurrent: () => boolean;
+  /** Whether Docker forwards queries to resolvers on other machines from the host's network namespace. */
+  readonly forwardsRemotely: () => boolean;
+  readonly networks: () => readonly HostNetwork[];
+  /** Whether the runtime's DNS server listens on the bridges, and forwards as any program of the host would. */
+  readonly hasDnsOnBridges: () => boolean;
+  /** Called when a container turns out to be a DNS server. */
+  readonly onDnsServer: () => void;
+}
+
+/** Docker retries a query for eight seconds. */
+const RETRIES_MS = 10_000;
+/** How long it is remembered that a container does not listen on port 53. */
+const NO_SERVER_MS = 2_000;
+const CONTAINERS_MAX = 4_096;
+const OUTSIDE_CLIENT: Client = { ...UNLISTED_CLIENT, isOnNetwork: false, getsShortNames: false };
+
+export class Attribution implements Disposable {
+  readonly #options: AttributionOptions;
+  #senders: QuerySenders | null = null;
+  #recordsSinceMs = Number.POSITIVE_INFINITY;
+  #error: unknown = null;
+  #containers: readonly LocalContainer[] = [];
+  #byId: ReadonlyMap<string, LocalContainer> = new Map();
+  #byAddress: ReadonlyMap<Ip, LocalContainer> = new Map();
+  /** The ids of running containers that were seen to listen on port 53, and of those that were seen not to. */
+  readonly #servers = new Set<string>();
+  readonly #nonServers = new ExpiringMap<string, true>(NO_SERVER_MS, CONTAINERS_MAX);
+
+  constructor(options: AttributionOptions) {
+    this.#options = options;
+  }
+
+  /** Why the senders of forwarded queries cannot be recorded; null if they can. */
+  get error(): unknown {
+    return this.#error;
+  }
+
+  /** The addresses of the containers that are known to be DNS servers. */
+  get dnsServers(): readonly Ip[] {
+    return this.#containers
+      .filter(({ id, getsShortNames }) => !getsShortNames || this.#servers.has(id))
+      .flatMap(({ addresses }) => addresses);
+  }
+
+  /** Begins to record the senders of forwarded queries, unless that has begun or failed before. */
+  start(): void {
+    if (this.#senders !== null || this.#error !== null) return;
+    try {
+      this.#senders = new QuerySenders();
+      this.#recordsSinceMs = performance.now();
+    } catch (error) {
+      this.#error = error;
+    }
+  }
+
+  update(containers: readonly LocalContainer[]): void {
+    this.#containers = containers.filter(({ isRunning }) => isRunning);
+    this.#byId = new Map(containers.map((container) => [container.id, container]));
+    this.#byAddress = new Map(
+      this.#containers.flatMap((each) =>
+        [...each.addresses, ...(each.foreign?.addresses ?? [])].map((ip) => [ip, each] as const),
+      ),
+    );
+    for (const id of this.#servers) if (!this.#byId.get(id)?.isRunning) this.#servers.delete(id);
+  }
+
+  senderOf({ origin, from, payload }: Query): Sender {
+    const isCurrent = this.#options.isCurrent();
+    if (origin === 'container') {
+      const container = this.#byAddress.get(from);
+      if (container === undefined && !isCurrent) return { kind: 'pending' };
+      const client = container ? this.#client(container) : unlistedClient(this.#options.networks(), from);
+      return { kind: 'container', clients: [client] };
+    }
+    if (this.#options.hasDnsOnBridges()) {
+      if (!isCurrent) return { kind: 'pending' };
+      // Other containers' queries were seen under their own address. Stopped ones count: they may be starting right now.
+      const unseen = [...this.#byId.values()].filter(({ foreign }) => foreign !== undefined);
+      if (unseen.length === 0) return { kind: 'host', isUnsure: false };
+      return { kind: 'unknown', clients: [OUTSIDE_CLIENT, ...unseen] };
+    }
+    const mayBeDocker = origin === 'host-local' || this.#options.forwardsRemotely();
+    if (this.#error !== null) {
+      if (!mayBeDocker) return { kind: 'host', isUnsure: false };
+      if (!isCurrent) return { kind: 'pending' };
+      const clients = this.#containers
+        .filter(({ usesDockerDns }) => usesDockerDns)
+        .map((each) => this.#client(each));
+      return clients.length > 0 ? { kind: 'unknown', clients } : { kind: 'host', isUnsure: false };
+    }
+    const containers = (this.#senders?.senderOf(payload) ?? []).map((id) => this.#byId.get(id));
+    if (containers.length === 0) {
+      const isUnsure = mayBeDocker && performance.now() < this.#recordsSinceMs + RETRIES_MS;
+      return isUnsure && !isCurrent ? { kind: 'pending' } : { kind: 'host', isUnsure };
+    }
+    // A container's networks may have changed since it was last seen running.
+    if (!isCurrent && !containers.every((each) => each?.isRunning)) return { kind: 'pending' };
+    return {
+      kind: 'container',
+      clients: containers.map((each) => (each ? this.#client(each) : OUTSIDE_CLIENT)),
+    };
+  }
+
+  [Symbol.dispose](): void {
+    this.#senders?.[Symbol.dispose]();
+  }
+
+  #client(container: LocalContainer): LocalContainer {
+    return container.getsShortNames && this.#isServer(container)
+      ? { ...container, getsShortNames: false }
+      : container;
+  }
+
+  #isServer({ id, pid }: LocalContainer): boolean {
+    if (this.#servers.has(id)) return true;
+    if (this.#nonServers.get(id)) return false;
+    if (!listensOnDnsPort(id, pid)) {
+      this.#nonServers.set(id, true);
+      return false;
+    }
+    this.#servers.add(id);
+    this.#options.onDnsServer();
+    return true;
+  }
+}
+
+/** What its address tells of a container that Docker has not described. */
+export function unlistedClient(networks: readonly HostNetwork[], address: Ip): Client {
+  const network = networkAt(networks, address);
+  if (network === undefined) return UNLISTED_CLIENT;
+  return { ...UNLISTED_CLIENT, isOnNetwork: false, networks: [network.id], isInternal: network.internal };
+}
+
+/** Whether a container has a UDP socket on port 53 that others can reach. Not every image declares that port. */
+function listensOnDnsPort(id: string, pid: number): boolean {
+  const read = (file: string): string => {
+    try {
+      return readFileSync(`/proc/${pid}/${file}`, 'latin1');
+    } catch {
+      return ''; // the container has ended, or the kernel has no IPv6
+    }
+  };
+  // In another pid namespace than Docker's, the number is that of another process.
+  if (!read('cgroup').includes(id)) return false;
+  // The local address is in hexadecimal and in host byte order: 127.x.x.x ends in 7F, and ::1 in 01000000.
+  return /^ *\d+: (?![0-9A-F]{6}7F:|0{24}01000000:)[0-9A-F]+:0035 /m.test(read('net/udp') + read('net/udp6'));
+}

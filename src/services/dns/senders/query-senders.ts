@@ -1,0 +1,162 @@
+/**
+ * Tells which container sent a query that Docker's embedded DNS server has forwarded from the host's namespace, where
+ * the source address no longer shows it. It attaches sender-program.ts to the root cgroup and reads its records.
+ */
+import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
+import { availableParallelism, release } from 'node:os';
+import { EXIT, systemReason, TsflannelError, userError } from '../../../lib/errors.ts';
+import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../../../linux/capabilities.ts';
+import { attachProgram, BpfError, BpfMap } from '../../../linux/syscalls/ebpf.ts';
+import { ContainerCgroups } from './container-cgroups.ts';
+import {
+  COUNTER,
+  COUNTERS,
+  KEY,
+  keyOf,
+  lineageOf,
+  PERIOD_BITS,
+  RECORD,
+  SENDERS_MAX,
+  senderProgram,
+} from './sender-program.ts';
+
+/** Docker tries up to three resolvers and waits four seconds for each, so it forwards a query last after eight. */
+const RECORD_LIFETIME_NS = 10_000_000_000n;
+const TABLE_RECORDS = 8192;
+/** Each processor keeps up to this many free entries of an LRU map to itself. */
+const RECORDS_PER_PROCESSOR = 128;
+/** Where cgroup v2 is mounted in the unified and in the hybrid layout. */
+const CGROUP_MOUNTS = ['/sys/fs/cgroup', '/sys/fs/cgroup/unified'];
+const CGROUP2_SUPER_MAGIC = 0x6367_7270;
+const MOUNT_CGROUPS = 'give its container the volume /sys/fs/cgroup:/sys/fs/cgroup:ro';
+
+export class QuerySenders implements Disposable {
+  readonly #nowNs: () => bigint;
+  readonly #cgroups: ContainerCgroups;
+  readonly #resources: Disposable[] = [];
+  readonly #record = Buffer.alloc(RECORD.bytes);
+  #tables: readonly BpfMap[];
+
+  /** Starts recording. Throws TsflannelError where the host does not allow it. `nowNs` reads CLOCK_MONOTONIC. */
+  constructor(nowNs: () => bigint = process.hrtime.bigint) {
+    this.#nowNs = nowNs;
+    try {
+      const mount = findCgroupMount();
+      this.#cgroups = new ContainerCgroups(mount);
+      this.#tables = this.#attach(mount);
+    } catch (cause) {
+      this[Symbol.dispose]();
+      throw cause instanceof TsflannelError ? cause : explain(cause);
+    }
+  }
+
+  /**
+   * The ids of the containers that sent a query with this id, name and type in the last ten seconds: usually one. The
+   * result is empty, never partial, if one of the senders cannot be identified as a container.
+   */
+  senderOf(query: Buffer): readonly string[] {
+    const key = keyOf(query);
+    if (key === null) return [];
+    const now = this.#nowNs();
+    const oldest = now > RECORD_LIFETIME_NS ? now - RECORD_LIFETIME_NS : 0n;
+    const senders = new Set<string>();
+    for (let period = periodOf(oldest); period <= periodOf(now); period++) {
+      key.writeUInt32LE(period, KEY.period);
+      for (const table of this.#tables)
+        for (let slot = 0; slot <= SENDERS_MAX; slot++) {
+          key.writeUInt32LE(slot, KEY.slot);
+          if (!table.lookup(key, this.#record)) break;
+          if (this.#record.readBigUInt64LE(RECORD.sentAt) < oldest) continue;
+          const sender = slot < SENDERS_MAX ? this.#cgroups.containerOf(lineageOf(this.#record)) : null;
+          if (sender === null) return [];
+          senders.add(sender);
+        }
+    }
+    return [...senders];
+  }
+
+  /** Detaches the program; every sender is unknown afterwards. Idempotent. */
+  [Symbol.dispose](): void {
+    this.#tables = [];
+    for (const resource of this.#resources.splice(0)) resource[Symbol.dispose]();
+  }
+
+  /** Creates the maps, attaches the program, and returns the tables of records. */
+  #attach(mount: string): readonly BpfMap[] {
+    const entries = TABLE_RECORDS + RECORDS_PER_PROCESSOR * availableParallelism();
+    const table = { type: 'lruHash', keyBytes: KEY.bytes, valueBytes: RECORD.bytes, entries } as const;
+    const array = { type: 'array', keyBytes: 4, valueBytes: COUNTER.bytes, entries: COUNTERS } as const;
+    const withinQuota = this.#own(new BpfMap({ ...table, name: 'tsfl_dns' }));
+    const overQuota = this.#own(new BpfMap({ ...table, name: 'tsfl_dns_busy' }));
+    const counters = this.#own(new BpfMap({ ...array, name: 'tsfl_dns_counts' }));
+    const code = senderProgram({
+      withinQuota: withinQuota.fd,
+      overQuota: overQuota.fd,
+      counters: counters.fd,
+    });
+    const cgroup = openSync(mount, 'r');
+    try {
+      this.#own(attachProgram({ name: 'tsflannel_dns', hook: 'cgroupEgress', code }, cgroup));
+    } finally {
+      closeSync(cgroup);
+    }
+    return [withinQuota, overQuota];
+  }
+
+  #own<T extends Disposable>(resource: T): T {
+    this.#resources.push(resource);
+    return resource;
+  }
+}
+
+function periodOf(timeNs: bigint): number {
+  return Number(timeNs >> BigInt(PERIOD_BITS));
+}
+
+function findCgroupMount(): string {
+  const mount = CGROUP_MOUNTS.find(
+    (path) => existsSync(path) && statfsSync(path).type === CGROUP2_SUPER_MAGIC,
+  );
+  if (mount === undefined)
+    throw unavailable(
+      `cgroup v2 is not mounted at ${CGROUP_MOUNTS.join(' or ')}`,
+      `Boot the host with systemd.unified_cgroup_hierarchy=1, or if the agent runs in Docker, ${MOUNT_CGROUPS}.`,
+    );
+  // Only the root of the whole hierarchy has no cgroup.type. A host that is itself a container, as under LXC, sees only a
+  // part too, but its agent and its containers are all in cgroups below that.
+  if (
+    existsSync(`${mount}/cgroup.type`) &&
+    readFileSync(`${mount}/cgroup.procs`, 'utf8').split('\n').includes(String(process.pid))
+  )
+    throw unavailable(
+      `${mount} shows only the agent's own cgroup`,
+      `To expose the host's cgroups, ${MOUNT_CGROUPS}.`,
+    );
+  return mount;
+}
+
+function explain(cause: unknown): TsflannelError {
+  // The verifier's log follows the first line, and stays in the cause.
+  const [reason = ''] = systemReason(cause).split('\n');
+  return unavailable(reason, fixFor(cause), cause);
+}
+
+function fixFor(cause: unknown): string {
+  if (isInUserNamespace()) return USER_NAMESPACE_ADVICE;
+  if (!(cause instanceof BpfError)) return 'Let the agent read /sys/fs/cgroup.';
+  if (cause.operation === 'attach' && (cause.code === 'EPERM' || cause.code === 'E2BIG'))
+    return (
+      'Use "bpftool cgroup tree" to find exclusively attached egress programs, then ' +
+      'attach them with the "multi" flag or remove them.'
+    );
+  if (cause.code === 'ENOMEM') return 'Free some memory, or raise the memory limit of the agent.';
+  if (cause.code !== 'EPERM')
+    return `Use Linux 5.10 or later with CONFIG_CGROUP_BPF, and a security policy that allows bpf(2); this is ${release()}.`;
+  const memlock = release().startsWith('5.10.') ? ', and set its locked memory limit to unlimited' : '';
+  return `Give the agent CAP_BPF and CAP_NET_ADMIN and allow it bpf(2), as the supplied systemd unit does${memlock}.`;
+}
+
+function unavailable(reason: string, fix: string, cause?: unknown): TsflannelError {
+  const text = `Cannot identify the containers that send DNS queries: ${reason}.`;
+  return new TsflannelError(userError('dns-senders-unavailable', EXIT.failed, text, fix), { cause });
+}

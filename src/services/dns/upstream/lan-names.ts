@@ -1,0 +1,66 @@
+/**
+ * Finds where the names of the LAN and of containers get in each other's way, so that `status` can say so. It asks a resolver
+ * only about names that containers use, and about one random name in each search domain.
+ */
+import { randomBytes } from 'node:crypto';
+import { ExpiringMap } from '../../../lib/expiring-map.ts';
+import { hasRecords, writeQuery } from '../resolve/message.ts';
+import type { Resolver, Upstream } from './upstream.ts';
+
+/** A container's name that hides a machine of the LAN. */
+export interface Shadow {
+  readonly name: string;
+  readonly lanName: string;
+}
+
+const CHECK_MS = 10 * 60_000;
+const CHECKS_MAX = 4_096;
+const TIMEOUT_MS = 2_000;
+
+export class LanNames {
+  readonly #upstream: Pick<Upstream, 'ask'>;
+  /** Whether the resolver has an address for a name, or for any name in a domain (`*.domain`). */
+  readonly #checks = new ExpiringMap<string, Promise<boolean>>(CHECK_MS, CHECKS_MAX);
+  readonly #shadows = new ExpiringMap<string, Shadow>(CHECK_MS, CHECKS_MAX);
+  #wildcards: readonly string[] = [];
+
+  constructor(upstream: Pick<Upstream, 'ask'>) {
+    this.#upstream = upstream;
+  }
+
+  get shadows(): readonly Shadow[] {
+    return this.#shadows.values();
+  }
+
+  /** The search domains in which every name has an address. */
+  get wildcards(): readonly string[] {
+    return this.#wildcards;
+  }
+
+  /** Looks for a machine that a container would have got for `name` without the cluster. */
+  async checkName(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<void> {
+    if (this.#checks.get(name) !== undefined) return;
+    if (await this.#check(resolver, name)) return void this.#shadows.set(name, { name, lanName: name });
+    for (const domain of searchDomains) {
+      const lanName = `${name}.${domain}`;
+      if ((await this.#check(resolver, lanName)) && !(await this.#check(resolver, `*.${domain}`)))
+        return void this.#shadows.set(name, { name, lanName });
+    }
+  }
+
+  async checkDomains(resolver: Resolver, searchDomains: readonly string[]): Promise<void> {
+    const found = await Promise.all(searchDomains.map((domain) => this.#check(resolver, `*.${domain}`)));
+    this.#wildcards = searchDomains.filter((_, place) => found[place]);
+  }
+
+  #check(resolver: Resolver, pattern: string): Promise<boolean> {
+    const known = this.#checks.get(pattern);
+    if (known !== undefined) return known;
+    const name = pattern.replace('*', `tsflannel-${randomBytes(6).toString('hex')}`);
+    const check = this.#upstream
+      .ask(resolver, writeQuery(randomBytes(2), name), TIMEOUT_MS)
+      .then((response) => response !== null && response !== 'busy' && hasRecords(response));
+    this.#checks.set(pattern, check);
+    return check;
+  }
+}

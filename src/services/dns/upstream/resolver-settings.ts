@@ -1,0 +1,79 @@
+/** Reads the resolver settings that Docker passes on to containers: those of the host, unless daemon.json overrides them. */
+
+import { readFileSync, statSync } from 'node:fs';
+import { type Ip, parseIp } from '../../../lib/net/ip.ts';
+import { daemonJsonPath } from '../../../runtime/snap.ts';
+
+export interface ResolverSettings {
+  /** The resolvers in /etc/resolv.conf. */
+  readonly resolvers: readonly Ip[];
+  readonly searchDomains: readonly string[];
+  /** The option `ndots` and the file that sets it; null if none does. */
+  readonly ndots: { readonly option: string; readonly file: string } | null;
+}
+
+const RESOLV_CONF = '/etc/resolv.conf';
+/** For messages, which are reworded for the snap. */
+const DAEMON_JSON = '/etc/docker/daemon.json';
+const FILE_BYTES_MAX: number = 64 << 10;
+const RESOLVERS_MAX = 16;
+const SEARCH_DOMAINS_MAX = 16;
+/** A domain that leaves room for one more label. */
+const SEARCH_DOMAIN: RegExp = /^(?=.{1,189}$)([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}$/;
+
+export function readResolverSettings(): ResolverSettings {
+  return parseResolverSettings(readText(RESOLV_CONF), readText(daemonJsonPath()));
+}
+
+/** Parses the texts of resolv.conf and daemon.json, each of which may be empty or damaged. Pure. */
+export function parseResolverSettings(resolvConf: string, daemonJson: string): ResolverSettings {
+  const lines = resolvConf.split('\n').map((line) =>
+    line
+      .replace(/[#;].*/, '')
+      .trim()
+      .split(/\s+/),
+  );
+  const valuesOf = (...keywords: readonly string[]): readonly (readonly string[])[] =>
+    lines.filter(([keyword = '']) => keywords.includes(keyword)).map((words) => words.slice(1));
+  const dockerOptions = stringsOf(daemonJson, 'dns-opts');
+  const dockerSearch = stringsOf(daemonJson, 'dns-search');
+  const option = findNdots(dockerOptions.length > 0 ? dockerOptions : valuesOf('options').flat());
+  return {
+    resolvers: valuesOf('nameserver')
+      .flatMap(([address = '']) => parseIp(address.replace(/%.*/, '')) ?? [])
+      .slice(0, RESOLVERS_MAX),
+    searchDomains: (dockerSearch.length > 0 ? dockerSearch : (valuesOf('search', 'domain').at(-1) ?? []))
+      .map((domain) => domain.toLowerCase().replace(/\.$/, ''))
+      .filter((domain) => SEARCH_DOMAIN.test(domain))
+      .slice(0, SEARCH_DOMAINS_MAX),
+    ndots:
+      option === undefined ? null : { option, file: dockerOptions.length > 0 ? DAEMON_JSON : RESOLV_CONF },
+  };
+}
+
+export function findNdots(options: readonly string[]): string | undefined {
+  return options.findLast((option) => /^ndots:\d{1,9}$/.test(option));
+}
+
+export function isLoopback(ip: Ip): boolean {
+  return ip.startsWith('127.') || ip === '::1';
+}
+
+function stringsOf(json: string, key: string): readonly string[] {
+  try {
+    const value: unknown = JSON.parse(json)?.[key];
+    return Array.isArray(value) ? value.filter((each) => typeof each === 'string') : [];
+  } catch {
+    return [];
+  }
+}
+
+/** The text of a small regular file; empty for anything else. */
+function readText(path: string): string {
+  try {
+    const found = statSync(path, { throwIfNoEntry: false });
+    return found?.isFile() && found.size <= FILE_BYTES_MAX ? readFileSync(path, 'utf8') : '';
+  } catch {
+    return '';
+  }
+}

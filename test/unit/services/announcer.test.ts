@@ -1,0 +1,62 @@
+/** The announcer against the real state machine, behind a leader that raises the feature level only up to `supported`. */
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { checkedBytes } from '../../../src/cluster/leader.ts';
+import { commandVersion, type Proposal } from '../../../src/cluster/state/command.ts';
+import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { Announcer } from '../../../src/services/announce/announcer.ts';
+import type { HostNames } from '../../../src/services/dns/resolve/directory.ts';
+import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
+import { named } from './samples.ts';
+
+const DB = named('shop-db-1 db', '10.5.1.2', { project: 'shop' });
+const plain = ({ names, addresses }: typeof DB) => ({ names, addresses });
+
+function announce(own: HostNames, supported: number) {
+  const replica = cluster(1);
+  replica.expect('acquired', acquireCommand(1));
+  const time = toClusterTime(0);
+  const propose = async (proposal: Proposal) => {
+    const featureLevel = commandVersion(proposal);
+    if (featureLevel <= supported) replica.apply({ kind: 'raise-level', featureLevel, time });
+    checkedBytes({ ...proposal, time }, replica.state);
+    return {
+      kind: 'applied',
+      result: replica.apply({ ...proposal, time }),
+      index: replica.state.index,
+    } as const;
+  };
+  const announcer = new Announcer({
+    nodeId: node(1),
+    replica: () => ({ state: replica.state, propose }),
+    own: () => own,
+    onError: (error) => expect.unreachable(String(error)),
+  });
+  onTestFinished(() => announcer[Symbol.asyncDispose]());
+  announcer.wake();
+  const recorded = () => {
+    const { featureLevel, names, services } = replica.state;
+    return { featureLevel, containers: names.get(node(1)), services: services.get(node(1)) };
+  };
+  return { announcer, recorded };
+}
+
+test('Compose projects are announced if all hosts support them', async () => {
+  const { announcer, recorded } = announce({ containers: [DB], services: ['db.shop'] }, 7);
+  await vi.waitFor(
+    () => expect(recorded()).toEqual({ featureLevel: 7, containers: [DB], services: ['db.shop'] }),
+    10_000,
+  );
+  expect(announcer.withholdsDetails).toBe(false);
+});
+
+test('only container names are announced while hosts are at feature level 6, and this is reported', async () => {
+  const { announcer, recorded } = announce({ containers: [DB], services: ['db.shop'] }, 6);
+  await vi.waitUntil(() => announcer.withholdsDetails, 10_000);
+  expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
+});
+
+test('the feature level stays at 6, which allows downgrades, while no container has a Compose project', async () => {
+  const { recorded } = announce({ containers: [{ ...DB, project: null }], services: [] }, 7);
+  await vi.waitUntil(() => recorded().containers !== undefined, 10_000);
+  expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
+});

@@ -1,0 +1,393 @@
+/** DNS on named networks, from what Docker says about the containers of two hosts to the response that a query gets. */
+import { describe, expect, test, vi } from 'vitest';
+import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
+import { namedContainers, type ServiceKey, serviceKeys } from '../../../src/cluster/state/names.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import type { EngineContainer } from '../../../src/runtime/containers.ts';
+import type { EngineNetwork } from '../../../src/runtime/engine.ts';
+import type { HostNetwork } from '../../../src/services/announce/container-networks.ts';
+import {
+  type LocalContainer,
+  localContainers,
+  published,
+} from '../../../src/services/announce/local-containers.ts';
+import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
+import { interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
+import { namingProblems } from '../../../src/services/dns/problems.ts';
+import { requireOneOwner } from '../../../src/services/dns/resolve/ambiguous-name.ts';
+import { addressesOf, Directory } from '../../../src/services/dns/resolve/directory.ts';
+import {
+  readQuestion,
+  reverseName,
+  TYPE,
+  writeAnswer,
+  writeQuery,
+} from '../../../src/services/dns/resolve/message.ts';
+import { servicesOf } from '../../../src/services/dns/resolve/name-owners.ts';
+import { holdersOf } from '../../../src/services/dns/resolve/network-lookup.ts';
+import { Responder } from '../../../src/services/dns/resolve/responder.ts';
+import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
+import type { Resolver } from '../../../src/services/dns/upstream/upstream.ts';
+import { Usage } from '../../../src/services/dns/usage.ts';
+import { host } from './samples.ts';
+
+/** The second byte of each network's addresses. The third is the host, and the fourth the container, from 2 on. */
+const BYTE: Readonly<Record<string, number>> = { tsflannel: 5, staging: 6, prod: 7, back: 8, private: 9 };
+const D = 'tsflannel.internal';
+
+const networksOn = (slot: number): readonly HostNetwork[] =>
+  ['staging', 'prod', 'back'].map((name) => ({
+    id: `${BYTE[name]}`.repeat(10),
+    name,
+    internal: name === 'back',
+    range: toCidr(`10.${BYTE[name]}.0.0/16`),
+    slice: toCidr(`10.${BYTE[name]}.${slot}.0/24`),
+    gateway: toIp(`10.${BYTE[name]}.${slot}.1`),
+  }));
+
+/** Each line is `NAME[@PROJECT] NETWORK[:ALIAS]... [stopped]`. */
+function containersOn(slot: number, lines: readonly string[]): readonly LocalContainer[] {
+  const containers = lines.map((line, place): EngineContainer => {
+    const [first = '', ...words] = line.split(' ');
+    const [name = '', project] = first.split('@');
+    const isStopped = words.includes('stopped');
+    const endpoints = words
+      .filter((word) => word !== 'stopped')
+      .map((word) => {
+        const [network = '', ...aliases] = word.split(':');
+        const addresses = isStopped ? [] : [toIp(`10.${BYTE[network]}.${slot}.${place + 2}`)];
+        return { network, addresses, aliases, links: [] };
+      });
+    const labels = project === undefined ? {} : { 'com.docker.compose.project': project };
+    const state = isStopped ? 'stopped' : 'running';
+    return {
+      id: `${slot}${place}`.padEnd(64, 'c'),
+      name,
+      state,
+      labels,
+      networkOwner: null,
+      endpoints,
+      details: null,
+    };
+  });
+  const named = networksOn(slot);
+  const networks = named.map((each) => ({
+    id: each.name,
+    name: each.name,
+    device: bridgeOf(each),
+    subnets: [],
+  }));
+  return localContainers(
+    containers,
+    networks as unknown as EngineNetwork[],
+    [toCidr(`10.5.${slot}.0/24`)],
+    named,
+  );
+}
+
+/** Host a with the containers `here`, and host b, which has had each list of `there` in turn. */
+function cluster(here: readonly string[], ...there: readonly (readonly string[])[]) {
+  const named = networksOn(1);
+  const namesOf = (name: string, history: readonly (readonly LocalContainer[])[]) => {
+    const services = history.reduce<readonly ServiceKey[]>(
+      (before, now) =>
+        servicesOf(
+          before,
+          now,
+          [],
+          named.map(({ id }) => id),
+        ),
+      [],
+    );
+    const more = {
+      isOwn: name === 'a',
+      addresses: [toIp(name === 'a' ? '192.0.2.1' : '192.0.2.2')],
+      services: serviceKeys(services),
+    };
+    return host(name, namedContainers(published(history.at(-1) ?? [])), more);
+  };
+  const containers = containersOn(1, here);
+  const hosts = [
+    namesOf('a', [containers]),
+    namesOf(
+      'b',
+      there.map((lines) => containersOn(2, lines)),
+    ),
+  ];
+  const scope = { directory: new Directory(hosts, named), isLocal: () => false, allowsCrossProject: true };
+  const usage = new Usage();
+  /** The resolver denies every name, unless a test says otherwise. */
+  const resolver = vi.fn(async (_to: Resolver, query: Buffer) => respond(query, []));
+  const onShortName = vi.fn();
+
+  /** The addresses or the name in the response, its error code, or `dropped`. */
+  async function ask(who: string | Sender, name: string, more: Partial<Query> = {}): Promise<string> {
+    const sender: Sender =
+      typeof who === 'string'
+        ? { kind: 'container', clients: containers.filter((each) => each.name === who) }
+        : who;
+    const payload = writeQuery(Buffer.from('id'), name);
+    if (name.endsWith('.arpa')) payload.writeUInt16BE(TYPE.ptr, payload.length - 4);
+    let result = 'dropped';
+    const responder = new Responder({
+      scope: () => scope,
+      containers: () => containers,
+      networks: () => ({
+        named,
+        sharedRanges: [toCidr('10.5.0.0/16')],
+        gateways: named.map(({ gateway }) => gateway),
+      }),
+      isDockerStuck: () => false,
+      attribution: { senderOf: () => sender },
+      upstream: { ask: resolver },
+      usage,
+      respond: (_query, response) => {
+        result = summary(response, payload.length, name);
+      },
+      onUsage: () => {},
+      onShortName,
+    });
+    const [from, to] = [toIp('127.0.0.1'), toIp('127.0.0.53')];
+    responder.handle({
+      from,
+      fromPort: 1024,
+      to,
+      toPort: 53,
+      origin: 'host-local',
+      interfaceIndex: 1,
+      payload,
+      ...more,
+    });
+    await new Promise(setImmediate);
+    return result;
+  }
+  return { ask, containers, scope, usage, resolver, onShortName };
+}
+
+function respond(query: Buffer, addresses: readonly string[]): Buffer {
+  const question = readQuestion(query);
+  if (question === null) return query;
+  return writeAnswer(
+    query,
+    question,
+    addresses.length === 0 ? { kind: 'no such name' } : { kind: 'addresses', addresses: addresses.map(toIp) },
+  );
+}
+
+function summary(response: Buffer, recordsAt: number, name: string): string {
+  const code = response.readUInt8(3) & 0x0f;
+  if (code !== 0) return code === 3 ? 'NXDOMAIN' : 'SERVFAIL';
+  // Each record has 12 bytes before its data.
+  if (name.endsWith('.arpa'))
+    return (
+      response
+        .toString('latin1', recordsAt + 12)
+        .match(/[\w-]+/g)
+        ?.slice(0, 2)
+        .join('.') ?? ''
+    );
+  const addressAt = (place: number): string =>
+    response
+      .subarray(recordsAt + 16 * place + 12)
+      .subarray(0, 4)
+      .join('.');
+  return Array.from({ length: response.readUInt16BE(6) }, (_, place) => addressAt(place))
+    .sort()
+    .join(' ');
+}
+
+const reverse = (address: string): string => reverseName(toIp(address));
+const fromAddress = (from: string, to: string): Partial<Query> => ({
+  origin: 'container',
+  from: toIp(from),
+  to: toIp(to),
+});
+const HOST: Sender = { kind: 'host', isUnsure: false };
+const HERE = [
+  's@app staging',
+  'p@app prod',
+  'shared@app tsflannel',
+  'outside private',
+  'proxy staging prod',
+  'inner back',
+];
+const THERE = ['sdb@app staging:db', 'pdb@app prod:db', 'tdb@app tsflannel:db', 'bdb back:db'];
+
+describe('each network has a db, and all projects have the same name', () => {
+  const { ask } = cluster(HERE, THERE);
+
+  test.each(['db', 'db.b', `db.${D}`, `db.b.${D}`])('%s is the db of the own network', async (name) => {
+    const found = await Promise.all(['s', 'p', 'shared', 'inner'].map((who) => ask(who, name)));
+    expect(found).toEqual(['10.6.2.2', '10.7.2.3', '10.5.2.4', '10.8.2.5']);
+  });
+
+  test.each([
+    'pdb',
+    'pdb.b',
+    `pdb.${D}`,
+    `pdb.app.${D}`,
+    `db.prod.${D}`,
+    `db.prod.network.${D}`,
+    reverse('10.7.2.3'),
+  ])('%s resolves only on its network', async (name) => {
+    expect(await ask('p', name)).toBe(name.endsWith('.arpa') ? 'pdb.b' : '10.7.2.3');
+    for (const who of ['s', 'shared', 'outside', 'inner', HOST])
+      expect(await ask(who, name)).toBe('NXDOMAIN');
+  });
+
+  test.each(['tdb', 'tdb.b', `tdb.${D}`, reverse('10.5.2.4')])(
+    '%s of the shared network is hidden from a named one',
+    async (name) => {
+      expect(await ask('s', name)).toBe('NXDOMAIN');
+    },
+  );
+
+  test('hosts resolve on a named network, unless it is internal', async () => {
+    expect([await ask('s', 'b'), await ask('inner', 'b'), await ask('inner', `b.${D}`)]).toEqual([
+      '192.0.2.2',
+      'NXDOMAIN',
+      'NXDOMAIN',
+    ]);
+  });
+
+  test('commands find a name on all networks, and take a network after it', () => {
+    const { directory } = cluster(HERE, THERE).scope;
+    expect(holdersOf(directory, 'db').map((each) => directory.networkOf(each))).toEqual([
+      null,
+      'staging',
+      'prod',
+      'back',
+    ]);
+    expect(holdersOf(directory, 'db.prod').flatMap(addressesOf)).toEqual(['10.7.2.3']);
+    expect(() => requireOneOwner('db', [{ network: 'prod' }, { network: null }])).toThrow(
+      'several networks are named db: prod, tsflannel',
+    );
+  });
+});
+
+describe('a container on several networks', () => {
+  test('gets no address for a name that two of them have, and can name the network or the host', async () => {
+    const { ask, usage } = cluster([...HERE, 'local prod:api'], [...THERE, 'remote staging:api']);
+    expect([await ask('proxy', 'db'), await ask('proxy', `db.${D}`)]).toEqual(['NXDOMAIN', 'NXDOMAIN']);
+    expect(usage.ambiguities.values()).toEqual([{ container: 'proxy', name: 'db' }]);
+    const names = [`db.staging.${D}`, `db.prod.${D}`, 'pdb', 'api.b'];
+    expect(await Promise.all(names.map((name) => ask('proxy', name)))).toEqual([
+      '10.6.2.2',
+      '10.7.2.3',
+      '10.7.2.3',
+      '10.6.2.6',
+    ]);
+  });
+
+  test('gets an address on the network that has the alias, and one address if both have it', async () => {
+    const { ask } = cluster(HERE, ['both staging:one prod:two']);
+    const found = [
+      await ask('proxy', 'two'),
+      await ask('proxy', 'both'),
+      await ask('s', 'two'),
+      await ask('p', 'both'),
+    ];
+    expect(found).toEqual(['10.7.2.2', '10.6.2.2', 'NXDOMAIN', '10.7.2.2']);
+  });
+
+  test.each([
+    ['named', 'staging prod', 'mine@app prod:db', 'other@blog staging:db', '10.7.2.2'],
+    ['shared', 'staging tsflannel', 'mine@app tsflannel:db', 'other@blog staging:db', '10.5.2.2'],
+  ])("prefers its own project's service on the %s network", async (_kind, networks, mine, other, address) => {
+    expect(await cluster([`web@app ${networks}`], [mine, other]).ask('web', 'db')).toBe(address);
+  });
+
+  test.each([
+    ['web@app staging tsflannel', 'mine@app staging:db', 'other@app tsflannel:db'],
+    ['web@app staging prod', 'mine@app staging:db', 'other@blog prod:db'],
+    ['web staging tsflannel', 'mine staging:db', 'other tsflannel:db'],
+  ])('never falls over to another network: %s, %s, %s', async (web, mine, other) => {
+    expect(await cluster([web, other], [mine]).ask('web', 'db')).toBe('10.6.2.2');
+    for (const later of [[`${mine} stopped`], []]) {
+      const { ask, resolver } = cluster([web, other], [mine], later);
+      for (const name of ['db', `db.${D}`, `db.b.${D}`]) expect(await ask('web', name)).toBe('NXDOMAIN');
+      expect(resolver).not.toHaveBeenCalled();
+    }
+  });
+
+  test('follows a container that has moved to another of them', async () => {
+    expect(await cluster(HERE, ['x@app staging:db'], ['x@app prod:db']).ask('proxy', 'db')).toBe('10.7.2.2');
+  });
+
+  test("is reported if Docker may give it a local container in place of its own project's", () => {
+    const problemsOf = (local: string) => {
+      const { scope, containers } = cluster(['web@app staging prod', local], ['mine@app staging:db']);
+      return namingProblems(scope, containers).map(({ text }) => text);
+    };
+    expect(problemsOf('other@blog prod:db')).toEqual([
+      expect.stringContaining('"db" may resolve to other for web'),
+    ]);
+    expect(problemsOf('other@blog back:db')).toEqual([]);
+  });
+});
+
+describe('an uncertain sender', () => {
+  test('gets an error where the containers of the host disagree, and the address where they agree', async () => {
+    const ask = (here: readonly string[], name: string) => {
+      const { ask, containers } = cluster(here, THERE.slice(0, 2));
+      return ask({ kind: 'unknown', clients: containers }, name);
+    };
+    const mixed = HERE.slice(0, 2);
+    expect([await ask(mixed, 'db'), await ask(mixed, 'db.b'), await ask(mixed, `db.${D}`)]).toEqual([
+      'NXDOMAIN',
+      'NXDOMAIN',
+      'SERVFAIL',
+    ]);
+    expect(await ask(['one prod', 'two prod'], `db.${D}`)).toBe('10.7.2.3');
+  });
+
+  test.each(['db', 'db.b', `db.${D}`])(
+    "is not given the shared network's %s just after a restart, and retries",
+    async (name) => {
+      expect(await cluster(HERE, THERE).ask({ kind: 'host', isUnsure: true }, name)).toBe('dropped');
+    },
+  );
+});
+
+describe('the agent passes no query on', () => {
+  test.each(['pdb', 'db', 'db.b', 'pdb.b', 'secret.example.org', reverse('192.0.2.2')])(
+    'from an internal network: %s',
+    async (name) => {
+      const { ask, resolver, onShortName } = cluster(HERE, THERE);
+      expect(await ask('inner', name, fromAddress('10.8.1.7', '10.8.1.1'))).not.toBe('dropped');
+      expect(await ask('inner', name)).not.toBe('dropped');
+      await ask('inner', name, {
+        ...fromAddress('10.8.1.7', '192.0.2.53'),
+        payload: Buffer.from('not a query'),
+      });
+      expect([resolver.mock.calls, onShortName.mock.calls]).toEqual([[], []]);
+    },
+  );
+
+  test.each([
+    ['s', '10.6.1.2', '10.7.1.3'],
+    ['s', '10.6.1.2', '10.5.1.4'],
+    ['shared', '10.5.1.4', '10.6.1.2'],
+  ])('into another network: from %s at %s to %s', async (who, from, to) => {
+    const { ask, resolver } = cluster(HERE, THERE);
+    expect(await ask(who, 'bdb', fromAddress(from, to))).toBe('NXDOMAIN');
+    expect(resolver).not.toHaveBeenCalled();
+  });
+});
+
+test("a resolver's cached address on the shared network does not reach a named one", async () => {
+  const { ask, resolver } = cluster(HERE, THERE);
+  resolver.mockImplementation(async (_to, query) => respond(query, ['10.5.2.4']));
+  expect([await ask('s', 'db.b'), await ask('s', 'tdb.b')]).toEqual(['10.6.2.2', 'NXDOMAIN']);
+});
+
+test('without an agent, the kernel holds only the names of networks that containers of this host are on', () => {
+  const { scope, containers, usage } = cluster(
+    ['s staging'],
+    [...THERE.slice(0, 2), 'tdb tsflannel', 'old staging stopped'],
+  );
+  const names = interceptedNames(scope.directory, containers, usage);
+  const graces = ['db', 'sdb', 'old', 'tdb', 'pdb'].map((name) => names.get(name));
+  expect(graces).toEqual(['held', 'held', 'held-for-containers', 'held-for-containers', 'released']);
+});
