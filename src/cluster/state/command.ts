@@ -44,7 +44,7 @@ import { token, tokenGrant, tokenId } from './token.ts';
  * members can read. The cluster's level changes only by the command `raise-level`, so that hosts can be upgraded one by
  * one.
  */
-export const FEATURE_LEVEL = 7;
+export const FEATURE_LEVEL = 8;
 /** The lowest feature level. A new cluster starts at this level unless its configuration needs a higher one. */
 export const FEATURE_LEVEL_MIN = 5;
 
@@ -183,7 +183,7 @@ export class UnknownCommandError extends Error {
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT;
  * 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
  */
-export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 {
+export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 | 8 {
   switch (command.kind) {
     case 'bootstrap':
       return hasNatFields(command.member) ? 7 : levelFor(command.config);
@@ -248,7 +248,7 @@ export function encodeCommand(command: Command): Uint8Array {
 }
 
 const versionedCommand = record((fields) => ({
-  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7)),
+  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8)),
   command: { ...fields.readVariant('kind', COMMANDS), time: fields.get('time', clusterTime) },
 }));
 
