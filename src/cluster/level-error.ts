@@ -1,6 +1,7 @@
 /** The error that names the hosts which keep a command from raising the cluster's feature level. Pure. */
+import { newestSetting } from '../config/setting-levels.ts';
 import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
-import { commandVersion, LEVEL_7_KEYS, type Proposal } from './state/command.ts';
+import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from './state/command.ts';
 
 const NAMED_MAX = 10;
 
@@ -19,8 +20,8 @@ export function requestedFeature(proposal: Proposal): string | null {
     case 'join':
       return 'Joining from behind NAT';
     case 'set-config': {
-      const keys = [...LEVEL_7_KEYS, 'NetworkPool', 'Encryption', 'Names'];
-      return `"${keys.find((key) => key in proposal.config) ?? 'config set'}"`;
+      const { key, level } = newestSetting(proposal.config);
+      return `"${level > FEATURE_LEVEL_MIN ? key : 'config set'}"`;
     }
     default:
       return null;

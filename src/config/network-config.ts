@@ -388,8 +388,8 @@ const SECRET = '(secret)';
 
 /** The keys in which two configurations differ, for display: the value of the pre-shared key is hidden. */
 export function configDifferences(from: NetworkConfig, to: NetworkConfig): readonly ConfigDifference[] {
-  const before = flat(from);
-  const after = flat(to);
+  const before = flatSettings(from);
+  const after = flatSettings(to);
   return [...new Set([...before.keys(), ...after.keys()])]
     .map((key) => ({ key, from: before.get(key) ?? null, to: after.get(key) ?? null }))
     .filter((one) => one.from !== one.to)
@@ -398,7 +398,8 @@ export function configDifferences(from: NetworkConfig, to: NetworkConfig): reado
     );
 }
 
-function flat(config: NetworkConfig): ReadonlyMap<string, Scalar> {
+/** The values by their keys, such as `SubnetLen` or `Backend.MTU`. */
+export function flatSettings(config: NetworkConfig): ReadonlyMap<string, Scalar> {
   const { Backend, WireGuard = {}, AllowedSources, ...rest } = config;
   const entries = (prefix: string, values: object) =>
     Object.entries(values).map(([key, value]): [string, Scalar] => [`${prefix}${key}`, value]);

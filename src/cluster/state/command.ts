@@ -12,6 +12,7 @@ import {
   PREVIOUS_SUBNETS_MAX,
 } from '../../config/limits.ts';
 import { type NetworkConfig, networkConfig } from '../../config/network-config.ts';
+import { newestSetting } from '../../config/setting-levels.ts';
 import { EXIT } from '../../lib/errors.ts';
 import {
   boolean,
@@ -183,10 +184,10 @@ export class UnknownCommandError extends Error {
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT;
  * 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
  */
-export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 | 8 {
+export function commandVersion(command: Proposal): number {
   switch (command.kind) {
     case 'bootstrap':
-      return hasNatFields(command.member) ? 7 : levelFor(command.config);
+      return Math.max(hasNatFields(command.member) ? 7 : 0, levelFor(command.config));
     case 'join':
     case 'member-update':
       return hasNatFields(command) ? 7 : 1;
@@ -212,18 +213,9 @@ export function commandVersion(command: Proposal): 1 | 2 | 3 | 5 | 6 | 7 | 8 {
   }
 }
 
-export const LEVEL_7_KEYS: readonly (keyof NetworkConfig)[] = [
-  'AllowedSources',
-  'AllowUnencrypted',
-  'CrossProjectNames',
-  'FastPath',
-];
-
 /** The lowest feature level at which all hosts understand a configuration. */
-export function levelFor(config: NetworkConfig): 5 | 6 | 7 {
-  if (LEVEL_7_KEYS.some((key) => key in config)) return 7;
-  if (config.NetworkPool !== undefined) return 7;
-  return config.Names === undefined && config.Encryption === undefined ? 5 : 6;
+export function levelFor(config: NetworkConfig): number {
+  return newestSetting(config).level;
 }
 
 function hasNatFields({ localAddress, behindNat }: Location): boolean {
