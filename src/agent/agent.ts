@@ -34,7 +34,7 @@ import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/eng
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
 import { inTermsOf } from '../runtime/runtimes.ts';
-import { hostNetworks } from '../services/announce/container-networks.ts';
+import { containerNetworks } from '../services/announce/container-networks.ts';
 import { NameService } from '../services/dns/name-service.ts';
 import type { Observer } from './applications/observer.ts';
 import { Backups } from './backups.ts';
@@ -380,7 +380,7 @@ export class Agent implements RunningAgent {
       tables: this.#resources.tables,
       downPeers: () => dataPlane.downPeers,
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
-      networks: () => hostNetworks(dataPlane.snapshot),
+      networks: () => containerNetworks(dataPlane.snapshot),
     });
     void names.flush().then(() => {
       this.#hasNames = true;

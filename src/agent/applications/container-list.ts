@@ -9,7 +9,7 @@ import type { EngineContainer } from '../../runtime/containers.ts';
 import type { EngineNetwork } from '../../runtime/engine.ts';
 import { word } from '../../runtime/engine-fields.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
-import type { HostNetwork } from '../../services/announce/container-networks.ts';
+import type { NetworkWithSlice } from '../../services/announce/container-networks.ts';
 import { composeOf, localContainers } from '../../services/announce/local-containers.ts';
 import { ADDRESSES_PER_NETWORK_MAX, type HostContainer, NETWORKS_PER_CONTAINER_MAX } from './reports.ts';
 
@@ -18,7 +18,7 @@ export interface HostRuntime {
   readonly networks: readonly EngineNetwork[];
   /** This host's subnets of the shared network. */
   readonly subnets: readonly Cidr[];
-  readonly named: readonly HostNetwork[];
+  readonly named: readonly NetworkWithSlice[];
   readonly hasDns: boolean;
 }
 

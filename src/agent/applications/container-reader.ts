@@ -1,7 +1,7 @@
 /** Reports this host's containers from what the agent knows of the runtime anyway, without a request to it. */
 import { createHash } from 'node:crypto';
 import { subnetsOf } from '../../cluster/state/lease.ts';
-import { hostNetworks } from '../../services/announce/container-networks.ts';
+import { containerNetworks } from '../../services/announce/container-networks.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { describeContainers, forLearners } from './container-list.ts';
 import {
@@ -61,7 +61,7 @@ export class ContainerReader {
       containers: engine.containers,
       networks: engine.state?.networks ?? [],
       subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
-      named: hostNetworks(snapshot).named,
+      named: containerNetworks(snapshot).named,
       hasDns: options.names && dataPlane.namedSubnets.length > 0,
     });
     this.#listings = { voter: listing(all), learner: listing(forLearners(all)) };

@@ -4,7 +4,7 @@ import {
   NAMED_CONTAINERS_MAX,
   NAMES_BYTES_MAX,
   NAMES_PER_CONTAINER_MAX,
-  SERVICES_MAX,
+  OWNED_NAMES_MAX,
 } from '../../config/limits.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import {
@@ -48,34 +48,34 @@ export type NamedContainer = Parsed<typeof namedContainer>;
 
 export const namedContainers = list(namedContainer, CONTAINER_NAMES_MAX);
 
-/** The named containers, or the services, of each host. A host without any has no entry. */
+/** The named containers, or the owned names, of each host. A host without any has no entry. */
 type ByHost<T> = ReadonlyMap<NodeId, readonly T[]>;
 
 /**
- * A name that belongs to a Compose project on the shared network, as `NAME.PROJECT`, or to a named network, as
+ * A name that is owned by a Compose project on the shared network, as `NAME.PROJECT`, or by a named network, as
  * `NAME.PROJECT.NETWORK_ID`, where the project may be empty.
  */
-export type ServiceKey = string;
+export type OwnedNameKey = string;
 
-export const serviceKeys: Parser<readonly ServiceKey[]> = list(
+export const ownedNameKeys: Parser<readonly OwnedNameKey[]> = list(
   text(/^[a-z0-9_-]{1,63}\.([a-z0-9_-]{1,63}|[a-z0-9_-]{0,63}\.[0-9a-f]{10})$/),
-  SERVICES_MAX,
+  OWNED_NAMES_MAX,
 );
 
-export function serviceKey(project: string, name: string, network?: string): ServiceKey {
+export function ownedNameKey(project: string, name: string, network?: string): OwnedNameKey {
   return network === undefined ? `${name}.${project}` : `${name}.${project}.${network}`;
 }
 
-export function nameOfKey(key: ServiceKey): string {
+export function nameOfKey(key: OwnedNameKey): string {
   return key.slice(0, key.indexOf('.'));
 }
 
-export function projectOfKey(key: ServiceKey): string {
+export function projectOfKey(key: OwnedNameKey): string {
   return key.split('.')[1] ?? '';
 }
 
 /** The id of a key's named network; undefined for the shared network. */
-export function networkOfKey(key: ServiceKey): string | undefined {
+export function networkOfKey(key: OwnedNameKey): string | undefined {
   return key.split('.')[2];
 }
 
@@ -90,8 +90,8 @@ export const NAMES_DIFFERENCE = {
   containers: namedContainers,
   /** The first address of each container that is gone. */
   gone: list(ip, CONTAINER_NAMES_MAX),
-  /** All services that the host knows; left out if they have not changed. */
-  services: optional(serviceKeys),
+  /** All owned names that the host knows; left out if they have not changed. */
+  services: optional(ownedNameKeys),
 };
 export type NamesDifference = ObjectOf<typeof NAMES_DIFFERENCE>;
 
@@ -145,7 +145,7 @@ export function withHost<T>(lists: ByHost<T>, nodeId: NodeId, list: readonly T[]
 }
 
 /** True if the names of all hosts together are more than the cluster keeps. */
-export function exceedsLimits(names: ByHost<NamedContainer>, services: ByHost<ServiceKey>): boolean {
+export function exceedsLimits(names: ByHost<NamedContainer>, services: ByHost<OwnedNameKey>): boolean {
   const count = [...names.values()].reduce((sum, list) => sum + list.length, 0);
   const bytes = [...names.values(), ...services.values()].reduce((sum, list) => sum + sizeOf(list), 0);
   return count > NAMED_CONTAINERS_MAX || bytes > NAMES_BYTES_MAX;

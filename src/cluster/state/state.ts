@@ -39,7 +39,7 @@ import { history } from './history.ts';
 import { addTime, clusterTime, type Lease, type LeaseSnapshot, lease, leaseKey, subnetsOf } from './lease.ts';
 import { type Member, member, replicaId } from './member.ts';
 import { type HostSlot, hostSlot, namedNetworks } from './named-network.ts';
-import { namedContainers, serviceKeys } from './names.ts';
+import { namedContainers, ownedNameKeys } from './names.ts';
 import { type NodeId, nodeId } from './node-id.ts';
 import { token } from './token.ts';
 
@@ -94,8 +94,9 @@ const STATE = {
     ]),
   ),
   /** The names that each host knows to belong to Compose projects. Empty below feature level 7. */
+  /** The names that projects and named networks own, by host. */
   services: optional(
-    mapOf(object({ nodeId, keys: serviceKeys }), MEMBERS_MAX, (one) => [one.nodeId, one.keys]),
+    mapOf(object({ nodeId, keys: ownedNameKeys }), MEMBERS_MAX, (one) => [one.nodeId, one.keys]),
   ),
   /** The named networks, the oldest first. No two ranges overlap. Empty below feature level 7. */
   networks: optional(namedNetworks),

@@ -98,8 +98,8 @@ export class Announcer implements AsyncDisposable {
       names.get(nodeId) ?? [],
       own.containers.slice(0, CONTAINER_NAMES_MAX),
     );
-    if (!isDeepStrictEqual(services.get(nodeId) ?? [], own.services))
-      return { ...difference, services: own.services };
+    if (!isDeepStrictEqual(services.get(nodeId) ?? [], own.ownedNames))
+      return { ...difference, services: own.ownedNames };
     return difference.containers.length + difference.gone.length > 0 ? difference : null;
   }
 
@@ -114,9 +114,9 @@ export class Announcer implements AsyncDisposable {
   }
 }
 
-function hasDetails({ containers, services }: HostNames): boolean {
+function hasDetails({ containers, ownedNames }: HostNames): boolean {
   return (
-    services.length > 0 ||
+    ownedNames.length > 0 ||
     containers.some(
       ({ names, project, healthy }) => project || healthy === false || names.length > LEVEL_6_NAMES_MAX,
     )
@@ -129,6 +129,6 @@ function withoutDetails({ containers }: HostNames): HostNames {
       names: names.slice(0, LEVEL_6_NAMES_MAX),
       addresses,
     })),
-    services: [],
+    ownedNames: [],
   };
 }

@@ -6,20 +6,20 @@ import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
 /** A named network of which this host has a slice. */
-export interface HostNetwork extends Pick<NamedNetwork, 'id' | 'name' | 'range' | 'internal'> {
+export interface NetworkWithSlice extends Pick<NamedNetwork, 'id' | 'name' | 'range' | 'internal'> {
   readonly slice: Cidr;
   readonly gateway: Ip;
 }
 
-export interface HostNetworks {
-  readonly named: readonly HostNetwork[];
+export interface ContainerNetworks {
+  readonly named: readonly NetworkWithSlice[];
   /** The ranges of the shared network. */
   readonly sharedRanges: readonly Cidr[];
   /** This host's addresses on the bridges of all these networks. */
   readonly gateways: readonly Ip[];
 }
 
-export function hostNetworks(snapshot: LeaseSnapshot<NetworkConfig> | null): HostNetworks {
+export function containerNetworks(snapshot: LeaseSnapshot<NetworkConfig> | null): ContainerNetworks {
   const { config, own = null, networks } = snapshot ?? {};
   const slot = networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot;
   const named = (networks?.list ?? []).flatMap(({ id, name, range, internal }) => {
@@ -33,7 +33,7 @@ export function hostNetworks(snapshot: LeaseSnapshot<NetworkConfig> | null): Hos
   };
 }
 
-export function networkAt(named: readonly HostNetwork[], ip: Ip): HostNetwork | undefined {
+export function networkAt(named: readonly NetworkWithSlice[], ip: Ip): NetworkWithSlice | undefined {
   return named.find(({ range }) => cidrContains(range, ip));
 }
 
@@ -41,7 +41,7 @@ export function networkAt(named: readonly HostNetwork[], ip: Ip): HostNetwork | 
  * Whether the agent may pass a container's query on to the resolver that it was sent to. The agent sends as the host, so it
  * would otherwise carry data out of an internal network, or from one network into another.
  */
-export function mayPassOn({ named, sharedRanges, gateways }: HostNetworks, from: Ip, to: Ip): boolean {
+export function mayPassOn({ named, sharedRanges, gateways }: ContainerNetworks, from: Ip, to: Ip): boolean {
   const [source, destination] = [networkAt(named, from), networkAt(named, to)];
   if (source?.internal) return false;
   if (source === destination || gateways.includes(to)) return true;

@@ -9,7 +9,7 @@ import { COMPOSE_PROJECT, type EngineContainer, type EngineEndpoint } from '../.
 import type { EngineNetwork } from '../../runtime/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 import type { Client } from '../dns/resolve/lookup.ts';
-import type { HostNetwork } from './container-networks.ts';
+import type { NetworkWithSlice } from './container-networks.ts';
 
 /** With the value `false`, this label keeps a container's names out of the cluster's DNS. */
 const DNS_LABEL = 'io.tsflannel.dns';
@@ -41,8 +41,8 @@ export interface LocalContainer extends Client {
   readonly names: readonly string[];
   /** Its names that are not valid DNS labels. */
   readonly invalidNames: readonly string[];
-  /** The names that it shows to belong to its project: its aliases, and the services that it depends on. */
-  readonly services: readonly string[];
+  /** The names that it shows to belong to its project: its aliases, and the Compose services that it depends on. */
+  readonly projectNames: readonly string[];
   readonly isHealthy: boolean;
   readonly isPublished: boolean;
   /** Its first process; 0 if that is unknown. */
@@ -61,7 +61,7 @@ export function localContainers(
   containers: readonly EngineContainer[],
   networks: readonly EngineNetwork[],
   subnets: readonly Cidr[],
-  hostNetworks: readonly HostNetwork[] = [],
+  namedNetworks: readonly NetworkWithSlice[] = [],
 ): readonly LocalContainer[] {
   const networkNames = new Map(networks.map(({ id, name }) => [id, name]));
   const networkOf = ({ network }: EngineEndpoint): string => networkNames.get(network) ?? network;
@@ -71,9 +71,9 @@ export function localContainers(
   const isOurs = (endpoint: EngineEndpoint): boolean =>
     endpoint.addresses.length === 0 ? ours.has(networkOf(endpoint)) : endpoint.addresses.some(isInSubnets);
   const isUserDefined = (endpoint: EngineEndpoint): boolean => !PLAIN_NETWORKS.includes(networkOf(endpoint));
-  const byBridge = new Map(hostNetworks.map((network) => [bridgeOf(network), network]));
+  const byBridge = new Map(namedNetworks.map((network) => [bridgeOf(network), network]));
   const byName = new Map(networks.map(({ name, device }) => [name, byBridge.get(device ?? '')]));
-  const namedNetworkOf = (endpoint: EngineEndpoint): HostNetwork | undefined =>
+  const namedNetworkOf = (endpoint: EngineEndpoint): NetworkWithSlice | undefined =>
     byName.get(networkOf(endpoint));
   const byKey = new Map(
     containers.flatMap((each) => [each.id, each.name].map((key) => [key, each] as const)),
@@ -124,7 +124,7 @@ export function localContainers(
       invalidNames: [name, ...aliases, ...onNamed.flatMap((endpoint) => endpoint.aliases)].filter(
         (each) => !LABEL.test(each.toLowerCase()),
       ),
-      services: toLabels([...claimed, ...dependencies]).filter((each) => isServiceName(project, each)),
+      projectNames: toLabels([...claimed, ...dependencies]).filter((each) => isOwnable(project, each)),
       isHealthy: state === 'running' && (details?.isHealthy ?? true),
       isPublished: !/^(false|no|off|0)$/i.test(labels[DNS_LABEL] ?? ''),
       pid: details?.pid ?? 0,
@@ -134,7 +134,7 @@ export function localContainers(
 }
 
 function attachmentTo(
-  network: HostNetwork,
+  network: NetworkWithSlice,
   { addresses, aliases }: EngineEndpoint,
   { id, name, details, endpoints }: EngineContainer,
   service: string | null,
@@ -172,7 +172,7 @@ export function published(containers: readonly LocalContainer[]): readonly Named
 }
 
 /** Whether a project should keep a name after its container is gone. No other project will get a name that was generated. */
-export function isServiceName(project: string | null, name: string): boolean {
+export function isOwnable(project: string | null, name: string): boolean {
   return (
     project !== null &&
     !isShortId(name) &&

@@ -17,15 +17,15 @@ import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
 import { leaseContainers } from '../../runtime/lease-containers.ts';
 import { NETWORK_DEVICE } from '../../runtime/names.ts';
 import { Announcer } from '../announce/announcer.ts';
-import type { HostNetworks } from '../announce/container-networks.ts';
+import type { ContainerNetworks } from '../announce/container-networks.ts';
 import { type LocalContainer, localContainers, published } from '../announce/local-containers.ts';
+import { LocalProjectNames, ownedNamesOf } from '../announce/owned-names.ts';
 import { Interceptor } from './intercept/interceptor.ts';
 import { hasTooManyNames, interceptedNames } from './intercept/name-selection.ts';
 import type { Interception } from './intercept/ruleset.ts';
 import * as problems from './problems.ts';
 import { Directory, type HostNames, hostsOf, projectOf } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
-import { LocalServices, servicesOf } from './resolve/name-owners.ts';
 import { Responder } from './resolve/responder.ts';
 import { Attribution } from './senders/attribution.ts';
 import { withForeignNetworks } from './senders/foreign-networks.ts';
@@ -44,7 +44,7 @@ export interface NameServiceOptions {
   readonly downPeers: () => ReadonlySet<NodeId>;
   /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
-  readonly networks: () => HostNetworks;
+  readonly networks: () => ContainerNetworks;
   readonly log: Log;
 }
 
@@ -61,7 +61,7 @@ export class NameService implements AsyncDisposable {
   readonly #usage = new Usage();
   readonly #upstream = new Upstream();
   readonly #lanNames = new LanNames(this.#upstream);
-  readonly #localServices = new LocalServices();
+  readonly #localProjectNames = new LocalProjectNames();
   readonly #attribution: Attribution;
   readonly #responder: Responder;
   readonly #interceptor: Interceptor;
@@ -73,7 +73,7 @@ export class NameService implements AsyncDisposable {
   #settings: ResolverSettings = readResolverSettings();
   /** The last state of the cluster. It stays while the database is damaged. */
   #state: ClusterState | null = null;
-  #networks: HostNetworks;
+  #networks: ContainerNetworks;
   #down: ReadonlySet<NodeId> = new Set();
   /** This host's containers and names; null before Docker has been read. Until then the log tells them. */
   #containers: readonly LocalContainer[] | null = null;
@@ -133,7 +133,7 @@ export class NameService implements AsyncDisposable {
       ...container,
       project: projectOf({ container }) ?? null,
     }));
-    this.#localServices.update(removed, performance.now());
+    this.#localProjectNames.update(removed, performance.now());
     this.wake();
   }
 
@@ -266,7 +266,7 @@ export class NameService implements AsyncDisposable {
   #setContainers(containers: readonly LocalContainer[]): void {
     this.#containers = containers;
     this.#attribution.update(containers);
-    this.#localServices.update(
+    this.#localProjectNames.update(
       containers.filter(({ isOnNetwork, networks }) => isOnNetwork || networks.length === 0),
       performance.now(),
     );
@@ -288,10 +288,10 @@ export class NameService implements AsyncDisposable {
     const { nodeId } = this.#options;
     if (this.#containers !== null) {
       const others = this.#hosts().filter(({ isOwn }) => !isOwn);
-      const before = this.#own?.services ?? this.#state?.services.get(nodeId) ?? [];
+      const before = this.#own?.ownedNames ?? this.#state?.services.get(nodeId) ?? [];
       const own = {
         containers: published(this.#containers),
-        services: servicesOf(
+        ownedNames: ownedNamesOf(
           before,
           this.#containers,
           others,
@@ -308,7 +308,7 @@ export class NameService implements AsyncDisposable {
   }
 
   /** The named networks that have DNS on this host. */
-  #named(): HostNetworks['named'] {
+  #named(): ContainerNetworks['named'] {
     return this.#options.subnets().length === 0 ? [] : this.#networks.named;
   }
 
@@ -316,7 +316,7 @@ export class NameService implements AsyncDisposable {
     const { nodeId } = this.#options;
     if (this.#state !== null) return hostsOf(this.#state, nodeId, this.#down);
     return [
-      { nodeId, names: [], addresses: [], isOwn: true, isReachable: true, containers: [], services: [] },
+      { nodeId, names: [], addresses: [], isOwn: true, isReachable: true, containers: [], ownedNames: [] },
     ];
   }
 
@@ -326,7 +326,7 @@ export class NameService implements AsyncDisposable {
         this.#hosts().map((host) => (host.isOwn ? { ...host, ...this.#own } : host)),
         this.#networks.named,
       ),
-      isLocal: (service) => this.#localServices.has(service, performance.now()),
+      isLocal: (key) => this.#localProjectNames.has(key, performance.now()),
       allowsCrossProject: this.#state?.config.CrossProjectNames !== false,
     };
   }

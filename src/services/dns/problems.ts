@@ -10,7 +10,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import type { LocalContainer } from '../announce/local-containers.ts';
 import type { Directory } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
-import { isVisible, shortName } from './resolve/network-lookup.ts';
+import { isVisible, resolveShort } from './resolve/network-lookup.ts';
 import type { Shadow } from './upstream/lan-names.ts';
 import { findNdots, type ResolverSettings } from './upstream/resolver-settings.ts';
 import type { Obstacle } from './upstream/upstream.ts';
@@ -33,9 +33,9 @@ export function namingProblems(scope: Scope, containers: readonly LocalContainer
 }
 
 /** For each name of a running container, the projects of its holders; null stands for no project. */
-type Holders = ReadonlyMap<string, ReadonlySet<string | null>>;
+type ProjectsByName = ReadonlyMap<string, ReadonlySet<string | null>>;
 
-function projectsByName({ hosts }: Directory): Holders {
+function projectsByName({ hosts }: Directory): ProjectsByName {
   const holders = new Map<string, Set<string | null>>();
   for (const container of hosts.flatMap((host) => host.containers)) {
     const { project } = container;
@@ -46,17 +46,17 @@ function projectsByName({ hosts }: Directory): Holders {
 }
 
 /** Docker resolves the names of this host's containers before the agent sees a query, and knows no projects. */
-function dockerConflicts(holders: Holders, containers: readonly LocalContainer[]): readonly Problem[] {
+function dockerConflicts(holders: ProjectsByName, containers: readonly LocalContainer[]): readonly Problem[] {
   const attached = containers.filter(({ isRunning, hasDockerNames }) => isRunning && hasDockerNames);
   const projects = new Set(attached.flatMap(({ project }) => project ?? []));
-  const services = new Set(
-    containers.flatMap(({ project, services }) => services.map((name) => `${name} ${project}`)),
+  const ownedNames = new Set(
+    containers.flatMap(({ project, projectNames }) => projectNames.map((name) => `${name} ${project}`)),
   );
   const conflicts = attached.flatMap((holder) =>
     holder.names.flatMap((name) =>
       [...projects]
         .filter((project) => project !== holder.project)
-        .filter((project) => services.has(`${name} ${project}`) || holders.get(name)?.has(project))
+        .filter((project) => ownedNames.has(`${name} ${project}`) || holders.get(name)?.has(project))
         .map((project) => `"${name}" may resolve to ${holder.name} for project ${project}`),
     ),
   );
@@ -70,11 +70,11 @@ function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): 
     (each) => each.isRunning && each.networks.length + Number(each.hasDockerNames) > 1,
   );
   if (clients.length === 0) return [];
-  const services = groupBy(new Set(directory.hosts.flatMap((host) => host.services)), projectOfKey);
+  const ownedNames = groupBy(new Set(directory.hosts.flatMap((host) => host.ownedNames)), projectOfKey);
   const ownHost = directory.hosts.filter(({ isOwn }) => isOwn);
   const conflicts = clients.flatMap((client) =>
-    (services.get(client.project ?? '.') ?? []).map(nameOfKey).flatMap((name) => {
-      const meant = shortName(scope, client, name)?.map(({ container }) => container?.names[0]);
+    (ownedNames.get(client.project ?? '.') ?? []).map(nameOfKey).flatMap((name) => {
+      const meant = resolveShort(scope, client, name)?.map(({ container }) => container?.names[0]);
       return directory
         .containersNamed(name, ownHost)
         .filter(
@@ -93,7 +93,7 @@ export function ambiguityProblems(
   return problemIf(uses, (uses) => problem('names-network-ambiguous', { uses }));
 }
 
-function ambiguousNames(holders: Holders): readonly Problem[] {
+function ambiguousNames(holders: ProjectsByName): readonly Problem[] {
   const names = [...holders]
     .filter(([, projects]) => projects.size > 1)
     .map(
@@ -103,7 +103,7 @@ function ambiguousNames(holders: Holders): readonly Problem[] {
   return problemIf(names, (names) => problem('names-ambiguous', { names, isHostName: false }));
 }
 
-function hostLikeProjects(directory: Directory, holders: Holders): readonly Problem[] {
+function hostLikeProjects(directory: Directory, holders: ProjectsByName): readonly Problem[] {
   const projects = new Set([...holders.values()].flatMap((each) => [...each]));
   const names = directory.hosts.flatMap((host) => host.names).filter((name) => projects.has(name));
   return problemIf(names, (names) => problem('names-ambiguous', { names, isHostName: true }));

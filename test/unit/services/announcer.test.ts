@@ -35,28 +35,28 @@ function announce(own: HostNames, supported: number) {
   announcer.wake();
   const recorded = () => {
     const { featureLevel, names, services } = replica.state;
-    return { featureLevel, containers: names.get(node(1)), services: services.get(node(1)) };
+    return { featureLevel, containers: names.get(node(1)), ownedNames: services.get(node(1)) };
   };
   return { announcer, recorded };
 }
 
 test('Compose projects are announced if all hosts support them', async () => {
-  const { announcer, recorded } = announce({ containers: [DB], services: ['db.shop'] }, 7);
+  const { announcer, recorded } = announce({ containers: [DB], ownedNames: ['db.shop'] }, 7);
   await vi.waitFor(
-    () => expect(recorded()).toEqual({ featureLevel: 7, containers: [DB], services: ['db.shop'] }),
+    () => expect(recorded()).toEqual({ featureLevel: 7, containers: [DB], ownedNames: ['db.shop'] }),
     10_000,
   );
   expect(announcer.withholdsDetails).toBe(false);
 });
 
 test('only container names are announced while hosts are at feature level 6, and this is reported', async () => {
-  const { announcer, recorded } = announce({ containers: [DB], services: ['db.shop'] }, 6);
+  const { announcer, recorded } = announce({ containers: [DB], ownedNames: ['db.shop'] }, 6);
   await vi.waitUntil(() => announcer.withholdsDetails, 10_000);
   expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
 });
 
 test('the feature level stays at 6, which allows downgrades, while no container has a Compose project', async () => {
-  const { recorded } = announce({ containers: [{ ...DB, project: null }], services: [] }, 7);
+  const { recorded } = announce({ containers: [{ ...DB, project: null }], ownedNames: [] }, 7);
   await vi.waitUntil(() => recorded().containers !== undefined, 10_000);
   expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
 });

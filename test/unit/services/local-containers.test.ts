@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
-import { LABEL, namedContainers, serviceKeys } from '../../../src/cluster/state/names.ts';
-import { NAMES_PER_CONTAINER_MAX, SERVICES_MAX } from '../../../src/config/limits.ts';
+import { LABEL, namedContainers, ownedNameKeys } from '../../../src/cluster/state/names.ts';
+import { NAMES_PER_CONTAINER_MAX, OWNED_NAMES_MAX } from '../../../src/config/limits.ts';
 import { published } from '../../../src/services/announce/local-containers.ts';
-import { servicesOf } from '../../../src/services/dns/resolve/name-owners.ts';
+import { ownedNamesOf } from '../../../src/services/announce/owned-names.ts';
 import { locals, named, type Sample } from './samples.ts';
 
 const ID = 'db0123456789'.padEnd(64, 'f');
@@ -56,7 +56,7 @@ describe('the DNS names of a container', () => {
     expect(
       new Set(entries.map(({ project }) => project).filter((project) => LABEL.test(project ?? ''))).size,
     ).toBe(3);
-    expect(serviceKeys(servicesOf([], containers, [])).length).toBeGreaterThan(1_500);
+    expect(ownedNameKeys(ownedNamesOf([], containers, [])).length).toBeGreaterThan(1_500);
   });
 });
 
@@ -79,34 +79,41 @@ test("a container in another container's network namespace queries as a member o
   });
 });
 
-describe('the services that a host announces', () => {
+describe('the owned names that a host announces', () => {
   const web = { name: 'shop-web-1', project: 'shop', service: 'web' };
 
-  test("include other hosts' services of its own projects, so that they outlive those hosts", () => {
+  test("include other hosts' owned names of its own projects, so that they outlive those hosts", () => {
     const other = {
       containers: [named('shop-db-1 db', '10.5.2.2', { project: 'shop' })],
-      services: ['queue.shop', 'db.blog'],
+      ownedNames: ['queue.shop', 'db.blog'],
     };
-    const services = servicesOf([], locals(web), [other]);
-    expect(services).toEqual(['web.shop', 'db.shop', 'queue.shop']);
-    expect(servicesOf(services, locals(web), [])).toEqual(services);
+    const ownedNames = ownedNamesOf([], locals(web), [other]);
+    expect(ownedNames).toEqual(['web.shop', 'db.shop', 'queue.shop']);
+    expect(ownedNamesOf(ownedNames, locals(web), [])).toEqual(ownedNames);
   });
 
   test('leave out projects that never joined the network', () => {
-    expect(servicesOf([], locals({ ...web, network: 'private' }), [])).toEqual([]);
+    expect(ownedNamesOf([], locals({ ...web, network: 'private' }), [])).toEqual([]);
   });
 
-  test('drop the oldest services of removed projects, but none of a current project', () => {
-    let services: readonly string[] = ['db.shop'];
+  test('drop the oldest owned names of removed projects, but none of a current project', () => {
+    let ownedNames: readonly string[] = ['db.shop'];
     for (let run = 0; run < 300; run++)
-      services = servicesOf(services, locals(web, { name: 'x', project: `ci-${run}`, service: 'x' }), []);
-    expect([services.length, services[0], services.at(-1)]).toEqual([131, 'db.shop', 'x.ci-299']);
+      ownedNames = ownedNamesOf(
+        ownedNames,
+        locals(web, { name: 'x', project: `ci-${run}`, service: 'x' }),
+        [],
+      );
+    expect([ownedNames.length, ownedNames[0], ownedNames.at(-1)]).toEqual([131, 'db.shop', 'x.ci-299']);
   });
 
   test('converge at the size limit, even if other hosts remember more', () => {
-    const other = { containers: [], services: Array.from({ length: SERVICES_MAX }, (_, n) => `s${n}.shop`) };
-    const services = servicesOf([], locals(web), [other]);
-    expect([services.length, services[0]]).toEqual([SERVICES_MAX, 'web.shop']);
-    expect(servicesOf(services, locals(web), [other])).toEqual(services);
+    const other = {
+      containers: [],
+      ownedNames: Array.from({ length: OWNED_NAMES_MAX }, (_, n) => `s${n}.shop`),
+    };
+    const ownedNames = ownedNamesOf([], locals(web), [other]);
+    expect([ownedNames.length, ownedNames[0]]).toEqual([OWNED_NAMES_MAX, 'web.shop']);
+    expect(ownedNamesOf(ownedNames, locals(web), [other])).toEqual(ownedNames);
   });
 });

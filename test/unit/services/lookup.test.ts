@@ -3,13 +3,13 @@ import type { NamedContainer } from '../../../src/cluster/state/names.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { addressesOf, Directory } from '../../../src/services/dns/resolve/directory.ts';
 import {
-  domainName,
-  dottedName,
   type Meaning,
+  resolveDotted,
+  resolveInDomain,
+  targetsToOffer,
   UNLISTED_CLIENT,
-  usable,
 } from '../../../src/services/dns/resolve/lookup.ts';
-import { shortName } from '../../../src/services/dns/resolve/network-lookup.ts';
+import { resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { host, named } from './samples.ts';
 
 const addresses = (meaning: Meaning) => meaning?.flatMap(addressesOf) ?? null;
@@ -35,7 +35,7 @@ test.each([
   ['www.shop', []],
   ['nobody', []],
 ])('%s.tsflannel.internal resolves to %j', (name, wanted) => {
-  expect(addresses(domainName(directory, `${name}.tsflannel.internal`))).toEqual(wanted);
+  expect(addresses(resolveInDomain(directory, `${name}.tsflannel.internal`))).toEqual(wanted);
 });
 
 test.each([
@@ -45,7 +45,7 @@ test.each([
   ['web.shop', null],
   ['www.example.org', null],
 ])('outside the cluster domain, %s resolves to %j', (name, wanted) => {
-  expect(addresses(dottedName(directory, name))).toEqual(wanted);
+  expect(addresses(resolveDotted(directory, name))).toEqual(wanted);
 });
 
 test('a reverse lookup returns the fully qualified name of the container or host', () => {
@@ -55,7 +55,7 @@ test('a reverse lookup returns the fully qualified name of the container or host
 
 test('a link alias resolves to the linked container, not to another container of that name', () => {
   const client = { ...UNLISTED_CLIENT, links: new Map([['web', 'a']]) };
-  expect(addresses(shortName(scopeOf(directory), client, 'web'))).toEqual(['10.2.1.3']);
+  expect(addresses(resolveShort(scopeOf(directory), client, 'web'))).toEqual(['10.2.1.3']);
 });
 
 describe('a Compose project with the same name as a host', () => {
@@ -65,12 +65,12 @@ describe('a Compose project with the same name as a host', () => {
   ]);
 
   test('leaves NAME.HOST to the host, and is reachable under a separate DNS name', () => {
-    expect(addresses(domainName(clash, 'db.shop.tsflannel.internal'))).toEqual(['10.2.1.2']);
-    expect(addresses(domainName(clash, 'db.shop.project.tsflannel.internal'))).toEqual(['10.2.2.2']);
+    expect(addresses(resolveInDomain(clash, 'db.shop.tsflannel.internal'))).toEqual(['10.2.1.2']);
+    expect(addresses(resolveInDomain(clash, 'db.shop.project.tsflannel.internal'))).toEqual(['10.2.2.2']);
   });
 
   test("does not resolve NAME.HOST to another project's container for its own containers", () => {
-    expect(domainName(clash, 'db.shop.tsflannel.internal', () => 'shop')).toEqual([]);
+    expect(resolveInDomain(clash, 'db.shop.tsflannel.internal', () => 'shop')).toEqual([]);
   });
 });
 
@@ -81,8 +81,8 @@ describe('before hosts announce Compose projects', () => {
   });
   const staging = { ...UNLISTED_CLIENT, project: 'staging' };
   const resolve = (...containers: NamedContainer[]) => {
-    const own = host('a', [], { isOwn: true, services: ['db.staging'] });
-    return addresses(shortName(scopeOf(new Directory([own, host('b', containers)])), staging, 'db'));
+    const own = host('a', [], { isOwn: true, ownedNames: ['db.staging'] });
+    return addresses(resolveShort(scopeOf(new Directory([own, host('b', containers)])), staging, 'db'));
   };
 
   test.each(['prod-db-1', 'prod_db_1'])('the project is inferred from the container name %s', (name) => {
@@ -94,7 +94,10 @@ describe('before hosts announce Compose projects', () => {
     const replicas = new Directory([
       host('b', [old('east-db-1 db', '10.2.2.2'), old('west-db-1 db', '10.2.2.3')]),
     ]);
-    expect(addresses(shortName(scopeOf(replicas), UNLISTED_CLIENT, 'db'))).toEqual(['10.2.2.2', '10.2.2.3']);
+    expect(addresses(resolveShort(scopeOf(replicas), UNLISTED_CLIENT, 'db'))).toEqual([
+      '10.2.2.2',
+      '10.2.2.3',
+    ]);
   });
 
   test('a container with an unknown project still resolves', () => {
@@ -104,8 +107,8 @@ describe('before hosts announce Compose projects', () => {
 
 describe('the addresses in a DNS response', () => {
   const replicas = (...hosts: Parameters<typeof host>[]) => {
-    const holders = new Directory(hosts.map((each) => host(...each))).containersNamed('api');
-    return addresses(usable(holders, Math.random));
+    const targets = new Directory(hosts.map((each) => host(...each))).containersNamed('api');
+    return addresses(targetsToOffer(targets, Math.random));
   };
   const sick = named('api', '10.2.1.9', { healthy: false });
 

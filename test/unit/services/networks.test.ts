@@ -1,17 +1,18 @@
 /** DNS on named networks, from what Docker says about the containers of two hosts to the response that a query gets. */
 import { describe, expect, test, vi } from 'vitest';
 import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
-import { namedContainers, type ServiceKey, serviceKeys } from '../../../src/cluster/state/names.ts';
+import { namedContainers, type OwnedNameKey, ownedNameKeys } from '../../../src/cluster/state/names.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../src/runtime/containers.ts';
 import type { EngineNetwork } from '../../../src/runtime/engine.ts';
-import type { HostNetwork } from '../../../src/services/announce/container-networks.ts';
+import type { NetworkWithSlice } from '../../../src/services/announce/container-networks.ts';
 import {
   type LocalContainer,
   localContainers,
   published,
 } from '../../../src/services/announce/local-containers.ts';
+import { ownedNamesOf } from '../../../src/services/announce/owned-names.ts';
 import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
 import { interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { namingProblems } from '../../../src/services/dns/problems.ts';
@@ -24,8 +25,7 @@ import {
   writeAnswer,
   writeQuery,
 } from '../../../src/services/dns/resolve/message.ts';
-import { servicesOf } from '../../../src/services/dns/resolve/name-owners.ts';
-import { holdersOf } from '../../../src/services/dns/resolve/network-lookup.ts';
+import { targetsOfTypedName } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { Responder } from '../../../src/services/dns/resolve/responder.ts';
 import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
 import type { Resolver } from '../../../src/services/dns/upstream/upstream.ts';
@@ -36,7 +36,7 @@ import { host } from './samples.ts';
 const BYTE: Readonly<Record<string, number>> = { tsflannel: 5, staging: 6, prod: 7, back: 8, private: 9 };
 const D = 'tsflannel.internal';
 
-const networksOn = (slot: number): readonly HostNetwork[] =>
+const networksOn = (slot: number): readonly NetworkWithSlice[] =>
   ['staging', 'prod', 'back'].map((name) => ({
     id: `${BYTE[name]}`.repeat(10),
     name,
@@ -90,9 +90,9 @@ function containersOn(slot: number, lines: readonly string[]): readonly LocalCon
 function cluster(here: readonly string[], ...there: readonly (readonly string[])[]) {
   const named = networksOn(1);
   const namesOf = (name: string, history: readonly (readonly LocalContainer[])[]) => {
-    const services = history.reduce<readonly ServiceKey[]>(
+    const ownedNames = history.reduce<readonly OwnedNameKey[]>(
       (before, now) =>
-        servicesOf(
+        ownedNamesOf(
           before,
           now,
           [],
@@ -103,7 +103,7 @@ function cluster(here: readonly string[], ...there: readonly (readonly string[])
     const more = {
       isOwn: name === 'a',
       addresses: [toIp(name === 'a' ? '192.0.2.1' : '192.0.2.2')],
-      services: serviceKeys(services),
+      ownedNames: ownedNameKeys(ownedNames),
     };
     return host(name, namedContainers(published(history.at(-1) ?? [])), more);
   };
@@ -253,13 +253,13 @@ describe('each network has a db, and all projects have the same name', () => {
 
   test('commands find a name on all networks, and take a network after it', () => {
     const { directory } = cluster(HERE, THERE).scope;
-    expect(holdersOf(directory, 'db').map((each) => directory.networkOf(each))).toEqual([
+    expect(targetsOfTypedName(directory, 'db').map((each) => directory.networkOf(each))).toEqual([
       null,
       'staging',
       'prod',
       'back',
     ]);
-    expect(holdersOf(directory, 'db.prod').flatMap(addressesOf)).toEqual(['10.7.2.3']);
+    expect(targetsOfTypedName(directory, 'db.prod').flatMap(addressesOf)).toEqual(['10.7.2.3']);
     expect(() => requireOneOwner('db', [{ network: 'prod' }, { network: null }])).toThrow(
       'several networks are named db: prod, tsflannel',
     );

@@ -6,13 +6,13 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { ipAdd } from '../../../src/lib/net/ip.ts';
 import { published } from '../../../src/services/announce/local-containers.ts';
+import { LocalProjectNames, ownedNamesOf } from '../../../src/services/announce/owned-names.ts';
 import { addressesOf, Directory } from '../../../src/services/dns/resolve/directory.ts';
 import type { Meaning, Scope } from '../../../src/services/dns/resolve/lookup.ts';
-import { LocalServices, servicesOf } from '../../../src/services/dns/resolve/name-owners.ts';
 import {
-  shortName,
-  shortNameForAll,
-  shortNameForHost,
+  resolveShort,
+  resolveShortForAll,
+  resolveShortForHost,
 } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { host, locals } from './samples.ts';
 
@@ -54,7 +54,7 @@ function expected(
   sender: Generated,
 ): readonly string[] | null {
   if (!isAttached(sender) || sender.servesDns) return null;
-  const holders = containers.filter(
+  const targets = containers.filter(
     (each) => each.life === 'running' && isAttached(each) && each.service === asked,
   );
   const ofProject = containers.filter(({ project }) => project !== null && project === sender.project);
@@ -63,22 +63,22 @@ function expected(
     ofProject.some((each) => each.host === host && isAttached(each)),
   );
   if (known.some(({ service, dependsOn }) => service === asked || dependsOn === asked)) {
-    const own = holders.filter(({ project }) => project === sender.project);
+    const own = targets.filter(({ project }) => project === sender.project);
     const here = own.filter(({ host }) => host === 0);
     const wasHere = ofProject.some(
       (each) => each.host === 0 && each.service === asked && each.life !== 'long removed',
     );
     return (wasHere && (!onDocker0 || here.length === 0) ? here : own).map(({ address }) => address);
   }
-  if (holders.length === 0) return null;
-  const projects = new Set(holders.map(({ project }) => project));
+  if (targets.length === 0) return null;
+  const projects = new Set(targets.map(({ project }) => project));
   const crosses = sender.project !== null && !projects.has(null);
-  return projects.size > 1 || (crosses && !allowsCrossProject) ? [] : holders.map(({ address }) => address);
+  return projects.size > 1 || (crosses && !allowsCrossProject) ? [] : targets.map(({ address }) => address);
 }
 
 /** Lets all containers run, then removes some a minute ago and some a second ago. */
 function simulate({ containers, onDocker0, allowsCrossProject }: World) {
-  const localServices = new LocalServices();
+  const localProjectNames = new LocalProjectNames();
   const hosts = [0, 1, 2].map((number) => {
     const see = (isThere: (each: Generated) => boolean, hasStopped: boolean) =>
       locals(
@@ -101,22 +101,22 @@ function simulate({ containers, onDocker0, allowsCrossProject }: World) {
       );
     const past = [see(() => true, false), see(({ life }) => life !== 'long removed', true)];
     const now = see(exists, true);
-    const services = [...past, now].reduce<readonly string[]>(
-      (before, seen) => servicesOf(before, seen, []),
+    const ownedNames = [...past, now].reduce<readonly string[]>(
+      (before, seen) => ownedNamesOf(before, seen, []),
       [],
     );
     if (number === 0)
       for (const [place, atMs] of [0, 1_000, 60_000].entries())
-        localServices.update(past[place] ?? now, atMs);
+        localProjectNames.update(past[place] ?? now, atMs);
     const moved = published(now).map((each) => ({
       ...each,
       addresses: each.addresses.map((ip) => ipAdd(ip, 256 * number)),
     }));
-    return { now, named: host(`host-${number}`, moved, { services, isOwn: number === 0 }) };
+    return { now, named: host(`host-${number}`, moved, { ownedNames, isOwn: number === 0 }) };
   });
   const scope: Scope = {
     directory: new Directory(hosts.map(({ named }) => named)),
-    isLocal: (service) => localServices.has(service, 61_000),
+    isLocal: (service) => localProjectNames.has(service, 61_000),
     allowsCrossProject,
   };
   const senders = (hosts[0]?.now ?? [])
@@ -137,7 +137,7 @@ test("a container's short-name query is resolved according to the table of rules
       const { scope, senders } = simulate(generated);
       for (const { client, generated: sender } of senders) {
         const wanted = expected(generated, sender)?.toSorted() ?? null;
-        expect(sorted(shortName(scope, client, generated.asked)), client.name).toEqual(wanted);
+        expect(sorted(resolveShort(scope, client, generated.asked)), client.name).toEqual(wanted);
         seen.add(wanted === null ? 'resolver' : `${Math.min(2, wanted.length)} addresses`);
       }
     }),
@@ -152,7 +152,7 @@ test('a DNS query from an unknown sender gets only addresses that every local co
       const { scope, senders } = simulate(generated);
       const [first, ...others] = senders.map((sender) => expected(generated, sender.generated) ?? []);
       const harmless = (first ?? []).filter((address) => others.every((each) => each.includes(address)));
-      const got = shortNameForAll(
+      const got = resolveShortForAll(
         scope,
         senders.map(({ client }) => client),
         generated.asked,
@@ -169,7 +169,7 @@ test("a host process resolves a short name to one project's containers, preferri
       const { scope, senders } = simulate(generated);
       const got =
         sorted(
-          shortNameForHost(
+          resolveShortForHost(
             scope,
             senders.map(({ client }) => client),
             generated.asked,

@@ -10,16 +10,16 @@ import {
   addressesOf,
   type Directory,
   fullName,
-  type Holder,
+  type Target,
 } from '../../../services/dns/resolve/directory.ts';
-import { holdersOf } from '../../../services/dns/resolve/network-lookup.ts';
+import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import type { RunningAgent } from '../operation.ts';
 
 const LEADER_MS = 2_000;
 
 /**
  * Lists everything that has a name, or all that holds `name`, in any project and network.
- * Holders on unreachable hosts are left out, or with `withUnreachable` listed last.
+ * Targets on unreachable hosts are left out, or with `withUnreachable` listed last.
  */
 export async function listNames(
   { names, replica }: RunningAgent,
@@ -30,30 +30,30 @@ export async function listNames(
   const { directory } = names.scope;
   // A script may wait for a name to be listed, and then use it.
   await names.flush();
-  const holders = name === null ? allHolders(directory) : holdersOf(directory, name);
-  const unreachable = withUnreachable ? holders.filter(({ host }) => !host.isReachable) : [];
-  const shown = [...holders.filter(({ host }) => host.isReachable), ...unreachable];
+  const targets = name === null ? allTargets(directory) : targetsOfTypedName(directory, name);
+  const unreachable = withUnreachable ? targets.filter(({ host }) => !host.isReachable) : [];
+  const shown = [...targets.filter(({ host }) => host.isReachable), ...unreachable];
   const hosts = new Set(
     shown.flatMap(({ host, container }) => (host.isOwn || container === null ? [] : host.nodeId)),
   );
   const running = replica === null ? new Set() : await runningAgents(replica, [...hosts], signal);
-  return shown.map((holder) => {
-    const { host, container } = holder;
+  return shown.map((target) => {
+    const { host, container } = target;
     return {
-      name: fullName(holder),
+      name: fullName(target),
       names: (container ?? host).names,
       kind: container === null ? 'host' : 'container',
       nodeName: host.names[0] ?? '',
-      addresses: addressesOf(holder),
+      addresses: addressesOf(target),
       project: container?.project ?? null,
-      network: directory.networkOf(holder),
+      network: directory.networkOf(target),
       healthy: container?.healthy !== false,
       confirmed: container === null || host.isOwn || running.has(host.nodeId),
     };
   });
 }
 
-function allHolders({ hosts }: Directory): readonly Holder[] {
+function allTargets({ hosts }: Directory): readonly Target[] {
   return [
     ...hosts.flatMap((host) => host.containers.map((container) => ({ host, container }))),
     ...hosts.filter(({ names }) => names.length > 0).map((host) => ({ host, container: null })),

@@ -13,10 +13,10 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/er
 import { type Cidr, cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { pingOnce } from '../../../linux/icmp/ping.ts';
-import { hostNetworks, networkAt } from '../../../services/announce/container-networks.ts';
+import { containerNetworks, networkAt } from '../../../services/announce/container-networks.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { addressesOf } from '../../../services/dns/resolve/directory.ts';
-import { holdersOf } from '../../../services/dns/resolve/network-lookup.ts';
+import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { pathOf } from './why.ts';
 
@@ -33,7 +33,7 @@ export async function ping(
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) throw new TsflannelError(noLease(family));
-  const network = networkAt(hostNetworks(agent.dataPlane.snapshot).named, ip);
+  const network = networkAt(containerNetworks(agent.dataPlane.snapshot).named, ip);
   if (network !== undefined && lease !== own)
     throw new TsflannelError(isolated(ip, network.name, refOf(agent, lease).name));
   const source = network?.gateway ?? cidrBase(subnet);
@@ -104,7 +104,7 @@ function containerAddress({ names, replica }: RunningAgent, target: string): Ip 
   const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
   if (isHost || names === null) return undefined;
   const { directory } = names.scope;
-  const holders = holdersOf(directory, target);
+  const holders = targetsOfTypedName(directory, target);
   requireOneOwner(
     target,
     holders.map((each) => ({ network: directory.networkOf(each), project: each.container?.project })),

@@ -57,9 +57,11 @@ export function interceptedNames(
   const projects = new Set(
     containers.flatMap((each) => (each.isRunning && each.isOnNetwork ? each.project : [])),
   );
-  for (const key of directory.hosts.find(({ isOwn }) => isOwn)?.services ?? [])
+  for (const key of directory.hosts.find(({ isOwn }) => isOwn)?.ownedNames ?? [])
     if (networkOfKey(key) === undefined && projects.has(projectOfKey(key))) hold(nameOfKey(key), true);
-  for (const name of directory.hosts.flatMap(({ services }) => services.filter(networkOfKey).map(nameOfKey)))
+  for (const name of directory.hosts.flatMap(({ ownedNames }) =>
+    ownedNames.filter(networkOfKey).map(nameOfKey),
+  ))
     if (!isForeign(name)) hold(name, true);
   if (hasTooManyNames(directory)) {
     for (const name of answered.keys()) hold(name, false);
@@ -92,9 +94,9 @@ function networksByName({
   const byName = new Map<string, Set<string | undefined>>();
   const add = (name: string, network: string | undefined): void =>
     void byName.set(name, (byName.get(name) ?? new Set()).add(network));
-  for (const { containers, services } of networks.length > 0 ? hosts : []) {
+  for (const { containers, ownedNames } of networks.length > 0 ? hosts : []) {
     for (const { names, network } of containers) for (const name of names) add(name, network);
-    for (const key of services) add(nameOfKey(key), networkOfKey(key));
+    for (const key of ownedNames) add(nameOfKey(key), networkOfKey(key));
   }
   return byName;
 }

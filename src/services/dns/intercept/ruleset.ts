@@ -20,7 +20,7 @@ import {
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS, hex } from '../../../linux/firewall/nft-text.ts';
-import type { HostNetwork } from '../../announce/container-networks.ts';
+import type { NetworkWithSlice } from '../../announce/container-networks.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import { acceptOthers, type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
 
@@ -66,7 +66,7 @@ export type Grace = (typeof GRACES)[number];
 export interface Interception {
   /** The subnets of this host's containers, of both families. */
   readonly subnets: readonly Cidr[];
-  readonly networks: readonly HostNetwork[];
+  readonly networks: readonly NetworkWithSlice[];
   /** The names to intercept beside those in our domain. */
   readonly names: ReadonlyMap<string, Grace>;
   /** Whether every other query is intercepted too, while the agent runs. */
@@ -202,7 +202,7 @@ function namesTable(
 }
 
 /** The source address says which network a query is from, so it counts only on that network's bridge. */
-function networkRules(network: HostNetwork): readonly string[] {
+function networkRules(network: NetworkWithSlice): readonly string[] {
   const { slice, range } = network;
   const fromSlice = `iifname "${bridgeOf(network)}" ip saddr ${slice}`;
   // The agent could not pass a query on to a resolver in the network on another host, so that one gets all but our domain.

@@ -9,7 +9,7 @@ interface Owner {
   readonly project?: string | null | undefined;
 }
 
-/** Throws TsflannelError (exit 2) unless the holders of a name are on one network and in one project. */
+/** Throws TsflannelError (exit 2) unless the targets of a name are on one network and in one project. */
 export function requireOneOwner(name: string, owners: readonly Owner[]): void {
   const fail = (text: string, choices: ReadonlySet<string>, fix: string): never => {
     const list = shortList([...choices].sort(), 5);

@@ -1,4 +1,4 @@
-/** Who holds which DNS name in the cluster, as this host knows it at one moment. Immutable, and without I/O. */
+/** Which container or host has which DNS name in the cluster, as this host knows it at one moment. Immutable, and without I/O. */
 
 import { isPlaceholder } from '../../../cluster/state/address-claims.ts';
 import { subnetsOf } from '../../../cluster/state/lease.ts';
@@ -8,9 +8,9 @@ import {
   type NamedContainer,
   nameOfKey,
   networkOfKey,
+  type OwnedNameKey,
+  ownedNameKey,
   projectOfKey,
-  type ServiceKey,
-  serviceKey,
 } from '../../../cluster/state/names.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
@@ -23,7 +23,7 @@ import type { Ip } from '../../../lib/net/ip.ts';
 export interface HostNames {
   readonly containers: readonly NamedContainer[];
   /** The names that belong to Compose projects or named networks, also while no container holds them. */
-  readonly services: readonly ServiceKey[];
+  readonly ownedNames: readonly OwnedNameKey[];
 }
 
 export interface NamedHost extends HostNames {
@@ -38,7 +38,7 @@ export interface NamedHost extends HostNames {
 }
 
 /** A container, or a host itself, that a name leads to. */
-export interface Holder {
+export interface Target {
   readonly host: NamedHost;
   /** Null for the host itself. */
   readonly container: NamedContainer | null;
@@ -77,13 +77,13 @@ export class Directory {
     return part;
   }
 
-  /** The name of a holder's named network; null on the shared network. */
-  networkOf({ container }: Holder): string | null {
+  /** The name of a target's named network; null on the shared network. */
+  networkOf({ container }: Target): string | null {
     const id = container?.network;
     return id === undefined ? null : (this.networks.find((network) => network.id === id)?.name ?? id);
   }
 
-  containersNamed(name: string, hosts: readonly NamedHost[] = this.hosts): readonly Holder[] {
+  containersNamed(name: string, hosts: readonly NamedHost[] = this.hosts): readonly Target[] {
     return hosts.flatMap((host) =>
       (containerIndex(host.containers).byName.get(name) ?? []).map((container) => ({ host, container })),
     );
@@ -95,14 +95,14 @@ export class Directory {
 
   /** Whether a name belongs to a Compose project: one of its containers holds it, or a host remembers it. */
   projectHas(project: string, name: string): boolean {
-    const key = serviceKey(project, name);
+    const key = ownedNameKey(project, name);
     return (
-      this.hosts.some(({ services }) => serviceIndex(services).has(key)) ||
-      this.containersNamed(name).some((holder) => projectOf(holder) === project)
+      this.hosts.some(({ ownedNames }) => ownedNameIndex(ownedNames).has(key)) ||
+      this.containersNamed(name).some((target) => projectOf(target) === project)
     );
   }
 
-  holderOf(ip: Ip): Holder | null {
+  targetAt(ip: Ip): Target | null {
     for (const host of this.hosts) {
       const container = containerIndex(host.containers).byAddress.get(ip);
       if (container !== undefined) return { host, container };
@@ -113,25 +113,25 @@ export class Directory {
 
   /** The fully qualified name of the container or host with this address; null if there is none. */
   fullNameOf(ip: Ip): string | null {
-    const holder = this.holderOf(ip);
-    return holder && fullName(holder);
+    const target = this.targetAt(ip);
+    return target && fullName(target);
   }
 }
 
-export function addressesOf({ host, container }: Holder): readonly Ip[] {
+export function addressesOf({ host, container }: Target): readonly Ip[] {
   return (container ?? host).addresses;
 }
 
-export function fullName({ host, container }: Holder): string {
+export function fullName({ host, container }: Target): string {
   return [container?.names[0], host.names.at(-1), DOMAIN].filter((part) => part !== undefined).join('.');
 }
 
 /**
- * A holder's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects only from feature
+ * A target's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects only from feature
  * level 7 on. Until then the project is guessed from the name that Compose gives a container, PROJECT-SERVICE-NUMBER. That is
  * good enough to keep a project with its own containers, but not to call a name ambiguous.
  */
-export function projectOf({ container }: Pick<Holder, 'container'>): string | null | undefined {
+export function projectOf({ container }: Pick<Target, 'container'>): string | null | undefined {
   if (container === null) return null;
   if (container.project !== undefined) return container.project;
   const [own = '', ...others] = container.names;
@@ -149,7 +149,7 @@ export function hostsOf(state: ClusterState, ownId: NodeId, down: ReadonlySet<No
     isOwn: member.nodeId === ownId,
     isReachable: !down.has(member.nodeId),
     containers: state.names.get(member.nodeId) ?? NONE,
-    services: state.services.get(member.nodeId) ?? NONE,
+    ownedNames: state.services.get(member.nodeId) ?? NONE,
   }));
 }
 
@@ -180,27 +180,29 @@ function perList<List extends object, T>(compute: (list: List) => T): (list: Lis
 }
 
 /** The part of a host's names that is on one network; undefined stands for the shared network. */
-export function namesOn({ containers, services }: HostNames, network: string | undefined): HostNames {
+export function namesOn({ containers, ownedNames }: HostNames, network: string | undefined): HostNames {
   const running = containersByNetwork(containers).get(network) ?? NONE;
-  const keys = servicesByNetwork(services).get(network) ?? NONE;
-  if (network === undefined) return { containers: running, services: keys };
-  return { containers: keys.length === 0 ? running : withRemembered(keys)(running), services: NONE };
+  const keys = ownedNamesByNetwork(ownedNames).get(network) ?? NONE;
+  if (network === undefined) return { containers: running, ownedNames: keys };
+  return { containers: keys.length === 0 ? running : withRemembered(keys)(running), ownedNames: NONE };
 }
 
 const containersByNetwork = perList((containers: readonly NamedContainer[]) =>
   groupBy(containers, ({ network }) => network),
 );
 
-const servicesByNetwork = perList((services: readonly ServiceKey[]) => groupBy(services, networkOfKey));
+const ownedNamesByNetwork = perList((ownedNames: readonly OwnedNameKey[]) =>
+  groupBy(ownedNames, networkOfKey),
+);
 
-const withRemembered = perList((keys: readonly ServiceKey[]) =>
+const withRemembered = perList((keys: readonly OwnedNameKey[]) =>
   perList((running: readonly NamedContainer[]): readonly NamedContainer[] => [
     ...running,
     ...keys.map((key) => ({ names: [nameOfKey(key)], addresses: [], project: projectOfKey(key) || null })),
   ]),
 );
 
-const serviceIndex = perList((services: readonly ServiceKey[]) => new Set(services));
+const ownedNameIndex = perList((ownedNames: readonly OwnedNameKey[]) => new Set(ownedNames));
 
 const containerIndex = perList((containers: readonly NamedContainer[]) => {
   const byName = new Map<string, NamedContainer[]>();

@@ -3,9 +3,9 @@
  * depends on who sent the query, so that it stays within the sender's Compose project. Pure.
  */
 
-import { type ServiceKey, serviceKey } from '../../../cluster/state/names.ts';
+import { type OwnedNameKey, ownedNameKey } from '../../../cluster/state/names.ts';
 import { DOMAIN } from '../../../config/domain.ts';
-import { type Directory, type Holder, projectOf } from './directory.ts';
+import { type Directory, projectOf, type Target } from './directory.ts';
 
 export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;
 
@@ -40,41 +40,41 @@ export const UNLISTED_CLIENT: Client = {
 export interface Scope {
   readonly directory: Directory;
   /** Whether a project has a container of this name on this host, running or stopped, or had one in the last ten seconds. */
-  readonly isLocal: (service: ServiceKey) => boolean;
+  readonly isLocal: (key: OwnedNameKey) => boolean;
   /** Whether a container may use a short name that only another project has. */
   readonly allowsCrossProject: boolean;
 }
 
 /**
- * The holders of a name. An empty list means that the name is ours to deny. Null means that it is not ours, and the resolver
+ * The targets of a name. An empty list means that the name is ours to deny. Null means that it is not ours, and the resolver
  * that was asked has to respond.
  */
-export type Meaning = readonly Holder[] | null;
+export type Meaning = readonly Target[] | null;
 
 /** What a short name means to one container on the shared network, whose names `scope` holds. */
-export function sharedShortName(scope: Scope, client: Client, name: string): Meaning {
+export function resolveShortOnShared(scope: Scope, client: Client, name: string): Meaning {
   const { directory } = scope;
   const { project } = client;
-  const holders = directory.containersNamed(name);
+  const targets = directory.containersNamed(name);
   if (project !== null && directory.projectHas(project, name)) {
-    const own = inProject(holders, project);
+    const own = inProject(targets, project);
     const local = own.filter(({ host }) => host.isOwn);
     // Projects on other hosts may have the same name by accident, so a service that has stopped here does not fail over to
     // them. A query that Docker forwards shows that it has stopped, even before its event has arrived.
     const staysLocal =
-      scope.isLocal(serviceKey(project, name)) && (client.hasDockerNames || local.length === 0);
+      scope.isLocal(ownedNameKey(project, name)) && (client.hasDockerNames || local.length === 0);
     return staysLocal ? local : own;
   }
-  if (holders.length === 0) return orNull(hostHolders(directory, name));
-  if (projectsOf(holders).length > 1) return [];
-  return !scope.allowsCrossProject && foreignProject(client, holders) !== null ? [] : holders;
+  if (targets.length === 0) return orNull(hostTargets(directory, name));
+  if (projectsOf(targets).length > 1) return [];
+  return !scope.allowsCrossProject && foreignProject(client, targets) !== null ? [] : targets;
 }
 
 /** What a name with a dot means outside our domain: NAME.HOST, or the full member name of a host. */
-export function dottedName(directory: Directory, name: string): Meaning {
+export function resolveDotted(directory: Directory, name: string): Meaning {
   const [label, rest] = splitName(name);
   const containers = directory.containersNamed(label, directory.hostsNamed(rest));
-  return orNull(containers.length > 0 ? containers : hostHolders(directory, name));
+  return orNull(containers.length > 0 ? containers : hostTargets(directory, name));
 }
 
 /**
@@ -82,18 +82,18 @@ export function dottedName(directory: Directory, name: string): Meaning {
  * a host and a project have the same name, it is the host's. But a container of that project, which `askingProject` tells,
  * is not led to another project by it.
  */
-export function domainName(
+export function resolveInDomain(
   directory: Directory,
   asked: string,
   askingProject: () => string | null = () => null,
-): readonly Holder[] {
+): readonly Target[] {
   const name = asked.slice(0, -DOMAIN_SUFFIX.length);
   const [label, rest] = splitName(name);
-  const holders = directory.containersNamed(label);
-  if (rest === '') return holders.length > 0 ? holders : hostHolders(directory, name);
-  const ofProject = (project: string): readonly Holder[] =>
-    holders.filter((each) => projectOf(each) === project);
-  const byHost = dottedName(directory, name) ?? [];
+  const targets = directory.containersNamed(label);
+  if (rest === '') return targets.length > 0 ? targets : hostTargets(directory, name);
+  const ofProject = (project: string): readonly Target[] =>
+    targets.filter((each) => projectOf(each) === project);
+  const byHost = resolveDotted(directory, name) ?? [];
   if (directory.hostsNamed(rest).length === 0)
     return byHost.length > 0 ? byHost : ofProject(rest.replace(/\.project$/, ''));
   const meansProject = directory.projectHas(rest, label) && askingProject() === rest;
@@ -104,40 +104,40 @@ export function isInDomain(name: string): boolean {
   return name === DOMAIN || name.endsWith(DOMAIN_SUFFIX);
 }
 
-/** The projects of these holders, as far as they are known. Null stands for the containers without a project. */
-export function projectsOf(holders: readonly Holder[]): readonly (string | null)[] {
-  return [...new Set(holders.map(({ container }) => container?.project))].filter(
+/** The projects of these targets, as far as they are known. Null stands for the containers without a project. */
+export function projectsOf(targets: readonly Target[]): readonly (string | null)[] {
+  return [...new Set(targets.map(({ container }) => container?.project))].filter(
     (project) => project !== undefined,
   );
 }
 
-/** The project of these holders if it is another than the client's own; null otherwise, and if either has none. */
-export function foreignProject({ project }: Client, holders: readonly Holder[]): string | null {
+/** The project of these targets if it is another than the client's own; null otherwise, and if either has none. */
+export function foreignProject({ project }: Client, targets: readonly Target[]): string | null {
   return project === null
     ? null
-    : (projectsOf(holders).find((each) => each !== null && each !== project) ?? null);
+    : (projectsOf(targets).find((each) => each !== null && each !== project) ?? null);
 }
 
 /**
- * The holders to put into a response, in their order: this host's first, and shuffled so that replicas share the load.
+ * The targets to put into a response, in their order: this host's first, and shuffled so that replicas share the load.
  * Unreachable ones are left out, and so are unhealthy, starting and paused ones while a healthy one exists.
  */
-export function usable(holders: readonly Holder[], random: () => number): readonly Holder[] {
-  const reachable = holders.filter(({ host }) => host.isReachable);
+export function targetsToOffer(targets: readonly Target[], random: () => number): readonly Target[] {
+  const reachable = targets.filter(({ host }) => host.isReachable);
   const healthy = reachable.filter(({ container }) => container?.healthy !== false);
   return (healthy.length > 0 ? healthy : reachable)
-    .map((holder) => ({ holder, rank: Number(!holder.host.isOwn) + random() }))
+    .map((target) => ({ target, rank: Number(!target.host.isOwn) + random() }))
     .sort((a, b) => a.rank - b.rank)
-    .map(({ holder }) => holder);
+    .map(({ target }) => target);
 }
 
-/** The holders of a project. Where none is known to be one, those whose project is unknown may be. */
-function inProject(holders: readonly Holder[], project: string): readonly Holder[] {
-  const known = holders.filter((holder) => projectOf(holder) === project);
-  return known.length > 0 ? known : holders.filter((holder) => projectOf(holder) === undefined);
+/** The targets of a project. Where none is known to be one, those whose project is unknown may be. */
+function inProject(targets: readonly Target[], project: string): readonly Target[] {
+  const known = targets.filter((target) => projectOf(target) === project);
+  return known.length > 0 ? known : targets.filter((target) => projectOf(target) === undefined);
 }
 
-function hostHolders(directory: Directory, name: string): readonly Holder[] {
+function hostTargets(directory: Directory, name: string): readonly Target[] {
   return directory.hostsNamed(name).map((host) => ({ host, container: null }));
 }
 
@@ -146,6 +146,6 @@ export function splitName(name: string): readonly [label: string, rest: string] 
   return dot < 0 ? [name, ''] : [name.slice(0, dot), name.slice(dot + 1)];
 }
 
-export function orNull(holders: readonly Holder[]): Meaning {
-  return holders.length > 0 ? holders : null;
+export function orNull(targets: readonly Target[]): Meaning {
+  return targets.length > 0 ? targets : null;
 }

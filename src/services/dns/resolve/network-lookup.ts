@@ -2,64 +2,69 @@
  * What a name means to a container, given the networks that it is on; lookup.ts has the rules within one network. A name
  * belongs to a named network also while its container is stopped, so it never falls over to another network. Pure.
  */
-import type { Directory, Holder } from './directory.ts';
+import type { Directory, Target } from './directory.ts';
 import {
   type Client,
   DOMAIN_SUFFIX,
-  domainName,
-  dottedName,
   isInDomain,
   type Meaning,
   orNull,
+  resolveDotted,
+  resolveInDomain,
+  resolveShortOnShared,
   type Scope,
-  sharedShortName,
   splitName,
   UNLISTED_CLIENT,
 } from './lookup.ts';
 
 /** What a short name means to one container. */
-export function shortName(scope: Scope, client: Client, asked: string): Meaning {
+export function resolveShort(scope: Scope, client: Client, asked: string): Meaning {
   if (!client.getsShortNames) return null;
   const name = client.links.get(asked) ?? asked;
-  const shared = sharedShortName({ ...scope, directory: sharedPart(scope.directory, client) }, client, name);
+  const shared = resolveShortOnShared(
+    { ...scope, directory: sharedPart(scope.directory, client) },
+    client,
+    name,
+  );
   return choose(scope.directory, client, name, shared, (network) => network.containersNamed(name));
 }
 
-/** What a short name means if any of `clients` may have sent the query: the holders that are right for all of them. */
-export function shortNameForAll(scope: Scope, clients: readonly Client[], name: string): Meaning {
-  const [first = null, ...others] = clients.map((client) => shortName(scope, client, name));
+/** What a short name means if any of `clients` may have sent the query: the targets that are right for all of them. */
+export function resolveShortForAll(scope: Scope, clients: readonly Client[], name: string): Meaning {
+  const [first = null, ...others] = clients.map((client) => resolveShort(scope, client, name));
   if (others.length === 0) return first;
-  const isAmong = (meaning: Meaning, { host, container }: Holder): boolean =>
+  const isAmong = (meaning: Meaning, { host, container }: Target): boolean =>
     meaning?.some((other) => other.host.nodeId === host.nodeId && other.container === container) ?? false;
-  return orNull(first?.filter((holder) => others.every((meaning) => isAmong(meaning, holder))) ?? []);
+  return orNull(first?.filter((target) => others.every((meaning) => isAmong(meaning, target))) ?? []);
 }
 
 /**
  * What a short name means to a program of the host. A container on the host's network looks like such a program, so the
  * name is not ours if it would lead one of the host's `containers` away from its own project's service.
  */
-export function shortNameForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
+export function resolveShortForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
   const isRightFor = (client: Client): boolean =>
     client.project === null ||
     !scope.directory.shared.projectHas(client.project, name) ||
-    (shortNameForAll(scope, [UNLISTED_CLIENT, { ...client, getsShortNames: true }], name) ?? []).length > 0;
-  return containers.every(isRightFor) ? orNull(shortName(scope, UNLISTED_CLIENT, name) ?? []) : null;
+    (resolveShortForAll(scope, [UNLISTED_CLIENT, { ...client, getsShortNames: true }], name) ?? []).length >
+      0;
+  return containers.every(isRightFor) ? orNull(resolveShort(scope, UNLISTED_CLIENT, name) ?? []) : null;
 }
 
 /** What a name with a dot means to one container. A name in our domain is always ours. */
-export function qualifiedName(directory: Directory, client: Client, name: string): Meaning {
+export function resolveQualified(directory: Directory, client: Client, name: string): Meaning {
   const [label, rest] = splitName(name);
   const inDomain = isInDomain(name);
   const named = inDomain ? networksMeant(directory, client.networks, rest) : [];
   if (named.length > 0) return running(common(named.map((id) => directory.on(id).containersNamed(label))));
-  const find = (network: Directory): readonly Holder[] =>
-    inDomain ? domainName(network, name, () => client.project) : (dottedName(network, name) ?? []);
+  const find = (network: Directory): readonly Target[] =>
+    inDomain ? resolveInDomain(network, name, () => client.project) : (resolveDotted(network, name) ?? []);
   const meaning = choose(directory, client, label, orNull(find(sharedPart(directory, client))), find);
   return inDomain ? (meaning ?? []) : meaning;
 }
 
-/** Whether a container can reach a holder, and so may learn its name. */
-export function isVisible(client: Client, { container }: Holder): boolean {
+/** Whether a container can reach a target, and so may learn its name. */
+export function isVisible(client: Client, { container }: Target): boolean {
   if (container === null) return !client.isInternal;
   return container.network === undefined ? seesShared(client) : client.networks.includes(container.network);
 }
@@ -70,12 +75,12 @@ export function isAmbiguous(scope: Scope, client: Client, name: string): boolean
   return (
     ownOrAll(client, having).length > 1 &&
     running(having.flat()).length > 0 &&
-    shortName(scope, client, name)?.length === 0
+    resolveShort(scope, client, name)?.length === 0
   );
 }
 
-/** The holders, in all projects and on all networks, of a name of any form that a person has typed. */
-export function holdersOf(directory: Directory, typed: string): readonly Holder[] {
+/** The targets, in all projects and on all networks, of a name of any form that a person has typed. */
+export function targetsOfTypedName(directory: Directory, typed: string): readonly Target[] {
   const lowerCase = typed.toLowerCase().replace(/\.$/, '');
   const name = isInDomain(lowerCase) ? lowerCase : `${lowerCase}${DOMAIN_SUFFIX}`;
   const [label, rest] = splitName(name);
@@ -84,8 +89,9 @@ export function holdersOf(directory: Directory, typed: string): readonly Holder[
   const inNamed = running(named.flatMap((id) => directory.on(id).containersNamed(label)));
   if (inNamed.length > 0) return inNamed;
   // Unless a network was meant, a project may have its name.
-  const others = named.length > 0 ? [] : ids.flatMap((id) => running(domainName(directory.on(id), name)));
-  return [...domainName(directory.shared, name), ...others];
+  const others =
+    named.length > 0 ? [] : ids.flatMap((id) => running(resolveInDomain(directory.on(id), name)));
+  return [...resolveInDomain(directory.shared, name), ...others];
 }
 
 /** Chooses between what a name means on the shared network and what `find` finds on each named network of a client. */
@@ -94,7 +100,7 @@ function choose(
   client: Client,
   label: string,
   shared: Meaning,
-  find: (network: Directory) => readonly Holder[],
+  find: (network: Directory) => readonly Target[],
 ): Meaning {
   const found = ownOrAll(
     client,
@@ -103,33 +109,33 @@ function choose(
   const { project } = client;
   const isOwnOnShared =
     shared !== null && project !== null && sharedPart(directory, client).projectHas(project, label);
-  if (found.length === 0 || (isOwnOnShared && !found.some((holders) => hasOwn(client, holders))))
+  if (found.length === 0 || (isOwnOnShared && !found.some((targets) => hasOwn(client, targets))))
     return shared;
   return running(common(found));
 }
 
-/** Of the holders on each network, those of the networks on which the client's project has the name, or else of all that have it. */
-function ownOrAll(client: Client, byNetwork: readonly (readonly Holder[])[]): readonly (readonly Holder[])[] {
-  const own = byNetwork.filter((holders) => hasOwn(client, holders));
-  return own.length > 0 ? own : byNetwork.filter((holders) => holders.length > 0);
+/** Of the targets on each network, those of the networks on which the client's project has the name, or else of all that have it. */
+function ownOrAll(client: Client, byNetwork: readonly (readonly Target[])[]): readonly (readonly Target[])[] {
+  const own = byNetwork.filter((targets) => hasOwn(client, targets));
+  return own.length > 0 ? own : byNetwork.filter((targets) => targets.length > 0);
 }
 
-function hasOwn({ project }: Client, holders: readonly Holder[]): boolean {
-  return project !== null && holders.some(({ container }) => container?.project === project);
+function hasOwn({ project }: Client, targets: readonly Target[]): boolean {
+  return project !== null && targets.some(({ container }) => container?.project === project);
 }
 
 /** The containers that hold a name on all of several networks, with their addresses on the first. Any other would be a guess. */
-function common([first = [], ...others]: readonly (readonly Holder[])[]): readonly Holder[] {
-  const isSame = (a: Holder, b: Holder): boolean =>
+function common([first = [], ...others]: readonly (readonly Target[])[]): readonly Target[] {
+  const isSame = (a: Target, b: Target): boolean =>
     a.host.nodeId === b.host.nodeId && a.container?.names[0] === b.container?.names[0];
-  return first.filter((holder) =>
-    others.every((holders) => running(holders).some((other) => isSame(holder, other))),
+  return first.filter((target) =>
+    others.every((targets) => running(targets).some((other) => isSame(target, other))),
   );
 }
 
 /** Leaves out hosts, and the names that a network only remembers. */
-function running(holders: readonly Holder[]): readonly Holder[] {
-  return holders.filter(({ container }) => container !== null && container.addresses.length > 0);
+function running(targets: readonly Target[]): readonly Target[] {
+  return targets.filter(({ container }) => container !== null && container.addresses.length > 0);
 }
 
 /** Those of the networks `ids` that `NETWORK.tsflannel.internal` means, unless a host has that name, or `NETWORK.network.tsflannel.internal`. */

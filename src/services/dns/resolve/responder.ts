@@ -2,7 +2,7 @@
 
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import { type Ip, ipToBytes } from '../../../lib/net/ip.ts';
-import { type HostNetworks, mayPassOn, networkAt } from '../../announce/container-networks.ts';
+import { type ContainerNetworks, mayPassOn, networkAt } from '../../announce/container-networks.ts';
 import type { LocalContainer } from '../../announce/local-containers.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import { type Attribution, type Sender, unlistedClient } from '../senders/attribution.ts';
@@ -10,15 +10,15 @@ import { neighbourAddresses } from '../senders/foreign-networks.ts';
 import type { Upstream } from '../upstream/upstream.ts';
 import type { Usage } from '../usage.ts';
 import { agreedMeaning } from './agreed-meaning.ts';
-import { addressesOf, fullName, type Holder } from './directory.ts';
+import { addressesOf, fullName, type Target } from './directory.ts';
 import {
   type Client,
-  dottedName,
   foreignProject,
   isInDomain,
   type Meaning,
+  resolveDotted,
   type Scope,
-  usable,
+  targetsToOffer,
 } from './lookup.ts';
 import {
   type Answer,
@@ -34,16 +34,16 @@ import {
 import {
   isAmbiguous,
   isVisible,
-  qualifiedName,
-  shortName,
-  shortNameForAll,
-  shortNameForHost,
+  resolveQualified,
+  resolveShort,
+  resolveShortForAll,
+  resolveShortForHost,
 } from './network-lookup.ts';
 
 export interface ResponderOptions {
   readonly scope: () => Scope;
   readonly containers: () => readonly LocalContainer[];
-  readonly networks: () => HostNetworks;
+  readonly networks: () => ContainerNetworks;
   /** Whether Docker has stopped responding, so that waiting for it is of no use. */
   readonly isDockerStuck: () => boolean;
   readonly attribution: Pick<Attribution, 'senderOf'>;
@@ -76,7 +76,7 @@ interface Request extends Query {
 /** The cluster's response to a query that the resolver gets first. */
 interface Alternative {
   readonly answer: Answer;
-  readonly holders: readonly Holder[];
+  readonly targets: readonly Target[];
   /**
    * What to do if the resolver fails or does not respond, and so may know the name after all. `fail on silence` takes a failure
    * for a denial, because that is how systemd-resolved rejects a short name.
@@ -135,9 +135,9 @@ export class Responder {
     const { sender } = request;
     const { directory } = this.#options.scope();
     const ip = type === TYPE.ptr ? reverseAddress(name) : null;
-    const owner = ip && directory.holderOf(ip);
+    const owner = ip && directory.targetAt(ip);
     const meaningFor = (client: Client): Meaning => {
-      if (!owner) return qualifiedName(directory, client, name);
+      if (!owner) return resolveQualified(directory, client, name);
       if (isVisible(client, owner)) return [owner];
       return client.networks.length > 0 ? [] : null;
     };
@@ -156,17 +156,17 @@ export class Responder {
   /** A host's address and name belong to its LAN first, and `web.app` may be a public site. */
   #dottedName(request: Request, question: Question, meaning: Meaning, isReverse: boolean): void {
     const { name } = question;
-    const holders = meaning ?? [];
-    const [first] = holders;
-    const answer: Answer = isReverse && first ? { kind: 'name', name: fullName(first) } : answerWith(holders);
-    const isOfHost = holders.some(({ container }) => container === null);
+    const targets = meaning ?? [];
+    const [first] = targets;
+    const answer: Answer = isReverse && first ? { kind: 'name', name: fullName(first) } : answerWith(targets);
+    const isOfHost = targets.some(({ container }) => container === null);
     if (meaning === null) void this.#passOn(request, question);
     else if ((isReverse && !isOfHost) || this.#unknownToResolver.get(`${request.to} ${name}`))
       this.#answer(request, question, answer);
     else
       void this.#askResolverFirst(request, question, {
         answer,
-        holders,
+        targets,
         otherwise: isOfHost ? 'fail' : 'answer',
       });
   }
@@ -189,15 +189,15 @@ export class Responder {
     const containers = (): readonly LocalContainer[] =>
       this.#options.containers().filter(({ isRunning }) => isRunning);
     const isOursFor = (client: Client): boolean => {
-      const holders = shortName(scope, client, name);
-      return holders !== null && (holders.length > 0 || client.networks.length > 0);
+      const targets = resolveShort(scope, client, name);
+      return targets !== null && (targets.length > 0 || client.networks.length > 0);
     };
     let meaning: Meaning = null;
     if (sender.kind === 'container' || sender.kind === 'unknown')
-      meaning = shortNameForAll(scope, sender.clients, name);
+      meaning = resolveShortForAll(scope, sender.clients, name);
     // A query of the host to another machine may come from a resolver, which would cache the response for its clients.
     else if (sender.kind === 'host' && query.origin === 'host-local' && !this.#isForwarded(query, question))
-      meaning = shortNameForHost(scope, containers(), name);
+      meaning = resolveShortForHost(scope, containers(), name);
 
     if (sender.kind === 'host' && sender.isUnsure) {
       // A client retries a dropped query, and by then its sender is recorded.
@@ -215,7 +215,7 @@ export class Responder {
       const otherwise = sender.kind === 'host' ? 'fail on silence' : 'answer';
       void this.#askResolverFirst(query, question, {
         answer: answerWith(meaning),
-        holders: meaning,
+        targets: meaning,
         otherwise,
       });
     }
@@ -230,7 +230,7 @@ export class Responder {
     query: Request,
     name: string,
     client: Client | LocalContainer | undefined,
-    meaning: readonly Holder[],
+    meaning: readonly Target[],
   ): void {
     const wasAnswered = meaning.length > 0;
     if (query.mayPassOn && meaning.some(({ container }) => container !== null))
@@ -242,11 +242,11 @@ export class Responder {
     if (!wasAnswered && isAmbiguous(scope, client, name))
       ambiguities.set(key, { container: client.name, name });
     else ambiguities.delete(key);
-    // Projects that share a named network are meant to use each other's services.
-    const holders = wasAnswered ? meaning : scope.directory.shared.containersNamed(name);
+    // Projects that share a named network are meant to use each other's owned names.
+    const targets = wasAnswered ? meaning : scope.directory.shared.containersNamed(name);
     const project = foreignProject(
       client,
-      holders.filter(({ container }) => client.isOnNetwork && container?.network === undefined),
+      targets.filter(({ container }) => client.isOnNetwork && container?.network === undefined),
     );
     if (project === null) crossings.delete(key);
     else crossings.set(key, { container: client.name, name, project, wasAnswered });
@@ -256,7 +256,7 @@ export class Responder {
   async #askResolverFirst(
     query: Request,
     question: Question,
-    { answer, holders, otherwise }: Alternative,
+    { answer, targets, otherwise }: Alternative,
   ): Promise<void> {
     const { name, type } = question;
     const isDotted = name.includes('.');
@@ -272,7 +272,7 @@ export class Responder {
     if (this.#leadsElsewhere(query, question, response)) return this.#answer(query, question, answer);
     this.#relay(query, question, response);
     // A response with our own address may be one that the resolver has got from us.
-    const isOurs = hasAddressOf(holders, response);
+    const isOurs = hasAddressOf(targets, response);
     if (isDotted && (type === TYPE.a || type === TYPE.aaaa) && hasRecords(response) && !isOurs)
       this.#note('external', name);
   }
@@ -290,7 +290,7 @@ export class Responder {
   #leadsElsewhere({ sender }: Request, { name }: Question, response: Buffer): boolean {
     if (sender.kind !== 'container' || sender.clients.every(({ networks }) => networks.length === 0))
       return false;
-    const shared = dottedName(this.#options.scope().directory.shared, name) ?? [];
+    const shared = resolveDotted(this.#options.scope().directory.shared, name) ?? [];
     return hasAddressOf(
       shared.filter(({ container }) => container !== null),
       response,
@@ -325,12 +325,12 @@ export class Responder {
   }
 }
 
-function hasAddressOf(holders: readonly Holder[], response: Buffer): boolean {
-  return holders.flatMap(addressesOf).some((ip) => response.includes(Buffer.from(ipToBytes(ip))));
+function hasAddressOf(targets: readonly Target[], response: Buffer): boolean {
+  return targets.flatMap(addressesOf).some((ip) => response.includes(Buffer.from(ipToBytes(ip))));
 }
 
-function answerWith(holders: readonly Holder[]): Answer {
-  if (holders.length === 0) return { kind: 'no such name' };
-  const addresses = usable(holders, Math.random).flatMap(addressesOf);
+function answerWith(targets: readonly Target[]): Answer {
+  if (targets.length === 0) return { kind: 'no such name' };
+  const addresses = targetsToOffer(targets, Math.random).flatMap(addressesOf);
   return addresses.length === 0 ? { kind: 'failure' } : { kind: 'addresses', addresses };
 }

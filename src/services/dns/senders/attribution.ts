@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { type HostNetwork, networkAt } from '../../announce/container-networks.ts';
+import { type NetworkWithSlice, networkAt } from '../../announce/container-networks.ts';
 import type { LocalContainer } from '../../announce/local-containers.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import { type Client, UNLISTED_CLIENT } from '../resolve/lookup.ts';
@@ -26,7 +26,7 @@ export interface AttributionOptions {
   readonly isCurrent: () => boolean;
   /** Whether Docker forwards queries to resolvers on other machines from the host's network namespace. */
   readonly forwardsRemotely: () => boolean;
-  readonly networks: () => readonly HostNetwork[];
+  readonly networks: () => readonly NetworkWithSlice[];
   /** Whether the runtime's DNS server listens on the bridges, and forwards as any program of the host would. */
   readonly hasDnsOnBridges: () => boolean;
   /** Called when a container turns out to be a DNS server. */
@@ -151,7 +151,7 @@ export class Attribution implements Disposable {
 }
 
 /** What its address tells of a container that Docker has not described. */
-export function unlistedClient(networks: readonly HostNetwork[], address: Ip): Client {
+export function unlistedClient(networks: readonly NetworkWithSlice[], address: Ip): Client {
   const network = networkAt(networks, address);
   if (network === undefined) return UNLISTED_CLIENT;
   return { ...UNLISTED_CLIENT, isOnNetwork: false, networks: [network.id], isInternal: network.internal };

@@ -1,0 +1,127 @@
+/**
+ * Remembers which names are owned by which Compose project or named network, so that a name does not go to another one while
+ * its own container is stopped, removed or on a lost host. Reads no clock and does no I/O.
+ */
+
+import {
+  isShortId,
+  nameOfKey,
+  networkOfKey,
+  type OwnedNameKey,
+  ownedNameKey,
+  projectOfKey,
+} from '../../cluster/state/names.ts';
+import { OWNED_NAMES_MAX } from '../../config/limits.ts';
+import { type HostNames, namesOn, projectOf } from '../dns/resolve/directory.ts';
+import { isOwnable, type LocalContainer } from './local-containers.ts';
+
+/** How many owned names a host remembers of projects that have no container on it any more, and of removed containers on named networks. */
+const FORMER_OWNED_NAMES_MAX = 128;
+/** The part of a host's owned names that named networks may take. */
+const NETWORK_OWNED_NAMES_MAX: number = OWNED_NAMES_MAX / 2;
+/** How long a removed container keeps its names on this host: long enough for Compose to recreate it. */
+const RECREATION_MS = 10_000;
+
+/** The owned names that this host announces, given those that it knew `before` and the ids of the named `networks`. */
+export function ownedNamesOf(
+  before: readonly OwnedNameKey[],
+  containers: readonly LocalContainer[],
+  others: readonly HostNames[],
+  networks: readonly string[] = [],
+): readonly OwnedNameKey[] {
+  const onShared = before.filter((key) => networkOfKey(key) === undefined);
+  const onNamed = before.filter((key) => networks.includes(networkOfKey(key) ?? ''));
+  return [
+    ...networkOwnedNames(onNamed, containers),
+    ...projectOwnedNames(
+      onShared,
+      containers,
+      others.map((host) => namesOn(host, undefined)),
+    ),
+  ].slice(0, OWNED_NAMES_MAX);
+}
+
+/** The names that this host's containers have on named networks, running or stopped, and the last ones that they had. */
+function networkOwnedNames(
+  before: readonly OwnedNameKey[],
+  containers: readonly LocalContainer[],
+): readonly OwnedNameKey[] {
+  const published = containers.filter(({ isPublished }) => isPublished);
+  const present = new Set(
+    published.flatMap(({ project, attachments }) =>
+      attachments.flatMap(({ network, names }) =>
+        network === undefined
+          ? []
+          : names
+              .filter((name) => (project === null ? !isShortId(name) : isOwnable(project, name)))
+              .map((name) => ownedNameKey(project ?? '', name, network)),
+      ),
+    ),
+  );
+  // A network forgets the name of a container that still exists, but has moved to another network or dropped the name.
+  const existing = new Set(
+    containers.flatMap(({ project, name, names, attachments }) =>
+      project === null
+        ? ownedNameKey('', name.toLowerCase())
+        : [...names, ...attachments.flatMap((each) => each.names)].map((each) => ownedNameKey(project, each)),
+    ),
+  );
+  const former = before
+    .filter((key) => !present.has(key) && !existing.has(ownedNameKey(projectOfKey(key), nameOfKey(key))))
+    .slice(-FORMER_OWNED_NAMES_MAX);
+  return [...former, ...[...present].sort()].slice(-NETWORK_OWNED_NAMES_MAX);
+}
+
+/**
+ * The owned names of the shared network, oldest first: those known `before`, and all that this host's containers and the `others`
+ * show of the projects that have a container on that network here.
+ */
+function projectOwnedNames(
+  before: readonly OwnedNameKey[],
+  containers: readonly LocalContainer[],
+  others: readonly HostNames[],
+): readonly OwnedNameKey[] {
+  const projects = new Set(
+    containers.filter(({ isOnNetwork }) => isOnNetwork).flatMap(({ project }) => project ?? []),
+  );
+  const isCurrent = (key: OwnedNameKey): boolean => projects.has(projectOfKey(key));
+  const keysOf = (project: string | null | undefined, names: readonly string[]): readonly OwnedNameKey[] =>
+    project != null && projects.has(project)
+      ? names.filter((name) => isOwnable(project, name)).map((name) => ownedNameKey(project, name))
+      : [];
+  const present = new Set([
+    ...containers.flatMap(({ project, projectNames }) => keysOf(project, projectNames)),
+    ...others.flatMap((host) =>
+      host.containers.flatMap((container) => keysOf(projectOf({ container }), container.names)),
+    ),
+  ]);
+  const all = [
+    ...new Set([...before, ...present, ...others.flatMap(({ ownedNames }) => ownedNames.filter(isCurrent))]),
+  ];
+  const former = all.filter((key) => !isCurrent(key)).slice(-FORMER_OWNED_NAMES_MAX);
+  // At the limit, what is known already wins over what other hosts remember, so that the list does not change forever.
+  const kept = new Set(
+    [...new Set([...present, ...all.filter(isCurrent), ...former])].slice(0, OWNED_NAMES_MAX),
+  );
+  return all.filter((key) => kept.has(key));
+}
+
+/** The names of which each project has a container on this host, or had one a moment ago. */
+export class LocalProjectNames {
+  /** When each name's last container was removed; infinite while one exists. */
+  readonly #goneAtMs = new Map<OwnedNameKey, number>();
+
+  update(containers: readonly Pick<LocalContainer, 'project' | 'names'>[], nowMs: number): void {
+    for (const [key, goneAtMs] of this.#goneAtMs) {
+      if (goneAtMs + RECREATION_MS < nowMs) this.#goneAtMs.delete(key);
+      else this.#goneAtMs.set(key, Math.min(goneAtMs, nowMs));
+    }
+    for (const { project, names } of containers)
+      if (project !== null)
+        for (const name of names) this.#goneAtMs.set(ownedNameKey(project, name), Number.POSITIVE_INFINITY);
+  }
+
+  has(key: OwnedNameKey, nowMs: number): boolean {
+    return (this.#goneAtMs.get(key) ?? Number.NEGATIVE_INFINITY) + RECREATION_MS > nowMs;
+  }
+}
