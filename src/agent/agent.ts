@@ -163,6 +163,8 @@ export class Agent implements RunningAgent {
       keys,
       kernel,
       firewall,
+      fastPath: resources.fastPath,
+      macStore: resources.macStore,
       tables: this.#resources.tables,
       agent: options,
       subnetFileCopy: files.subnetFileCopy,

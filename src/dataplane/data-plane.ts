@@ -30,8 +30,10 @@ import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../linux/d
 import type { NftTables } from '../linux/firewall/nft-tables.ts';
 import { type Kernel, KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
+import type { FastPath } from './fast-path/fast-path.ts';
+import { Failures } from './firewall/drivers/failures.ts';
 import type { Firewall } from './firewall/firewall.ts';
-import { PeerMacs } from './firewall/peer-macs.ts';
+import { type MacStore, PeerMacs } from './firewall/peer-macs.ts';
 import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
@@ -53,6 +55,9 @@ export interface DataPlaneOptions {
   readonly keys: { privateKey(announced: WireguardData): string | null };
   readonly kernel: Kernel;
   readonly firewall: Firewall;
+  /** Left out where the kernel is simulated. */
+  readonly fastPath?: FastPath;
+  readonly macStore: MacStore;
   /** The owner of the firewall's nftables tables. */
   readonly tables?: Pick<NftTables, 'claim'>;
   readonly agent: AgentOptions;
@@ -120,6 +125,8 @@ export class DataPlane implements AsyncDisposable {
   readonly #failureLog: ProblemLog;
   /** The address families whose main table is missing. */
   #unfiltered: readonly Family[] = [];
+  /** Why the fast path's rules could not be removed in the last pass. */
+  #fastPathFailures: readonly Problem[] = [];
   #isFirewallSet = false;
   #isSynced = false;
 
@@ -134,7 +141,7 @@ export class DataPlane implements AsyncDisposable {
       kernel,
       log,
     });
-    this.#macs = new PeerMacs(kernel, firewall);
+    this.#macs = new PeerMacs(kernel, options.macStore);
     this.#networks = new HostNetworks(kernel, nodeId);
     this.networks = this.#networks;
     this.reconciler = new Reconciler({
@@ -163,7 +170,10 @@ export class DataPlane implements AsyncDisposable {
         onChange();
       },
       adoptFlannel: agent.adoptFlannel,
-      carried: () => firewall.carried(),
+      carried: () => {
+        const counts = firewall.carried();
+        return counts && (options.fastPath?.addCarried(counts) ?? counts);
+      },
       ...(open === undefined ? {} : { open }),
     });
     this.endpoints = new PeerEndpoints({
@@ -238,6 +248,8 @@ export class DataPlane implements AsyncDisposable {
     return [
       ...own,
       ...this.#options.firewall.problems,
+      ...this.#fastPathFailures,
+      ...(this.#options.fastPath?.problems ?? []),
       ...this.reconciler.problems,
       ...this.#networks.problems,
       ...this.endpoints.problems,
@@ -247,7 +259,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** The features whose firewall rules or sysctls were refused. They are among `problems` too. */
   get failures(): readonly Problem[] {
-    return this.#options.firewall.protection.failures;
+    return [...this.#options.firewall.protection.failures, ...this.#fastPathFailures];
   }
 
   /** The bytes that this host has relayed between others; null if it does not relay. */
@@ -257,7 +269,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** The state of the fast path; null while it is off. */
   get fastPath(): FastPathStatus | null {
-    return this.#options.firewall.fastPath();
+    return this.#options.fastPath?.status() ?? null;
   }
 
   /** The VXLAN devices that this host should have. */
@@ -318,7 +330,7 @@ export class DataPlane implements AsyncDisposable {
     await this.endpoints[Symbol.asyncDispose]();
     await this.paths[Symbol.asyncDispose]();
     await this.reconciler.close();
-    await this.#options.firewall.removeFastPath().catch((error: unknown) => this.#report(error));
+    await this.#options.fastPath?.remove().catch((error: unknown) => this.#report(error));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -429,6 +441,7 @@ export class DataPlane implements AsyncDisposable {
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
     await this.#applyFirewall(firewall);
+    await this.#applyFastPath(firewall);
     this.#followProtection();
     await this.#subnetFile.update(subnetFile);
     this.#isFirewallSet = true;
@@ -437,7 +450,8 @@ export class DataPlane implements AsyncDisposable {
 
   /** Keeps routes and devices away from what the firewall could not protect, and plans its next attempt. */
   #followProtection(): void {
-    const { unfiltered, closedNetworks, failures, retryAtMs } = this.#options.firewall.protection;
+    const { unfiltered, closedNetworks, retryAtMs } = this.#options.firewall.protection;
+    const { failures } = this;
     const hasChanged = !isDeepStrictEqual(unfiltered, this.#unfiltered);
     this.#unfiltered = unfiltered;
     if (this.#networks.markIsolated(closedNetworks) || hasChanged) this.#updateRoutes();
@@ -486,8 +500,10 @@ export class DataPlane implements AsyncDisposable {
 
   /** Applies the firewall rules. With null (the alloc backend) it removes the rules of an earlier configuration, once. */
   async #applyFirewall(config: FirewallConfig | null): Promise<void> {
-    const { firewall } = this.#options;
+    const { firewall, fastPath } = this.#options;
     if (config === null) {
+      // The fast path bypasses the rules, so it goes first.
+      await fastPath?.remove();
       if (this.#firewallConfig !== null) await firewall.remove();
       this.#firewallConfig = null;
       return;
@@ -500,6 +516,17 @@ export class DataPlane implements AsyncDisposable {
     // Rules that were rewritten for an unchanged configuration are a repair: another program had removed some.
     if (wrote && isDeepStrictEqual(config, this.#firewallConfig)) counters.repairs += 1;
     this.#firewallConfig = config;
+  }
+
+  /** The fast path's packets bypass the rules, so it is off while an address family has none. */
+  async #applyFastPath(config: FirewallConfig | null): Promise<void> {
+    const { firewall, fastPath } = this.#options;
+    const failures = new Failures();
+    if (config !== null && fastPath !== undefined)
+      await failures.attempt('Cannot remove the rules of the fast path', () =>
+        firewall.protection.unfiltered.length === 0 ? fastPath.apply(config) : fastPath.remove(),
+      );
+    this.#fastPathFailures = failures.problems;
   }
 
   /** Logs a system error, after which the worker tries again. Any other error is a bug, and ends the agent. */

@@ -79,6 +79,7 @@ const plane = new DataPlane({
   kernel,
   firewall,
   agent: resolved.options,
+  macStore: { readObserved: async () => ({ varyingPeers: [] }), storeObserved: async () => undefined },
   subnetFileCopy: join(directory, 'copy.env'),
   log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
   onChange: ignore,

@@ -13,9 +13,12 @@ import {
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../config/agent-options.ts';
+import { FastPath } from '../../dataplane/fast-path/fast-path.ts';
 import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import type { Firewall } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
+import type { MacStore } from '../../dataplane/firewall/peer-macs.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
@@ -27,6 +30,7 @@ import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { NftablesCounters } from '../../linux/netlink/nftables.ts';
+import { procSysctls } from '../../linux/sysctl.ts';
 import { serviceRuntime } from '../../runtime/engine-socket.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
@@ -39,6 +43,8 @@ export interface HostResources extends AsyncDisposable {
   readonly watcher: InterfaceWatcher;
   readonly firewall: Firewall;
   readonly tables: NftTables;
+  readonly fastPath: FastPath;
+  readonly macStore: MacStore;
   readonly previous: PreviousSubnets;
   /** This host's lease from the cache on disk; null if there is none. */
   readonly lastLease: Lease | null;
@@ -65,7 +71,8 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     const resolved = resolveAgentOptions({ flags, stored, hostName: hostname() });
     if (!resolved.ok) throw new TsflannelError(resolved.refusal);
     const { options, raw } = resolved;
-    const firewall = openFirewall(start, options, kernel, cleanup);
+    const watch = cleanup.add(RulesetWatch.open());
+    const firewall = openFirewall(start, options, kernel, watch, cleanup);
     const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
     const own = leases?.own ?? null;
     const known = await readLastInterface(dataDir, options, leases);
@@ -83,6 +90,8 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
       lastLease: own,
       firewall,
       tables: firewall.tables,
+      fastPath: new FastPath(firewall.tables, watch),
+      macStore: new Records(foundFile(start.runDir), procSysctls),
       disqualification: new AbortController(),
       saveOptions: async () => {
         await writeAgentOptions(files.options, raw);
@@ -104,6 +113,7 @@ function openFirewall(
   { log, runDir }: StartOptions,
   options: AgentOptions,
   kernel: NetlinkKernel,
+  watch: RulesetWatch,
   cleanup: Cleanup,
 ): HostFirewall {
   const onFailure = (reason: string): void =>
@@ -111,7 +121,7 @@ function openFirewall(
   const runtime = serviceRuntime(process.env);
   const firewall = new HostFirewall({
     foundFile: foundFile(runDir),
-    watch: cleanup.add(RulesetWatch.open()),
+    watch,
     counters: cleanup.add(NftablesCounters.open()),
     exec: cleanup.add(new NftSession(exec, ['nft'], onFailure)).exec,
     interfaces: () => kernel.interfaces(),

@@ -1,6 +1,6 @@
 /**
  * The fast path while it is on: a cache of connections in eBPF, which takes their packets from a container's veth straight to
- * the uplink, and back. docs/internals/fast-path.md explains the design. Only hosts that use it load this folder.
+ * the uplink, and back. docs/internals/fast-path.md explains the design.
  */
 import type { FastPathStatus } from '../../api/fast-path.ts';
 import { Cleanup } from '../../lib/cleanup.ts';

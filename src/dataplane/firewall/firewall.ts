@@ -1,8 +1,7 @@
 /** The interface by which the agent uses the firewall. host-firewall.ts implements it. */
-import type { FastPathStatus } from '../../api/fast-path.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Family, Ip } from '../../lib/net/ip.ts';
+import type { Family } from '../../lib/net/ip.ts';
 import type { FirewallConfig } from './rules/config.ts';
 
 export interface Firewall {
@@ -14,24 +13,17 @@ export interface Firewall {
   check(): Promise<void>;
   /**
    * Compares the rules and sysctls of this host with the configuration, and changes what differs. Resolves to whether
-   * anything but the fast path was changed. A feature that fails becomes one of `problems`, and takes no other with it.
+   * anything was changed. A feature that fails becomes one of `problems`, and takes no other with it.
    * Throws TsflannelError if the record of the host's original settings is damaged.
    */
   apply(config: FirewallConfig): Promise<boolean>;
-  /** The state of the fast path; null while it is off. */
-  fastPath(): FastPathStatus | null;
-  /** Removes the fast path until the next `apply`. Throws TsflannelError if nft fails. */
-  removeFastPath(): Promise<void>;
   /**
-   * The number of packets sent to each counted subnet, without probes; null where nothing is counted. The counts may
-   * restart from zero at any time.
+   * The number of packets sent to each counted subnet, without probes and the fast path; null where nothing is counted.
+   * The counts may restart from zero at any time.
    */
   carried(): ReadonlyMap<Cidr, bigint> | null;
   /** The bytes that this host has relayed since its relay rules were written; null if it has none. */
   relayedBytes(): number | null;
-  /** The peers that were last given to `storeVaryingPeers`, also by an earlier process; none after a reboot or `remove`. */
-  readVaryingPeers(): Promise<readonly VaryingPeer[]>;
-  storeVaryingPeers(peers: readonly VaryingPeer[]): Promise<void>;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
   /** Removes our rules and restores the settings that we changed, except those that containers still rely on. */
@@ -56,13 +48,6 @@ export const FULL_PROTECTION: Protection = {
   failures: [],
   retryAtMs: Number.POSITIVE_INFINITY,
 };
-
-/** A peer that sends from other MACs than ARP gives for its address. */
-export interface VaryingPeer {
-  readonly address: Ip;
-  /** Whether it showed that while its tunnel responded, so that a short outage of the host is ruled out. */
-  readonly isCertain: boolean;
-}
 
 /** The changes that stay after `remove`, so that the host is neither cut off nor more exposed than originally. */
 export interface FirewallRemains {

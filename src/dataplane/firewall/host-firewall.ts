@@ -5,7 +5,6 @@
  * changes. A feature that fails is reported and tried again later, and the others go on. Calls are queued.
  */
 
-import type { FastPathStatus } from '../../api/fast-path.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
@@ -25,7 +24,6 @@ import {
 import type { NetworksBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { type FamilyApplied, FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
-import { FastPath } from './drivers/fast-path.ts';
 import { removeFlannelRules } from './drivers/flannel-leftovers.ts';
 import type { Found } from './drivers/found-file.ts';
 import { Isolation } from './drivers/isolation.ts';
@@ -34,13 +32,7 @@ import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
 import { readRuleset } from './drivers/read-ruleset.ts';
 import { Records } from './drivers/records.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
-import {
-  type Firewall,
-  type FirewallRemains,
-  FULL_PROTECTION,
-  type Protection,
-  type VaryingPeer,
-} from './firewall.ts';
+import { type Firewall, type FirewallRemains, FULL_PROTECTION, type Protection } from './firewall.ts';
 import { foreignDrops } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
 import { findForeignBridges } from './rules/bridged-frames.ts';
@@ -97,8 +89,6 @@ export class HostFirewall implements Firewall {
   readonly #watch: RulesetWatch | null;
   readonly #families: Readonly<Record<Family, FamilyFirewall>>;
   readonly #isolation: Isolation;
-  /** The fast path; null without a RulesetWatch, which it needs to notice other programs' rule changes. */
-  readonly #fastPath: FastPath | null;
   readonly #counters: NftablesCounters | null;
   readonly #interfaces: HostFirewallOptions['interfaces'];
   readonly #adoptsFlannel: boolean;
@@ -132,7 +122,6 @@ export class HostFirewall implements Firewall {
     this.#records = new Records(options.foundFile, this.#sysctls);
     this.#settings = new KernelSettings(this.#sysctls, this.#records);
     this.#watch = watch;
-    this.#fastPath = watch === null ? null : new FastPath(tables, watch);
     this.#counters = options.counters;
     this.#interfaces = options.interfaces;
     this.#adoptsFlannel = options.adoptsFlannel === true;
@@ -149,7 +138,6 @@ export class HostFirewall implements Firewall {
       ...this.#problems,
       ...this.#isolation.problems,
       ...this.#foreignDrops,
-      ...(this.#fastPath?.problems ?? []),
     ];
   }
 
@@ -166,29 +154,13 @@ export class HostFirewall implements Firewall {
     return this.#enqueue(() => this.#apply(config));
   }
 
-  fastPath(): FastPathStatus | null {
-    return this.#fastPath?.status() ?? null;
-  }
-
-  async removeFastPath(): Promise<void> {
-    await this.#enqueue(async () => this.#fastPath?.remove());
-  }
-
   carried(): ReadonlyMap<Cidr, bigint> | null {
     if (this.#counters === null || !this.#config?.counted.length) return null;
-    return readCarried(this.#counters, this.#config, this.#fastPath?.carried());
+    return readCarried(this.#counters, this.#config);
   }
 
   relayedBytes(): number | null {
     return this.#counters && this.#config && readRelayedBytes(this.#counters, this.#config);
-  }
-
-  async readVaryingPeers(): Promise<readonly VaryingPeer[]> {
-    return (await this.#records.readObserved()).varyingPeers;
-  }
-
-  storeVaryingPeers(varyingPeers: readonly VaryingPeer[]): Promise<void> {
-    return this.#enqueue(() => this.#records.storeObserved({ varyingPeers }));
   }
 
   onChange(listener: () => void): () => void {
@@ -222,7 +194,7 @@ export class HostFirewall implements Firewall {
       const repaired = (await this.#applySysctls(config, interfaces, failures)) || wroteRules;
       wrote ||= repaired;
       if (state === null) break;
-      if ((await this.#applyFastPath(config, failures)) || repaired) continue;
+      if (repaired) continue;
       if (isSettled) await this.#checkForeignRules(config);
       else this.#settle(text, state);
       break;
@@ -235,15 +207,6 @@ export class HostFirewall implements Firewall {
     this.#failedPasses = this.#rules.failures.length === 0 ? 0 : this.#failedPasses + 1;
     const pauseMs = this.#failedPasses === 0 ? Number.POSITIVE_INFINITY : retryPauseMs(this.#failedPasses);
     this.#settled = { config, state, sinceMs: performance.now(), retryAtMs: performance.now() + pauseMs };
-  }
-
-  /** Its packets bypass the rules, so it is off while a family has none. */
-  #applyFastPath(config: FirewallConfig, failures: Failures): Promise<boolean> {
-    const fastPath = config.fastPath === true && this.#rules.unfiltered.length === 0;
-    return failures.attempt(
-      'Cannot remove the rules of the fast path',
-      async () => (await this.#fastPath?.apply({ ...config, fastPath })) === true,
-    );
   }
 
   /** Looks for foreign rules that drop our packets, once for each stable state of the rules. */
@@ -354,7 +317,6 @@ export class HostFirewall implements Firewall {
     this.#foreignDrops = [];
     this.#config = null;
     const before = await this.#records.readFound();
-    await this.#fastPath?.remove();
     const bridges = await this.#isolation.remove(await this.#interfaces());
     // The main table is removed last, or reduced to the ingress filter.
     await this.tables.removeUnwanted(NFT_TABLE);
@@ -362,8 +324,7 @@ export class HostFirewall implements Firewall {
     const four = await this.#removeFamily(4, rulesFour);
     const rulesSix = await this.#readIpv6(before);
     const six = rulesSix === null ? null : await this.#removeFamily(6, rulesSix);
-    await this.#records.storeObserved({ varyingPeers: [] });
-    await this.#records.removeEmptyFound();
+    await this.#records.removeUnneeded();
     const { sysctls } = await this.#records.readFound();
     return {
       forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),

@@ -14,7 +14,7 @@ import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
-import type { Firewall, VaryingPeer } from './firewall.ts';
+import type { Observations, VaryingPeer } from './drivers/observed-file.ts';
 
 /** How many changes of peers' MACs update the firewall without delay. Further changes are limited to one a second. */
 const CHANGED_AT_ONCE = 5;
@@ -28,11 +28,15 @@ const RECOVERY_MS = 10_000;
  */
 const REPEAT_MS = 600_000;
 
-type Store = Pick<Firewall, 'readVaryingPeers' | 'storeVaryingPeers'>;
+/** The part of observed.json that concerns peers. */
+export interface MacStore {
+  readObserved(): Promise<Pick<Observations, 'varyingPeers'>>;
+  storeObserved(changes: Pick<Observations, 'varyingPeers'>): Promise<void>;
+}
 
 export class PeerMacs {
   readonly #kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>;
-  readonly #store: Store;
+  readonly #store: MacStore;
   readonly #throttle = new TokenBucket({ burst: CHANGED_AT_ONCE, intervalMs: 1_000 });
   #peers: ReadonlySet<Ip> = new Set();
   /**
@@ -59,7 +63,7 @@ export class PeerMacs {
   /** True while `learn` is running or scheduled. It will see any MAC that changes meanwhile, so events can be ignored. */
   #isLearning = false;
 
-  constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>, store: Store) {
+  constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>, store: MacStore) {
     this.#kernel = kernel;
     this.#store = store;
   }
@@ -112,7 +116,7 @@ export class PeerMacs {
    */
   async learn(iface: string, peers: readonly Ip[], onLink: readonly Ip[]): Promise<void> {
     if (this.#stored === null) {
-      this.#stored = await this.#store.readVaryingPeers();
+      this.#stored = (await this.#store.readObserved()).varyingPeers;
       for (const peer of this.#stored) this.#varying.set(peer.address, peer);
     }
     this.#peers = new Set(peers);
@@ -133,7 +137,7 @@ export class PeerMacs {
   async save(): Promise<void> {
     const peers = [...this.#varying.values()];
     if (this.#stored === null || isDeepStrictEqual(peers, this.#stored)) return;
-    await this.#store.storeVaryingPeers(peers);
+    await this.#store.storeObserved({ varyingPeers: peers });
     this.#stored = peers;
   }
 

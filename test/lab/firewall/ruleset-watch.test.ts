@@ -1,6 +1,7 @@
 /** A firewall with a RulesetWatch on a real kernel: it repairs damage when it is told of it, and is idle otherwise. */
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
+import { FastPath } from '../../../src/dataplane/fast-path/fast-path.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
@@ -149,9 +150,11 @@ describe('a fast-path table that an earlier version has left', () => {
   });
   afterAll(() => watch.close());
 
+  const fastPath = (): FastPath => new FastPath(firewallOn(host, 'nft', watch).firewall.tables, watch);
+
   test.each<[string, () => Promise<unknown>]>([
-    ['an agent without --fast-path', () => firewallOn(host, 'nft', watch).firewall.apply(CONFIG)],
-    ['an agent that stops', () => firewallOn(host, 'nft', watch).firewall.removeFastPath()],
+    ['an agent without --fast-path', () => fastPath().apply(CONFIG)],
+    ['an agent that stops', () => fastPath().remove()],
     ['down', () => firewallOn(host).firewall.remove()],
   ])('is removed by %s', async (_, remove) => {
     for (const table of ['netdev tsflannel-fast', 'netdev tsflannel-fast6', 'ip tsflannel-fast']) {

@@ -69,7 +69,6 @@ async function fakeHostResources(start: StartOptions): Promise<HostResources> {
     firewall: {
       ...{ problems: [], onChange: () => () => undefined, check: async () => undefined },
       ...{ apply: async () => false, carried: () => null, remove: async () => undefined },
-      removeFastPath: async () => undefined,
       protection: FULL_PROTECTION,
     },
     previous: { of: () => [] },

@@ -25,13 +25,9 @@ const firewall: Firewall = {
   protection: FULL_PROTECTION,
   onChange: () => () => undefined,
   check: async () => undefined,
-  removeFastPath: async () => undefined,
   apply: async () => false,
   carried: () => null,
   relayedBytes: () => null,
-  readVaryingPeers: async () => [],
-  storeVaryingPeers: async () => undefined,
-  fastPath: () => null,
   remove: async () => NOTHING_REMAINS,
 };
 
@@ -62,6 +58,7 @@ function dataPlane(
     kernel: new FakeKernel(),
     firewall,
     agent: options(subnetFile),
+    macStore: { readObserved: async () => ({ varyingPeers: [] }), storeObserved: async () => undefined },
     subnetFileCopy: join(directory, 'copy.env'),
     log: recordingLog().log,
     onChange: () => undefined,

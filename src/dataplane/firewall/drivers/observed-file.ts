@@ -5,7 +5,7 @@
 import { rm } from 'node:fs/promises';
 import { MEMBERS_MAX } from '../../../config/limits.ts';
 import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
-import { FAMILIES } from '../../../lib/net/ip.ts';
+import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
 import {
   boolean,
   canonicalJson,
@@ -19,7 +19,6 @@ import {
   string,
   unlessMalformed,
 } from '../../../lib/strict-json.ts';
-import type { VaryingPeer } from '../firewall.ts';
 import { RULE_PLACES, type SeenRules } from '../inspection/docker-rules.ts';
 import { BASELINE_ENTRIES_MAX, type Baseline } from '../inspection/routing-zones.ts';
 
@@ -34,6 +33,13 @@ export interface Observed {
   readonly baseline: Baseline | null;
   /** Where Docker has had rules; null until it has responded. */
   readonly docker: SeenRules | null;
+}
+
+/** A peer that sends from other MACs than ARP gives for its address. */
+export interface VaryingPeer {
+  readonly address: Ip;
+  /** Whether it showed that while its tunnel responded, so that a short outage of the host is ruled out. */
+  readonly isCertain: boolean;
 }
 
 /** The content of the file. */

@@ -1,4 +1,7 @@
-/** The firewall's two files in the run directory, found.json and observed.json. Both are valid for one boot. */
+/**
+ * The firewall's two files in the run directory, found.json and observed.json. Both are valid for one boot. Nothing is
+ * cached, and writes must not overlap.
+ */
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { BOOT_ID, type Sysctls } from '../../../linux/sysctl.ts';
@@ -24,8 +27,9 @@ export class Records {
     await writeFound(this.#foundFile, await this.#bootId(), found);
   }
 
-  /** Removes found.json if it has nothing left to restore. */
-  async removeEmptyFound(): Promise<void> {
+  /** After the rules are removed: forgets the peers, and removes found.json if it has nothing left to restore. */
+  async removeUnneeded(): Promise<void> {
+    await this.storeObserved({ varyingPeers: [] });
     const { sysctls, filters } = await this.readFound();
     if (Object.keys({ ...sysctls, ...filters }).length === 0) await removeFound(this.#foundFile);
   }

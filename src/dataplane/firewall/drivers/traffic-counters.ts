@@ -13,17 +13,13 @@ import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
 export function readCarried(
   counters: NftablesCounters,
   { counted, families }: FirewallConfig,
-  onFastPath: ReadonlyMap<Cidr, bigint> = new Map(),
 ): ReadonlyMap<Cidr, bigint> | null {
   const carried = new Map<Cidr, bigint>();
   for (const family of FAMILIES) {
     for (const length of prefixLengths(counted.filter((subnet) => cidrFamily(subnet) === family))) {
       const packets = counters.read(family, TRAFFIC_TABLE, trafficSet(length));
       if (packets === null) return null;
-      for (const [base, count] of packets) {
-        const subnet = cidrOf(base, length);
-        carried.set(subnet, count + (onFastPath.get(subnet) ?? 0n));
-      }
+      for (const [base, count] of packets) carried.set(cidrOf(base, length), count);
     }
   }
   for (const { name, subnets } of families.flatMap(({ named }) =>

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import type { VaryingPeer } from '../../../../src/dataplane/firewall/firewall.ts';
+import type { VaryingPeer } from '../../../../src/dataplane/firewall/drivers/observed-file.ts';
 import { PeerMacs } from '../../../../src/dataplane/firewall/peer-macs.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { localMac } from '../../../../src/lib/net/mac.ts';
@@ -17,8 +17,8 @@ async function start(): Promise<void> {
   macs = new PeerMacs(
     { watchMacsOn: () => undefined, neighboursOn: async () => new Map([[peer, mac]]) },
     {
-      readVaryingPeers: async () => stored,
-      storeVaryingPeers: async (peers) => {
+      readObserved: async () => ({ varyingPeers: stored }),
+      storeObserved: async ({ varyingPeers: peers }) => {
         stored = peers;
       },
     },

@@ -1,18 +1,21 @@
-/** Turns the fast path on and off: its nftables tables (fast-path-tables.ts), and its eBPF programs (../../fast-path). */
+/**
+ * Turns the fast path on and off: its nftables tables (fast-path-tables.ts), and its eBPF programs. Only hosts that use it
+ * load the rest of this folder.
+ */
 
-import type { FastPathStatus } from '../../../api/fast-path.ts';
-import { problem } from '../../../api/problems/catalogue.ts';
-import type { Problem } from '../../../api/status.ts';
-import { TsflannelError } from '../../../lib/errors.ts';
-import type { Cidr } from '../../../lib/net/cidr.ts';
-import { FAMILIES, type Family } from '../../../lib/net/ip.ts';
-import type { Table } from '../../../linux/firewall/nft-description.ts';
-import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
-import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
-import type { RunningFastPath } from '../../fast-path/running-fast-path.ts';
-import { type FirewallConfig, familyOf } from '../rules/config.ts';
-import { FAST_PATH_TABLE, fastPathTable } from '../rules/fast-path-tables.ts';
+import type { FastPathStatus } from '../../api/fast-path.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import type { Table } from '../../linux/firewall/nft-description.ts';
+import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
+import { FAMILY_WORDS } from '../../linux/firewall/nft-text.ts';
+import type { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
+import { type FirewallConfig, familyOf } from '../firewall/rules/config.ts';
+import { FAST_PATH_TABLE, fastPathTable } from '../firewall/rules/fast-path-tables.ts';
+import type { RunningFastPath } from './running-fast-path.ts';
 
 /** The pause before retrying what the kernel refused. A missing module may be loaded by then. */
 const RETRY_MS = 30_000;
@@ -46,9 +49,11 @@ export class FastPath {
     return this.#running?.status() ?? null;
   }
 
-  /** The number of packets that the fast path has sent to each peer. */
-  carried(): ReadonlyMap<Cidr, bigint> {
-    return this.#running?.carried() ?? new Map();
+  /** Adds the packets that the fast path has sent to the firewall's counts for each peer. */
+  addCarried(counts: ReadonlyMap<Cidr, bigint>): ReadonlyMap<Cidr, bigint> {
+    const own = this.#running?.carried();
+    if (own === undefined) return counts;
+    return new Map([...counts].map(([subnet, count]) => [subnet, count + (own.get(subnet) ?? 0n)]));
   }
 
   /** Resolves to whether a table was written. If the kernel refuses, that is only a warning: packets still pass. */
@@ -81,7 +86,7 @@ export class FastPath {
     if (running !== null) await running.close();
     else if (FAMILIES.some((f) => !this.#watch.lacksTable(f, FAST_PATH_TABLE[f]))) {
       // A killed agent has left its tables, and perhaps its tc filters.
-      await (await import('../../../linux/tc-filters.ts')).removeAllFilters();
+      await (await import('../../linux/tc-filters.ts')).removeAllFilters();
     }
     return this.#write(new Map());
   }
@@ -89,7 +94,7 @@ export class FastPath {
   async #start(): Promise<RunningFastPath | string> {
     // Removes what a killed agent has left.
     await this.remove();
-    const { RunningFastPath } = await import('../../fast-path/running-fast-path.ts');
+    const { RunningFastPath } = await import('./running-fast-path.ts');
     const running = await RunningFastPath.start();
     if (typeof running === 'string') return running;
     this.#running = running;
