@@ -94,7 +94,6 @@ const STATE = {
     ]),
   ),
   /** The names that each host knows to belong to Compose projects. Empty below feature level 7. */
-  /** The names that projects and named networks own, by host. */
   services: optional(
     mapOf(object({ nodeId, keys: ownedNameKeys }), MEMBERS_MAX, (one) => [one.nodeId, one.keys]),
   ),

@@ -1,5 +1,8 @@
 /** What recent queries have shown about the cluster's names. The kernel's table and `status` follow from it. */
 import { ExpiringMap } from '../../lib/expiring-map.ts';
+import { foreignProject, type Scope } from './resolve/lookup.ts';
+import { isAmbiguous } from './resolve/network-lookup.ts';
+import type { ShortNameResponse } from './resolve/outcome.ts';
 
 const MINUTE_MS = 60_000;
 const NAMES_MAX = 4_096;
@@ -27,4 +30,21 @@ export class Usage {
     10 * MINUTE_MS,
     NAMES_MAX,
   );
+
+  /** Records whether a container's short name was ambiguous, or another project's. */
+  noteShortName(scope: Scope, name: string, { client, targets }: ShortNameResponse): void {
+    if (client === undefined || !('id' in client)) return;
+    const wasAnswered = targets.length > 0;
+    const key = `${client.id} ${name}`;
+    if (!wasAnswered && isAmbiguous(scope, client, name))
+      this.ambiguities.set(key, { container: client.name, name });
+    else this.ambiguities.delete(key);
+    // Projects that share a named network are meant to use each other's services.
+    const onShared = (wasAnswered ? targets : scope.directory.shared.containersNamed(name)).filter(
+      ({ container }) => client.isOnNetwork && container?.network === undefined,
+    );
+    const project = foreignProject(client, onShared);
+    if (project === null) this.crossings.delete(key);
+    else this.crossings.set(key, { container: client.name, name, project, wasAnswered });
+  }
 }

@@ -1,0 +1,188 @@
+/**
+ * Decides what to do with a DNS query. There is one function for each kind of name, and its cases follow the tables of
+ * docs/reference/dns.md. What a name means to one container is in network-lookup.ts. Pure.
+ */
+import { type ContainerNetworks, mayPassOn, networkAt } from '../../announce/container-networks.ts';
+import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { Query } from '../intercept/interceptor.ts';
+import { type Sender, unlistedClient } from '../senders/attribution.ts';
+import { neighbourAddresses } from '../senders/foreign-networks.ts';
+import { addressesOf, fullName, type Target } from './directory.ts';
+import {
+  type Client,
+  isInDomain,
+  type Meaning,
+  type Scope,
+  targetsToOffer,
+  UNLISTED_CLIENT,
+} from './lookup.ts';
+import { type Answer, type Question, reverseAddress, TYPE } from './message.ts';
+import {
+  isVisible,
+  resolveQualified,
+  resolveShort,
+  resolveShortForAll,
+  resolveShortForHost,
+} from './network-lookup.ts';
+import { DROP, type Miss, NXDOMAIN, type Outcome, PASS_ON, SERVFAIL, type UpstreamFirst } from './outcome.ts';
+
+export interface Facts {
+  readonly scope: Scope;
+  readonly containers: readonly LocalContainer[];
+  readonly networks: ContainerNetworks;
+  readonly sender: Sender;
+  /** Whether Docker has stopped responding, so that waiting for it is of no use. */
+  readonly isDockerStuck: boolean;
+  /** Whether one resolver of this host may be forwarding to another a query that the agent has given it. */
+  readonly isForwarded: boolean;
+  /** Whether the upstream resolver was recently found to lack the name. */
+  readonly isUnknownUpstream: boolean;
+  /** Shuffles replicas, like `Math.random`. */
+  readonly random: () => number;
+}
+
+type Route = Pick<Query, 'origin' | 'from' | 'to'>;
+
+/** `question` is null for a query that the agent cannot read. */
+export function decide(route: Route, question: Question | null, facts: Facts): Outcome {
+  // Without named networks, only short names depend on the sender.
+  const needsSender = facts.networks.named.length > 0 || question?.name.includes('.') === false;
+  if (facts.sender.kind === 'pending' && needsSender && !facts.isDockerStuck)
+    return { kind: 'wait for Docker' };
+  const known = { ...facts, sender: bestKnownSender(route, facts) };
+  const outcome = question === null ? PASS_ON : byKindOfName(route, question, known);
+  return mayReachUpstream(route, known) ? outcome : withoutUpstream(outcome);
+}
+
+function byKindOfName(route: Route, question: Question, facts: Facts): Outcome {
+  const { name, type } = question;
+  if (!name.includes('.')) return shortName(route, question, facts);
+  if (isInDomain(name)) return nameInDomain(name, facts);
+  const address = type === TYPE.ptr ? reverseAddress(name) : null;
+  const owner = address && facts.scope.directory.targetAt(address);
+  return owner ? reverseName(owner, facts) : dottedName(name, facts);
+}
+
+/** `db` and `HOST`. */
+function shortName({ origin }: Route, { name, type }: Question, facts: Facts): Outcome {
+  const { scope, sender } = facts;
+  if (sender.kind === 'pending') return PASS_ON;
+  if (sender.kind === 'host') {
+    // A query to another machine may come from a resolver, which would cache the response for its clients.
+    const usesLocalResolver = origin === 'host-local' && !facts.isForwarded;
+    const running = facts.containers.filter(({ isRunning }) => isRunning);
+    const targets = usesLocalResolver ? resolveShortForHost(scope, running, name) : null;
+    const wouldBeMisled = (client: Client): boolean => {
+      const own = resolveShort(scope, client, name);
+      return own !== null && (client.networks.length > 0 || (own.length > 0 && targets === null));
+    };
+    if (sender.isUnsure && forwardedByDocker(facts).some(wouldBeMisled)) return DROP;
+    // systemd-resolved rejects a short name with an error.
+    return targets === null || type === TYPE.ptr ? PASS_ON : upstreamFirst(targets, facts, 'error');
+  }
+  const [client] = sender.kind === 'container' ? sender.clients : [];
+  const addresses = client !== undefined && 'id' in client ? neighbourAddresses(client, name) : [];
+  if (addresses.length > 0) return { kind: 'respond', answer: { kind: 'addresses', addresses } };
+  const targets = resolveShortForAll(scope, sender.clients, name);
+  if (targets === null || type === TYPE.ptr) return PASS_ON;
+  if (sender.kind === 'unknown') return upstreamFirst(targets, facts, 'silence');
+  const checksLan = targets.some(({ container }) => container !== null);
+  return { kind: 'respond to short name', answer: answerWith(targets, facts), targets, client, checksLan };
+}
+
+/** `db.PROJECT.tsflannel.internal` and all other names in that domain, which no upstream resolver is asked about. */
+function nameInDomain(name: string, facts: Facts): Outcome {
+  const meaningFor = (client: Client): Meaning => resolveQualified(facts.scope.directory, client, name);
+  const respond = (targets: Meaning): Outcome => ({
+    kind: 'respond',
+    answer: answerWith(targets ?? [], facts),
+  });
+  return forAnySender(facts, meaningFor, respond, SERVFAIL);
+}
+
+/** `2.1.5.10.in-addr.arpa`, where `owner` has that address. */
+function reverseName(owner: Target, facts: Facts): Outcome {
+  const hidden = ({ networks }: Client): Meaning => (networks.length > 0 ? [] : null);
+  const meaningFor = (client: Client): Meaning => (isVisible(client, owner) ? [owner] : hidden(client));
+  return forAnySender(facts, meaningFor, (targets) => {
+    if (targets === null || wouldBeCached(facts)) return PASS_ON;
+    if (targets.length === 0) return NXDOMAIN;
+    const answer: Answer = { kind: 'name', name: fullName(owner) };
+    if (owner.container !== null || facts.isUnknownUpstream) return { kind: 'respond', answer };
+    return { ...upstreamFirst(targets, facts, 'denial'), answer };
+  });
+}
+
+/** `db.HOST`, and a host's name with a domain. `web.app` may be a public site, and a host's name belongs to its LAN first. */
+function dottedName(name: string, facts: Facts): Outcome {
+  const meaningFor = (client: Client): Meaning => resolveQualified(facts.scope.directory, client, name);
+  return forAnySender(facts, meaningFor, (targets) => {
+    if (targets === null || wouldBeCached(facts)) return PASS_ON;
+    if (facts.isUnknownUpstream) return { kind: 'respond', answer: answerWith(targets, facts) };
+    const isHost = targets.some(({ container }) => container === null);
+    return upstreamFirst(targets, facts, isHost ? 'denial' : 'silence');
+  });
+}
+
+function upstreamFirst(targets: readonly Target[], facts: Facts, fallBackOn: Miss): UpstreamFirst {
+  return { kind: 'upstream first', answer: answerWith(targets, facts), targets, fallBackOn };
+}
+
+function answerWith(targets: readonly Target[], { random }: Facts): Answer {
+  if (targets.length === 0) return { kind: 'no such name' };
+  const addresses = targetsToOffer(targets, random).flatMap(addressesOf);
+  return addresses.length === 0 ? { kind: 'failure' } : { kind: 'addresses', addresses };
+}
+
+/** Whether a resolver on this host would cache the cluster's response and serve it to containers of other networks. */
+function wouldBeCached({ sender, isForwarded, scope }: Facts): boolean {
+  return sender.kind !== 'container' && isForwarded && scope.directory.networks.length > 0;
+}
+
+/** The outcome `agreed` if a name with a dot means the same to everybody who may have sent the query, and else `disputed`. */
+function forAnySender(
+  facts: Facts,
+  meaningFor: (client: Client) => Meaning,
+  agreed: (meaning: Meaning) => Outcome,
+  disputed: Outcome = PASS_ON,
+): Outcome {
+  const { sender } = facts;
+  const keyOf = (meaning: Meaning): string => (meaning ?? []).flatMap(addressesOf).join();
+  const isOnNamed = ({ networks }: Client): boolean => networks.length > 0;
+  const ifSame = (meanings: readonly Meaning[]): Outcome =>
+    new Set(meanings.map(keyOf)).size > 1 ? disputed : agreed(meanings[0] ?? null);
+  if (sender.kind === 'container') return ifSame(sender.clients.map(meaningFor));
+  const forHost = meaningFor(UNLISTED_CLIENT);
+  if (sender.kind === 'host') {
+    const wouldBeMisled = (client: Client): boolean =>
+      isOnNamed(client) && !['', keyOf(forHost)].includes(keyOf(meaningFor(client)));
+    return sender.isUnsure && forwardedByDocker(facts).some(wouldBeMisled) ? DROP : agreed(forHost);
+  }
+  const clients = sender.kind === 'pending' ? forwardedByDocker(facts) : sender.clients;
+  // The shared network's names with a dot are the same for all that see them.
+  if (!clients.some(isOnNamed)) return agreed(forHost);
+  return ifSame([...clients.map(meaningFor), ...(keyOf(forHost) === '' ? [] : [forHost])]);
+}
+
+/** The running containers whose queries Docker may forward from the host. */
+function forwardedByDocker({ containers }: Facts): readonly LocalContainer[] {
+  return containers.filter(({ isRunning, usesDockerDns }) => isRunning && usesDockerDns);
+}
+
+/** A container that Docker has not described is known by the named network of its address. */
+export function bestKnownSender({ origin, from }: Route, { sender, networks }: Facts): Sender {
+  if (sender.kind !== 'pending' || origin !== 'container' || !networkAt(networks.named, from)) return sender;
+  return { kind: 'container', clients: [unlistedClient(networks.named, from)] };
+}
+
+function mayReachUpstream({ origin, from, to }: Route, { sender, networks }: Facts): boolean {
+  if (sender.kind === 'container' && sender.clients.every(({ isInternal }) => isInternal)) return false;
+  return origin !== 'container' || mayPassOn(networks, from, to);
+}
+
+/** For a sender that is isolated from the resolver that it has addressed, only the cluster's names exist. */
+function withoutUpstream(outcome: Outcome): Outcome {
+  if (outcome.kind === 'pass on') return NXDOMAIN;
+  if (outcome.kind === 'upstream first') return { kind: 'respond', answer: outcome.answer };
+  return outcome.kind === 'respond to short name' ? { ...outcome, checksLan: false } : outcome;
+}

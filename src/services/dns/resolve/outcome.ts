@@ -1,0 +1,81 @@
+/** What the agent can do with a DNS query, and what follows from the upstream resolver's reaction to one. Pure. */
+import { ipToBytes } from '../../../lib/net/ip.ts';
+import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { Sender } from '../senders/attribution.ts';
+import { addressesOf, type Directory, type Target } from './directory.ts';
+import { type Client, resolveDotted } from './lookup.ts';
+import { type Answer, deniesName, hasRecords, type Question, saysNameExists, TYPE } from './message.ts';
+
+export type Outcome =
+  /** Decide again when Docker has described the sender. */
+  | { readonly kind: 'wait for Docker' }
+  /** Send nothing, because any response could be wrong. The client retries. */
+  | { readonly kind: 'drop' }
+  /** Send the cluster's response. `isUnknownUpstream` is set if the upstream resolver was just found to lack the name. */
+  | { readonly kind: 'respond'; readonly answer: Answer; readonly isUnknownUpstream?: boolean }
+  /** The same for a container's short name, whose use `status` may warn about. */
+  | ShortNameResponse
+  /** The name is not the cluster's: query the upstream resolver. */
+  | { readonly kind: 'pass on' }
+  | UpstreamFirst
+  /** Send the upstream resolver's response. `isExternal` is set if it has other addresses for a name of the cluster. */
+  | { readonly kind: 'relay'; readonly response: Buffer; readonly isExternal: boolean };
+
+export interface ShortNameResponse {
+  readonly kind: 'respond to short name';
+  readonly answer: Answer;
+  readonly targets: readonly Target[];
+  readonly client: Client | LocalContainer | undefined;
+  /** Whether to ask the upstream resolver if the name hides a machine of the LAN. */
+  readonly checksLan: boolean;
+}
+
+/** The name may also exist upstream: query that resolver, and send `answer` only after a miss. */
+export interface UpstreamFirst {
+  readonly kind: 'upstream first';
+  readonly answer: Answer;
+  readonly targets: readonly Target[];
+  readonly fallBackOn: Miss;
+}
+
+/** What counts as a miss: NXDOMAIN (`denial`), also any other `error`, or also `silence`. */
+export type Miss = 'denial' | 'error' | 'silence';
+
+export const DROP: Outcome = { kind: 'drop' };
+export const PASS_ON: Outcome = { kind: 'pass on' };
+export const NXDOMAIN: Outcome = { kind: 'respond', answer: { kind: 'no such name' } };
+export const SERVFAIL: Outcome = { kind: 'respond', answer: { kind: 'failure' } };
+
+/** `response` is null if none came in time. */
+export function afterUpstream(
+  asked: Outcome,
+  question: Question | null,
+  response: Buffer | null,
+  { sender, directory }: { readonly sender: Sender; readonly directory: Directory },
+): Outcome {
+  // A resolver must not give a container of a named network what it has cached for the shared network.
+  const isOnNamed = sender.kind === 'container' && sender.clients.some(({ networks }) => networks.length > 0);
+  const shared = (isOnNamed && question && resolveDotted(directory.shared, question.name)) || [];
+  const leadsElsewhere = hasAddressOf(
+    response,
+    shared.filter(({ container }) => container !== null),
+  );
+  if (asked.kind !== 'upstream first' || question === null) {
+    if (response === null) return DROP;
+    return leadsElsewhere ? NXDOMAIN : { kind: 'relay', response, isExternal: false };
+  }
+  const { answer, targets, fallBackOn } = asked;
+  const isDotted = question.name.includes('.');
+  const fallBack: Outcome = { kind: 'respond', answer, isUnknownUpstream: isDotted };
+  if (response === null) return fallBackOn === 'silence' ? fallBack : SERVFAIL;
+  if (fallBackOn === 'denial' ? deniesName(response) : !saysNameExists(response)) return fallBack;
+  if (leadsElsewhere) return { kind: 'respond', answer };
+  const hasAddresses = (question.type === TYPE.a || question.type === TYPE.aaaa) && hasRecords(response);
+  // A response with the cluster's own address may be one that the resolver has got from the agent.
+  const isExternal = isDotted && hasAddresses && !hasAddressOf(response, targets);
+  return { kind: 'relay', response, isExternal };
+}
+
+function hasAddressOf(response: Buffer | null, targets: readonly Target[]): boolean {
+  return targets.flatMap(addressesOf).some((ip) => response?.includes(Buffer.from(ipToBytes(ip))));
+}
