@@ -100,6 +100,10 @@ export const NAMES_BYTES_MAX = 8 << 20;
 export const NAMES_PER_CONTAINER_MAX = 128;
 /** The maximum number of names that one host records as belonging to Compose projects. */
 export const OWNED_NAMES_MAX = 2_048;
+/** The maximum number of service addresses in a cluster. Each is a chain of nftables on every host. */
+export const SERVICES_MAX = 2_048;
+/** How long a service without a container keeps its address at least. Programs may have resolved its name only once. */
+export const SERVICE_REUSE_MS = 24 * 3_600_000;
 /** The maximum number of named networks. Each is a bridge on every host, and a route to every peer. */
 export const NETWORKS_MAX = 128;
 /** The bounds of a named network's prefix length: from a /12 for 4,095 hosts to a /24 for 15 hosts of 14 containers each. */

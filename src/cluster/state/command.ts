@@ -38,6 +38,7 @@ import { LOCATION, type Location, member, memberProfile, PROFILE, replicaId } fr
 import { NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
 import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
 import { nodeId } from './node-id.ts';
+import { serviceIds } from './service-addresses.ts';
 import { token, tokenGrant, tokenId } from './token.ts';
 
 /**
@@ -120,6 +121,8 @@ const COMMANDS = {
   'set-ca': CA_RECORD,
   /** Records changes in the names of a host's containers. */
   'set-names': { nodeId, ...NAMES_DIFFERENCE },
+  /** Gives each of these services an address, unless it has one or none is left. */
+  'assign-addresses': { nodeId, services: serviceIds },
   'network-create': NETWORK_SPEC,
   /** Starts the removal of a named network. Its range stays reserved until every host has confirmed the removal. */
   'network-remove': { id: networkId },
@@ -154,6 +157,7 @@ const RESULTS = {
   'level-raised': { featureLevel: integer(1) },
   'ca-set': {},
   'names-set': {},
+  'addresses-assigned': {},
   'network-created': { network: namedNetwork },
   'network-removed': {},
   /** The command was refused and has changed nothing. */
@@ -181,8 +185,8 @@ export class UnknownCommandError extends Error {
 
 /**
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
- * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT;
- * 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
+ * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT,
+ * 8 services; 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): number {
   switch (command.kind) {
@@ -198,6 +202,8 @@ export function commandVersion(command: Proposal): number {
     case 'network-remove':
     case 'network-confirm-removal':
       return 7;
+    case 'assign-addresses':
+      return 8;
     case 'set-names':
       return levelOfNames(command);
     case 'set-config':

@@ -45,7 +45,7 @@ const CACHE = {
 };
 export type LeaseCache = ObjectOf<typeof CACHE>;
 
-const cacheFile = object({ body: object({ formatVersion: oneOf(1, 2, 3, 4), ...CACHE }), sha256: string });
+const cacheFile = object({ body: object({ formatVersion: oneOf(1, 2, 3, 4, 5), ...CACHE }), sha256: string });
 
 export function encodeLeaseCache(cache: LeaseCache): string {
   const body = canonicalJson({ formatVersion: formatVersion(cache.snapshot), ...cache });
@@ -70,8 +70,9 @@ export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<
   await writeFileAtomic(path, encodeLeaseCache(cache), { mode: 0o600 });
 }
 
-/** The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named networks. */
-function formatVersion({ config, draining, networks }: LeaseCache['snapshot']): 1 | 2 | 3 | 4 {
+/** The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named networks, 5 services. */
+function formatVersion({ config, draining, networks }: LeaseCache['snapshot']): 1 | 2 | 3 | 4 | 5 {
+  if (networks?.withServices !== undefined) return 5;
   if (networks !== undefined) return 4;
   if (draining !== undefined) return 3;
   return config.EnableIPv6 ? 2 : 1;

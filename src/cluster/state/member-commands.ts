@@ -49,6 +49,7 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
     services: new Map(),
     networks: [],
     slots: new Map(),
+    serviceAddresses: [],
     answers: [],
     ca: { certificates: caCertificates, holders: [first.replicaId] },
   };

@@ -14,6 +14,7 @@ import {
   integer,
   list,
   object,
+  optional,
   type Parsed,
   text,
 } from '../../lib/strict-json.ts';
@@ -87,7 +88,12 @@ export const hostSlot = object({ nodeId, slot: integer(1, LEASES_MAX) });
 export type HostSlot = Parsed<typeof hostSlot>;
 
 /** The named networks and the slots of all hosts, as the data plane gets them. */
-export const networksView = object({ list: namedNetworks, slots: list(hostSlot, LEASES_MAX) });
+export const networksView = object({
+  list: namedNetworks,
+  slots: list(hostSlot, LEASES_MAX),
+  /** The ids of the networks that have service addresses; left out if none has. */
+  withServices: optional(list(networkId, NETWORKS_MAX)),
+});
 export type NetworksView = Parsed<typeof networksView>;
 
 /** The prefix length of a range's slices: 24, or longer if the range would have fewer than 16 slices otherwise. */

@@ -41,8 +41,10 @@ const namedContainer = object({
   project: optional(nullable(text(LABEL))),
   /** The id of the named network. Left out on the shared network. */
   network: optional(networkId),
-  /** False while the container is paused, starting or unhealthy. Otherwise left out, and always below feature level 7. */
+  /** False while the container is paused, starting or unhealthy, or a replica that is stopping. Otherwise left out, and always below feature level 7. */
   healthy: optional(boolean),
+  /** The service of which the container is a replica, on a named network. Needs feature level 8. */
+  service: optional(text(LABEL)),
 });
 export type NamedContainer = Parsed<typeof namedContainer>;
 
@@ -96,7 +98,8 @@ export const NAMES_DIFFERENCE = {
 export type NamesDifference = ObjectOf<typeof NAMES_DIFFERENCE>;
 
 /** The lowest feature level at which all hosts understand a difference. */
-export function levelOfNames({ containers, services }: NamesDifference): 6 | 7 {
+export function levelOfNames({ containers, services }: NamesDifference): 6 | 7 | 8 {
+  if (containers.some(({ service }) => service !== undefined)) return 8;
   const isNew = ({ names, project, healthy, network }: NamedContainer): boolean =>
     [project, healthy, network].some((field) => field !== undefined) || names.length > LEVEL_6_NAMES_MAX;
   return services !== undefined || containers.some(isNew) ? 7 : 6;

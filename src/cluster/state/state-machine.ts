@@ -16,6 +16,7 @@ import { toClusterTime } from './lease.ts';
 import * as leases from './lease-commands.ts';
 import * as members from './member-commands.ts';
 import * as networks from './network-commands.ts';
+import { assignAddresses, updateServices } from './service-addresses.ts';
 import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
 
 export class ClusterStateMachine implements StateMachine<CommandResult> {
@@ -65,7 +66,7 @@ export function transition(
   if ('code' in outcome) return { state, result: { kind: 'refused', refusal: outcome } };
   const by = command.kind === 'set-config' ? (command.by ?? null) : null;
   return {
-    state: recordHistory(before, networks.updateSlots(before, outcome.state), by),
+    state: recordHistory(before, updateServices(before, networks.updateSlots(before, outcome.state)), by),
     result: outcome.result,
   };
 }
@@ -110,6 +111,11 @@ function handle(state: ClusterState, command: Command): Outcome {
       return members.setCa(state, command);
     case 'set-names':
       return members.setNames(state, command);
+    case 'assign-addresses':
+      return {
+        state: { ...state, serviceAddresses: assignAddresses(state, command.services) },
+        result: { kind: 'addresses-assigned' },
+      };
     case 'network-create':
       return networks.createNetwork(state, command);
     case 'network-remove':

@@ -38,9 +38,10 @@ import { type CommandResult, clusterId, epoch, featureLevel, requestId, revision
 import { history } from './history.ts';
 import { addTime, clusterTime, type Lease, type LeaseSnapshot, lease, leaseKey, subnetsOf } from './lease.ts';
 import { type Member, member, replicaId } from './member.ts';
-import { type HostSlot, hostSlot, namedNetworks } from './named-network.ts';
+import { type HostSlot, hostSlot, type NetworksView, namedNetworks } from './named-network.ts';
 import { namedContainers, ownedNameKeys } from './names.ts';
 import { type NodeId, nodeId } from './node-id.ts';
+import { serviceAddresses } from './service-addresses.ts';
 import { token } from './token.ts';
 
 /** The result of a `join`, `rejoin` or `acquire`, remembered in case the request is repeated. */
@@ -101,6 +102,8 @@ const STATE = {
   networks: optional(namedNetworks),
   /** The slot of each host that holds a lease. Empty while there are no named networks. */
   slots: optional(mapOf(hostSlot, LEASES_MAX, (one) => [one.nodeId, one.slot])),
+  /** The addresses of services, the oldest first. Empty below feature level 8. */
+  serviceAddresses: optional(serviceAddresses),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;
 
@@ -172,8 +175,13 @@ export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<Network
     ...(draining.length > 0 && { draining }),
     peers: peers.sort((a, b) => (leaseKey(a) < leaseKey(b) ? -1 : 1)),
     memberIps: memberIps(state),
-    ...(state.networks.length > 0 && { networks: { list: state.networks, slots: slotList(state.slots) } }),
+    ...(state.networks.length > 0 && { networks: networksOf(state) }),
   };
+}
+
+function networksOf({ networks, slots, serviceAddresses }: ClusterState): NetworksView {
+  const withServices = [...new Set(serviceAddresses.map(({ network }) => network))];
+  return { list: networks, slots: slotList(slots), ...(withServices.length > 0 && { withServices }) };
 }
 
 function slotList(slots: ClusterState['slots']): readonly HostSlot[] {
@@ -292,6 +300,7 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
     services: stored.services ?? new Map(),
     networks: stored.networks ?? [],
     slots: stored.slots ?? new Map(),
+    serviceAddresses: stored.serviceAddresses ?? [],
   };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
@@ -301,13 +310,14 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
  * Converts the state to plain JSON values. Maps become lists in insertion order, which the log determines. So a command
  * that iterates over a map gives the same result on a replica that started from a snapshot.
  */
-function plain({ names, services, networks, slots, ...state }: ClusterState): object {
+function plain({ names, services, networks, slots, serviceAddresses, ...state }: ClusterState): object {
   return {
     ...state,
     // Empty fields of later feature levels are left out, because members that do not support them yet read this snapshot, too.
     ...(names.size > 0 && { names: [...names].map(([id, containers]) => ({ nodeId: id, containers })) }),
     ...(services.size > 0 && { services: [...services].map(([id, keys]) => ({ nodeId: id, keys })) }),
     ...(networks.length > 0 && { networks, slots: slotList(slots) }),
+    ...(serviceAddresses.length > 0 && { serviceAddresses }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],
     leases: [...state.leases.values()],

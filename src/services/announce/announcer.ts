@@ -2,16 +2,18 @@
  * Announces changes in the names of this host's containers to the cluster. It compares with the names in the log, so a host
  * that was removed or came back with another lease announces all of them again.
  *
- * Projects and health need feature level 7. Below it the names go first, without them. Then the announcer proposes the
- * whole, which makes the leader raise the level as soon as all hosts support it.
+ * Projects and health need feature level 7, services level 8. Below that the names go first, without them. Then the announcer
+ * proposes the rest, which makes the leader raise the level as soon as all hosts support it.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Replica } from '../../cluster/replica.ts';
-import { differenceBetween, LEVEL_6_NAMES_MAX, type NamesDifference } from '../../cluster/state/names.ts';
+import type { Proposal } from '../../cluster/state/command.ts';
+import { differenceBetween, LEVEL_6_NAMES_MAX } from '../../cluster/state/names.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
+import { assignAddresses, type ServiceId, serviceKey } from '../../cluster/state/service-addresses.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { CONTAINER_NAMES_MAX } from '../../config/limits.ts';
+import { CONTAINER_NAMES_MAX, SERVICES_MAX } from '../../config/limits.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -20,9 +22,11 @@ import type { HostNames } from '../dns/resolve/directory.ts';
 export interface AnnouncerOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
-  readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
+  readonly replica: () => Pick<Replica, 'state' | 'propose' | 'clusterTime'> | null;
   /** This host's current names; null while they are not known, which leaves the announced ones as they are. */
   readonly own: () => HostNames | null;
+  /** The services of this host's containers, running or not. */
+  readonly services: () => readonly ServiceId[];
   readonly onError: (error: unknown) => void;
 }
 
@@ -49,7 +53,7 @@ export class Announcer implements AsyncDisposable {
     return this.#worker.error;
   }
 
-  /** Whether projects or health wait for other hosts to be upgraded. */
+  /** Whether projects, health or services wait for other hosts to be upgraded. */
   get withholdsDetails(): boolean {
     return this.#raiseAtMs !== null;
   }
@@ -68,16 +72,38 @@ export class Announcer implements AsyncDisposable {
     const own = this.#options.own();
     if (state === null || own === null) return;
     if (state.index < this.#awaitedIndex) return this.#worker.wake(PAUSE_MS);
-    const hasLevel = state.featureLevel >= 7;
-    const difference = this.#difference(state, hasLevel ? own : withoutDetails(own));
-    if (difference !== null) await this.#propose(difference, signal);
-    const details = hasLevel || !hasDetails(own) ? null : this.#difference(state, own);
-    if (details === null) this.#raiseAtMs = null;
-    else await this.#raiseLevel(details, signal);
-    if (difference !== null) await delay(PAUSE_MS, undefined, { signal });
+    const requested = this.#addressRequest(state);
+    const level = state.featureLevel;
+    const proposals = [level >= 8 ? requested : null, this.#difference(state, atLevel(own, level))];
+    for (const proposal of proposals) if (proposal !== null) await this.#propose(proposal, signal);
+    const withheld = this.#withheld(state, own) ?? (level < 8 ? requested : null);
+    if (withheld === null) this.#raiseAtMs = null;
+    else await this.#raiseLevel(withheld, signal);
+    if (proposals.some((proposal) => proposal !== null)) await delay(PAUSE_MS, undefined, { signal });
   }
 
-  async #raiseLevel(details: NamesDifference, signal: AbortSignal): Promise<void> {
+  /** The announcement for the next higher feature level at which there is more to say; null if there is none. */
+  #withheld(state: ClusterState, own: HostNames): Proposal | null {
+    if (state.featureLevel < 7 && hasDetails(own)) return this.#difference(state, atLevel(own, 7));
+    return state.featureLevel < 8 && !isDeepStrictEqual(own, atLevel(own, 7))
+      ? this.#difference(state, own)
+      : null;
+  }
+
+  /** The request for the addresses that this host's services lack; null if it would change nothing. */
+  #addressRequest(state: ClusterState): Proposal | null {
+    const { nodeId, replica, services } = this.#options;
+    const known = new Set(state.serviceAddresses.map(serviceKey));
+    const missing = services()
+      .filter((each) => !known.has(serviceKey(each)))
+      .slice(0, SERVICES_MAX);
+    const assigned = assignAddresses({ ...state, time: replica()?.clusterTime ?? state.time }, missing);
+    return assigned === state.serviceAddresses
+      ? null
+      : { kind: 'assign-addresses', nodeId, services: missing };
+  }
+
+  async #raiseLevel(details: Proposal, signal: AbortSignal): Promise<void> {
     try {
       if (performance.now() >= (this.#raiseAtMs ?? 0)) {
         await this.#propose(details, signal);
@@ -91,24 +117,21 @@ export class Announcer implements AsyncDisposable {
     this.#worker.wake((this.#raiseAtMs ?? 0) - performance.now());
   }
 
-  /** What the log lacks of `own`; null if nothing. */
-  #difference({ names, services }: ClusterState, own: HostNames): NamesDifference | null {
+  /** The announcement of what the log lacks of `own`; null if nothing. */
+  #difference({ names, services }: ClusterState, own: HostNames): Proposal | null {
     const { nodeId } = this.#options;
     const difference = differenceBetween(
       names.get(nodeId) ?? [],
       own.containers.slice(0, CONTAINER_NAMES_MAX),
     );
+    const proposal = { kind: 'set-names', nodeId, ...difference } as const;
     if (!isDeepStrictEqual(services.get(nodeId) ?? [], own.ownedNames))
-      return { ...difference, services: own.ownedNames };
-    return difference.containers.length + difference.gone.length > 0 ? difference : null;
+      return { ...proposal, services: own.ownedNames };
+    return difference.containers.length + difference.gone.length > 0 ? proposal : null;
   }
 
-  async #propose(difference: NamesDifference, signal: AbortSignal): Promise<void> {
-    const { nodeId, replica } = this.#options;
-    const applied = await replica()?.propose(
-      { kind: 'set-names', nodeId, ...difference },
-      deadline(ATTEMPT_MS, signal),
-    );
+  async #propose(proposal: Proposal, signal: AbortSignal): Promise<void> {
+    const applied = await this.#options.replica()?.propose(proposal, deadline(ATTEMPT_MS, signal));
     this.#awaitedIndex = applied?.index ?? 0;
     if (applied?.result.kind === 'refused') throw new TsflannelError(applied.result.refusal);
   }
@@ -123,9 +146,12 @@ function hasDetails({ containers, ownedNames }: HostNames): boolean {
   );
 }
 
-function withoutDetails({ containers }: HostNames): HostNames {
+/** The part of a host's names that hosts of a feature level understand. */
+function atLevel(own: HostNames, level: number): HostNames {
+  if (level >= 8) return own;
+  if (level === 7) return { ...own, containers: own.containers.map(({ service: _, ...others }) => others) };
   return {
-    containers: containers.map(({ names, addresses }) => ({
+    containers: own.containers.map(({ names, addresses }) => ({
       names: names.slice(0, LEVEL_6_NAMES_MAX),
       addresses,
     })),

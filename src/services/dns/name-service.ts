@@ -37,7 +37,7 @@ import { Usage } from './usage.ts';
 export interface NameServiceOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
-  readonly replica: () => Pick<Replica, 'state' | 'propose'> | null;
+  readonly replica: () => Pick<Replica, 'state' | 'propose' | 'clusterTime'> | null;
   readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'isCurrent' | 'failure' | 'runtime'>;
   readonly tables: Pick<NftTables, 'claim'>;
   /** The hosts whose containers cannot be reached from here. */
@@ -117,6 +117,7 @@ export class NameService implements AsyncDisposable {
       nodeId,
       replica,
       own: () => this.#own,
+      services: () => [],
       onError: (error) => log.warn('names-not-shared', problems.textOf(error)),
     });
     const record = async (): Promise<void> =>

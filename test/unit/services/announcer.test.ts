@@ -3,6 +3,8 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { checkedBytes } from '../../../src/cluster/leader.ts';
 import { commandVersion, type Proposal } from '../../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import type { ServiceId } from '../../../src/cluster/state/service-addresses.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { Announcer } from '../../../src/services/announce/announcer.ts';
 import type { HostNames } from '../../../src/services/dns/resolve/directory.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
@@ -11,10 +13,19 @@ import { named } from './samples.ts';
 const DB = named('shop-db-1 db', '10.5.1.2', { project: 'shop' });
 const plain = ({ names, addresses }: typeof DB) => ({ names, addresses });
 
-function announce(own: HostNames, supported: number) {
+function announce(own: HostNames, supported: number, services: readonly ServiceId[] = []) {
   const replica = cluster(1);
   replica.expect('acquired', acquireCommand(1));
+  for (const { network: id } of services)
+    replica.expect('network-created', {
+      kind: 'network-create',
+      id,
+      name: 'shop',
+      range: toCidr('10.6.0.0/16'),
+      internal: false,
+    });
   const time = toClusterTime(0);
+  if (services.length > 0) replica.apply({ kind: 'raise-level', featureLevel: 7, time });
   const propose = async (proposal: Proposal) => {
     const featureLevel = commandVersion(proposal);
     if (featureLevel <= supported) replica.apply({ kind: 'raise-level', featureLevel, time });
@@ -27,8 +38,9 @@ function announce(own: HostNames, supported: number) {
   };
   const announcer = new Announcer({
     nodeId: node(1),
-    replica: () => ({ state: replica.state, propose }),
+    replica: () => ({ state: replica.state, propose, clusterTime: time }),
     own: () => own,
+    services: () => services,
     onError: (error) => expect.unreachable(String(error)),
   });
   onTestFinished(() => announcer[Symbol.asyncDispose]());
@@ -37,7 +49,7 @@ function announce(own: HostNames, supported: number) {
     const { featureLevel, names, services } = replica.state;
     return { featureLevel, containers: names.get(node(1)), ownedNames: services.get(node(1)) };
   };
-  return { announcer, recorded };
+  return { announcer, recorded, replica };
 }
 
 test('Compose projects are announced if all hosts support them', async () => {
@@ -59,4 +71,27 @@ test('the feature level stays at 6, which allows downgrades, while no container 
   const { recorded } = announce({ containers: [{ ...DB, project: null }], ownedNames: [] }, 7);
   await vi.waitUntil(() => recorded().containers !== undefined, 10_000);
   expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
+});
+
+const BACKEND = { network: '00000000aa', name: 'backend' };
+const API = named('shop-api-1 api', '10.6.1.2', { project: 'shop', network: BACKEND.network });
+
+test('a service gets its address and replicas if all hosts support feature level 8', async () => {
+  const containers = [{ ...API, service: 'backend' }];
+  const { announcer, recorded, replica } = announce({ containers, ownedNames: [] }, 8, [BACKEND]);
+  await vi.waitFor(() => {
+    announcer.wake();
+    expect(replica.state.serviceAddresses).toMatchObject([{ ...BACKEND, unusedSince: null }]);
+  }, 10_000);
+  expect(recorded()).toEqual({ featureLevel: 8, containers });
+});
+
+test('beside hosts of feature level 7, a replica is announced as an ordinary container', async () => {
+  const own = { containers: [{ ...API, service: 'backend' }], ownedNames: [] };
+  const { announcer, recorded, replica } = announce(own, 7, [BACKEND]);
+  await vi.waitFor(() => {
+    announcer.wake();
+    expect([recorded(), announcer.withholdsDetails]).toEqual([{ featureLevel: 7, containers: [API] }, true]);
+  }, 10_000);
+  expect(replica.state.serviceAddresses).toEqual([]);
 });

@@ -174,6 +174,11 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
       'network-create',
       fc.record({ id, name: fc.constantFrom('shop', 'blog'), range, internal: fc.boolean() }),
     ),
+    weighted(
+      1,
+      'assign-addresses',
+      fc.record({ nodeId, services: fc.array(fc.record({ network: id, name: label })) }),
+    ),
     weighted(1, 'network-remove', fc.record({ id })),
     weighted(1, 'network-confirm-removal', fc.record({ id, nodeId })),
     weighted(1, 'update-attributes', hostAttributes),

@@ -10,6 +10,7 @@ const FOR_ITSELF = [
   'update-attributes',
   'release',
   'set-names',
+  'assign-addresses',
   'network-confirm-removal',
   'member-update',
   'member-remove',

@@ -233,6 +233,7 @@ it('the state machine keeps its invariants for any command sequence, also after 
     '+draining',
     '+reused',
     'acquired',
+    'addresses-assigned',
     'attributes-updated',
     'ca-set',
     'config-set',
