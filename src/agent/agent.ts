@@ -48,7 +48,6 @@ import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keep
 import { CopyCheck } from './membership/copy-check.ts';
 import { DamagedDatabase } from './membership/damaged-database.ts';
 import { dataFiles, forgetMembership } from './membership/data-directory.ts';
-import { checkWireguard } from './membership/host-conflicts.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import { type LifeState, runningState } from './membership/life.ts';
 import { leaseHolderOptions, loadKeys } from './membership/own-lease.ts';
@@ -57,10 +56,7 @@ import { Sightings } from './membership/sightings.ts';
 import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
 import type { RunningAgent } from './operations/operation.ts';
-import { Diagnoses } from './operations/queries/any-host.ts';
-import { answerStatus } from './operations/queries/host-status.ts';
-import { packetViewer } from './operations/queries/host-view.ts';
-import { respondToNetworkQuery } from './operations/queries/network-queries.ts';
+import { queryResponder } from './operations/queries/responders.ts';
 import { Outages } from './operations/reports/outages.ts';
 import { RangeWatch } from './range-watch.ts';
 import { Readiness } from './readiness.ts';
@@ -83,7 +79,7 @@ export class Agent implements RunningAgent {
   readonly outages: Outages = new Outages(this);
   readonly engine: EngineWatcher;
   readonly observer: OnDemand<Observer>;
-  readonly diagnoses: Diagnoses;
+  readonly respond: RunningAgent['respond'];
   membership: Membership;
   replica: Replica | null = null;
   names: NameService | null = null;
@@ -213,7 +209,7 @@ export class Agent implements RunningAgent {
     const observe = async (): Promise<Observer> =>
       new (await import('./applications/observer.ts')).Observer(this, OBSERVER_IDLE_MS);
     this.observer = this.#cleanup.add(new OnDemand(observe, OBSERVER_IDLE_MS));
-    this.diagnoses = new Diagnoses(this, start);
+    this.respond = queryResponder(this, start);
     this.#cache = this.#cleanup.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
     this.#cleanup.add({ close: () => this.replica?.close() });
     if (member.replica instanceof StorageDamagedError)
@@ -305,20 +301,7 @@ export class Agent implements RunningAgent {
     if (this.#stopping !== null) return; // the stop closes the replica as well
     const { nodeId, log } = this;
     const { dataDir } = this.#resources.start;
-    const viewPackets = packetViewer(this);
-    replica.hostViewer = (question) => {
-      if (question.method === 'why' || question.method === 'checks') return this.diagnoses.respond(question);
-      if (
-        question.method === 'containers' ||
-        question.method === 'all-containers' ||
-        question.method === 'flows'
-      )
-        return this.observer.get().then((observer) => observer.respond(question));
-      if (question.method === 'wireguard-check') return checkWireguard(this.kernel, question.port);
-      if (question.method === 'ranges-in-use' || question.method === 'network-state')
-        return respondToNetworkQuery(this, question);
-      return question.method === 'status' ? answerStatus(this, question) : viewPackets(question);
-    };
+    replica.hostViewer = this.respond;
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     this.networks.wake();

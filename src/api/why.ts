@@ -1,12 +1,11 @@
 /**
  * The data of `tsflannel why`: which host holds an address, how this host and the holder treat a packet to it, and the
  * conclusion. Each type is derived from the parser that reads it. Another host's reply is untrusted until
- * `parseHostView` has checked it.
+ * `hostView` has checked it.
  */
 
 import type { Ip } from '../lib/net/ip.ts';
 import {
-  accepts,
   array,
   boolean,
   cidr,
@@ -64,7 +63,7 @@ const ruling: Parser<Evaluation> = openObject({
   rule: nullable(ascii),
 });
 
-/** Shortens the text of a firewall rule and makes it ASCII, so that `parseHostView` accepts it. */
+/** Shortens the text of a firewall rule and makes it ASCII, so that `hostView` accepts it. */
 export function sendable({ verdict, rule }: Evaluation): Evaluation {
   return { verdict, rule: rule?.replace(/[^\x20-\x7e]/g, '?').slice(0, ASCII_CHARS_MAX) ?? null };
 }
@@ -98,7 +97,7 @@ const packetTrace = openObject({
 export type PacketTrace = ReturnType<typeof packetTrace>;
 
 /** How one host routes and filters packets between the two addresses that `tsflannel why` examines. */
-const hostView = openObject({
+export const hostView = openObject({
   host: name,
   uplink: nullable(link),
   /** The bridge with an address of the lease, to which containers are connected; null if there is none. */
@@ -124,11 +123,6 @@ const hostView = openObject({
   presence: oneOf('answers', 'present', 'absent', 'host', 'unknown'),
 });
 export type HostView = ReturnType<typeof hostView>;
-
-/** Checks the view that another host has sent, and drops unknown fields. Undefined if it is not valid. */
-export function parseHostView(value: unknown): HostView | undefined {
-  return accepts(hostView, value) ? hostView(value) : undefined;
-}
 
 const leaseFields = { subnet: cidr, state: oneOf('active', 'absent', 'draining') };
 const OWNERS = [

@@ -2,6 +2,7 @@
  * Answers the requests of other hosts. Permissions depend on the identity that the session has proven, never on the
  * content of a request. A bad request gets a refusal and has no other effect.
  */
+
 import type { Caller, Endpoint, PeerStatus, RaftStatus, ReplicaId } from '../../raft/index.ts';
 import { statusForLearners } from '../api/problems/for-learners.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
@@ -19,11 +20,11 @@ import type { Leadership } from './leader.ts';
 import { addressesHeard } from './member-addresses.ts';
 import type { MemberLevels } from './member-levels.ts';
 import type { PresenceServer } from './presence.ts';
+import { HOST_QUERIES, type HostQuery, isHostQuery, type QueryMethod } from './queries/registry.ts';
 import {
   type AnswerOf,
   encodeRpc,
   LIST_MAX,
-  type MemberQuery,
   parseRpcRequest,
   type RequestOf,
   type RpcAnswer,
@@ -37,7 +38,7 @@ import { memberByReplica } from './state/state.ts';
 import { tryConnect, type Witness } from './voting/connect-attempts.ts';
 
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
-export type HostViewer = (query: MemberQuery) => Promise<object>;
+export type HostViewer = (query: HostQuery) => Promise<object>;
 
 /** The part of a replica that the server uses. */
 interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'until' | 'endpointsOf'> {
@@ -61,8 +62,10 @@ export interface RpcServerOptions {
   readonly log: Log;
 }
 
-/** Who may send each request. A `forward` is allowed to those who may send the query in it. */
-const ALLOWED: Readonly<Record<Exclude<RpcRequest['method'], 'forward'>, 'anybody' | 'member' | 'voter'>> = {
+/** Who may send each request other than a host query. A `forward` is allowed to those who may send the query in it. */
+const ALLOWED: Readonly<
+  Record<Exclude<RpcRequest['method'], 'forward' | QueryMethod>, 'anybody' | 'member' | 'voter'>
+> = {
   probe: 'anybody',
   join: 'anybody',
   rejoin: 'anybody',
@@ -74,16 +77,6 @@ const ALLOWED: Readonly<Record<Exclude<RpcRequest['method'], 'forward'>, 'anybod
   'read-index': 'member',
   clock: 'member',
   'transfer-leadership': 'voter',
-  'host-view': 'member',
-  status: 'member',
-  'wireguard-check': 'voter',
-  'ranges-in-use': 'voter',
-  'network-state': 'voter',
-  containers: 'member',
-  'all-containers': 'voter',
-  flows: 'voter',
-  why: 'voter',
-  checks: 'voter',
   whereabouts: 'member',
   'try-connect': 'voter',
   'blocked-hosts': 'member',
@@ -122,7 +115,8 @@ export class RpcServer {
   async #answer(caller: Caller, request: RpcRequest): Promise<RpcAnswer> {
     const replica = this.#replica;
     const sender = this.#senderOf(caller);
-    const allowed = ALLOWED[request.method === 'forward' ? request.query.method : request.method];
+    const asked = request.method === 'forward' ? request.query : request;
+    const allowed = isHostQuery(asked) ? HOST_QUERIES[asked.method].allowed : ALLOWED[asked.method];
     if (allowed !== 'anybody' && sender === undefined) return refused(notAMember());
     if (allowed === 'voter' && sender?.role !== 'voter') return refused(notAMember());
     switch (request.method) {

@@ -1,13 +1,12 @@
 /**
  * The requests that hosts send each other over a session, and their answers, in JSON. Every field is checked, because
  * the sender may be unauthenticated; unknown fields are ignored, because the sender may run a newer version.
- * rpc-server.ts says who may send which request.
+ * rpc-server.ts says who may send which request. The host queries are declared in queries/registry.ts.
  */
 
 import type { Endpoint } from '../../raft/index.ts';
 import { MEMBERS_MAX } from '../config/limits.ts';
 import { EXIT, type UserError } from '../lib/errors.ts';
-import { type Ip, parseIp } from '../lib/net/ip.ts';
 import {
   anyObject,
   boolean,
@@ -16,7 +15,6 @@ import {
   Fields,
   flag,
   integer,
-  ip,
   list,
   nullable,
   oneOf,
@@ -30,6 +28,7 @@ import {
 } from '../lib/strict-json.ts';
 import { endpoint, knownMembers, levelRecords } from './cluster-file.ts';
 import { CLOCK_READING } from './downtime.ts';
+import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
 import {
   type CommandResult,
   decodeCommand,
@@ -42,9 +41,7 @@ import {
 } from './state/command.ts';
 import { toClusterTime } from './state/lease.ts';
 import { port, replicaId } from './state/member.ts';
-import { networkId } from './state/named-network.ts';
 
-export const HOST_VIEW_VERSION = 1;
 /** The maximum number of replicas in one `whereabouts` request. */
 export const ADDRESS_LOOKUPS_MAX = 64;
 /** The maximum number of replicas in one `try-connect` request. */
@@ -66,38 +63,6 @@ const SIGNED = {
   publicKey: textUpTo(256),
   /** A signature that is valid in this session only (join-proofs.ts); base64. */
   proof: textUpTo(256),
-};
-
-/** Read-only requests about the host that receives them, which a voter forwards. The response is a `host-view`. */
-const QUERIES = {
-  /** Asks a host how it routes and filters packets between `src` and `dst`, one of which is its container's address. */
-  'host-view': {
-    version: oneOf(HOST_VIEW_VERSION),
-    src: address,
-    dst: address,
-    /** The path by which the packets come in. `vxlan` stands for the tunnel, whatever its protocol. */
-    way: oneOf('direct', 'vxlan'),
-    /** These two are explained at `PacketQuery`. Older agents ignore them, which their response shows. */
-    port: optional(port),
-    seenAt: optional(address),
-  },
-  /** Asks for the status of the host that runs the replica `of`. A voter passes it on if that is a learner. */
-  status: { of: replicaId },
-  /** Asks whether a host could have a WireGuard device on this port. */
-  'wireguard-check': { port },
-  /** Asks which parts of a range a host uses, before a named network gets its addresses. */
-  'ranges-in-use': { within: cidr },
-  /** Asks for the state of a named network on a host, and for the containers on it. */
-  'network-state': { id: networkId },
-  /** Asks for what a learner may know of a host's containers. The list is left out if its version is `known`. */
-  containers: { known: nullable(textUpTo(255)) },
-  /** The same with everything that the host knows of them. */
-  'all-containers': { known: nullable(textUpTo(255)) },
-  /** Asks for the `max` most important flows in a host's conntrack table. */
-  flows: { max: integer(0) },
-  /** Asks a host to run `why`, or the checks of `doctor`. */
-  why: { ip, from: nullable(ip), port: optional(port) },
-  checks: {},
 };
 
 const REQUESTS = {
@@ -144,9 +109,9 @@ const REQUESTS = {
   clock: {},
   /** Asks the leader to let `target` lead, or a voter of its choice if that is null. */
   'transfer-leadership': { target: nullable(replicaId) },
-  ...QUERIES,
+  ...QUERY_FIELDS,
   /** Asks a voter to send a query on to the member `to`, and to return that member's response. */
-  forward: { to: replicaId, query: memberQuery },
+  forward: { to: replicaId, query: hostQuery },
   /** Asks a member at which addresses it is connected to these replicas, because the sender cannot reach them. */
   whereabouts: { replicas: list(replicaId, ADDRESS_LOOKUPS_MAX) },
   /** Asks a member to open a new connection to each of these replicas, to find out whether they can vote. */
@@ -196,7 +161,7 @@ const ANSWERS = {
   'read-index': { index: integer(0) },
   clock: CLOCK_READING,
   transferred: { leader: replicaId },
-  /** A host's report on itself, in response to a MemberQuery. The asker parses `view`. */
+  /** A host's report on itself, in response to a HostQuery. The sender parses `view`. */
   'host-view': { view: anyObject },
   'not-leader': { leader: nullable(replicaId) },
   whereabouts: {
@@ -222,15 +187,12 @@ const ANSWERS = {
 };
 
 export type RpcRequest = Variant<'method', typeof REQUESTS>;
-export type MemberQuery = Variant<'method', typeof QUERIES>;
 export type RpcAnswer = Variant<'kind', typeof ANSWERS>;
 export type RequestOf<M extends RpcRequest['method']> = Extract<RpcRequest, { readonly method: M }>;
 export type AnswerOf<K extends RpcAnswer['kind']> = Extract<RpcAnswer, { readonly kind: K }>;
 
 /** A request from a host that is not a member, or has lost its database. It is signed with the host's identity key. */
 export type SignedRequest = RequestOf<'join' | 'rejoin' | 'return-leases'>;
-export type HostViewRequest = RequestOf<'host-view'>;
-export type StatusRequest = RequestOf<'status'>;
 export type JoinAnswer = AnswerOf<'joined'>;
 
 export function isAnswer<K extends RpcAnswer['kind']>(
@@ -277,20 +239,11 @@ function fieldsOf(payload: Uint8Array): Fields {
   return new Fields(parseJsonBytes(payload, Number.POSITIVE_INFINITY));
 }
 
-/** Parses an IP address in any spelling. */
-function address(value: unknown): Ip {
-  return ip(parseIp(string(value)));
-}
-
 /** Parses an endpoint whose host is an IP address, so that an answer cannot make this host look up a name. */
 function ipEndpoint(value: unknown): Endpoint {
   const parsed = endpoint(value);
   address(parsed.host);
   return parsed;
-}
-
-function memberQuery(value: unknown): MemberQuery {
-  return new Fields(value).readVariant('method', QUERIES);
 }
 
 function proposal(value: unknown): Proposal {

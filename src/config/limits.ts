@@ -98,6 +98,8 @@ export const NAMED_CONTAINERS_MAX = 65_536;
 export const NAMES_BYTES_MAX = 8 << 20;
 /** The maximum number of names of one container: its own name, Compose service, network aliases, host name and id. */
 export const NAMES_PER_CONTAINER_MAX = 128;
+/** The maximum number of published ports that are shown for one container. */
+export const PORTS_PER_CONTAINER_MAX = 32;
 /** The maximum number of names that one host records as belonging to Compose projects. */
 export const OWNED_NAMES_MAX = 2_048;
 /** The maximum number of service addresses in a cluster. Each is a chain of nftables on every host. */

@@ -19,3 +19,17 @@ export function printableLines(text: string): string {
 function escaped(character: string): string {
   return `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
 }
+
+/** Matches control characters in JSON text, escaped or not. */
+const CONTROL = /\\[bfnrtu]|[\u007f-\u009f]/;
+
+/**
+ * Removes control characters from a JSON value. To save time, one without any is returned as it is.
+ */
+export function withoutControls(json: unknown): unknown {
+  const text = JSON.stringify(json);
+  if (!CONTROL.test(text)) return json;
+  return JSON.parse(text, (_, value: unknown) =>
+    typeof value === 'string' ? value.replace(/\p{Cc}/gu, ' ') : value,
+  );
+}

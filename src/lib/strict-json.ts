@@ -18,7 +18,7 @@ export type Parser<T> = (value: unknown) => T;
 export type Parsed<P extends Parser<unknown>> = ReturnType<P>;
 
 /** A parser for each field of an object. A field may be left out if its parser is `optional`. */
-type Schema = Readonly<Record<string, Parser<unknown>>>;
+export type Schema = Readonly<Record<string, Parser<unknown>>>;
 
 /** The type of the objects that a schema describes. */
 export type ObjectOf<S extends Schema> = Flat<

@@ -1,5 +1,7 @@
 /** The facts about a container that only `tsflannel ps` shows. One that cannot be read is left out, and harms nothing. Pure. */
+
 import { CONTAINER_HEALTHS, type PublishedPort } from '../api/applications.ts';
+import { PORTS_PER_CONTAINER_MAX } from '../config/limits.ts';
 import { array, Fields, integer, type Parser, unlessMalformed } from '../lib/strict-json.ts';
 import { optional, section, word } from './engine-fields.ts';
 
@@ -11,8 +13,6 @@ export interface ContainerSummary {
   /** In the order of the host's ports. */
   readonly ports: readonly PublishedPort[];
 }
-
-export const PORTS_PER_CONTAINER_MAX = 32;
 
 /** Reads an entry of /containers/json, whose status reads "Up 2 hours (healthy)" or "Exited (137) 5 seconds ago". */
 export function listedSummary(value: unknown): ContainerSummary {

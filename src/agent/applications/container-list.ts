@@ -1,5 +1,10 @@
 /** Describes a host's containers for `tsflannel ps`: from its runtime, or from the DNS names that it has announced. Pure. */
 import type { ContainerNetwork } from '../../api/applications.ts';
+import {
+  ADDRESSES_PER_NETWORK_MAX,
+  type HostContainer,
+  NETWORKS_PER_CONTAINER_MAX,
+} from '../../cluster/queries/reports.ts';
 import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
 import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
@@ -11,7 +16,6 @@ import { word } from '../../runtime/engine-fields.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import type { NetworkWithSlice } from '../../services/announce/container-networks.ts';
 import { composeOf, localContainers } from '../../services/announce/local-containers.ts';
-import { ADDRESSES_PER_NETWORK_MAX, type HostContainer, NETWORKS_PER_CONTAINER_MAX } from './reports.ts';
 
 export interface HostRuntime {
   readonly containers: readonly EngineContainer[];

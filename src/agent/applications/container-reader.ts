@@ -1,16 +1,16 @@
 /** Reports this host's containers from what the agent knows of the runtime anyway, without a request to it. */
 import { createHash } from 'node:crypto';
-import { subnetsOf } from '../../cluster/state/lease.ts';
-import { containerNetworks } from '../../services/announce/container-networks.ts';
-import type { RunningAgent } from '../operations/operation.ts';
-import { describeContainers, forLearners } from './container-list.ts';
 import {
   CONTAINER_BYTES_MAX,
   CONTAINERS_MAX,
   type ContainerReport,
   type HostContainer,
   withinBytes,
-} from './reports.ts';
+} from '../../cluster/queries/reports.ts';
+import { subnetsOf } from '../../cluster/state/lease.ts';
+import { containerNetworks } from '../../services/announce/container-networks.ts';
+import type { RunningAgent } from '../operations/operation.ts';
+import { describeContainers, forLearners } from './container-list.ts';
 
 /** A member that this host has not heard from for this long is reported as lost. */
 const LOST_MS = 1_000;

@@ -1,9 +1,9 @@
 /** Puts the reports of all hosts together into the document of `ps` and `connections`, within its size limit. Pure. */
 import type { ApplicationHost, Applications, Container } from '../../api/applications.ts';
+import { type Flow, mostImportant } from '../../api/flow.ts';
+import { type HostContainer, withinBytes } from '../../cluster/queries/reports.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
-import { type Flow, mostImportant } from '../../diagnose/connections/flow.ts';
 import { type Directory, inListOrder, mergeFlows } from '../../diagnose/connections/merge.ts';
-import { type HostContainer, withinBytes } from './reports.ts';
 
 export const CONNECTIONS_MAX = 10_000;
 /** The size limit of each of the two lists. Both fit into a response of the control socket. */

@@ -3,18 +3,18 @@
  * so a large table costs at most half a core however many viewers there are.
  */
 import { FAILURE_SECONDS } from '../../api/applications.ts';
+import { type Flow, mostImportant } from '../../api/flow.ts';
+import { FLOWS_MAX, type FlowReport } from '../../cluster/queries/reports.ts';
 import { subnetsOf } from '../../cluster/state/lease.ts';
 import { readDrops } from '../../dataplane/firewall/drivers/read-drops.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../diagnose/connections/address-book.ts';
-import { type Flow, mostImportant } from '../../diagnose/connections/flow.ts';
 import { FlowTable, type HostAddresses } from '../../diagnose/connections/flow-table.ts';
 import { deadline, untilAborted } from '../../lib/deadline.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { scanConntrack, UnrepliedEnds } from '../../linux/netlink/conntrack-table.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
 import type { RunningAgent } from '../operations/operation.ts';
-import { FLOWS_MAX, type FlowReport } from './reports.ts';
 
 /** The most conntrack entries in one read, and the most deleted ones between two reads. */
 export const ENTRIES_MAX = 500_000;

@@ -1,31 +1,27 @@
 /** Everything that an agent holds while somebody looks at the applications, here or on another host. */
-import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { Applications } from '../../api/applications.ts';
+import type { ContainerReport, FlowReport } from '../../cluster/queries/reports.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { TsflannelError } from '../../lib/errors.ts';
 import { OnDemand } from '../../lib/on-demand.ts';
 import type { RunningAgent } from '../operations/operation.ts';
-import { rateLimited } from '../operations/queries/host-view.ts';
+import { rateLimit } from '../operations/queries/rate-limit.ts';
 import { ContainerReader } from './container-reader.ts';
 import { FlowReader } from './flow-reader.ts';
-import { type ApplicationQuery, Survey } from './survey.ts';
-
-/** The rate limit for all learners together. */
-const LEARNER_RATE = { burst: 50, intervalMs: 20 } as const;
+import { ApplicationSurvey } from './survey.ts';
 
 export class Observer implements Disposable {
   readonly #containers: ContainerReader;
   /** These two end on their own. Other requests would keep them, and their old results would pass for recent ones. */
   readonly #flows: OnDemand<FlowReader>;
-  readonly #survey: OnDemand<Survey>;
-  readonly #learners = new TokenBucket(LEARNER_RATE);
+  readonly #survey: OnDemand<ApplicationSurvey>;
+  readonly #admitLearner = rateLimit({ burst: 50, intervalMs: 20 });
   /** The surveys under way, by whether they include connections. */
   readonly #running = new Map<boolean, Promise<Applications>>();
 
   constructor(agent: RunningAgent, idleMs: number) {
     this.#containers = new ContainerReader(agent);
     this.#flows = new OnDemand(async () => new FlowReader(agent), idleMs);
-    this.#survey = new OnDemand(async () => new Survey(agent, (query) => this.respond(query)), idleMs);
+    this.#survey = new OnDemand(async () => new ApplicationSurvey(agent), idleMs);
   }
 
   /** Throws TsflannelError. */
@@ -40,12 +36,14 @@ export class Observer implements Disposable {
     return running;
   }
 
-  /** Reports on this host. The RPC server lets only voters send other queries than `containers`. Throws TsflannelError. */
-  async respond(query: ApplicationQuery): Promise<object> {
-    if (query.method === 'flows') return await (await this.#flows.get()).report(query.max);
-    if (query.method === 'all-containers') return this.#containers.report('voter', query.known);
-    if (!this.#learners.tryTake(performance.now())) throw new TsflannelError(rateLimited());
-    return this.#containers.report('learner', query.known);
+  /** This host's containers, as far as a host with this role may know them. Throws TsflannelError. */
+  containers(role: 'voter' | 'learner', known: string | null): ContainerReport {
+    if (role === 'learner') this.#admitLearner();
+    return this.#containers.report(role, known);
+  }
+
+  async flows(max: number): Promise<FlowReport> {
+    return await (await this.#flows.get()).report(max);
   }
 
   [Symbol.dispose](): void {

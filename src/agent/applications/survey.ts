@@ -1,36 +1,28 @@
 /** Asks all hosts for their containers and flows, and remembers their reports between the polls of viewers. */
 import type { Applications } from '../../api/applications.ts';
+import {
+  CONTAINER_BYTES_MAX,
+  type ContainerReport,
+  FLOWS_MAX,
+  type FlowReport,
+  type HostContainer,
+  withinBytes,
+} from '../../cluster/queries/reports.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import type { RequestOf } from '../../cluster/rpc.ts';
 import type { Member } from '../../cluster/state/member.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import { AddressBook } from '../../diagnose/connections/address-book.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { type Parser, unlessMalformed } from '../../lib/strict-json.ts';
 import { localState, nodeRef, type RunningAgent } from '../operations/operation.ts';
-import { askMember } from '../operations/queries/ask-member.ts';
+import { queryAll, queryHost } from '../operations/queries/query-host.ts';
 import { announcedContainers } from './container-list.ts';
 import { applicationsDocument, type SurveyedHost } from './document.ts';
-import { HostPoll, type NoReport } from './host-poll.ts';
-import {
-  CONTAINER_BYTES_MAX,
-  type ContainerReport,
-  containerReport,
-  FLOWS_MAX,
-  type FlowReport,
-  flowReport,
-  type HostContainer,
-  withinBytes,
-} from './reports.ts';
-
-export type ApplicationQuery = RequestOf<'containers' | 'all-containers' | 'flows'>;
+import { HostPoll } from './host-poll.ts';
 
 /** The flows that all hosts together may report, which bounds the time to merge them. */
 const CLUSTER_FLOWS_MAX = 25_000;
 /** The most addresses of one host for which the container's name is remembered. */
 const ADDRESSES_MAX = 8_192;
-/** A learner's requests to other learners pass through a voter, which forwards only so many at a time. */
-const FORWARDED_AT_ONCE = 48;
 
 /** What is known of one host. */
 class Host {
@@ -52,16 +44,13 @@ class Host {
   }
 }
 
-export class Survey implements Disposable {
+export class ApplicationSurvey implements Disposable {
   readonly #agent: RunningAgent;
-  readonly #respond: (query: ApplicationQuery) => Promise<object>;
   readonly #hosts = new Map<NodeId, Host>();
   #wasVoter = false;
 
-  /** `respond` gives the report of this host. */
-  constructor(agent: RunningAgent, respond: (query: ApplicationQuery) => Promise<object>) {
+  constructor(agent: RunningAgent) {
     this.#agent = agent;
-    this.#respond = respond;
   }
 
   /** Throws TsflannelError before this host has received the log. */
@@ -75,15 +64,12 @@ export class Survey implements Disposable {
     for (const nodeId of this.#hosts.keys()) if (!state.members.has(nodeId)) this.#hosts.delete(nodeId);
     const flowsMax = Math.min(FLOWS_MAX, Math.ceil(CLUSTER_FLOWS_MAX / (isVoter ? members.length : 1)));
     const isTrusted = ({ replicaId }: Member): boolean => isVoter || replicaId === replica.id;
-    const waiting = members.values();
-    const work = async (): Promise<void> => {
-      for (const member of waiting)
-        await Promise.all([
-          this.#pollContainers(replica, member, isTrusted(member) ? 'all-containers' : 'containers'),
-          withConnections && isTrusted(member) && this.#pollFlows(replica, member, flowsMax),
-        ]);
-    };
-    await Promise.all(Array.from({ length: isVoter ? members.length : FORWARDED_AT_ONCE }, work));
+    await queryAll(this.#agent, members, (member) =>
+      Promise.all([
+        this.#pollContainers(member, isTrusted(member) ? 'all-containers' : 'containers'),
+        withConnections && isTrusted(member) && this.#pollFlows(member, flowsMax),
+      ]),
+    );
     return applicationsDocument({
       hosts: members.map((member) => this.#surveyed(replica, member, withConnections && isTrusted(member))),
       restricted: !isVoter,
@@ -105,14 +91,14 @@ export class Survey implements Disposable {
     return host;
   }
 
-  #pollContainers(replica: Replica, member: Member, method: 'containers' | 'all-containers'): Promise<void> {
+  #pollContainers(member: Member, method: 'containers' | 'all-containers'): Promise<void> {
     const host = this.#host(member.nodeId);
-    return host.containers.refresh(async (signal) => {
+    return host.containers.refresh(async () => {
       const known = host.list === null ? null : (host.containers.report?.version ?? null);
-      const report = await this.#ask(replica, member, { method, known }, containerReport, signal);
+      const { failure, response: report } = await queryHost(this.#agent, member.nodeId, { method, known });
       // The error may be a forwarding voter's, so it does not tell when the host was seen.
-      if (report === 'old' || report === 'busy') host.lastSeenMs = null;
-      if (typeof report === 'string') return report;
+      if (failure === 'old' || failure === 'busy') host.lastSeenMs = null;
+      if (failure !== null) return failure === 'refused' ? 'unreachable' : failure;
       host.lastSeenMs = Date.now();
       if (!report.isKnown) return { ...report, containers: null, version: '' };
       if (report.containers !== null) {
@@ -124,27 +110,11 @@ export class Survey implements Disposable {
     });
   }
 
-  #pollFlows(replica: Replica, member: Member, max: number): Promise<void> {
-    return this.#host(member.nodeId).flows.refresh(async (signal) => {
-      const report = await this.#ask(replica, member, { method: 'flows', max }, flowReport, signal);
-      return typeof report === 'string' ? report : { ...report, flows: report.flows.slice(0, max) };
+  #pollFlows(member: Member, max: number): Promise<void> {
+    return this.#host(member.nodeId).flows.refresh(async () => {
+      const { failure, response } = await queryHost(this.#agent, member.nodeId, { method: 'flows', max });
+      return failure ?? { ...response, flows: response.flows.slice(0, max) };
     });
-  }
-
-  async #ask<T>(
-    replica: Replica,
-    { replicaId }: Member,
-    query: ApplicationQuery,
-    parse: Parser<T>,
-    signal: AbortSignal,
-  ): Promise<T | NoReport> {
-    if (replicaId === replica.id) return parse(await this.#respond(query));
-    const response = await askMember(replica, replicaId, query, signal);
-    if (response?.kind === 'host-view') return unlessMalformed(() => parse(response.view)) ?? 'unreachable';
-    const code = response?.kind === 'refused' ? response.refusal.code : null;
-    if (code === 'not-understood') return 'old';
-    // A host may not have learnt yet that this one votes.
-    return code === 'asked-too-often' || code === 'not-a-member' ? 'busy' : 'unreachable';
   }
 
   #surveyed(replica: Replica, member: Member, withFlows: boolean): SurveyedHost {

@@ -19,7 +19,7 @@ import { changeRole, listMembers, removeMember, transferLeader } from './cluster
 import { createToken, listTokens, revokeToken } from './cluster/tokens.ts';
 import { createNetwork, inspectNetwork, listNetworks, removeNetwork } from './networks/networks.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
-import { hostChecks, hostWhy } from './queries/any-host.ts';
+import { hostChecks, hostWhy } from './queries/diagnoses.ts';
 import { hostStatus } from './queries/host-status.ts';
 import { listNames } from './reports/names.ts';
 import { ping } from './reports/ping.ts';

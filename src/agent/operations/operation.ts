@@ -9,8 +9,8 @@ import type { NodeRef, Problem } from '../../api/status.ts';
 import type { PathsToPeer } from '../../api/why.ts';
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
+import type { HostQuery } from '../../cluster/queries/registry.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import type { RequestOf } from '../../cluster/rpc.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
 import type { ClusterTime, Lease } from '../../cluster/state/lease.ts';
@@ -53,10 +53,14 @@ export interface RunningAgent {
   readonly engine: EngineWatcher;
   /** Lists containers and connections. It exists only while somebody looks; see applications/observer.ts. */
   readonly observer: OnDemand<
-    Disposable & { applications(replica: Replica, withConnections: boolean): Promise<Applications> }
+    Disposable & {
+      applications(replica: Replica, withConnections: boolean): Promise<Applications>;
+      containers(role: 'voter' | 'learner', known: string | null): object;
+      flows(max: number): Promise<object>;
+    }
   >;
-  /** Runs `why` and `doctor` on this host, within their rate limits; see any-host.ts. */
-  readonly diagnoses: { respond(query: RequestOf<'why' | 'checks'>): Promise<object> };
+  /** Responds to a host query about this host; see queries/responders.ts. Throws TsflannelError. */
+  readonly respond: (query: HostQuery) => Promise<object>;
   readonly log: ProcessLog;
   /** The problems that neither the data plane nor the interface watcher reports. A damaged database comes first. */
   readonly problems: readonly Problem[];

@@ -9,7 +9,7 @@ import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
-import type { HostNetwork } from './host-network.ts';
+import type { InterfaceFacts } from './interface-facts.ts';
 
 /**
  * The interface for traffic between hosts, as it is at one moment. Index, addresses and MTU can change while the agent
@@ -109,7 +109,10 @@ interface Match {
   readonly ip: Ip | null;
 }
 
-export function selectInterface(criteria: InterfaceCriteria, network: HostNetwork): InterfaceSelectionResult {
+export function selectInterface(
+  criteria: InterfaceCriteria,
+  network: InterfaceFacts,
+): InterfaceSelectionResult {
   const result = resolve(find(criteria, network), criteria, network);
   if (result.ok || isNamed(criteria)) return result;
   const found = substitute(criteria.last, network);
@@ -126,7 +129,7 @@ export function isNamed({ iface, ifaceRegex, canReach, publicIp, publicIpv6 }: I
 function resolve(
   found: Match | UserError,
   criteria: InterfaceCriteria,
-  network: HostNetwork,
+  network: InterfaceFacts,
 ): InterfaceSelectionResult {
   if ('code' in found) return { ok: false, refusal: found };
   const link = withAddresses(found.iface, network);
@@ -162,7 +165,7 @@ function resolve(
  * The interface with this name. If that is a bridge or bond port without addresses, returns the bridge or bond instead,
  * because a port never gets any.
  */
-function withAddresses(name: string, { links, addresses }: HostNetwork): Link | undefined {
+function withAddresses(name: string, { links, addresses }: InterfaceFacts): Link | undefined {
   const link = links.find((one) => one.name === name);
   const master = links.find(({ index }) => index === link?.master);
   const isBare = usableInBoth(addresses, name).length === 0;
@@ -173,7 +176,7 @@ function withAddresses(name: string, { links, addresses }: HostNetwork): Link | 
 function inSameNetwork(
   iface: string,
   ips: readonly (Ip | null)[],
-  { addresses }: HostNetwork,
+  { addresses }: InterfaceFacts,
 ): readonly string[] {
   const networkOf = ({ ip, prefixLength }: LinkAddress): Cidr => cidrOf(ip, prefixLength);
   const networks = addresses.filter((one) => one.iface === iface && ips.includes(one.ip)).map(networkOf);
@@ -193,7 +196,7 @@ const NAME_EXISTING = 'Select an existing interface with --iface NAME or --iface
 const NAME_ROUTE =
   'Check the addresses, or use --iface to select the interface that reaches the other hosts.';
 
-function find(criteria: InterfaceCriteria, network: HostNetwork): Match | UserError {
+function find(criteria: InterfaceCriteria, network: InterfaceFacts): Match | UserError {
   const { iface, ifaceRegex, canReach, publicIp, publicIpv6 } = criteria;
   if (iface.length === 0 && ifaceRegex.length === 0 && canReach === null) {
     if (publicIp !== null || publicIpv6 !== null) return byPublicIps(criteria, network);
@@ -231,13 +234,13 @@ function find(criteria: InterfaceCriteria, network: HostNetwork): Match | UserEr
 }
 
 /** The interface that has this host's earlier address now, else the one with the earlier name. */
-function byLast(last: LastInterface, network: HostNetwork): Match | null {
+function byLast(last: LastInterface, network: InterfaceFacts): Match | null {
   const match = byLastAddress(last, network);
   if (match !== null) return match;
   return last.iface === null ? null : byName(last.iface, network);
 }
 
-function byLastAddress(last: LastInterface, network: HostNetwork): Match | null {
+function byLastAddress(last: LastInterface, network: InterfaceFacts): Match | null {
   const ifaces = network.links.filter(({ loopback }) => !loopback).map(({ name }) => name);
   // While an address moves to another interface, both may have it.
   const sorted = ifaces.sort((a, b) => Number(b === last.iface) - Number(a === last.iface));
@@ -252,7 +255,7 @@ function byLastAddress(last: LastInterface, network: HostNetwork): Match | null 
  * An interface to use while the last one is missing: the one at which other members see this host, or else one in the
  * network of the last address, as a replaced NIC is.
  */
-function substitute(last: LastInterface, network: HostNetwork): Match | null {
+function substitute(last: LastInterface, network: InterfaceFacts): Match | null {
   const candidates = network.links
     .filter(({ name, loopback }) => !loopback && name !== last.iface)
     .flatMap(({ name }) => usableInBoth(network.addresses, name));
@@ -273,7 +276,12 @@ function lastMissing({ iface, addresses }: LastInterface): UserError {
 }
 
 /** The address on an interface that the other hosts know already; null if there is none. */
-function knownAddress(last: LastInterface, network: HostNetwork, iface: string, family: Family): Ip | null {
+function knownAddress(
+  last: LastInterface,
+  network: InterfaceFacts,
+  iface: string,
+  family: Family,
+): Ip | null {
   const all = usable(network.addresses, iface, family);
   // Consider only the best scope, so that a link-local address used during a DHCP outage yields to a global one.
   const there = all.filter(({ scope }) => scope === all[0]?.scope).map(({ ip }) => ip);
@@ -284,7 +292,7 @@ function knownAddress(last: LastInterface, network: HostNetwork, iface: string, 
  * The choice without flags: the interface that leads to the cluster, or the default route if nothing says where the
  * cluster is.
  */
-function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | UserError {
+function byCluster(criteria: InterfaceCriteria, network: InterfaceFacts): Match | UserError {
   if (criteria.joins !== null) {
     // If the address to join is this host's own, take its interface: the join itself reports the mistake.
     const match = byRoute(network.routeToJoined, network, criteria.last) ?? byOwnIp(criteria.joins, network);
@@ -307,7 +315,10 @@ function byCluster(criteria: InterfaceCriteria, network: HostNetwork): Match | U
   );
 }
 
-function byPublicIps({ publicIp, publicIpv6 }: InterfaceCriteria, network: HostNetwork): Match | UserError {
+function byPublicIps(
+  { publicIp, publicIpv6 }: InterfaceCriteria,
+  network: InterfaceFacts,
+): Match | UserError {
   const matches: Match[] = [];
   for (const [option, ip] of [
     ['--public-ip', publicIp],
@@ -331,19 +342,19 @@ function byPublicIps({ publicIp, publicIpv6 }: InterfaceCriteria, network: HostN
   );
 }
 
-function byOwnIp(ip: Ip, { addresses }: HostNetwork): Match | null {
+function byOwnIp(ip: Ip, { addresses }: InterfaceFacts): Match | null {
   const holder = addresses.find((address) => address.ip === ip);
   return holder === undefined ? null : { iface: holder.iface, ip };
 }
 
-function byName(name: string, network: HostNetwork): Match | null {
+function byName(name: string, network: InterfaceFacts): Match | null {
   const ip = parseIp(name);
   if (ip !== undefined) return byOwnIp(ip, network);
   return network.links.some((link) => link.name === name) ? { iface: name, ip: null } : null;
 }
 
 /** Tries the pattern on all addresses first and then on the names, as flannel does. */
-function byPattern(pattern: RegExp, { links, addresses }: HostNetwork): Match | null {
+function byPattern(pattern: RegExp, { links, addresses }: InterfaceFacts): Match | null {
   for (const link of links) {
     const address = usableInBoth(addresses, link.name).find(({ ip }) => pattern.test(ip));
     if (address !== undefined) return { iface: link.name, ip: address.ip };
@@ -353,7 +364,7 @@ function byPattern(pattern: RegExp, { links, addresses }: HostNetwork): Match | 
 }
 
 /** The interface that a route lookup leads to. Null if there is no route, or the address is this host's own. */
-function byRoute(answer: RouteAnswer | null, network: HostNetwork, last: LastInterface): Match | null {
+function byRoute(answer: RouteAnswer | null, network: InterfaceFacts, last: LastInterface): Match | null {
   if (answer === null || answer.type !== 'unicast' || answer.iface === null) return null;
   const { iface, src } = answer;
   const { addresses } = network;
@@ -400,7 +411,7 @@ function compile(text: string): RegExp | null {
   }
 }
 
-function notFound(criteria: InterfaceCriteria, { links, addresses }: HostNetwork): UserError {
+function notFound(criteria: InterfaceCriteria, { links, addresses }: InterfaceFacts): UserError {
   const asked = [
     ...criteria.iface.map((name) => `--iface ${name}`),
     ...criteria.ifaceRegex.map((text) => `--iface-regex ${text}`),

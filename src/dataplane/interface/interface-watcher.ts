@@ -15,7 +15,7 @@ import type { Link, LinkAddress } from '../../lib/net/link.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Kernel } from '../../linux/kernel.ts';
 import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
-import { type HostNetwork, readHostNetwork } from './host-network.ts';
+import { type InterfaceFacts, readInterfaceFacts } from './interface-facts.ts';
 import {
   type HostInterface,
   type InterfaceCriteria,
@@ -52,14 +52,14 @@ export class InterfaceWatcher {
   readonly #listeners = new Set<() => void>();
   #families: readonly Family[];
   #last: LastInterface;
-  #network: HostNetwork;
+  #network: InterfaceFacts;
   #result: InterfaceSelectionResult;
 
   static async start(options: InterfaceWatcherOptions): Promise<InterfaceWatcher> {
-    return new InterfaceWatcher(options, await readHostNetwork(options.kernel, criteriaOf(options)));
+    return new InterfaceWatcher(options, await readInterfaceFacts(options.kernel, criteriaOf(options)));
   }
 
-  private constructor(options: InterfaceWatcherOptions, network: HostNetwork) {
+  private constructor(options: InterfaceWatcherOptions, network: InterfaceFacts) {
     this.#options = options;
     this.#families = options.families;
     this.#last = options.last;
@@ -67,7 +67,7 @@ export class InterfaceWatcher {
     this.#result = this.#choose();
     this.#worker = new Worker({
       run: async () => {
-        this.#network = await readHostNetwork(options.kernel, criteriaOf(options));
+        this.#network = await readInterfaceFacts(options.kernel, criteriaOf(options));
         this.#chooseAgain();
       },
       // An agent that cannot follow its interface would announce a stale address, so it ends and is started again.

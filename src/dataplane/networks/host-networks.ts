@@ -22,7 +22,7 @@ import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import type { Protection } from '../firewall/firewall.ts';
 import { isPlaced, type PlacedNetwork, type Placement, placeNetworks, routedNetworks } from './placement.ts';
 
-export interface HostNetwork {
+export interface NetworkOnHost {
   readonly network: NamedNetwork;
   readonly bridge: string;
   /** This host's slice; null in the state `no-slice`. */
@@ -56,7 +56,7 @@ export class HostNetworks {
   #inherited: ReadonlySet<string> | null = null;
   /** The networks whose rules were refused, by bridge. */
   #closed: Protection['closedNetworks'] = new Map();
-  #list: readonly HostNetwork[] = [];
+  #list: readonly NetworkOnHost[] = [];
 
   constructor(kernel: Kernel, nodeId: NodeId) {
     this.#kernel = kernel;
@@ -64,7 +64,7 @@ export class HostNetworks {
   }
 
   /** Each network of the cluster, with its state on this host. It follows the leases after a short delay. */
-  get list(): readonly HostNetwork[] {
+  get list(): readonly NetworkOnHost[] {
     return this.#list;
   }
 
@@ -166,7 +166,7 @@ export class HostNetworks {
   }
 
   #publish(): void {
-    const list = this.#placements.map((placement): HostNetwork => {
+    const list = this.#placements.map((placement): NetworkOnHost => {
       const { network, slice } = placement;
       const [bridge, state] = [bridgeOf(network), this.#stateOf(placement)];
       const failure = state === 'closed' ? this.#closed.get(bridge) : undefined;
@@ -177,7 +177,7 @@ export class HostNetworks {
     for (const listener of this.#listeners) listener();
   }
 
-  #stateOf(placement: Placement): HostNetwork['state'] {
+  #stateOf(placement: Placement): NetworkOnHost['state'] {
     if (placement.slice === null) return 'no-slice';
     if (!isPlaced(placement)) return 'conflict';
     if (this.#closed.has(bridgeOf(placement.network))) return 'closed';

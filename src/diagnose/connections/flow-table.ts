@@ -3,13 +3,13 @@
  * host's own connections to other hosts, which may end at a published port. Pure.
  */
 import { FAILURE_SECONDS, type Outcome, type Protocol } from '../../api/applications.ts';
+import { type Flow, type LocalKind, youngest } from '../../api/flow.ts';
 import type { Drop } from '../../dataplane/firewall/drivers/read-drops.ts';
 import { type Cidr, cidrFamily, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL, TCP_STATE } from '../../linux/netlink/conntrack.ts';
 import { isProbePort } from '../../linux/probe-ports.ts';
 import { type AddressBook, type Location, PrefixMap } from './address-book.ts';
-import { type Flow, type LocalKind, youngest } from './flow.ts';
 
 /** The most flows with the same outcome that a table holds. */
 export const TABLE_FLOWS_MAX = 8_192;

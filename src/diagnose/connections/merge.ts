@@ -7,11 +7,11 @@
  */
 import { type Connection, type ConnectionEnd, OUTCOMES } from '../../api/applications.ts';
 import { endName } from '../../api/connections.ts';
+import { type Flow, type LocalKind, youngest } from '../../api/flow.ts';
 import type { NodeRef } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { AddressBook } from './address-book.ts';
-import { type Flow, type LocalKind, youngest } from './flow.ts';
 
 export interface Directory {
   readonly book: AddressBook;

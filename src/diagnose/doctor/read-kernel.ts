@@ -11,7 +11,7 @@ import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { isNetworkBridge } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { hasDockerRules } from '../../dataplane/firewall/rules/iptables-filter.ts';
-import { readHostNetwork } from '../../dataplane/interface/host-network.ts';
+import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
 import {
   type InterfaceCriteria,
   type InterfaceSelection,
@@ -106,7 +106,7 @@ async function selectedInterface(
     families,
     last,
   };
-  const result = selectInterface(wish, await readHostNetwork(kernel, wish));
+  const result = selectInterface(wish, await readInterfaceFacts(kernel, wish));
   return result.ok ? { value: result.selection } : { unknown: result.refusal.text };
 }
 

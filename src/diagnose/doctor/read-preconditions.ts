@@ -7,7 +7,7 @@ import type { WantedPort } from '../../api/problems/preconditions.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { narrowNetwork } from '../../config/narrow-network.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
-import { readHostNetwork } from '../../dataplane/interface/host-network.ts';
+import { readInterfaceFacts } from '../../dataplane/interface/interface-facts.ts';
 import { selectInterface } from '../../dataplane/interface/interface-selection.ts';
 import { readLastInterface } from '../../dataplane/interface/last-interface.ts';
 import { flannelNetwork, isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
@@ -105,7 +105,7 @@ async function interfaceFailure(kernel: NetlinkKernel, setup: PlannedSetup): Pro
     families: networkFamilies(config),
     last: await readLastInterface(dataDir, options, null),
   };
-  const result = selectInterface(criteria, await readHostNetwork(kernel, criteria));
+  const result = selectInterface(criteria, await readInterfaceFacts(kernel, criteria));
   return result.ok ? null : result.refusal;
 }
 

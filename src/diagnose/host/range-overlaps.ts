@@ -4,7 +4,7 @@ import type { Problem } from '../../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
 import { isRemoved } from '../../cluster/state/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import type { HostNetwork } from '../../dataplane/networks/host-networks.ts';
+import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import type { OccupiedRange } from '../../dataplane/networks/placement.ts';
 import { type Cidr, cidrContains, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -24,7 +24,7 @@ export interface ClusterRange {
 
 export function clusterRanges(
   { config, own, draining = [], peers }: LeaseSnapshot<NetworkConfig>,
-  named: readonly HostNetwork[],
+  named: readonly NetworkOnHost[],
 ): readonly ClusterRange[] {
   if (own === null || config.Backend.Type === 'alloc') return [];
   const shared = {

@@ -1,7 +1,7 @@
 /** The part of `tsflannel why` that follows from the addresses alone: which named networks they are in. Pure. */
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
-import type { HostNetwork } from '../../dataplane/networks/host-networks.ts';
+import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
@@ -14,13 +14,13 @@ export interface NetworkQuestion {
   readonly isInDefault: boolean;
 }
 
-export function networkAt(networks: readonly HostNetwork[], ip: Ip | null): HostNetwork | undefined {
+export function networkAt(networks: readonly NetworkOnHost[], ip: Ip | null): NetworkOnHost | undefined {
   return networks.find(({ network }) => ip !== null && cidrContains(network.range, ip));
 }
 
 /** Why named networks keep these addresses apart; null if they do not. */
 export function separation(
-  networks: readonly HostNetwork[],
+  networks: readonly NetworkOnHost[],
   { host, ip, from, isInDefault }: NetworkQuestion,
 ): Conclusion | null {
   const [source, target] = [networkAt(networks, from)?.network, networkAt(networks, ip)];

@@ -8,23 +8,13 @@ import { WIREGUARD_OBSTACLES } from '../../../api/problems/kernel.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
-import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
-import { accepts, looseObject, nullable, oneOf } from '../../../lib/strict-json.ts';
-import {
-  checkWireguard,
-  type WireguardCheck,
-  wireguardUnavailable,
-} from '../../membership/host-conflicts.ts';
+import { wireguardUnavailable } from '../../membership/host-conflicts.ts';
 import { change, newestState, nodeRef, type Operation } from '../operation.ts';
-import { askMember } from '../queries/ask-member.ts';
 import { hostStatus } from '../queries/host-status.ts';
+import { queryAll, queryHost } from '../queries/query-host.ts';
 
-/** The timeout for a host's answer. The host may have to load a kernel module first. */
-const ASK_MS = 5_000;
 const NAMED_MAX = 10;
-
-const wireguardCheck = looseObject({ obstacle: nullable(oneOf(...WIREGUARD_OBSTACLES)) });
 
 /**
  * Asks all hosts before a configuration changes how packets are encrypted. Throws TsflannelError with the names of the hosts
@@ -41,34 +31,17 @@ export async function checkEncryptionChange(
   if (wireguard === undefined) return await requireAllAgents(operation, state, yes);
   const port = wireguard.ListenPort;
   const hosts = leaseHolders(state);
-  const checks = await Promise.all(hosts.map((host) => askForCheck(operation, state, host, port)));
+  const { agent, signal } = operation;
+  const checks = await queryAll(agent, hosts, (host) =>
+    queryHost(agent, host, { method: 'wireguard-check', port }, signal),
+  );
   for (const obstacle of WIREGUARD_OBSTACLES) {
-    const unable = hosts.filter((_, place) => checks[place]?.obstacle === obstacle);
+    const unable = hosts.filter((_, place) => checks[place]?.response?.obstacle === obstacle);
     if (unable.length > 0)
       throw new TsflannelError(wireguardUnavailable(obstacle, namesOf(operation, unable), port));
   }
-  const silent = hosts.filter((_, place) => checks[place] === null);
+  const silent = hosts.filter((_, place) => checks[place]?.failure !== null);
   if (!yes) refuseSilent(operation, silent);
-}
-
-/** Asks one host whether it can use WireGuard; null if it does not respond, or does not know the request. */
-async function askForCheck(
-  { agent, replica, signal }: Operation,
-  { members }: ClusterState,
-  host: NodeId,
-  port: number,
-): Promise<WireguardCheck | null> {
-  if (host === agent.nodeId) return await checkWireguard(agent.kernel, port);
-  const member = members.get(host);
-  const answer =
-    member &&
-    (await askMember(
-      replica,
-      member.replicaId,
-      { method: 'wireguard-check', port },
-      deadline(ASK_MS, signal),
-    ));
-  return answer?.kind === 'host-view' && accepts(wireguardCheck, answer.view) ? answer.view : null;
 }
 
 /** Replaces the WireGuard key of this host, and resolves with the new public key. Throws TsflannelError. */
@@ -89,8 +62,9 @@ export async function rekey(operation: Operation, yes: boolean): Promise<string>
 
 async function requireAllAgents(operation: Operation, state: ClusterState, yes: boolean): Promise<void> {
   if (yes) return;
+  const { agent, signal } = operation;
   const hosts = leaseHolders(state);
-  const answers = await Promise.all(hosts.map((host) => hostStatus(operation.agent, host, operation.signal)));
+  const answers = await queryAll(agent, hosts, (host) => hostStatus(agent, host, signal));
   const silent = hosts.filter((_, place) => answers[place]?.status === null);
   refuseSilent(operation, silent);
 }

@@ -1,5 +1,6 @@
 /** Finds the addresses that this host uses or reaches, and that a new named network must therefore leave alone. */
 
+import { RANGES_MAX } from '../../../cluster/queries/reports.ts';
 import { POOL_RANGE_LENGTH } from '../../../config/network-pool.ts';
 import { occupiedRanges } from '../../../dataplane/networks/placement.ts';
 import { readFileBounded } from '../../../lib/atomic-file.ts';
@@ -25,8 +26,6 @@ export interface RangeInUse {
   readonly by: string;
 }
 
-/** The most ranges that one host reports: one for each /16 of the largest pool, and for each wider range in it. */
-export const RANGES_MAX = 512;
 /** With systemd-resolved, the first file has only a loopback address and the second the real resolvers. */
 const RESOLV_CONFS = ['/etc/resolv.conf', '/run/systemd/resolve/resolv.conf'];
 const FILE_BYTES_MAX: number = 64 << 10;

@@ -2,6 +2,7 @@
  * `network create`, `ls`, `inspect` and `rm`. A change is checked against every responding host first, and returns when those
  * hosts have carried it out. The others do so when they are back.
  */
+
 import { randomBytes } from 'node:crypto';
 import { setTimeout } from 'node:timers/promises';
 import {
@@ -27,6 +28,7 @@ import { type Cidr, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { checkNetworkRules } from '../cluster/refused-rules.ts';
 import { change, localState, newestState, nodeRef, type Operation } from '../operation.ts';
 import { queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
+import { queryAll } from '../queries/query-host.ts';
 import type { RangeInUse } from './network-ranges.ts';
 
 const POLL_MS = 100;
@@ -47,7 +49,7 @@ export function listNetworks(replica: Replica, state: ClusterState): readonly Ne
 export async function inspectNetwork(operation: Operation, reference: string): Promise<NetworkDetails> {
   const state = localState(operation.replica);
   const network = findNetwork(state, reference);
-  return detailsOf(state, network, await queryHosts(operation, state, network));
+  return detailsOf(state, network, await stateOnHosts(operation, state, network));
 }
 
 /**
@@ -84,7 +86,7 @@ export async function createNetwork(
     });
     state = await newestState(operation);
     if (created === undefined) continue;
-    const hosts = await queryHosts(operation, state, created.network, (host) => host.state === 'pending');
+    const hosts = await stateOnHosts(operation, state, created.network, (host) => host.state === 'pending');
     checkNetworkRules(name, hosts);
     return detailsOf(state, created.network, hosts);
   }
@@ -125,7 +127,7 @@ export async function removeNetwork(
   const state = await newestState(operation);
   const network = findNetwork(state, reference);
   if (!isRemoved(network)) {
-    refuse(removalError(network, await queryHosts(operation, state, network), yes));
+    refuse(removalError(network, await stateOnHosts(operation, state, network), yes));
     await change(operation, { kind: 'network-remove', id: network.id }, 'network-removed');
   }
   const removed = { ...network, removingOn: [...state.slots.keys()] };
@@ -133,7 +135,7 @@ export async function removeNetwork(
     host.state === 'removing'
       ? host.reason === null
       : host.state !== 'removed' && host.state !== 'unreachable';
-  const hosts = await queryHosts(operation, state, removed, isBusy);
+  const hosts = await stateOnHosts(operation, state, removed, isBusy);
   // The range is free for the next command only after the hosts' confirmations.
   const confirming = hosts.filter((host) => host.state === 'removed').map(({ node }) => node.id);
   const { replica, signal } = operation;
@@ -178,15 +180,15 @@ function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes
 }
 
 /** The state of a network on each host. Queries a host again while `isBusy` holds, until the command's deadline. */
-async function queryHosts(
+async function stateOnHosts(
   operation: Operation,
   state: ClusterState,
   network: NamedNetwork,
   isBusy: (host: NetworkHost) => boolean = () => false,
 ): Promise<readonly NetworkHost[]> {
-  const { signal } = operation;
+  const { agent, signal } = operation;
   // A host that was removed from the cluster has a slot for as long as its subnet is reserved.
-  const hosts = [...state.slots.keys()].map(async (nodeId) => {
+  const hosts = await queryAll(agent, [...state.slots.keys()], async (nodeId) => {
     let host = await queryNetworkHost(operation, state, network, nodeId);
     while (isBusy(host) && !signal.aborted) {
       const next = setTimeout(POLL_MS).then(() => queryNetworkHost(operation, state, network, nodeId));
@@ -194,7 +196,7 @@ async function queryHosts(
     }
     return host;
   });
-  return (await Promise.all(hosts)).sort((a, b) => (a.node.name < b.node.name ? -1 : 1));
+  return hosts.sort((a, b) => (a.node.name < b.node.name ? -1 : 1));
 }
 
 /** Finds a network by its name, or else by its id or a unique prefix of it. One in use comes before a removed one. */

@@ -2,9 +2,9 @@
  * How a host routes and filters packets between two addresses: examines this host, requests the same from another one,
  * and serves such requests. A member may only ask about packets to or from this host's own containers.
  */
-import { TokenBucket } from '../../../../raft/token-bucket.ts';
-import { type HostView, type PacketQuery, type PeerAnswer, parseHostView } from '../../../api/why.ts';
-import { HOST_VIEW_VERSION, type HostViewRequest } from '../../../cluster/rpc.ts';
+
+import type { HostView, PacketQuery, PeerAnswer } from '../../../api/why.ts';
+import { HOST_QUERIES, type QueryOf } from '../../../cluster/queries/registry.ts';
 import { shownAddress } from '../../../cluster/state/address-claims.ts';
 import {
   type Lease,
@@ -26,14 +26,11 @@ import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import type { RunningAgent } from '../operation.ts';
-import { askMember, firstHop, mayPassOn, passOn } from './ask-member.ts';
+import { queryHost } from './query-host.ts';
+import { firstHop, mayPassOn, passOn } from './query-route.ts';
+import { rateLimit } from './rate-limit.ts';
 
 export type Snapshot = LeaseSnapshot<NetworkConfig>;
-
-const REQUEST_MS = 5_000;
-/** The rate limit for `host-view` requests from all members together: each costs a few processes and a ping. */
-const REQUESTS_MAX = 5;
-const REQUESTS_PER_SECOND = 2;
 
 /**
  * The lease snapshot for tracing packets between two addresses, with `own` set to the lease of this host that contains
@@ -117,41 +114,48 @@ function tracedHost(
 
 /** Requests the view of the host that holds `peer`. */
 export async function viewOfPeer(
-  { replica, dataPlane }: RunningAgent,
+  agent: RunningAgent,
   peer: Lease,
   { isTunnelled, ...query }: PacketQuery,
   signal: AbortSignal,
 ): Promise<PeerAnswer> {
-  const target = replica?.state?.members.get(peer.nodeId)?.replicaId;
-  if (replica === null || target === undefined) return { kind: 'silent' };
-  const way = isTunnelled ? 'vxlan' : 'direct';
-  const request = { method: 'host-view', version: HOST_VIEW_VERSION, way, ...query } as const;
-  const response = await askMember(replica, target, request, deadline(REQUEST_MS, signal));
+  const { replica, dataPlane } = agent;
+  const request = {
+    method: 'host-view',
+    version: 1,
+    way: isTunnelled ? 'vxlan' : 'direct',
+    ...query,
+  } as const;
+  const result = await queryHost(agent, peer.nodeId, request, signal);
+  if (result.failure === null) return { kind: 'view', view: result.response };
+  if (result.failure === 'old' || result.failure === 'busy') return { kind: result.failure };
+  // An older agent does not know that addresses of named networks concern it.
+  if (result.error?.code === 'not-concerned' && networkAt(dataPlane.networks.list, query.dst))
+    return { kind: 'old' };
   // Without a leader this host may be the one that is cut off from the voters.
-  if (response === undefined && firstHop(replica, target) === null) return { kind: 'apart' };
-  if (response?.kind === 'refused') {
-    const { code } = response.refusal;
-    // An older agent does not know that addresses of named networks concern it.
-    const isNamed = networkAt(dataPlane.networks.list, query.dst) !== undefined;
-    if (code === 'not-understood' || (code === 'not-concerned' && isNamed)) return { kind: 'old' };
-    return { kind: code === 'asked-too-often' ? 'busy' : 'silent' };
-  }
-  const view = response?.kind === 'host-view' ? parseHostView(response.view) : undefined;
-  return view === undefined ? { kind: 'silent' } : { kind: 'view', view };
+  const target = replica?.state?.members.get(peer.nodeId)?.replicaId;
+  const isApart = !result.error && replica && target !== undefined && firstHop(replica, target) === null;
+  return { kind: isApart ? 'apart' : 'silent' };
 }
 
 /** Creates the handler for `host-view` requests. The handler throws TsflannelError for a request that is not allowed. */
-export function packetViewer(agent: RunningAgent): (request: HostViewRequest) => Promise<object> {
-  const requests = new TokenBucket({ burst: REQUESTS_MAX, intervalMs: 1_000 / REQUESTS_PER_SECOND });
+export function packetViewer(agent: RunningAgent): (request: QueryOf<'host-view'>) => Promise<object> {
+  // Each request costs a few processes and a ping.
+  const admit = rateLimit({ burst: 5, intervalMs: 500 });
   return async (request) => {
     const { method: _, version: __, way, ...query } = request;
-    if (!requests.tryTake(performance.now())) throw new TsflannelError(rateLimited());
+    admit();
     const snapshot = snapshotFor(agent, query.src, query.dst);
     if (snapshot === null) throw new TsflannelError(notInvolved());
     if (!isWithPeer(agent, snapshot, query.src, query.dst))
       return await forwardToHolder(agent, snapshot, request);
     const isTunnelled = way !== 'direct';
-    const view = await viewOfThisHost(agent, snapshot, { ...query, isTunnelled }, deadline(REQUEST_MS));
+    const view = await viewOfThisHost(
+      agent,
+      snapshot,
+      { ...query, isTunnelled },
+      deadline(HOST_QUERIES['host-view'].timeoutMs),
+    );
     if (view === null) throw new TsflannelError(notInvolved());
     return view;
   };
@@ -161,13 +165,13 @@ export function packetViewer(agent: RunningAgent): (request: HostViewRequest) =>
 async function forwardToHolder(
   { replica }: RunningAgent,
   snapshot: Snapshot,
-  request: HostViewRequest,
+  request: QueryOf<'host-view'>,
 ): Promise<object> {
   const holder = peerLeaseOf(snapshot, request.dst);
   const target = holder && replica?.state?.members.get(holder.nodeId)?.replicaId;
   if (replica === null || target === undefined || !mayPassOn(replica, target))
     throw new TsflannelError(notInvolved());
-  return await passOn(replica, target, request, REQUEST_MS);
+  return await passOn(replica, target, request);
 }
 
 /** Whether one of the addresses is in this host's part of a network, and the other in a peer's part of the same. */
@@ -176,11 +180,6 @@ function isWithPeer(agent: RunningAgent, snapshot: Snapshot, src: Ip, dst: Ip): 
   if (subnet === null || subnet !== ownPart(agent, snapshot, dst)) return false;
   const [other, ...more] = [src, dst].filter((ip) => !cidrContains(subnet, ip));
   return other !== undefined && more.length === 0 && holderOf(snapshot, other) !== undefined;
-}
-
-export function rateLimited(): UserError {
-  const text = 'The other host has received too many diagnostic requests.';
-  return userError('asked-too-often', EXIT.failed, text, 'Try again in a second.');
 }
 
 function notInvolved(): UserError {

@@ -1,61 +1,26 @@
-/**
- * The two queries about named networks that a voter sends to every host, and the responses to them: which addresses the host
- * uses, and the state of a network there. A learner acts only for itself, so its response is validated and bounded.
- */
-import { LOCAL_NETWORK_STATES, type NetworkHost, type NetworkStatus } from '../../../api/networks.ts';
-import type { RequestOf } from '../../../cluster/rpc.ts';
+/** The host queries about named networks: which addresses the hosts use, and the state of a network on each. */
+
+import type { NetworkHost, NetworkStatus } from '../../../api/networks.ts';
+import type { ResponseTo } from '../../../cluster/queries/registry.ts';
+import { NETWORK_CONTAINERS_MAX } from '../../../cluster/queries/reports.ts';
 import { gatewayOf, isRemoved, type NamedNetwork, sliceOf } from '../../../cluster/state/named-network.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
-import type { HostNetwork } from '../../../dataplane/networks/host-networks.ts';
+import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
-import { printable } from '../../../lib/printable.ts';
-import {
-  boolean,
-  cidr,
-  ip,
-  list,
-  nullable,
-  oneOf,
-  openObject,
-  optional,
-  type Parsed,
-  type Parser,
-  string,
-  unlessMalformed,
-} from '../../../lib/strict-json.ts';
 import { DOCKER_TIMEOUT_MS } from '../../docker-networks.ts';
-import { RANGES_MAX, type RangeInUse, rangesInUseHere } from '../networks/network-ranges.ts';
+import type { RangeInUse } from '../networks/network-ranges.ts';
 import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
-import { askOverOpenSessions } from './ask-member.ts';
+import { queryAll, queryHost } from './query-host.ts';
 
-export type NetworkQuery = RequestOf<'ranges-in-use' | 'network-state'>;
-
-const QUERY_TIMEOUT_MS = DOCKER_TIMEOUT_MS + 1_000;
-/** The most containers in one response, running ones first. A Linux bridge has at most 1,024 ports. */
-const CONTAINERS_MAX = 1_024;
-const TEXT_LENGTH_MAX = 1_024;
-
-const shownText = (value: unknown): string => printable(string(value).slice(0, TEXT_LENGTH_MAX));
-const rangesResponse = openObject({ ranges: list(openObject({ range: cidr, by: shownText }), RANGES_MAX) });
-const stateResponse = openObject({
-  state: oneOf(...LOCAL_NETWORK_STATES, 'unknown'),
-  reason: nullable(shownText),
-  rulesRefused: optional(boolean),
-  containers: nullable(
-    list(openObject({ name: shownText, address: nullable(ip), running: boolean }), CONTAINERS_MAX),
-  ),
-});
-
-export async function respondToNetworkQuery(agent: RunningAgent, query: NetworkQuery): Promise<object> {
-  if (query.method === 'ranges-in-use') return { ranges: await rangesInUseHere(agent, query.within) };
-  return await localState(agent, query.id);
-}
-
-async function localState(agent: RunningAgent, id: string): Promise<Parsed<typeof stateResponse>> {
+/** The state of a network on this host, and its containers. */
+export async function localNetworkState(
+  agent: RunningAgent,
+  id: string,
+): Promise<ResponseTo<'network-state'>> {
   const { dataPlane } = agent;
-  const placed = (): HostNetwork | undefined =>
+  const placed = (): NetworkOnHost | undefined =>
     dataPlane.networks.list.find(({ network }) => network.id === id);
   // Without Docker nothing else waits for the firewall, which may refuse the network.
   if (agent.networks.states.get(id) === 'no-docker' && (placed()?.state ?? 'pending') === 'pending')
@@ -68,11 +33,11 @@ async function localState(agent: RunningAgent, id: string): Promise<Parsed<typeo
     state: local.state,
     reason: here?.failure?.text ?? local.reason ?? placementReason(here?.state),
     ...(here?.failure && { rulesRefused: true }),
-    containers: containers?.slice(0, CONTAINERS_MAX) ?? null,
+    containers: containers?.slice(0, NETWORK_CONTAINERS_MAX) ?? null,
   };
 }
 
-function placementReason(state: HostNetwork['state'] | undefined): string | null {
+function placementReason(state: NetworkOnHost['state'] | undefined): string | null {
   if (state === 'no-slice') return 'The range has no room for this host.';
   return state === 'conflict' ? 'The range overlaps a route or an address of this host.' : null;
 }
@@ -101,51 +66,40 @@ function addressesOf(range: Cidr, slot: number | undefined): Pick<NetworkHost, '
 
 /** The ranges within `within` that the responding hosts use, each with a phrase that names its user and host. */
 export async function queryRangesInUse(
-  operation: Operation,
+  { agent, signal }: Operation,
   state: ClusterState,
   within: Cidr,
 ): Promise<readonly RangeInUse[]> {
-  const responses = [...state.members.values()].map(async ({ nodeId, name }) => {
-    const response = await query(operation, nodeId, { method: 'ranges-in-use', within }, rangesResponse);
+  const used = await queryAll(agent, [...state.members.values()], async ({ nodeId, name }) => {
+    const { response } = await queryHost(agent, nodeId, { method: 'ranges-in-use', within }, signal);
     return (response?.ranges ?? []).map(({ range, by }) => ({ range, by: `${by} on host ${name}` }));
   });
-  return (await Promise.all(responses)).flat();
+  return used.flat();
 }
 
 /** The state of a network on one host. A learner can query only itself. */
 export async function queryNetworkHost(
-  operation: Operation,
+  { agent, replica, signal }: Operation,
   state: ClusterState,
   network: NamedNetwork,
   nodeId: NodeId,
 ): Promise<NetworkHost> {
-  const { agent, replica } = operation;
   const host = { node: nodeRef(replica, nodeId), ...addressesOf(network.range, state.slots.get(nodeId)) };
-  if (nodeId !== agent.nodeId && !replica.raft.configuration.voters.includes(replica.id))
-    return { ...host, state: 'unknown', reason: null, containers: null };
-  const response = await query(operation, nodeId, { method: 'network-state', id: network.id }, stateResponse);
-  if (response === undefined) return { ...host, state: 'unreachable', reason: null, containers: null };
+  const { failure, response } = await queryHost(
+    agent,
+    nodeId,
+    { method: 'network-state', id: network.id },
+    signal,
+  );
+  if (failure !== null)
+    return {
+      ...host,
+      state: failure === 'voters-only' ? 'unknown' : 'unreachable',
+      reason: null,
+      containers: null,
+    };
   // A host does not know a network before the command that creates it arrives, or after the last confirmation of its removal.
   if (response.state === 'unknown')
     return { ...host, ...response, state: isRemoved(network) ? 'removed' : 'pending' };
   return { ...host, ...response };
-}
-
-/** Undefined if the host is not responding. */
-async function query<T>(
-  { agent, replica, signal }: Operation,
-  nodeId: NodeId,
-  request: NetworkQuery,
-  parse: Parser<T>,
-): Promise<T | undefined> {
-  if (nodeId === agent.nodeId) return parse(await respondToNetworkQuery(agent, request));
-  const member = replica.state?.members.get(nodeId);
-  if (member === undefined) return undefined;
-  const response = await askOverOpenSessions(
-    replica,
-    member.replicaId,
-    request,
-    deadline(QUERY_TIMEOUT_MS, signal),
-  );
-  return response?.kind === 'host-view' ? unlessMalformed(() => parse(response.view)) : undefined;
 }

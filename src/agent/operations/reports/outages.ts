@@ -14,8 +14,8 @@ import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { type Cidr, cidrBase, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent } from '../operation.ts';
-import { firstHop } from '../queries/ask-member.ts';
 import { viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import { firstHop } from '../queries/query-route.ts';
 
 /** How long evidence is reused before the hosts are examined again. */
 const FRESH_MS = 2_000;

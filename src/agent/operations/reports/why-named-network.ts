@@ -8,7 +8,7 @@ import { NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion, Owner, WhyObservations } from '../../../api/why.ts';
 import { sliceOf } from '../../../cluster/state/named-network.ts';
-import type { HostNetwork } from '../../../dataplane/networks/host-networks.ts';
+import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { type Cidr, cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
@@ -33,7 +33,7 @@ interface Finding {
 export function sliceOwner(
   { replica }: RunningAgent,
   snapshot: Snapshot,
-  { network, slice }: HostNetwork,
+  { network, slice }: NetworkOnHost,
   ip: Ip,
 ): Owner {
   if (slice !== null && cidrContains(slice, ip)) return { kind: 'own', subnet: slice, state: 'active' };

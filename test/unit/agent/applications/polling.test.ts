@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { HostPoll, type NoReport } from '../../../../src/agent/applications/host-poll.ts';
+import { HostPoll } from '../../../../src/agent/applications/host-poll.ts';
 import { OnDemand } from '../../../../src/lib/on-demand.ts';
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] }));
@@ -16,8 +16,8 @@ test('simultaneous viewers share one request to a host', async () => {
 test('a host that stops responding keeps its last report, and no poll waits for its timeout', async () => {
   const poll = new HostPoll<object>();
   await poll.refresh(async () => ({ n: 1 }));
-  const hang = (signal: AbortSignal): Promise<NoReport> =>
-    new Promise((resolve) => signal.addEventListener('abort', () => resolve('unreachable')));
+  const hang = (): Promise<'unreachable'> =>
+    new Promise((resolve) => setTimeout(resolve, 3_000, 'unreachable'));
   await vi.advanceTimersByTimeAsync(1_000);
   let ended = 0;
   for (let polls = 1; polls <= 10; polls++) {

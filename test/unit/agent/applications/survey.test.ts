@@ -1,11 +1,13 @@
 /** How an agent collects the containers of 50 hosts, of which some are dead, old, busy or lying. Time is simulated. */
+
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { Observer } from '../../../../src/agent/applications/observer.ts';
-import type { ContainerReport, HostContainer } from '../../../../src/agent/applications/reports.ts';
 import type { RunningAgent } from '../../../../src/agent/operations/operation.ts';
 import type { Applications } from '../../../../src/api/applications.ts';
+import type { HostQuery } from '../../../../src/cluster/queries/registry.ts';
+import type { ContainerReport, HostContainer } from '../../../../src/cluster/queries/reports.ts';
 import type { Replica } from '../../../../src/cluster/replica.ts';
-import { type MemberQuery, type RpcAnswer, refused } from '../../../../src/cluster/rpc.ts';
+import { type RpcAnswer, refused } from '../../../../src/cluster/rpc.ts';
 import { replicaId } from '../../../../src/cluster/state/member.ts';
 import { EXIT, userError } from '../../../../src/lib/errors.ts';
 import { nodeIdOf } from '../../../support/leases.ts';
@@ -36,7 +38,7 @@ function cluster() {
     replicaId: at + 1,
     name: `host-${at + 1}`,
   }));
-  const ask = async (to: number, query: MemberQuery, signal: AbortSignal): Promise<RpcAnswer | undefined> => {
+  const ask = async (to: number, query: HostQuery, signal: AbortSignal): Promise<RpcAnswer | undefined> => {
     const behaviour = behaviours.get(to) ?? {};
     if (behaviour === 'dead')
       return await new Promise((resolve) => signal.addEventListener('abort', () => resolve(undefined)));
@@ -58,8 +60,10 @@ function cluster() {
     dataPlane: { snapshot: null },
     options: { names: false },
     replica,
+    nodeId: nodeIdOf(1),
+    respond: async () => observer.containers('voter', null),
   } as unknown as RunningAgent;
-  const observer = new Observer(agent, 10_000);
+  const observer: Observer = new Observer(agent, 10_000);
   /** Looks after a second's pause, and tells how much simulated time that took. */
   const look = async (): Promise<Applications & { tookMs: number }> => {
     await vi.advanceTimersByTimeAsync(1_000);
@@ -96,7 +100,7 @@ test("another host's requests do not keep what a viewer saw here long ago", asyn
   await look();
   for (let polls = 0; polls < 20; polls++) {
     await vi.advanceTimersByTimeAsync(5_000);
-    await observer.respond({ method: 'containers', known: null });
+    observer.containers('learner', null);
   }
   const diedMs = Date.now();
   behaviours.set(9, 'dead');

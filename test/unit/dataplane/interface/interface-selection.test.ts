@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { HostNetwork } from '../../../../src/dataplane/interface/host-network.ts';
+import type { InterfaceFacts } from '../../../../src/dataplane/interface/interface-facts.ts';
 import {
   type InterfaceCriteria,
   missingFamilies,
@@ -14,7 +14,7 @@ function route(iface: string, src: string, more: Partial<RouteAnswer> = {}): Rou
 }
 
 /** A virtual machine with two NICs: the first has NAT and the default route, the second leads to the other hosts. */
-const network: HostNetwork = {
+const network: InterfaceFacts = {
   links: [
     link('lo', 1, { loopback: true, mtu: 65_536 }),
     link('enp0s3', 2),
@@ -43,7 +43,7 @@ const nothing: InterfaceCriteria = {
   last: { iface: null, addresses: [] },
 };
 
-function select(criteria: Partial<InterfaceCriteria>, more: Partial<HostNetwork> = {}): unknown {
+function select(criteria: Partial<InterfaceCriteria>, more: Partial<InterfaceFacts> = {}): unknown {
   const result = selectInterface({ ...nothing, ...criteria }, { ...network, ...more });
   if (!result.ok) return result.refusal;
   const { host, publicIp } = result.selection;
@@ -252,7 +252,7 @@ describe('IPv6 interface selection', () => {
     address('enp0s8', '2001:db8::2', { permanent: false }),
     address('enp0s8', '2001:db8::1'),
   ];
-  const choose = (criteria: Partial<InterfaceCriteria>, more: Partial<HostNetwork> = {}) =>
+  const choose = (criteria: Partial<InterfaceCriteria>, more: Partial<InterfaceFacts> = {}) =>
     selectInterface({ ...nothing, families: [4, 6], ...criteria }, { ...network, addresses, ...more });
   const chosen = (...args: Parameters<typeof choose>): unknown => {
     const result = choose(...args);

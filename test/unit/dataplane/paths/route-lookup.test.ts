@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { readHostNetwork } from '../../../../src/dataplane/interface/host-network.ts';
+import { readInterfaceFacts } from '../../../../src/dataplane/interface/interface-facts.ts';
 import { directLookup, RouteLookup } from '../../../../src/dataplane/paths/route-lookup.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -135,7 +135,7 @@ test('interface selection gets the requested route lookups and the best default 
   const kernel = new FakeKernel();
   kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'wlan0', metric: 600 }));
   kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'eth0', metric: 100 }));
-  const network = await readHostNetwork(kernel, { canReach: peer, joins: null });
+  const network = await readInterfaceFacts(kernel, { canReach: peer, joins: null });
   expect(network).toMatchObject({
     routeToReach: onLink,
     routeToJoined: null,

@@ -1,8 +1,8 @@
 /** How conntrack entries become flows, and the flows of several hosts connections, in the cases that a lab cannot reach cheaply. */
 import { describe, expect, test } from 'vitest';
 import { endName } from '../../../../src/api/connections.ts';
+import { type Flow, mostImportant } from '../../../../src/api/flow.ts';
 import { AddressBook } from '../../../../src/diagnose/connections/address-book.ts';
-import { type Flow, mostImportant } from '../../../../src/diagnose/connections/flow.ts';
 import {
   EXTERNALS_MAX,
   FlowTable,

@@ -1,6 +1,6 @@
 /** What counts as hidden by the cluster's ranges, on a host with 10.5.1.0/24 and 10.6.1.0/24 and one peer. */
 import { expect, test } from 'vitest';
-import type { HostNetwork } from '../../../../src/dataplane/networks/host-networks.ts';
+import type { NetworkOnHost } from '../../../../src/dataplane/networks/host-networks.ts';
 import {
   type AddressUses,
   clusterRanges,
@@ -10,7 +10,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { leases } from '../doctor/samples.ts';
 
-const shop: HostNetwork = {
+const shop: NetworkOnHost = {
   network: { id: '00000000aa', name: 'shop', range: toCidr('10.6.0.0/16'), internal: false, removingOn: [] },
   bridge: 'tsfl-00000000aa',
   slice: toCidr('10.6.1.0/24'),
@@ -20,7 +20,7 @@ const shop: HostNetwork = {
 const route = (range: string, iface: string): Partial<AddressUses> => ({
   occupied: [{ range: toCidr(range), iface, use: 'the route' }],
 });
-const overlaps = (found: Partial<AddressUses>, network: HostNetwork = shop): string =>
+const overlaps = (found: Partial<AddressUses>, network: NetworkOnHost = shop): string =>
   rangeOverlaps(clusterRanges(leases, [network]), { occupied: [], resolvers: [], peers: [], ...found })
     .map(({ text }) => text)
     .join();

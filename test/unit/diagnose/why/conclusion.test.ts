@@ -3,12 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { CAUSE_CODES } from '../../../../src/api/problems/cause-codes.ts';
 import { NETWORK_CAUSES } from '../../../../src/api/problems/network-conclusions.ts';
 import type { PeerFault } from '../../../../src/api/problems/peer-fault.ts';
-import {
-  type HostView,
-  type PacketTrace,
-  parseHostView,
-  type WhyObservations,
-} from '../../../../src/api/why.ts';
+import { type HostView, hostView, type PacketTrace, type WhyObservations } from '../../../../src/api/why.ts';
 import { conclude } from '../../../../src/diagnose/why/conclusion.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -255,7 +250,7 @@ test('the catalogue lists every cause, and no other', () => {
 
 describe("a remote host's diagnostic report", () => {
   test('decodes to what was sent, without unknown fields', () => {
-    expect(parseHostView({ ...there, added: '\u001b[2J' })).toEqual(there);
+    expect(hostView({ ...there, added: '\u001b[2J' })).toEqual(there);
   });
 
   test.each([
@@ -265,6 +260,6 @@ describe("a remote host's diagnostic report", () => {
     ['terminal control characters', { ...there, host: '\u001b[2J' }],
     ['an invalid address', { ...there, out: { ...towards, behind: 'x' } }],
   ])('is rejected with %s', (_, value) => {
-    expect(parseHostView(value)).toBeUndefined();
+    expect(() => hostView(value)).toThrow();
   });
 });

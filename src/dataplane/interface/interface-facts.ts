@@ -4,7 +4,7 @@ import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
 import type { ActualRoute, Kernel } from '../../linux/kernel.ts';
 
-export interface HostNetwork {
+export interface InterfaceFacts {
   readonly links: readonly Link[];
   readonly addresses: readonly LinkAddress[];
   /** The route to the address of `--iface-can-reach`; null if there is none. */
@@ -16,10 +16,10 @@ export interface HostNetwork {
 }
 
 /** Reads the links, addresses and routes by which the interface is chosen. Rejects with a KernelError. */
-export async function readHostNetwork(
+export async function readInterfaceFacts(
   kernel: Pick<Kernel, 'read' | 'lookup' | 'defaultRoutes'>,
   criteria: { readonly canReach: Ip | null; readonly joins: Ip | null },
-): Promise<HostNetwork> {
+): Promise<InterfaceFacts> {
   const { links, addresses } = await kernel.read();
   const routes = await kernel.defaultRoutes();
   return {

@@ -1,29 +1,31 @@
 /** The route of a query to another member, and the limits of the voter that forwards it. */
+
 import { expect, test } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../raft/index.ts';
-import { askMember } from '../../../../src/agent/operations/queries/ask-member.ts';
 import { queryRangesInUse } from '../../../../src/agent/operations/queries/network-queries.ts';
+import { askMember } from '../../../../src/agent/operations/queries/query-route.ts';
 import {
   FORWARDS_MAX,
   FORWARDS_PER_SENDER_MAX,
   Forwarder,
   notResponding,
 } from '../../../../src/cluster/forwarding.ts';
-import { type MemberQuery, type RpcAnswer, type RpcRequest, refused } from '../../../../src/cluster/rpc.ts';
+import type { HostQuery } from '../../../../src/cluster/queries/registry.ts';
+import { type RpcAnswer, type RpcRequest, refused } from '../../../../src/cluster/rpc.ts';
 import { userError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { cluster, member, node } from '../../cluster/state/samples.ts';
 
 const signal = new AbortController().signal;
 const TARGET = toReplicaId(5);
-const status: MemberQuery = { method: 'status', of: TARGET };
-const check: MemberQuery = { method: 'wireguard-check', port: 1 };
+const status: HostQuery = { method: 'status', of: TARGET };
+const check: HostQuery = { method: 'wireguard-check', port: 1 };
 const view: RpcAnswer = { kind: 'host-view', view: {} };
 const notUnderstood = refused(userError('not-understood', 1, 'Unknown request.', 'Upgrade.'));
 const raft = { configuration: { voters: [1, 2, 3], learners: [4, 5] }, leader: 2 };
 
 /** Sends a query from `from` to replica 5. `sessions` are pairs such as `24`; `old` voters do not know `forward`. */
-async function route(from: number, sessions: string, query: MemberQuery, old: readonly number[] = []) {
+async function route(from: number, sessions: string, query: HostQuery, old: readonly number[] = []) {
   const steps: string[] = [];
   const replicaOf = (id: number) => {
     const hears = (other: number): boolean => sessions.split(' ').includes([id, other].sort().join(''));
@@ -72,7 +74,11 @@ test('a query about named networks is forwarded too, and does not wait for a hos
       : refused(notResponding());
   };
   const replica = { id: 1, raft, state, ask, hears: (id: number) => id === 2 };
-  const found = await queryRangesInUse(Object({ agent: { nodeId: node(1) }, replica, signal }), state, range);
+  const found = await queryRangesInUse(
+    Object({ agent: { nodeId: node(1), replica }, replica, signal }),
+    state,
+    range,
+  );
   expect(found).toEqual([{ range, by: 'a route on host host-5' }]);
   expect(asked).toEqual([2, 2]);
 });

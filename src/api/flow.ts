@@ -1,6 +1,7 @@
 /** A flow: the connections between two addresses that one host has seen, as it reports them to another. Pure. */
-import { OUTCOMES, PROTOCOLS } from '../../api/applications.ts';
-import { integer, ip, nullable, oneOf, openObject, type Parsed } from '../../lib/strict-json.ts';
+
+import { integer, ip, nullable, oneOf, openObject, type Parsed } from '../lib/strict-json.ts';
+import { OUTCOMES, PROTOCOLS } from './applications.ts';
 
 const port = integer(0, 65_535);
 /** What an end is on the reporting host; null if it is elsewhere. */

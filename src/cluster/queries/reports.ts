@@ -1,21 +1,24 @@
-/** What one host reports to another about its containers and flows. A host may be faulty, so every field is bounded. Pure. */
+/** What one host reports to another about its containers, flows and networks. A host may be faulty, so every field is bounded. Pure. */
+
 import { CONTAINER_HEALTHS, CONTAINER_STATES } from '../../api/applications.ts';
-import { replicaId } from '../../cluster/state/member.ts';
-import { LEASES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
-import { flow } from '../../diagnose/connections/flow.ts';
+import { flow } from '../../api/flow.ts';
+import { LOCAL_NETWORK_STATES } from '../../api/networks.ts';
+import { LEASES_MAX, NAMES_PER_CONTAINER_MAX, PORTS_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
 import {
   boolean,
+  cidr,
   integer,
   ip,
   list,
   nullable,
   oneOf,
   openObject,
+  optional,
   type Parsed,
   string,
 } from '../../lib/strict-json.ts';
-import { PORTS_PER_CONTAINER_MAX } from '../../runtime/container-summary.ts';
+import { replicaId } from '../state/member.ts';
 
 /** The most containers and flows of one host. */
 export const CONTAINERS_MAX = 2_000;
@@ -24,9 +27,14 @@ export const FLOWS_MAX = 2_000;
 export const CONTAINER_BYTES_MAX: number = 1 << 20;
 export const NETWORKS_PER_CONTAINER_MAX = 32;
 export const ADDRESSES_PER_NETWORK_MAX = 4;
+/** The most containers of one named network, running ones first. A Linux bridge has at most 1,024 ports. */
+export const NETWORK_CONTAINERS_MAX = 1_024;
+/** The most ranges that one host reports: one for each /16 of the largest pool, and for each wider range in it. */
+export const RANGES_MAX = 512;
 
 const name = (value: unknown): string => printable(string(value).slice(0, 255));
-const warnings = list((value) => printable(string(value).slice(0, 1_024)), 4);
+const sentence = (value: unknown): string => printable(string(value).slice(0, 1_024));
+const warnings = list(sentence, 4);
 const port = integer(0, 65_535);
 
 const hostContainer = openObject({
@@ -72,6 +80,19 @@ export const flowReport = openObject({
   hidesBridgeTraffic: boolean,
 });
 export type FlowReport = Parsed<typeof flowReport>;
+
+export const rangesReport = openObject({
+  ranges: list(openObject({ range: cidr, by: sentence }), RANGES_MAX),
+});
+
+export const networkReport = openObject({
+  state: oneOf(...LOCAL_NETWORK_STATES, 'unknown'),
+  reason: nullable(sentence),
+  rulesRefused: optional(boolean),
+  containers: nullable(
+    list(openObject({ name: sentence, address: nullable(ip), running: boolean }), NETWORK_CONTAINERS_MAX),
+  ),
+});
 
 /** The first items that fit into `bytesMax` as JSON. */
 export function withinBytes<T>(items: readonly T[], bytesMax: number): readonly T[] {

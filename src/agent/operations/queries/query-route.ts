@@ -1,11 +1,13 @@
 /**
- * Sends a read-only query to the agent of any member. Learners have no session with each other, and a host behind NAT
+ * The route of a host query to another member. Learners have no session with each other, and a host behind NAT
  * cannot be dialled, but every member connects to the voters. So a voter forwards the query where there is no session.
  */
+
 import type { ReplicaId } from '../../../../raft/index.ts';
 import { notResponding } from '../../../cluster/forwarding.ts';
+import { HOST_QUERIES, type HostQuery, type QueryOf } from '../../../cluster/queries/registry.ts';
 import type { Replica } from '../../../cluster/replica.ts';
-import type { HostViewRequest, MemberQuery, RpcAnswer, StatusRequest } from '../../../cluster/rpc.ts';
+import type { RpcAnswer } from '../../../cluster/rpc.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 
@@ -18,7 +20,7 @@ type AskingReplica = Pick<Replica, 'id' | 'raft' | 'hears' | 'ask'>;
 export async function askMember(
   replica: AskingReplica,
   target: ReplicaId,
-  query: MemberQuery,
+  query: HostQuery,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
   const wasConnected = replica.hears(target);
@@ -32,7 +34,7 @@ export async function askMember(
 export async function askOverOpenSessions(
   replica: AskingReplica,
   target: ReplicaId,
-  query: MemberQuery,
+  query: HostQuery,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
   if (replica.hears(target)) return await replica.ask(target, query, signal);
@@ -52,7 +54,7 @@ async function askThrough(
   replica: AskingReplica,
   voter: ReplicaId,
   to: ReplicaId,
-  query: MemberQuery,
+  query: HostQuery,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
   const response = await replica.ask(voter, { method: 'forward', to, query }, signal);
@@ -94,10 +96,9 @@ export function mayPassOn({ id, raft }: AskingReplica, target: ReplicaId): boole
 export async function passOn(
   replica: AskingReplica,
   learner: ReplicaId,
-  query: StatusRequest | HostViewRequest,
-  timeoutMs: number,
+  query: QueryOf<'status' | 'host-view'>,
 ): Promise<object> {
-  const response = await replica.ask(learner, query, deadline(timeoutMs));
+  const response = await replica.ask(learner, query, deadline(HOST_QUERIES[query.method].timeoutMs));
   if (response?.kind === 'host-view') return response.view;
   throw new TsflannelError(response?.kind === 'refused' ? response.refusal : notResponding());
 }

@@ -1,0 +1,83 @@
+/** Runs `why` and the checks of `doctor` on any host, and responds to such queries. */
+import type { WhyAnswer } from '../../../api/answers.ts';
+import type { ReportedCheck } from '../../../api/checks.ts';
+import type { Params } from '../../../api/protocol.ts';
+import { notResponding } from '../../../cluster/forwarding.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
+import { matchMember } from '../../../cluster/state/member-match.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { EXIT, TsflannelError, userError } from '../../../lib/errors.ts';
+import { localState, type Operation, type RunningAgent } from '../operation.ts';
+import { why } from '../reports/why.ts';
+import { queryHost } from './query-host.ts';
+import { rateLimit } from './rate-limit.ts';
+
+export interface Directories {
+  readonly dataDir: string;
+  readonly runDir: string;
+}
+
+/** How long a host works on a query; less than the sender waits. */
+const WORK_MS = 12_000;
+
+export function whyResponder(agent: RunningAgent): (query: QueryOf<'why'>) => Promise<object> {
+  const admit = rateLimit({ burst: 5, intervalMs: 1_000 });
+  return async ({ method: _, ...params }) => {
+    admit();
+    return await why(agent, params, deadline(WORK_MS));
+  };
+}
+
+/** Queries that arrive while the checks run share that run. */
+export function checksResponder({ dataDir, runDir }: Directories): () => Promise<object> {
+  const admit = rateLimit({ burst: 3, intervalMs: 3_000 });
+  let running: Promise<object> | null = null;
+  const check = async (): Promise<object> => {
+    admit();
+    const { readHostRecord } = await import('../../../diagnose/doctor/read-host.ts');
+    const { examine } = await import('../../../diagnose/doctor/checks.ts');
+    const options = { dataDir, runDir, subnetFile: null, environment: process.env, timeoutMs: WORK_MS };
+    return { checks: examine(await readHostRecord(options)) };
+  };
+  return () => {
+    running ??= check().finally(() => {
+      running = null;
+    });
+    return running;
+  };
+}
+
+export function hostWhy(
+  operation: Operation,
+  { node, ip, from, port }: Params<'hostWhy'>,
+): Promise<WhyAnswer> {
+  return diagnose(operation, node, { method: 'why', ip, from, ...(port && { port }) });
+}
+
+export async function hostChecks(operation: Operation, node: string): Promise<readonly ReportedCheck[]> {
+  return (await diagnose(operation, node, { method: 'checks' })).checks;
+}
+
+async function diagnose<Q extends QueryOf<'why' | 'checks'>>(
+  { agent, replica, signal }: Operation,
+  node: string,
+  query: Q,
+): Promise<ResponseTo<Q['method']>> {
+  const found = matchMember([...localState(replica).members.values()], node);
+  if (!found.ok) throw new TsflannelError(found.refusal);
+  const { nodeId, name } = found.member;
+  const result = await queryHost(agent, nodeId, query, signal);
+  if (result.failure === null) return result.response;
+  const { failure, error } = result;
+  const there = `"tsflannel ${query.method === 'why' ? 'why' : 'doctor'}" on ${name}`;
+  if (failure === 'voters-only') {
+    const text = 'Only voters can examine other hosts, and this host is a learner.';
+    throw new TsflannelError(userError('not-a-voter', EXIT.refused, text, `Use a voter, or run ${there}.`));
+  }
+  if (failure === 'old') {
+    const text = `Host ${name} runs an older version, which cannot be examined from another host.`;
+    throw new TsflannelError(userError('not-understood', EXIT.failed, text, `Run ${there}, or upgrade it.`));
+  }
+  if (failure === 'unreachable' || error === undefined) throw new TsflannelError(notResponding(name));
+  throw new TsflannelError({ ...error, text: `${name}: ${error.text}` });
+}

@@ -1,0 +1,75 @@
+/** Sends a host query to one host or to many, and says why a host gave no response. See src/cluster/queries/registry.ts. */
+import {
+  HOST_QUERIES,
+  type HostQuery,
+  type QueryDefinition,
+  type ResponseTo,
+} from '../../../cluster/queries/registry.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import type { UserError } from '../../../lib/errors.ts';
+import { type Parser, unlessMalformed } from '../../../lib/strict-json.ts';
+import type { RunningAgent } from '../operation.ts';
+import { askMember, askOverOpenSessions } from './query-route.ts';
+
+/**
+ * `unreachable`: no valid response came in time, or the host is not a member. `old`: the host, or every voter that could
+ * forward the query, does not know it. `busy`: a later attempt may succeed. `refused`: any other error of the host.
+ * `voters-only`: this host is a learner, and has not sent the query.
+ */
+export type QueryFailure = 'unreachable' | 'old' | 'busy' | 'refused' | 'voters-only';
+
+export type QueryResult<T> =
+  | { readonly failure: null; readonly response: T }
+  | { readonly failure: QueryFailure; readonly response?: undefined; readonly error?: UserError };
+
+const FAILURES: ReadonlyMap<string, QueryFailure> = new Map([
+  ['no-answer', 'unreachable'],
+  ['not-understood', 'old'],
+  ['asked-too-often', 'busy'],
+  // The host has not yet learnt that this one has joined, or that it votes.
+  ['not-a-member', 'busy'],
+]);
+/** A learner's queries to other learners pass through a voter, which forwards only so many at a time. */
+const FORWARDED_AT_ONCE = 48;
+
+/** Queries any host. This host responds without the network and to every query, and throws its errors. */
+export async function queryHost<Q extends HostQuery>(
+  agent: RunningAgent,
+  host: NodeId,
+  query: Q,
+  signal?: AbortSignal,
+): Promise<QueryResult<ResponseTo<Q['method']>>> {
+  const definition: QueryDefinition = HOST_QUERIES[query.method];
+  const parse = definition.response as Parser<ResponseTo<Q['method']>>;
+  if (host === agent.nodeId) return { failure: null, response: parse(await agent.respond(query)) };
+  if (definition.allowed === 'voter' && !isVoter(agent)) return { failure: 'voters-only' };
+  const { replica } = agent;
+  const target = replica?.state?.members.get(host)?.replicaId;
+  if (replica === null || target === undefined) return { failure: 'unreachable' };
+  const ask = definition.needsOpenSession ? askOverOpenSessions : askMember;
+  const answer = await ask(replica, target, query, deadline(definition.timeoutMs, signal));
+  if (answer?.kind === 'refused')
+    return { failure: FAILURES.get(answer.refusal.code) ?? 'refused', error: answer.refusal };
+  const response = answer?.kind === 'host-view' ? unlessMalformed(() => parse(answer.view)) : undefined;
+  return response === undefined ? { failure: 'unreachable' } : { failure: null, response };
+}
+
+/** Runs `query` for all these hosts, as many at a time as the voters allow. The results are in the order of the hosts. */
+export async function queryAll<H, T>(
+  agent: RunningAgent,
+  hosts: readonly H[],
+  query: (host: H) => Promise<T>,
+): Promise<T[]> {
+  const results: T[] = [];
+  const waiting = hosts.entries();
+  const work = async (): Promise<void> => {
+    for (const [place, host] of waiting) results[place] = await query(host);
+  };
+  await Promise.all(Array.from({ length: isVoter(agent) ? hosts.length : FORWARDED_AT_ONCE }, work));
+  return results;
+}
+
+function isVoter({ replica }: RunningAgent): boolean {
+  return replica?.raft.configuration.voters.includes(replica.id) === true;
+}
