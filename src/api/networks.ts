@@ -3,6 +3,7 @@ import {
   array,
   boolean,
   cidr,
+  either,
   ip,
   looseObject,
   nullable,
@@ -13,6 +14,8 @@ import {
 } from '../lib/strict-json.ts';
 
 const networkFields = { id: string, name: string, subnet: cidr, internal: boolean };
+
+export const hostAccess = optional(either<'all' | readonly string[]>(oneOf('all'), array(string)));
 
 /** A named network as the cluster records it. */
 export const networkEntry = looseObject({
@@ -67,6 +70,8 @@ export type NetworkHost = Parsed<typeof networkHost>;
 /** A network with its state on every host. */
 export const networkDetails = looseObject({
   ...networkFields,
+  /** The names of the hosts with host access, or `all`. Older agents leave it out. */
+  hostAccess,
   hosts: array(networkHost),
   /** What a user should know about this network, one sentence or two each. */
   notices: array(string),

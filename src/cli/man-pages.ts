@@ -105,8 +105,8 @@ function argumentsOf({ usage, synopsis, options = [] }: CommandSpec): string {
   return [...(options.length > 0 ? ['[options]'] : []), ...args].join(' ') || '[options]';
 }
 
-function option({ name, hint, help }: OptionHelp): string {
-  const flag = `\\-\\-${roff(name)}`;
+function option({ name, hint, valueHint, help }: OptionHelp): string {
+  const flag = `\\-\\-${roff(name)}${valueHint === undefined ? '' : `[=${roff(valueHint)}]`}`;
   return tagged(hint === null ? `.B ${flag}` : `.BI "${flag} " "${roff(hint)}"`, help);
 }
 

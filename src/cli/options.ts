@@ -15,6 +15,8 @@ export interface OptionHelp {
   readonly short?: string;
   /** The value as the help shows it; null for a switch, which also takes `=true` and `=false`. */
   readonly hint: string | null;
+  /** For a switch that also takes `=VALUE`: that value as the help shows it. */
+  readonly valueHint?: string;
   readonly help: string;
   /** Whether the option may be given several times. */
   readonly repeatable?: boolean;

@@ -200,10 +200,16 @@ function formatHelp(command: Command, helper: Help): string {
 function normaliseSwitches(argv: readonly string[], tree: CommandTree): string[] {
   const options = [...tree.options, ...flattenTree(tree).flatMap((node) => node.options)];
   const switches = new Set(options.filter(({ hint }) => hint === null).map(({ name }) => name));
+  const withValue = new Set(options.filter(({ valueHint }) => valueHint).map(({ name }) => `--${name}`));
   const end = argv.indexOf('--');
   return argv.map((word, i) => {
+    // Commander would take the next word for the value.
+    if (withValue.has(word) && (end < 0 || i < end)) return `${word}=true`;
     const [, name = '', value] = (end >= 0 && i > end ? null : /^--([a-z0-9-]+)=(.*)$/s.exec(word)) ?? [];
-    const on = value === undefined || !switches.has(name) ? undefined : parseBoolean(value);
+    const on =
+      value === undefined || !switches.has(name) || withValue.has(`--${name}`)
+        ? undefined
+        : parseBoolean(value);
     return on === undefined ? word : on ? `--${name}` : `--no-${name}`;
   });
 }
@@ -235,9 +241,10 @@ function addCommand(parent: Command, spec: CommandSpec, dispatch: Dispatch): voi
 }
 
 function addOptions(command: Command, options: readonly OptionHelp[]): void {
-  for (const { name, short, hint, help, repeatable } of options) {
-    const long = hint === null ? `--${name}` : `--${name} <${hint}>`;
+  for (const { name, short, hint, valueHint, help, repeatable } of options) {
+    const long = (hint ?? valueHint) === undefined ? `--${name}` : `--${name} <${hint ?? valueHint}>`;
     const option = new Option(short === undefined ? long : `-${short}, ${long}`, help);
+    if (valueHint !== undefined) option.flags = `--${name}[=${valueHint}]`;
     if (repeatable === true)
       option.argParser((text: string, before: readonly string[] | undefined) => [...(before ?? []), text]);
     command.addOption(option);

@@ -1,7 +1,9 @@
 /** The error that names the hosts which keep a command from raising the cluster's feature level. Pure. */
+
 import { newestSetting } from '../config/setting-levels.ts';
 import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
 import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from './state/command.ts';
+import { hasOptions } from './state/named-network.ts';
 
 const NAMED_MAX = 10;
 
@@ -16,7 +18,9 @@ export interface LevelObstacle {
 export function requestedFeature(proposal: Proposal): string | null {
   switch (proposal.kind) {
     case 'network-create':
-      return '"network create"';
+      return hasOptions(proposal) ? '"--host-access"' : '"network create"';
+    case 'network-update':
+      return '"network update"';
     case 'join':
       return 'Joining from behind NAT';
     case 'set-config': {

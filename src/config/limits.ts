@@ -108,6 +108,8 @@ export const SERVICES_MAX = 2_048;
 export const SERVICE_REUSE_MS = 24 * 3_600_000;
 /** The maximum number of named networks. Each is a bridge on every host, and a route to every peer. */
 export const NETWORKS_MAX = 128;
+/** The maximum number of hosts that `--host-access` can list. */
+export const HOST_ACCESS_HOSTS_MAX = 64;
 /** The bounds of a named network's prefix length: from a /12 for 4,095 hosts to a /24 for 15 hosts of 14 containers each. */
 export const NETWORK_LENGTH_MIN = 12;
 export const NETWORK_LENGTH_MAX = 24;

@@ -13,7 +13,7 @@ import {
   leaseSide,
   subnetOf,
 } from '../cluster/state/lease.ts';
-import { bridgeOf } from '../cluster/state/named-network.ts';
+import { bridgeOf, hasHostAccess } from '../cluster/state/named-network.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
@@ -368,6 +368,7 @@ function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | 
       range: network.range,
       slice,
       internal: network.internal,
+      ...(network.hostAccess && { hostAccess: hasHostAccess(network, state.own.nodeId) }),
     })),
     holders: holders.flatMap(({ side, slot }) => {
       const { subnet } = side;

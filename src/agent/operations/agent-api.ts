@@ -17,7 +17,13 @@ import { rekey } from './cluster/encryption.ts';
 import { leaseHistory, listLeases, releaseLease, reserveLease } from './cluster/leases.ts';
 import { changeRole, listMembers, removeMember, transferLeader } from './cluster/members.ts';
 import { createToken, listTokens, revokeToken } from './cluster/tokens.ts';
-import { createNetwork, inspectNetwork, listNetworks, removeNetwork } from './networks/networks.ts';
+import {
+  createNetwork,
+  inspectNetwork,
+  listNetworks,
+  removeNetwork,
+  updateNetwork,
+} from './networks/networks.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
 import { hostChecks, hostWhy } from './queries/diagnoses.ts';
 import { hostStatus } from './queries/host-status.ts';
@@ -71,6 +77,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     leaseHistory: async ({ subnet, atMs }) =>
       read((replica, state) => leaseHistory(replica, state, subnet, atMs)),
     networkCreate: async (params, call) => createNetwork(asVoter(call), params),
+    networkUpdate: async (params, call) => updateNetwork(asVoter(call), params),
     networkList: async () => read(listNetworks),
     networkInspect: async ({ network }, call) => inspectNetwork(asMember(call), network),
     networkRemove: async (params, call) => removeNetwork(asVoter(call), params),

@@ -1,15 +1,23 @@
-/** `network ...`: creates, lists, inspects and removes named networks. Arguments and aliases follow `docker network`. */
+/** `network ...`: creates, updates, lists, inspects and removes named networks. Arguments and aliases follow `docker network`. */
 
 import type { NetworkDetails, NetworkEntry, NetworkHost } from '../../api/networks.ts';
 import { networkNameError } from '../../cluster/state/named-network.ts';
 import { NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN } from '../../config/limits.ts';
 import { containerRangeText, parseContainerRange } from '../../config/network-pool.ts';
-import { EXIT, type ExitCode, shortList, TsflannelError, type UserError } from '../../lib/errors.ts';
+import {
+  EXIT,
+  type ExitCode,
+  shortList,
+  TsflannelError,
+  type UserError,
+  userError,
+} from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { type OptionSpec, switchOption, YES } from '../options.ts';
+import { type OptionSpec, parseBoolean, switchOption, YES } from '../options.ts';
 import { count, orDash, pairs, table, wrap } from '../text/format.ts';
+import { usageError } from '../usage-errors.ts';
 
 const LENGTHS = [NETWORK_LENGTH_MIN, NETWORK_LENGTH_MAX] as const;
 const SUBNET: OptionSpec<Cidr> = {
@@ -20,6 +28,19 @@ const SUBNET: OptionSpec<Cidr> = {
   parse: (text) => parseContainerRange(text, LENGTHS),
 };
 const INTERNAL = switchOption('internal', 'give containers no access to external networks');
+const HOST_ACCESS: OptionSpec<'all' | readonly string[]> = {
+  name: 'host-access',
+  hint: null,
+  valueHint: 'HOST,...',
+  help: 'let the programs of all hosts, or of these, reach the containers; --no-host-access ends that',
+  expected: 'a list of hosts such as web-1,web-2',
+  parse(text) {
+    const isOn = parseBoolean(text);
+    if (isOn !== undefined) return isOn ? 'all' : [];
+    const hosts = text.split(',').map((host) => host.trim());
+    return hosts.every((host) => /^\S{1,255}$/.test(host)) ? hosts : undefined;
+  },
+};
 const QUIET = { ...switchOption('quiet', 'print only the ids'), short: 'q' };
 const FORCE = { ...switchOption('force', 'do not fail if a network does not exist'), short: 'f' };
 const NAMED_MAX = 10;
@@ -27,7 +48,7 @@ const NAMED_MAX = 10;
 const create: CommandSpec = {
   usage: 'create <name>',
   summary: 'create an isolated network that spans all hosts',
-  options: [SUBNET, INTERNAL],
+  options: [SUBNET, INTERNAL, HOST_ACCESS],
   examples: [
     'tsflannel network create shop',
     'tsflannel network create --internal --subnet 10.200.0.0/20 backend',
@@ -37,7 +58,9 @@ const create: CommandSpec = {
     const invalid = networkNameError(name);
     if (invalid !== null) throw new TsflannelError(invalid);
     const params = { name, subnet: flags.get(SUBNET) ?? null, internal: flags.isOn(INTERNAL) };
-    const created = await context.ask('networkCreate', params);
+    const hostAccess = flags.get(HOST_ACCESS);
+    const created = await context.ask('networkCreate', { ...params, ...(hostAccess && { hostAccess }) });
+    if (hostAccess?.length && created.hostAccess === undefined) throw withoutHostAccess(name);
     const ready = created.hosts.filter(({ state }) => state === 'ready').length;
     output.report({
       document: created,
@@ -48,6 +71,40 @@ const create: CommandSpec = {
     remark(context, [...hostRemarks(created, 'ready', `Network ${name} is not ready`), ...created.notices]);
   },
 };
+
+/** An agent that still runs an older version ignores the option. */
+function withoutHostAccess(name: string): TsflannelError {
+  const text = `Network ${name} was created without host access, because the running agent is older than this program.`;
+  const fix = `Restart the agent, then run "tsflannel network update ${name}" with --host-access.`;
+  return new TsflannelError(userError('feature-level', EXIT.usage, text, fix));
+}
+
+const update: CommandSpec = {
+  usage: 'update <network>',
+  summary: 'change which hosts have access to a network',
+  options: [HOST_ACCESS],
+  examples: [
+    'tsflannel network update shop --host-access=backup-1',
+    'tsflannel network update shop --no-host-access',
+  ],
+  async run(context, [network = '']) {
+    const hostAccess = context.flags.get(HOST_ACCESS);
+    if (hostAccess === undefined)
+      throw usageError('Nothing to update: give --host-access or --no-host-access.');
+    const updated = await context.ask('networkUpdate', { network, hostAccess });
+    const text = `Updated network ${updated.name}. Host access: ${hostAccessText(updated)}.`;
+    context.output.report({ document: updated, text });
+    // Host access needs no Docker.
+    const hosts = updated.hosts.filter(
+      ({ state, rulesRefused }) => rulesRefused || state === 'unreachable' || state === 'pending',
+    );
+    remark(context, hostRemarks({ ...updated, hosts }, 'ready', `Network ${updated.name} is not updated`));
+  },
+};
+
+function hostAccessText({ hostAccess = [] }: NetworkDetails): string {
+  return hostAccess === 'all' ? 'all hosts' : hostAccess.join(', ') || 'none';
+}
 
 const list: CommandSpec = {
   usage: 'ls',
@@ -82,7 +139,8 @@ const inspect: CommandSpec = {
     }),
 };
 
-function detailsText({ id, name, subnet, internal, hosts, notices }: NetworkDetails): string {
+function detailsText(details: NetworkDetails): string {
+  const { id, name, subnet, internal, hosts, notices } = details;
   const rows = hosts.flatMap(({ node, slice, gateway, state, reason, containers }) => [
     [node.name, orDash(slice), orDash(gateway), state, containerCell(containers)],
     ...(reason === null ? [] : [`  ${wrap(reason, 2)}`]),
@@ -94,6 +152,7 @@ function detailsText({ id, name, subnet, internal, hosts, notices }: NetworkDeta
       ['id', id],
       ['subnet', subnet],
       ['internal', internal ? 'yes' : 'no'],
+      ['host access', hostAccessText(details)],
     ]),
     table(['HOST', 'SLICE', 'GATEWAY', 'STATE', 'CONTAINERS'], rows),
     ...(isPartial ? ['This host is a learner. Run the command on a voter to see the other hosts.'] : []),
@@ -192,6 +251,6 @@ function remark({ output }: Context, texts: readonly string[]): void {
 
 export const network: CommandGroup = {
   name: 'network',
-  summary: 'create, list, inspect or remove isolated networks',
-  commands: [create, list, inspect, remove],
+  summary: 'create, update, list, inspect or remove isolated networks',
+  commands: [create, update, list, inspect, remove],
 };

@@ -83,7 +83,11 @@ export const HOST_QUERIES = {
   /** The state of a named network on the host, and the containers on it. The host waits up to 3 s for Docker. */
   'network-state': {
     allowed: 'voter',
-    request: { id: networkId },
+    request: {
+      id: networkId,
+      /** A log index. The network is `pending` until the host's firewall has caught up with it. */
+      applied: optional(integer(0)),
+    },
     response: networkReport,
     timeoutMs: 4_000,
     needsOpenSession: true,

@@ -35,7 +35,7 @@ import { CA_RECORD } from './ca.ts';
 import { flannelHost } from './flannel-host.ts';
 import { type ClusterTime, clusterTime, type LeaseAttributes, lease, leaseAttributes } from './lease.ts';
 import { LOCATION, type Location, member, memberProfile, PROFILE, replicaId } from './member.ts';
-import { NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
+import { hasOptions, NETWORK_OPTIONS, NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
 import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
 import { nodeId } from './node-id.ts';
 import { serviceIds } from './service-addresses.ts';
@@ -123,7 +123,9 @@ const COMMANDS = {
   'set-names': { nodeId, ...NAMES_DIFFERENCE },
   /** Gives each of these services an address, unless it has one or none is left. */
   'assign-addresses': { nodeId, services: serviceIds },
-  'network-create': NETWORK_SPEC,
+  'network-create': { ...NETWORK_SPEC, ...NETWORK_OPTIONS },
+  /** Sets the options that it has, and leaves the others as they are. */
+  'network-update': { id: networkId, ...NETWORK_OPTIONS },
   /** Starts the removal of a named network. Its range stays reserved until every host has confirmed the removal. */
   'network-remove': { id: networkId },
   'network-confirm-removal': { nodeId, id: networkId },
@@ -159,6 +161,7 @@ const RESULTS = {
   'names-set': {},
   'addresses-assigned': {},
   'network-created': { network: namedNetwork },
+  'network-updated': { network: namedNetwork },
   'network-removed': {},
   /** The command was refused and has changed nothing. */
   refused: {
@@ -186,7 +189,7 @@ export class UnknownCommandError extends Error {
 /**
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT,
- * 8 services; 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
+ * 8 services and network options; 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): number {
   switch (command.kind) {
@@ -199,9 +202,11 @@ export function commandVersion(command: Proposal): number {
     case 'set-ca':
       return 5;
     case 'network-create':
+      return hasOptions(command) ? 8 : 7;
     case 'network-remove':
     case 'network-confirm-removal':
       return 7;
+    case 'network-update':
     case 'assign-addresses':
       return 8;
     case 'set-names':

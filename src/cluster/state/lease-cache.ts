@@ -23,7 +23,7 @@ import {
 } from '../../lib/strict-json.ts';
 import { clusterId, epoch } from './command.ts';
 import { lease } from './lease.ts';
-import { networksView } from './named-network.ts';
+import { hasOptions, networksView } from './named-network.ts';
 import { nodeId } from './node-id.ts';
 
 /** The name of the file in the data directory. */
@@ -70,9 +70,9 @@ export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<
   await writeFileAtomic(path, encodeLeaseCache(cache), { mode: 0o600 });
 }
 
-/** The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named networks, 5 services. */
+/** The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named networks, 5 services and network options. */
 function formatVersion({ config, draining, networks }: LeaseCache['snapshot']): 1 | 2 | 3 | 4 | 5 {
-  if (networks?.withServices !== undefined) return 5;
+  if (networks?.withServices !== undefined || networks?.list.some(hasOptions)) return 5;
   if (networks !== undefined) return 4;
   if (draining !== undefined) return 3;
   return config.EnableIPv6 ? 2 : 1;

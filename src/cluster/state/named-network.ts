@@ -3,7 +3,13 @@
  * into slices of equal size. Each host has one slot number, which selects its slice in every network, so the state
  * grows with the hosts plus the networks and not with their product. Pure.
  */
-import { LEASES_MAX, NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN, NETWORKS_MAX } from '../../config/limits.ts';
+import {
+  HOST_ACCESS_HOSTS_MAX,
+  LEASES_MAX,
+  NETWORK_LENGTH_MAX,
+  NETWORK_LENGTH_MIN,
+  NETWORKS_MAX,
+} from '../../config/limits.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
 import { type Ip, ipAdd, ipFromBigInt, ipToBigInt } from '../../lib/net/ip.ts';
@@ -11,14 +17,17 @@ import {
   boolean,
   cidr,
   DecodeError,
+  either,
   integer,
   list,
+  type ObjectOf,
   object,
+  oneOf,
   optional,
   type Parsed,
   text,
 } from '../../lib/strict-json.ts';
-import { nodeId } from './node-id.ts';
+import { type NodeId, nodeId } from './node-id.ts';
 
 /** A random id. It tells a network from an earlier one of the same name, and names its bridge. */
 export const networkId = text(/^[0-9a-f]{10}$/);
@@ -68,8 +77,16 @@ export const NETWORK_SPEC = {
   internal: boolean,
 };
 
+/** What `network update` can change. A network has only the options that were ever set, and each needs feature level 8. */
+export const NETWORK_OPTIONS = {
+  /** The hosts whose programs reach the network's containers on all hosts. Empty after access was switched off. */
+  hostAccess: optional(either<'all' | readonly NodeId[]>(oneOf('all'), list(nodeId, HOST_ACCESS_HOSTS_MAX))),
+};
+export type NamedNetworkOptions = ObjectOf<typeof NETWORK_OPTIONS>;
+
 export const namedNetwork = object({
   ...NETWORK_SPEC,
+  ...NETWORK_OPTIONS,
   /**
    * The hosts that have not confirmed the removal of this network yet; empty while it is in use. Its name is free as soon
    * as the removal starts, its range only after the last confirmation.
@@ -81,6 +98,15 @@ export const namedNetworks = list(namedNetwork, NETWORKS_MAX);
 
 export function isRemoved({ removingOn }: NamedNetwork): boolean {
   return removingOn.length > 0;
+}
+
+/** Whether the programs of this host reach the network's containers on other hosts. */
+export function hasHostAccess({ hostAccess }: NamedNetworkOptions, host: NodeId): boolean {
+  return hostAccess === 'all' || hostAccess?.includes(host) === true;
+}
+
+export function hasOptions(network: NamedNetworkOptions): boolean {
+  return Object.keys(NETWORK_OPTIONS).some((key) => key in network);
 }
 
 /** The slot of a host. Slots count from 1, as subnets do, so that no slice contains the range's base address. */

@@ -10,17 +10,32 @@ import type { NodeId } from './node-id.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 export function createNetwork(state: ClusterState, command: CommandOf<'network-create'>): Outcome {
-  const { id, name, range, internal } = command;
+  const { kind: _, time: __, ...spec } = command;
+  const { id, name, range } = spec;
   // The id is random, so a known one means that the request was repeated.
   const repeated = state.networks.find((network) => network.id === id);
   if (repeated !== undefined) return { state, result: { kind: 'network-created', network: repeated } };
   const error = creationError(state, name) ?? rangeError(state, range);
   if (error !== null) return error;
-  const network: NamedNetwork = { id, name, range, internal, removingOn: [] };
+  const network: NamedNetwork = { ...spec, removingOn: [] };
   return {
     state: { ...state, networks: [...state.networks, network] },
     result: { kind: 'network-created', network },
   };
+}
+
+export function updateNetwork(state: ClusterState, command: CommandOf<'network-update'>): Outcome {
+  const { kind: _, time: __, id, ...options } = command;
+  const before = state.networks.find((one) => one.id === id && !isRemoved(one));
+  if (before === undefined) return noSuchNetwork(id);
+  const network = { ...before, ...options };
+  const networks = state.networks.map((one) => (one === before ? network : one));
+  return { state: { ...state, networks }, result: { kind: 'network-updated', network } };
+}
+
+export function noSuchNetwork(reference: string): UserError {
+  const text = `Network ${reference.slice(0, 64)} not found.`;
+  return userError('no-such-network', EXIT.failed, text, 'List the networks with "tsflannel network ls".');
 }
 
 /** Why no network of this name can be created, whatever its range; else null. */

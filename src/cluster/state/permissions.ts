@@ -40,6 +40,7 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'raise-level':
     case 'set-ca':
     case 'network-create':
+    case 'network-update':
     case 'network-remove':
       return userError(
         'not-a-voter',

@@ -118,6 +118,8 @@ function handle(state: ClusterState, command: Command): Outcome {
       };
     case 'network-create':
       return networks.createNetwork(state, command);
+    case 'network-update':
+      return networks.updateNetwork(state, command);
     case 'network-remove':
       return networks.removeNetwork(state, command);
     case 'network-confirm-removal':

@@ -1,5 +1,5 @@
 /**
- * `network create`, `ls`, `inspect` and `rm`. A change is checked against every responding host first, and returns when those
+ * `network create`, `update`, `ls`, `inspect` and `rm`. A change is checked against every responding host first, and returns when those
  * hosts have carried it out. The others do so when they are back.
  */
 
@@ -13,15 +13,24 @@ import {
 } from '../../../api/networks.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Replica } from '../../../cluster/replica.ts';
+import { memberToChange } from '../../../cluster/state/member-match.ts';
 import {
+  hasOptions,
   isNetworkRange,
   isRemoved,
   type NamedNetwork,
+  type NamedNetworkOptions,
   networkNameError,
 } from '../../../cluster/state/named-network.ts';
-import { creationError, rangeError, rangeInUse } from '../../../cluster/state/network-commands.ts';
+import {
+  creationError,
+  noSuchNetwork,
+  rangeError,
+  rangeInUse,
+} from '../../../cluster/state/network-commands.ts';
 import { freeRange, poolOf } from '../../../cluster/state/network-pool.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
+import { HOST_ACCESS_HOSTS_MAX } from '../../../config/limits.ts';
 import { untilAborted } from '../../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrLength, cidrsOverlap } from '../../../lib/net/cidr.ts';
@@ -36,6 +45,8 @@ const NAMED_MAX = 10;
 /** A shorter prefix is more likely a name, such as `db`, and must not select a network to remove by chance. */
 const ID_PREFIX_MIN = 6;
 
+const isPending = ({ state }: NetworkHost): boolean => state === 'pending';
+
 export function listNetworks(replica: Replica, state: ClusterState): readonly NetworkEntry[] {
   return state.networks
     .map((network) => ({
@@ -49,7 +60,7 @@ export function listNetworks(replica: Replica, state: ClusterState): readonly Ne
 export async function inspectNetwork(operation: Operation, reference: string): Promise<NetworkDetails> {
   const state = localState(operation.replica);
   const network = findNetwork(state, reference);
-  return detailsOf(state, network, await stateOnHosts(operation, state, network));
+  return detailsOf(operation, state, network, await stateOnHosts(operation, state, network));
 }
 
 /**
@@ -58,7 +69,7 @@ export async function inspectNetwork(operation: Operation, reference: string): P
  */
 export async function createNetwork(
   operation: Operation,
-  { name, subnet, internal }: Params<'networkCreate'>,
+  { name, subnet, internal, hostAccess }: Params<'networkCreate'>,
 ): Promise<NetworkDetails> {
   refuse(networkNameError(name));
   if (subnet !== null && !isNetworkRange(subnet))
@@ -72,13 +83,14 @@ export async function createNetwork(
     );
   let state = await newestState(operation);
   refuse(creationError(state, name));
+  const options = optionsOf(state, hostAccess);
   const occupied = await queryRangesInUse(operation, state, subnet ?? poolOf(state.config));
   const id = randomBytes(5).toString('hex');
   for (;;) {
     const range = subnet === null ? chooseRange(state, occupied) : checkRange(state, occupied, subnet);
     const created = await change(
       operation,
-      { kind: 'network-create', id, name, range, internal },
+      { kind: 'network-create', id, name, range, internal, ...options },
       'network-created',
     ).catch((error: unknown) => {
       // A concurrent command has taken the range. The newer state shows that, so the next attempt differs.
@@ -86,10 +98,46 @@ export async function createNetwork(
     });
     state = await newestState(operation);
     if (created === undefined) continue;
-    const hosts = await stateOnHosts(operation, state, created.network, (host) => host.state === 'pending');
+    const hosts = await stateOnHosts(operation, state, created.network, isPending);
     checkNetworkRules(name, hosts);
-    return detailsOf(state, created.network, hosts);
+    return detailsOf(operation, state, created.network, hosts);
   }
+}
+
+/** Throws TsflannelError (exit 1) for an unknown network or host. */
+export async function updateNetwork(
+  operation: Operation,
+  params: Params<'networkUpdate'>,
+): Promise<NetworkDetails> {
+  const before = await newestState(operation);
+  const found = findNetwork(before, params.network);
+  if (isRemoved(found)) throw new TsflannelError(noSuchNetwork(params.network));
+  const options = optionsOf(before, params.hostAccess, found);
+  const update = { kind: 'network-update', id: found.id, ...options } as const;
+  const network = hasOptions(options) ? (await change(operation, update, 'network-updated')).network : found;
+  const state = await newestState(operation);
+  const hosts = await stateOnHosts(operation, state, network, isPending, state.index);
+  return detailsOf(operation, state, network, hosts);
+}
+
+/** The options for the log. Switching off what was never on is left out, so that it raises no feature level. */
+function optionsOf(
+  state: ClusterState,
+  hostAccess: NetworkDetails['hostAccess'],
+  before?: NamedNetwork,
+): NamedNetworkOptions {
+  if (hostAccess === undefined || (hostAccess.length === 0 && before?.hostAccess === undefined)) return {};
+  if (hostAccess === 'all') return { hostAccess };
+  if (hostAccess.length > HOST_ACCESS_HOSTS_MAX) {
+    const text = `Host access can be limited to at most ${HOST_ACCESS_HOSTS_MAX} hosts.`;
+    refuse(userError('usage', EXIT.usage, text, 'Use --host-access without a list for all hosts.'));
+  }
+  const hosts = hostAccess.map((host) => {
+    const found = memberToChange(state, host);
+    if (!found.ok) throw new TsflannelError(found.refusal);
+    return found.member.nodeId;
+  });
+  return { hostAccess: [...new Set(hosts)].sort() };
 }
 
 function chooseRange(state: ClusterState, occupied: readonly RangeInUse[]): Cidr {
@@ -146,7 +194,7 @@ export async function removeNetwork(
       (isRemoved(awaited) && !awaited.removingOn.some((one) => confirming.includes(one)));
     return isDone ? true : undefined;
   }, signal);
-  return detailsOf(state, removed, hosts);
+  return detailsOf(operation, state, removed, hosts);
 }
 
 function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes: boolean): UserError | null {
@@ -185,13 +233,16 @@ async function stateOnHosts(
   state: ClusterState,
   network: NamedNetwork,
   isBusy: (host: NetworkHost) => boolean = () => false,
+  applied?: number,
 ): Promise<readonly NetworkHost[]> {
   const { agent, signal } = operation;
   // A host that was removed from the cluster has a slot for as long as its subnet is reserved.
   const hosts = await queryAll(agent, [...state.slots.keys()], async (nodeId) => {
-    let host = await queryNetworkHost(operation, state, network, nodeId);
+    let host = await queryNetworkHost(operation, state, network, nodeId, applied);
     while (isBusy(host) && !signal.aborted) {
-      const next = setTimeout(POLL_MS).then(() => queryNetworkHost(operation, state, network, nodeId));
+      const next = setTimeout(POLL_MS).then(() =>
+        queryNetworkHost(operation, state, network, nodeId, applied),
+      );
       host = (await untilAborted(next, signal)) ?? host;
     }
     return host;
@@ -206,14 +257,7 @@ function findNetwork({ networks }: ClusterState, reference: string): NamedNetwor
   const found =
     named.find((one) => !isRemoved(one)) ?? named.at(-1) ?? (byId.length === 1 ? byId[0] : undefined);
   if (found !== undefined) return found;
-  throw new TsflannelError(
-    userError(
-      'no-such-network',
-      EXIT.failed,
-      `Network ${reference.slice(0, 64)} not found.`,
-      'List the networks with "tsflannel network ls".',
-    ),
-  );
+  throw new TsflannelError(noSuchNetwork(reference));
 }
 
 function summaryOf({ id, name, range, internal }: NamedNetwork): Omit<NetworkEntry, 'removingOn'> {
@@ -221,10 +265,12 @@ function summaryOf({ id, name, range, internal }: NamedNetwork): Omit<NetworkEnt
 }
 
 function detailsOf(
+  { replica }: Operation,
   { config }: ClusterState,
   network: NamedNetwork,
   hosts: readonly NetworkHost[],
 ): NetworkDetails {
+  const { hostAccess = [] } = network;
   const notices = [
     network.internal && INTERNAL_DNS_NOTICE,
     config.EnableIPv6 &&
@@ -232,6 +278,7 @@ function detailsOf(
   ];
   return {
     ...summaryOf(network),
+    hostAccess: hostAccess === 'all' ? 'all' : hostAccess.map((host) => nodeRef(replica, host).name).sort(),
     hosts,
     notices: isRemoved(network) ? [] : notices.filter((text) => text !== false),
   };

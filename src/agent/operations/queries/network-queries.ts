@@ -1,11 +1,12 @@
 /** The host queries about named networks: which addresses the hosts use, and the state of a network on each. */
 
 import type { NetworkHost, NetworkStatus } from '../../../api/networks.ts';
-import type { ResponseTo } from '../../../cluster/queries/registry.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import { NETWORK_CONTAINERS_MAX } from '../../../cluster/queries/reports.ts';
 import { gatewayOf, isRemoved, type NamedNetwork, sliceOf } from '../../../cluster/state/named-network.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
+import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/bridge-filter.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
@@ -14,12 +15,21 @@ import type { RangeInUse } from '../networks/network-ranges.ts';
 import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
 import { queryAll, queryHost } from './query-host.ts';
 
+const FLUSH_MS = 800;
+
 /** The state of a network on this host, and its containers. */
 export async function localNetworkState(
   agent: RunningAgent,
-  id: string,
+  { id, applied }: QueryOf<'network-state'>,
 ): Promise<ResponseTo<'network-state'>> {
   const { dataPlane } = agent;
+  if (applied !== undefined) {
+    const flushed = (agent.replica?.state?.index ?? 0) >= applied && dataPlane.flush().then(() => true);
+    if (!flushed || !(await untilAborted(flushed, deadline(FLUSH_MS))))
+      return { state: 'pending', reason: null, containers: null };
+    const refused = dataPlane.failures.find(({ text }) => text.includes(ISOLATION_TABLE));
+    if (refused) return { state: 'failed', reason: refused.text, rulesRefused: true, containers: null };
+  }
   const placed = (): NetworkOnHost | undefined =>
     dataPlane.networks.list.find(({ network }) => network.id === id);
   // Without Docker nothing else waits for the firewall, which may refuse the network.
@@ -83,12 +93,13 @@ export async function queryNetworkHost(
   state: ClusterState,
   network: NamedNetwork,
   nodeId: NodeId,
+  applied?: number,
 ): Promise<NetworkHost> {
   const host = { node: nodeRef(replica, nodeId), ...addressesOf(network.range, state.slots.get(nodeId)) };
   const { failure, response } = await queryHost(
     agent,
     nodeId,
-    { method: 'network-state', id: network.id },
+    { method: 'network-state', id: network.id, ...(applied && { applied }) },
     signal,
   );
   if (failure !== null)

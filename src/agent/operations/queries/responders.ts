@@ -16,7 +16,7 @@ export function queryResponder(agent: RunningAgent, directories: Directories): R
     status: (query) => answerStatus(agent, query),
     'wireguard-check': ({ port }) => checkWireguard(agent.kernel, port),
     'ranges-in-use': async ({ within }) => ({ ranges: await rangesInUseHere(agent, within) }),
-    'network-state': ({ id }) => localNetworkState(agent, id),
+    'network-state': (query) => localNetworkState(agent, query),
     containers: async ({ known }) => (await agent.observer.get()).containers('learner', known),
     'all-containers': async ({ known }) => (await agent.observer.get()).containers('voter', known),
     flows: async ({ max }) => (await agent.observer.get()).flows(max),

@@ -8,17 +8,18 @@ import { relayInUse } from '../../../api/relayed.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
 import { matchMember } from '../../../cluster/state/member-match.ts';
-import { sliceOf } from '../../../cluster/state/named-network.ts';
+import { gatewayOf, sliceOf } from '../../../cluster/state/named-network.ts';
+import { networkAt } from '../../../diagnose/why/named-networks.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { pingOnce } from '../../../linux/icmp/ping.ts';
-import { containerNetworks, networkAt } from '../../../services/announce/container-networks.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { addressesOf } from '../../../services/dns/resolve/directory.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { pathOf } from './why.ts';
+import { hostAccessCommand } from './why-named-network.ts';
 
 const WAIT_MS = 1_000;
 /** Length of the IP header and the ICMP header. */
@@ -33,10 +34,10 @@ export async function ping(
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) throw new TsflannelError(noLease(family));
-  const network = networkAt(containerNetworks(agent.dataPlane.snapshot).named, ip);
-  if (network !== undefined && lease !== own)
-    throw new TsflannelError(isolated(ip, network.name, refOf(agent, lease).name));
-  const source = network?.gateway ?? cidrBase(subnet);
+  const named = networkAt(agent.dataPlane.networks.list, ip);
+  const command = named && lease !== own && hostAccessCommand(agent, named.network);
+  if (command) throw new TsflannelError(isolated(ip, named.network.name, refOf(agent, lease).name, command));
+  const source = named?.slice && lease === own ? gatewayOf(named.slice) : cidrBase(subnet);
   const length = size === null ? null : size + HEADERS_BYTES[family];
   const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
@@ -132,12 +133,12 @@ function notLeased(target: string): UserError {
   );
 }
 
-function isolated(ip: Ip, network: string, host: string): UserError {
+function isolated(ip: Ip, network: string, host: string, command: string): UserError {
   return userError(
     'network-isolated',
     EXIT.failed,
-    `${ip} is in network ${network} on host ${host}. Only that host and the network's containers can reach it.`,
-    `Run "tsflannel why ${ip}" to check the path, or ping it from a container on ${network}.`,
+    `${ip} is in network ${network} on host ${host}. This host has no access to it.`,
+    `Give it access with ${command}, or run "tsflannel why ${ip}" to check the path of containers.`,
   );
 }
 

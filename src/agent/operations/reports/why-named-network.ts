@@ -7,7 +7,7 @@ import { CAUSES, works } from '../../../api/problems/conclusions.ts';
 import { NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion, Owner, WhyObservations } from '../../../api/why.ts';
-import { sliceOf } from '../../../cluster/state/named-network.ts';
+import { hasHostAccess, type NamedNetwork, sliceOf } from '../../../cluster/state/named-network.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { deadline } from '../../../lib/deadline.ts';
@@ -53,6 +53,18 @@ export function sliceOwner(
     };
   }
   return { kind: 'none', reservedFor: null };
+}
+
+/** The command that gives this host access to a network; null if it has access. */
+export function hostAccessCommand(
+  { replica, nodeId, options }: RunningAgent,
+  network: NamedNetwork,
+): string | null {
+  const { hostAccess = [], name } = network;
+  if (hostAccess === 'all' || hasHostAccess(network, nodeId)) return null;
+  // The option replaces the list, so the present members in it are repeated.
+  const others = hostAccess.flatMap((host) => replica?.state?.members.get(host)?.name ?? []);
+  return `"tsflannel network update ${name} --host-access=${[...others, options.name].join(',')}"`;
 }
 
 /** Examines an address in this host's slice. */

@@ -55,6 +55,8 @@ export interface FirewallNetwork {
   /** This host's part of the range. */
   readonly slice: Cidr;
   readonly internal: boolean;
+  /** Whether this host's programs reach other hosts' slices. Left out if no host has ever had such access. */
+  readonly hostAccess?: boolean;
 }
 
 export interface FirewallTunnel {

@@ -6,6 +6,7 @@
  * same network, or if it belongs to a published port or an outbound connection. Packets within a network get a mark, and
  * iptables accepts only those, so nothing is accepted while this table is missing.
  */
+
 import { gatewayOf } from '../../../cluster/state/named-network.ts';
 import { type Cidr, cidrLast } from '../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../lib/net/cidr-set.ts';
@@ -34,6 +35,7 @@ import {
   vxlanIdOf,
 } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
+import { hostAccessChains, hostAccessNat } from './host-access.ts';
 import { FILTER_PRIORITY } from './ingress-filter.ts';
 import {
   clampLookups,
@@ -107,6 +109,7 @@ function ipTable(context: Context): Table {
   const parts = [
     context.bridged,
     ...[tunnel, sources, clamp, forward, postrouting, clearText].map((part) => part(context)),
+    { sets: [], chains: hostAccessChains(context.named.local) },
   ];
   return {
     family: 'ip',
@@ -125,8 +128,8 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
   const [own, held] = [onOwnBridge(named.local, 'ip saddr', 'slice'), fromHolder(named)];
   const unrelated = vxlan.length === 0 ? [] : [...bridged.prerouting, ...checkVxlan(vxlan)];
   // The addresses at which a container of an internal network would reach the services of this host.
-  const gateways = named.local.flatMap(({ internal, slice, range }) =>
-    internal ? [gatewayOf(slice), cidrLast(range)] : [],
+  const gateways = named.local.flatMap(({ internal, hostAccess, slice, range }) =>
+    internal ? [...(hostAccess ? [] : [gatewayOf(slice)]), cidrLast(range)] : [],
   );
   const rules = [
     ...(strays === null ? [] : [...closedBridgeRules(strays), `iifname ${strays} accept`]),
@@ -224,12 +227,13 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
   };
 }
 
-function postrouting({ config, bridged }: Context): Part {
+function postrouting({ config, named, bridged }: Context): Part {
   const leaves = `oifname != ${ANY_BRIDGE} oifname != "lo"`;
   const masquerade = `masquerade${config.randomFully ? ' fully-random' : ''}`;
   const rules = [
     ...bridged.postrouting,
-    // A host reaches only its own containers, also if a program binds to a gateway address.
+    ...hostAccessNat(named.local, leaves),
+    // Otherwise a host reaches only its own containers, also if a program binds to a gateway address.
     `ip daddr @tsf-ranges ${leaves} fib saddr type local drop`,
     // A source NAT to the same address changes nothing, but keeps Docker's masquerade from applying.
     `ip saddr @tsf-ranges ip daddr @tsf-ranges ${leaves} snat to ip saddr`,

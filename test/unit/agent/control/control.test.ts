@@ -72,6 +72,7 @@ describe('control socket calls', () => {
       tokenRevoke: { id: 'x' },
       networkCreate: { name: 'shop', subnet: null, internal: false },
       networkInspect: { network: 'shop' },
+      networkUpdate: { network: 'shop', hostAccess: ['a'] },
       networkRemove: { network: 'shop', yes: false },
       memberRole: { node: 'b', role: 'voter' },
       memberRemove: { node: 'b', yes: true },

@@ -193,6 +193,7 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
     networkCreate: async () => network,
     networkList: async () => ({ data: [], staleMs: 0 }),
     networkInspect: async () => network,
+    networkUpdate: async () => network,
     networkRemove: async () => network,
     tokenList: async () => ({ data: [{ ...token, usesLeft: null }], staleMs: 0 }),
     tokenRevoke: async ({ id }) => ({ id }),

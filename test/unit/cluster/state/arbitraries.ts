@@ -179,6 +179,11 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
       'assign-addresses',
       fc.record({ nodeId, services: fc.array(fc.record({ network: id, name: label })) }),
     ),
+    weighted(
+      1,
+      'network-update',
+      fc.record({ id, hostAccess: fc.oneof(fc.constant('all'), fc.array(nodeId)) }),
+    ),
     weighted(1, 'network-remove', fc.record({ id })),
     weighted(1, 'network-confirm-removal', fc.record({ id, nodeId })),
     weighted(1, 'update-attributes', hostAttributes),

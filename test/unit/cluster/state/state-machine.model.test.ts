@@ -245,6 +245,7 @@ it('the state machine keeps its invariants for any command sequence, also after 
     'names-set',
     'network-created',
     'network-removed',
+    'network-updated',
     'refused',
     'released',
     'renewed',
