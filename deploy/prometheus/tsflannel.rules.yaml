@@ -2,6 +2,15 @@
 groups:
   - name: tsflannel
     rules:
+      # Covers jobs with tsflannel in their name, and any other target that was an agent within the last day.
+      - alert: TsflannelAgentDown
+        expr: up{job=~".*tsflannel.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tsflannel_build_info[1d]))
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The agent on {{ $labels.instance }} is not responding."
+          description: "Containers stay connected, but the names of other hosts do not resolve there. Check the host, and \"systemctl status tsflannel\" on it."
       - alert: TsflannelNoQuorum
         expr: max by (job) (tsflannel_raft_has_leader) == 0
         for: 1m

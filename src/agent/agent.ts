@@ -3,7 +3,6 @@
  * disk, so that routes are right before the cluster has answered; later it gets newer leases from the replica.
  */
 
-import { StorageDamagedError } from '../../raft/index.ts';
 import { problem, problemFromError } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { startCaRotation } from '../cluster/certificates/ca-rotation.ts';
@@ -14,10 +13,10 @@ import { EpochWatch } from '../cluster/epoch-watch.ts';
 import { startLeaderDuties } from '../cluster/leader.ts';
 import { LeaseHolder } from '../cluster/lease-holder.ts';
 import { keepVoterAddresses } from '../cluster/member-addresses.ts';
-import type { Replica } from '../cluster/replica.ts';
+import { Replica } from '../cluster/replica.ts';
 import type { LeaseSnapshot } from '../cluster/state/lease.ts';
 import type { NodeId } from '../cluster/state/node-id.ts';
-import { view } from '../cluster/state/state.ts';
+import { type ClusterState, view } from '../cluster/state/state.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { DataPlane } from '../dataplane/data-plane.ts';
@@ -41,6 +40,8 @@ import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { keepClock } from './clock-keeper.ts';
 import { serveControl } from './control/server.ts';
+import { DiskFault } from './disk-fault.ts';
+import { DiskRecovery, readStoredState } from './disk-recovery.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
 import { HostChecks } from './host-checks.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
@@ -87,13 +88,18 @@ export class Agent implements RunningAgent {
   hasLeft = false;
   readonly #resources: HostResources;
   readonly #cleanup = new Cleanup();
+  /** The parts that end with the replica. */
+  readonly #replicaParts = new Cleanup();
   readonly #readiness = new Readiness();
   readonly #hostChecks: HostChecks;
   readonly #managedNetwork: ManagedNetworkKeeper;
   readonly #rangeWatch: RangeWatch;
   readonly #cache: CacheWriter;
   readonly #copyCheck: CopyCheck;
-  readonly #damagedDatabase: DamagedDatabase | null = null;
+  readonly #diskRecovery: DiskRecovery;
+  #damagedDatabase: DamagedDatabase | null = null;
+  /** The state for DNS while the disk keeps the replica from running. */
+  #lastState: ClusterState | null = null;
   #holder: LeaseHolder | null = null;
   #sightings: Sightings | null = null;
   #epochWatch: EpochWatch | null = null;
@@ -122,7 +128,7 @@ export class Agent implements RunningAgent {
       });
     const agent = new Agent(resources, member, await loadKeys(dataDir, member.identity));
     try {
-      await agent.#start();
+      await agent.#start(member);
     } catch (error) {
       await agent.stop();
       throw error;
@@ -212,9 +218,17 @@ export class Agent implements RunningAgent {
     this.respond = queryResponder(this, start);
     this.#cache = this.#cleanup.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
     this.#cleanup.add({ close: () => this.replica?.close() });
-    if (member.replica instanceof StorageDamagedError)
-      this.#damagedDatabase = this.#cleanup.add(new DamagedDatabase(resources, member, member.replica));
-    else this.replica = member.replica;
+    if (member.replica instanceof Replica) this.replica = member.replica;
+    this.#cleanup.add({ close: () => this.#replicaParts.run() });
+    this.#cleanup.add({ close: () => this.#damagedDatabase?.close() });
+    this.#diskRecovery = this.#cleanup.add(
+      new DiskRecovery({
+        resources,
+        contacts: member.contacts,
+        detach: () => this.#detach(),
+        attach: (restarted) => this.#adopt(restarted),
+      }),
+    );
     this.#copyCheck = this.#cleanup.add(
       new CopyCheck({
         resources,
@@ -230,6 +244,7 @@ export class Agent implements RunningAgent {
     const refusal = this.#holder?.refusal;
     const { runtime } = this.engine;
     return [
+      this.#diskRecovery.problem,
       this.#membershipProblem(),
       refusal && problemFromError(refusal),
       this.#copyCheck.problem,
@@ -259,7 +274,7 @@ export class Agent implements RunningAgent {
     return runningState(this.replica, this.hasLeft);
   }
 
-  async #start(): Promise<void> {
+  async #start(member: StartedMember): Promise<void> {
     const { options, watcher, dataPlane } = this;
     this.#cleanup.add(await serveControl(this.#resources.start.runDir, agentApi(this), this.log));
     if (options.healthzPort !== 0) {
@@ -271,14 +286,42 @@ export class Agent implements RunningAgent {
       });
       this.#cleanup.add(health);
     }
+    if (member.replica instanceof DiskFault)
+      this.#lastState = await readStoredState(this.#resources.start, this.membership).catch(
+        (err: unknown) => {
+          this.log.warn('names-unavailable', 'Cannot read the DNS names of other hosts from the database.', {
+            err,
+          });
+          return null;
+        },
+      );
     const cached = await this.#cache.read();
     if (cached !== null) this.#setLeases(cached);
-    if (this.replica !== null) this.#attach(this.replica, this.membership);
-    else this.#followInterface();
+    this.#resources.onDiskFault = (fault) => this.#diskRecovery.begin(fault);
+    this.#adopt(member);
     watcher.onChange(() => {
       this.replica?.readdress(watcher.addresses);
       this.#followInterface();
     });
+  }
+
+  /** Continues with the result of starting the replica. */
+  #adopt({ replica, ...member }: StartedMember): void {
+    if (replica instanceof Replica) this.#attach(replica, member.membership);
+    else if (replica instanceof DiskFault) this.#diskRecovery.begin(replica);
+    else this.#damagedDatabase = new DamagedDatabase(this.#resources, member, replica);
+    if (this.replica === null && this.#stopping === null) this.#followInterface();
+  }
+
+  /** Closes a replica that a disk error has stopped, and the parts that need it. */
+  async #detach(): Promise<void> {
+    const { replica } = this;
+    if (replica === null) return;
+    this.#lastState = replica.state;
+    this.replica = this.backups = this.#holder = this.#sightings = this.#epochWatch = null;
+    this.#damagedDatabase = null;
+    this.#followInterface();
+    await this.#replicaParts.run().finally(() => replica.close());
   }
 
   /** Passes the interface on to the parts that use it, as far as the copy check allows. */
@@ -305,7 +348,7 @@ export class Agent implements RunningAgent {
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     this.networks.wake();
-    const cleanup = this.#cleanup;
+    const cleanup = this.#replicaParts;
     cleanup.add(startCaRotation(replica, dataDir, membership.epoch, log));
     this.#epochWatch = cleanup.add(new EpochWatch(replica, membership, log));
     this.backups = cleanup.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
@@ -361,6 +404,7 @@ export class Agent implements RunningAgent {
       nodeId,
       log,
       replica: () => this.replica,
+      lastState: this.#lastState,
       engine: this.engine,
       tables: this.#resources.tables,
       downPeers: () => dataPlane.downPeers,

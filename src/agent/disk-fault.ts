@@ -1,4 +1,4 @@
-/** Turns the errors of a full, read-only or broken disk into a refusal that says so. Other errors pass unchanged. */
+/** Recognises the errors of a full, read-only or broken disk. disk-recovery.ts keeps a member running through them. */
 import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 
 /** The disk errors, each with its errno code and libc's message for it. LevelDB reports only the message. */
@@ -9,6 +9,15 @@ const FAULTS = [
   { code: 'EIO', words: 'Input/output error', reason: 'the disk reports I/O errors' },
 ] as const;
 
+/** Why a disk takes no writes. */
+export class DiskFault {
+  readonly reason: string;
+
+  constructor(reason: string) {
+    this.reason = reason;
+  }
+}
+
 /**
  * Awaits `work`, and turns a disk error into a TsflannelError (exit 1). The message names the control socket if the
  * error carries its address, and otherwise `directory`.
@@ -17,14 +26,14 @@ export async function onDisk<T>(directory: string, work: Promise<T>): Promise<T>
   try {
     return await work;
   } catch (error) {
-    const reason = error instanceof TsflannelError ? null : diskFault(error);
-    if (reason === null) throw error;
+    const fault = error instanceof TsflannelError ? null : diskFault(error);
+    if (fault === null) throw error;
     const socket = error instanceof Error && 'address' in error ? error.address : undefined;
     throw new TsflannelError(
       userError(
         'disk-refuses',
         EXIT.failed,
-        `${socket ?? `The data directory ${directory}`} cannot be written: ${reason}.`,
+        `${socket ?? `The data directory ${directory}`} cannot be written: ${fault.reason}.`,
         'Free up space or repair the disk, then start the agent again. Containers stay ' +
           'connected. See "Runbooks" in docs/guides/operations.md.',
       ),
@@ -33,9 +42,9 @@ export async function onDisk<T>(directory: string, work: Promise<T>): Promise<T>
   }
 }
 
-function diskFault(error: unknown): string | null {
+export function diskFault(error: unknown): DiskFault | null {
   if (!(error instanceof Error)) return null;
   const code = 'code' in error ? error.code : undefined;
   const fault = FAULTS.find((one) => one.code === code || error.message.includes(one.words));
-  return fault?.reason ?? diskFault(error.cause);
+  return fault === undefined ? diskFault(error.cause) : new DiskFault(fault.reason);
 }

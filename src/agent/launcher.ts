@@ -83,7 +83,10 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   const network = agent.dataPlane.snapshot?.config;
   if (network === undefined) throw new TypeError('ready without a network');
   const subnets = previous.of(network);
-  const { failures } = agent.dataPlane;
+  const failures = [
+    ...agent.problems.filter(({ code }) => code === 'disk-unwritable'),
+    ...agent.dataPlane.failures,
+  ];
   return {
     clusterId: agent.membership.clusterId,
     node: nodeStatus(agent),

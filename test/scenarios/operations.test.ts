@@ -4,10 +4,12 @@
  */
 import { cpSync, existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
+import { DOMAIN } from '../../src/config/domain.ts';
 import { byName, type Named } from '../lab/cluster.ts';
 import { hasEnded } from '../lab/command.ts';
-import { until } from '../lab/eventually.ts';
+import { passes, until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { Machine } from '../lab/machine.ts';
 import { startTraffic } from '../lab/probes.ts';
@@ -16,6 +18,7 @@ import { readExposition } from '../support/exposition.ts';
 import { follow, runbookTitles } from '../support/runbook.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+const DNS_CLIENT = fileURLToPath(new URL('../../dist/test/support/dns-client.js', import.meta.url));
 const POWER_CUTS = LONG ? 100 : 1;
 const VOTERS = ['a', 'b', 'c', 'd', 'e'];
 
@@ -130,28 +133,45 @@ describe('a cluster of five', () => {
     120_000 + POWER_CUTS * 36_000,
   );
 
-  test('on a full disk, the agent exits with the cause, and recovers when space is freed', async () => {
+  test('on a full disk, the agent names the disk, keeps its DNS even through a restart, and recovers by itself', async () => {
     const one = machine('host-b');
     const { subnet, agentPid } = one;
-    await one.type('dd if=/dev/zero of=/var/lib/tsflannel/filler bs=64k status=none');
-    await ended(one, agentPid, machine('host-a'));
-    expect(one.log()).toMatch(/has stopped: cannot write the Raft database .*No space left/);
-    const { code, stderr } = await one.type('tsflannel agent --detach');
-    expect([code, stderr]).toEqual([1, expect.stringMatching(/cannot be written: the disk is full/)]);
+    const box = await one.container(lab);
+    const resolvesOtherHost = (): Promise<void> =>
+      passes('host-a resolves', async () => {
+        const printed = await box.run([process.execPath, DNS_CLIENT, '10.0.0.11', `host-a.${DOMAIN}`]);
+        expect(printed).toContain('"answers":["10.0.0.11"]');
+      });
+    // ext4 releases a few blocks when it syncs, and so does a database that is closed.
+    const fill = () =>
+      one.type(
+        'for bs in 64k 1k 1k; do sync -f /var/lib/tsflannel; dd if=/dev/zero bs=$bs >>/var/lib/tsflannel/filler || :; done',
+      );
+    await fill();
+    await failsToWrite(one, machine('host-a'), 'the disk is full');
+    expect(hasEnded(agentPid)).toBe(false);
+    await resolvesOtherHost();
+    await one.sh('systemctl stop tsflannel');
+    await fill();
+    expect(await one.sh('systemctl start tsflannel')).toMatch(/cannot\s+be\s+written/);
+    await resolvesOtherHost();
+    const missed = await createToken(machine('host-a'));
     await typed('The disk is full');
+    expect((await one.ask('tokenList', {})).data.map(({ id }) => id)).toContain(missed.id);
     expect(one.subnet).toBe(subnet);
-    expect((await one.status()).raft.voters).toBe(5);
+    const { raft, problems } = await one.status();
+    expect(raft.voters).toBe(5);
+    expect(problems.map(({ code }) => code)).not.toContain('disk-unwritable');
   });
 
-  test('on a failing, read-only disk, the agent exits with the cause, and recovers after the repair', async () => {
+  test('on a failing, read-only disk, the agent names the cause, and recovers after the repair', async () => {
     const one = machine('host-b');
-    const { agentPid } = one;
     await one.sh(
       'echo 1 >/sys/fs/ext4/$(basename $(findmnt -no SOURCE /var/lib/tsflannel))/trigger_fs_error',
     );
-    await ended(one, agentPid, machine('host-a'));
+    await failsToWrite(one, machine('host-a'), 'the file system is read-only');
     expect(one.log()).toMatch(/has stopped: cannot write the Raft database .*[Rr]ead-only file system/);
-    const { code, stderr } = await one.type('tsflannel agent --detach');
+    const { code, stderr } = await one.type('systemctl restart tsflannel');
     expect([code, stderr]).toEqual([
       1,
       expect.stringMatching(/cannot be written: the file system is read-only/),
@@ -222,10 +242,14 @@ describe('a cluster of five', () => {
   });
 });
 
-/** Has `writer` add entries to the log until the agent of `one`, which cannot store them, has ended. */
-async function ended(one: Machine, pid: number, writer: Machine): Promise<void> {
-  await until(`the agent of ${one.name} ends`, async () => {
+/** Has `writer` add entries to the log until the agent of `one`, which cannot store them, has closed its replica. */
+async function failsToWrite(one: Machine, writer: Machine, reason: string): Promise<void> {
+  await passes(`${one.name} names its disk`, async () => {
     await createToken(writer);
-    return hasEnded(pid);
+    const { raft, problems } = await one.status();
+    expect(problems.find(({ code }) => code === 'disk-unwritable')?.text).toContain(
+      `/var/lib/tsflannel cannot be written: ${reason}`,
+    );
+    expect(raft.role).toBeNull();
   });
 }

@@ -33,6 +33,7 @@ import { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
 import { serviceRuntime } from '../../runtime/engine-socket.ts';
 import type { StartOptions } from '../control/local-api.ts';
+import type { DiskFault } from '../disk-fault.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
 
@@ -50,6 +51,8 @@ export interface HostResources extends AsyncDisposable {
   readonly lastLease: Lease | null;
   /** Aborted, with a TsflannelError as the reason, when no agent may run from this data directory any more. */
   readonly disqualification: AbortController;
+  /** Set by a running agent, which outlives a replica that a disk error has stopped. */
+  onDiskFault?: (fault: DiskFault) => void;
   /** Stores the options of this start, so that later starts without options use them. */
   saveOptions(): Promise<void>;
 }

@@ -1,6 +1,6 @@
 /**
  * Starts the replica of this host on its database, and decides what follows when the replica stops permanently. After a
- * disk error the process ends, and the service manager restarts it. If other hosts have seen this replica acknowledge
+ * disk error a running agent waits for the disk; after other errors the process ends. If other hosts have seen this replica acknowledge
  * writes that its disk no longer has, the data directory was rolled back or copied, and no agent may run from it.
  */
 import { chmod, mkdir, readFile } from 'node:fs/promises';
@@ -18,6 +18,7 @@ import type { Address } from '../../config/user-input.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
+import { type DiskFault, diskFault } from '../disk-fault.ts';
 import { loadClock } from './clock-file.ts';
 import { mayBeCopy } from './copy-check.ts';
 import { requireOriginal } from './copy-marker.ts';
@@ -32,8 +33,8 @@ const ANY_IPV6 = toIp('::');
 
 /** A host that is a member, with the result of starting its replica: all that the agent needs to run. */
 export interface StartedMember extends StoredMember {
-  /** This host's replica, or the error that says how its database is damaged. */
-  readonly replica: Replica | StorageDamagedError;
+  /** This host's replica, or the reason why its database cannot be used. */
+  readonly replica: Replica | StorageDamagedError | DiskFault;
   /** Addresses from the command line, which are tried as well when connecting to other members. */
   readonly contacts?: readonly Endpoint[];
 }
@@ -53,6 +54,9 @@ export async function resumeMember(
     const storage = await openDatabase(dataDir, membership);
     return { ...member, replica: await startReplica(resources, { ...member, caKey, storage, isHeld }) };
   } catch (error) {
+    // Without a lease on the disk, an agent without a replica would have nothing to do.
+    const fault = resources.lastLease && !(error instanceof StorageDamagedError) ? diskFault(error) : null;
+    if (fault !== null) return { ...member, replica: fault };
     if (!(error instanceof StorageDamagedError)) throw error;
     log.error('database-damaged', 'The Raft database of this host is unusable.', { err: error });
     return { ...member, replica: error };
@@ -115,6 +119,8 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
         log.error('replica-failed', `The Raft replica of this host has stopped: ${error.message}.`, {
           err: error,
         });
+        const fault = diskFault(error);
+        if (fault !== null && resources.onDiskFault !== undefined) return resources.onDiskFault(fault);
         // Exit at once, and let the service manager restart the agent: this process must not vote, acknowledge or
         // change anything any more.
         if (!(error instanceof RolledBackError)) process.exit(EXIT.failed);

@@ -36,7 +36,7 @@ export const METRICS = {
 
   raftRunning: gauge(
     'tsflannel_raft_running',
-    '1 while the Raft replica of this host is running; 0 if its database is damaged.',
+    '1 while the Raft replica of this host is running; 0 if its database is damaged or cannot be written.',
   ),
   raftRole: gauge(
     'tsflannel_raft_role',

@@ -82,11 +82,21 @@ export const AGENT_PROBLEMS = {
     title: 'Automatic backup failed',
     severity: 'warning',
     check: 'D23',
-    explainedBy: ['disk-read-only'],
+    explainedBy: ['disk-read-only', 'disk-unwritable'],
     examples: [{ directory: '/var/lib/tsflannel/backups', reason: 'no space left on device' }],
     text: ({ directory, reason }) =>
       `A backup of the cluster's state cannot be written to ${directory}: ${reason}.`,
     fix: () => 'Free space there or repair the disk; the agent tries again every ten minutes.',
+  }),
+  'disk-unwritable': define({
+    title: 'Data directory cannot be written',
+    severity: 'error',
+    check: 'D13',
+    examples: [{ dataDir: '/var/lib/tsflannel', reason: 'the disk is full' }],
+    text: ({ dataDir, reason }) =>
+      `The data directory ${dataDir} cannot be written: ${reason}. This host does not vote, and its routes and DNS names miss all changes.`,
+    fix: ({ dataDir }) =>
+      `Free up space on the file system that "df -h ${dataDir}" shows, or repair it. The agent then catches up by itself.`,
   }),
   'disk-read-only': define({
     title: 'Data directory is read-only',
@@ -106,7 +116,7 @@ export const AGENT_PROBLEMS = {
       { dataDir: '/var/lib/tsflannel', freeMiB: 12, isCritical: true },
     ],
     text: ({ dataDir, freeMiB }) => `Only ${freeMiB} MiB are free on the file system of ${dataDir}.`,
-    fix: () => 'Free some space there. When the disk is full, the agent stops voting and exits.',
+    fix: () => 'Free some space there. When the disk is full, this host stops voting and misses changes.',
   }),
   'data-dir-open': define({
     title: 'Data directory is not private',

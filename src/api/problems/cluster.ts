@@ -15,7 +15,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Raft replica is not running',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['database-damaged', 'removed', 'no-interface'],
+    explainedBy: ['database-damaged', 'disk-unwritable', 'removed', 'no-interface'],
     examples: [{}],
     text: () =>
       "The Raft replica of this host is not running, so the host's view of the cluster may be outdated.",

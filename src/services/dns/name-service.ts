@@ -38,6 +38,8 @@ export interface NameServiceOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
   readonly replica: () => Pick<Replica, 'state' | 'propose' | 'clusterTime'> | null;
+  /** The state to begin with if there is no replica. */
+  readonly lastState?: ClusterState | null;
   readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'isCurrent' | 'failure' | 'runtime'>;
   readonly tables: Pick<NftTables, 'claim'>;
   /** The hosts whose containers cannot be reached from here. */
@@ -87,6 +89,7 @@ export class NameService implements AsyncDisposable {
     const onError = (error: unknown): void => log.warn('names-unavailable', problems.textOf(error));
     const onUsage = (): void => this.#interceptor.wake();
     this.#options = options;
+    this.#state = options.lastState ?? null;
     this.#networks = options.networks();
     this.#attribution = new Attribution({
       isCurrent: () => engine.isCurrent,

@@ -289,9 +289,11 @@ async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Pro
 }
 
 /** The refusal when `status --wait` times out. Names the agent's failure, if that is known. */
-function notReached({ replica, watcher, dataPlane }: RunningAgent, target: WaitTarget): UserError {
+function notReached({ replica, watcher, dataPlane, problems }: RunningAgent, target: WaitTarget): UserError {
   if (replica !== null && (target === 'quorum' || replica.raft.leader === null)) return replica.noQuorum();
-  const fault = dataPlane.problems.find(({ severity }) => severity === 'error');
+  const fault = [...(replica === null ? problems : []), ...dataPlane.problems].find(
+    ({ severity }) => severity === 'error',
+  );
   return (
     watcher.refusal ??
     userError(
