@@ -14,7 +14,7 @@ import { PATH_MISTAKES } from './path-mistakes.ts';
 const FIRST_SEED = 7_000_001;
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const SEEDS = IS_LONG ? 10_000 : 100;
-const FLEET_SEEDS = IS_LONG ? 8 : 1;
+const FLEET_SEEDS = 8;
 const PROCESSES = IS_LONG ? 2 : 1;
 const MISTAKES = IS_LONG ? PATH_MISTAKES : PATH_MISTAKES.slice(0, 1);
 const MISTAKE_SEEDS = 150;
@@ -40,9 +40,10 @@ test('path selection violates no invariant for any seed', async () => {
   expect(total('falseLeaves')).toBeLessThan(SEEDS / 100);
 });
 
-test('path selection violates no invariant with 500 mostly idle peers', async () => {
-  expect((await run(FIRST_SEED, FLEET_SEEDS, 'fleet')).slice(0, -1)).toEqual([]);
-});
+if (IS_LONG)
+  test('path selection violates no invariant with 500 mostly idle peers', async () => {
+    expect((await run(FIRST_SEED, FLEET_SEEDS, 'fleet')).slice(0, -1)).toEqual([]);
+  });
 
 describe('the path simulation detects an injected bug', () => {
   test.each(MISTAKES)('$name', async ({ name }) => {

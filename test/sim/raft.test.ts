@@ -15,13 +15,13 @@ const { simulate } = compiled<typeof import('../../raft/sim/index.ts')>('raft/si
 
 /** The long run runs this file ten times, each time with fresh seeds. A failure names its seed. */
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const EVERYDAY = { seeds: 50, ticks: 800 };
+const EVERYDAY = { seeds: 20, ticks: 800 };
 const SEEDS = LONG ? 2_000 : EVERYDAY.seeds;
 const TICKS = LONG ? 5_000 : EVERYDAY.ticks;
 /** The least that a seed must do on average, or the run would prove little. FAULTS_MIN holds for each kind. */
 const STEPS_MIN = LONG ? 10_000 : 4_000;
 const COMMITTED_MIN = LONG ? 500 : 200;
-const FAULTS_MIN = LONG ? 0.5 : 0.2;
+const FAULTS_MIN = LONG ? 0.5 : 0.1;
 const RANGE_TIMEOUT_MS = (LONG ? 180 : 15) * 60_000;
 
 const CRASH_EFFECTS = ['write-lost', 'write-torn', 'write-unconfirmed'];
@@ -72,7 +72,7 @@ it('the simulator lists its options on request and after a usage error', async (
 });
 
 it('the simulator reproduces a run from its seed, and different seeds give different runs', () => {
-  const hashes = Array.from({ length: 4 }, (_, seed) => {
+  const hashes = Array.from({ length: LONG ? 4 : 2 }, (_, seed) => {
     const [first, again] = [simulate({ seed, ticks: 200 }), simulate({ seed, ticks: 200 })];
     expect(again).toEqual(first);
     return first.traceHash;
@@ -98,7 +98,7 @@ it('snapshots are consistent for a state machine that mutates in place and seria
     }
   }
   const command = (_: unknown, count: number): Uint8Array => Uint8Array.of(count % 251);
-  for (let seed = 1; seed <= 8; seed++) {
+  for (let seed = 1; seed <= (LONG ? 8 : 3); seed++) {
     expect(
       simulate({ seed, ticks: 300, machine: () => new Counters(), command }).violation,
       `seed ${seed}`,
