@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
-import { LEVEL_6_RELEASE, LEVEL_7_RELEASE, RELEASES } from './test/released/releases.ts';
+import { FIRST_RELEASE, LEVEL_6_RELEASE, LEVEL_7_RELEASE, RELEASES } from './test/released/releases.ts';
 import { ProjectOrder } from './test/support/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
@@ -13,9 +13,21 @@ const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
 const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 20_000;
 const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
-const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
+const FIRST: Options = {
+  maxWorkers: CORES + 1,
+  sequence: { groupOrder: 0 },
+  // With inlining V8 spends more time on optimising these short tests than it saves.
+  execArgv: ['--no-turbo-inlining'],
+};
 /** All other tests run together. Most wait for agents or engines much of the time, which leaves room for those that compute. */
 const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrder: 1 } };
+
+/** Tests of modules with real processes, sockets or timers. They take seconds each, so `npm run unit` leaves them out. */
+const INTEGRATION = [
+  'test/unit/{loader,node-version,cli/process,raft/package}.test.ts',
+  'test/unit/raft/transport/{hostile,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
+  'test/released/{surface,log}.test.ts',
+];
 
 /** The unit tests that replace a module, and so need a process each. */
 const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: true, encoding: 'utf8' })
@@ -23,10 +35,16 @@ const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: tru
   .map((name) => `test/unit/${name}`)
   .filter((path) => readFileSync(`${import.meta.dirname}/${path}`, 'utf8').includes('vi.mock('));
 
+/** Scenarios for the long run. Each varies one that runs daily; docs/internals/testing.md says which. */
+const RARE_SCENARIOS = [
+  ...['beside-k3s', 'clones', 'cluster-time', 'dial-out-hosts', 'fast-path-differential', 'hostile-traffic'],
+  ...['nat-sites', 'renumbering', 'udp-blocked', 'wide-network'],
+];
+
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
 
-/** The paths of these files of a layer, for its `exclude`. The long run excludes none. */
+/** The paths of these files of a layer, for its `exclude`. The long run excludes none, and test/long.sh finds them. */
 function longOnly(layer: string, ...names: readonly string[]): string[] {
   return IS_LONG ? [] : names.map((name) => `test/${layer}/${name}.test.ts`);
 }
@@ -59,18 +77,19 @@ export default defineConfig({
       thresholds: { branches: 95 },
     },
     projects: [
+      // Layers with long files start first, so that short files keep the cores busy until the end.
+      project('unit-mocking', UNIT_TIMEOUT_MS, { ...FIRST, include: MOCKING, isolate: true }),
+      project('integration', UNIT_TIMEOUT_MS, { ...FIRST, include: INTEGRATION }),
       project('unit', UNIT_TIMEOUT_MS, {
         ...FIRST,
-        include: [
-          'test/{unit,paper,golden}/**/*.test.ts',
-          'test/released/{surface,log}.test.ts',
-          'test/rulesets/golden.test.ts',
-        ],
-        exclude: MOCKING,
+        include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/rulesets/golden.test.ts'],
+        exclude: [...MOCKING, ...INTEGRATION],
       }),
-      project('unit-mocking', UNIT_TIMEOUT_MS, { ...FIRST, include: MOCKING, isolate: true }),
-      // Layers with long files start first, so that short files keep the cores busy until the end.
-      project('packages', 600_000, { ...THEN, env: {}, exclude: longOnly('packages', 'archive', 'debian') }),
+      project('packages', 600_000, {
+        ...THEN,
+        env: {},
+        exclude: longOnly('packages', 'archive', 'debian', 'npm'),
+      }),
       ...RELEASES.map((release) =>
         project(`upgrade-${release}`, 180_000, {
           ...THEN,
@@ -79,15 +98,16 @@ export default defineConfig({
             ...(release === LEVEL_6_RELEASE ? ['test/upgrade/level-6.test.ts'] : []),
             ...(release === LEVEL_7_RELEASE ? ['test/upgrade/level-7.test.ts'] : []),
           ],
+          exclude: [FIRST_RELEASE, LEVEL_6_RELEASE].includes(release) ? longOnly('upgrade', 'upgrade') : [],
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
-      project('docker', 180_000, { ...THEN, exclude: longOnly('docker', 'podman') }),
+      project('docker', 180_000, { ...THEN, exclude: longOnly('docker', 'flush', 'podman') }),
       project('scenarios', 180_000, {
         ...THEN,
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
-        exclude: longOnly('scenarios', 'nat-sites', 'hostile-traffic'),
+        exclude: longOnly('scenarios', ...RARE_SCENARIOS),
       }),
       project('linearizability', 600_000, THEN),
       project('ui', 60_000, THEN),

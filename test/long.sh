@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 pieces=(
   'storage --project storage'
   'fuzz --project fuzz'
-  'properties --project unit test/unit/raft test/unit/cluster/state'
+  'properties test/unit/raft test/unit/cluster/state'
   'killed --project lab test/lab/kernel/killed.test.ts'
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
@@ -30,11 +30,12 @@ pieces=(
   'vm-two-hosts --project vm test/vm/two-hosts.test.ts'
   'vm-service --project vm test/vm/service.test.ts'
 )
-# Every file with further variants that no piece above names.
+# These take every file that no piece above names, so that nothing which leaves the everyday run can be forgotten.
 named=$(printf '%s\n' "${pieces[@]}" | grep -o 'test/[^ ]*')
-pieces+=("others $(grep -rl --include='*.test.ts' TSFLANNEL_TEST_LONG test/{unit,lab,scenarios,ui,upgrade} | grep -vF "$named" | xargs)")
+rest() { find "$@" -name '*.test.ts' | grep -vF "$named" | sort | xargs; }
+pieces+=("scenarios $(rest test/scenarios)" "upgrade $(rest test/upgrade)" "others $(rest test/{unit,lab,ui,released} test/sim/{checker,subnet}.test.ts)")
 # The data plane and isolation once more, with the fast path on in every agent.
-pieces+=("fast-path $(echo test/scenarios/{address-change,agent-death,allowed-sources,checksum-offload,cni,foreign,ipv6,leave-down,mixed-mtu,path-proofs,paths,renumbering}.test.ts test/docker/{flush,isolation}.test.ts)")
+pieces+=("fast-path $(echo test/scenarios/{address-change,agent-death,allowed-sources,checksum-offload,foreign,ipv6,leave-down,mixed-mtu,path-proofs,paths,renumbering}.test.ts test/docker/{flush,isolation}.test.ts)")
 for part in {1..10}; do pieces+=("simulator-$part --project sim test/sim/raft.test.ts"); done
 
 for name; do

@@ -12,10 +12,8 @@ import type { Container, Host, Lab } from '../lab/lab.ts';
 import { ping, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
-import { FIRST_RELEASE, LEVEL_6_RELEASE, releaseUnderTest } from '../released/releases.ts';
+import { releaseUnderTest } from '../released/releases.ts';
 import { commits, documentedCheck, exchange } from './rolling.ts';
-
-const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());
@@ -85,9 +83,6 @@ describe('an upgrade, host by host', () => {
     const history = await agents[0].json<{ by: { name: string } }[]>(['config', 'history']);
     expect(history.map(({ by }) => by.name)).toEqual(['a', 'a']);
   });
-
-  // For the older releases, the everyday run ends with the upgrade.
-  if (!LONG && [FIRST_RELEASE, LEVEL_6_RELEASE].includes(releaseUnderTest())) return;
 
   test('can be rolled back while no new feature is in use', async () => {
     await roll(released.executable);
