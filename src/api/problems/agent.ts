@@ -38,7 +38,8 @@ export const AGENT_PROBLEMS = {
     severity: 'error',
     check: 'D23',
     examples: [{}],
-    text: () => 'No agent is running on this host. Containers stay connected, but nothing is repaired.',
+    text: () =>
+      'No agent is running on this host. Containers stay connected, but they cannot resolve names on other hosts, their own names are not updated, and nothing is repaired.',
     fix: () => 'Start it with "systemctl start tsflannel" or "tsflannel agent".',
   }),
   'agent-silent': define({

@@ -31,7 +31,7 @@ export const CLUSTER_PROBLEMS = {
     text: ({ voters, missing }) =>
       `No leader among ${plural(voters, 'voter')}${missing.length === 0 ? '' : `; missing: ${missing.join(', ')}`}.`,
     fix: () =>
-      'Containers stay connected. Start the missing voters again, so that the cluster can be changed. If their addresses have changed, start this agent with --contact ADDR.',
+      'Containers stay connected, but DNS names of other hosts are not updated. Start the missing voters again, so that the cluster can be changed. If their addresses have changed, start this agent with --contact ADDR.',
   }),
   'voter-missing': define({
     title: 'Voter is unreachable',
@@ -43,7 +43,7 @@ export const CLUSTER_PROBLEMS = {
     text: ({ voters, missing }) =>
       `No contact with ${missing.length} of ${voters} voters; missing: ${missing.join(', ')}.`,
     fix: ({ areHostsUp }) =>
-      `${areHostsUp ? 'Container traffic still works, so only the agent is affected. ' : ''}Start the agent there. If it is running, "tsflannel doctor" shows whether its port is blocked.`,
+      `${areHostsUp ? 'Container traffic still works, but containers there cannot resolve names on other hosts. Their own DNS names may be outdated, so replicas on other hosts are preferred. ' : ''}Start the agent there. If it is running, "tsflannel doctor" shows whether its port is blocked.`,
   }),
   'voters-disconnected': define({
     title: 'Two voters cannot reach each other',

@@ -94,7 +94,7 @@ export const PEER_PROBLEMS = {
     examples: [{ name: 'db-1', isHostUp: true as boolean }],
     peers: ({ name }) => [name],
     text: ({ name, isHostUp }) =>
-      `The agent on ${name} is not responding.${isHostUp ? ' Its containers are reachable, but it misses all changes to the cluster.' : ''}`,
+      `The agent on ${name} is not responding.${isHostUp ? ' Its containers are reachable, but it misses all changes to the cluster, and they cannot resolve names on other hosts. Their own DNS names may be outdated, so replicas on other hosts are preferred.' : ''}`,
     fix: ({ name }) =>
       `Start the agent on ${name} ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.`,
   }),

@@ -20,6 +20,7 @@ import { Announcer } from '../announce/announcer.ts';
 import type { ContainerNetworks } from '../announce/container-networks.ts';
 import { type LocalContainer, localContainers, published } from '../announce/local-containers.ts';
 import { LocalProjectNames, ownedNamesOf } from '../announce/owned-names.ts';
+import { AgentWatch, type WatchingReplica } from './agent-watch.ts';
 import { Interceptor } from './intercept/interceptor.ts';
 import { hasTooManyNames, interceptedNames } from './intercept/name-selection.ts';
 import type { Interception } from './intercept/ruleset.ts';
@@ -37,7 +38,7 @@ import { Usage } from './usage.ts';
 export interface NameServiceOptions {
   readonly nodeId: NodeId;
   /** This host's replica; null while its database is damaged. */
-  readonly replica: () => Pick<Replica, 'state' | 'propose' | 'clusterTime'> | null;
+  readonly replica: () => (WatchingReplica & Pick<Replica, 'propose' | 'clusterTime'>) | null;
   /** The state to begin with if there is no replica. */
   readonly lastState?: ClusterState | null;
   readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'isCurrent' | 'failure' | 'runtime'>;
@@ -68,6 +69,7 @@ export class NameService implements AsyncDisposable {
   readonly #responder: Responder;
   readonly #interceptor: Interceptor;
   readonly #announcer: Announcer;
+  readonly #agents: AgentWatch;
   readonly #recorder: Worker;
   readonly #departures: Worker;
   readonly #settingsReader: Worker;
@@ -123,6 +125,7 @@ export class NameService implements AsyncDisposable {
       services: () => [],
       onError: (error) => log.warn('names-not-shared', problems.textOf(error)),
     });
+    this.#agents = new AgentWatch(replica, () => this.#update(), onError);
     const record = async (): Promise<void> =>
       options.subnets().length > 0 ? this.#attribution.start() : undefined;
     this.#recorder = new Worker({ run: record, onError });
@@ -221,6 +224,7 @@ export class NameService implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     const parts = [
+      this.#agents,
       this.#recorder,
       this.#departures,
       this.#settingsReader,
@@ -318,10 +322,9 @@ export class NameService implements AsyncDisposable {
 
   #hosts(): Directory['hosts'] {
     const { nodeId } = this.#options;
-    if (this.#state !== null) return hostsOf(this.#state, nodeId, this.#down);
-    return [
-      { nodeId, names: [], addresses: [], isOwn: true, isReachable: true, containers: [], ownedNames: [] },
-    ];
+    if (this.#state !== null) return hostsOf(this.#state, nodeId, this.#down, this.#agents.gone);
+    const unknown = { names: [], addresses: [], containers: [], ownedNames: [] };
+    return [{ ...unknown, nodeId, isOwn: true, isReachable: true, isAgentGone: false }];
   }
 
   #makeScope(): Scope {

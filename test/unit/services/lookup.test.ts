@@ -119,6 +119,14 @@ describe('the addresses in a DNS response', () => {
     expect([...orders].sort()).toEqual(['10.2.1.2 10.2.2.2 10.2.2.3', '10.2.1.2 10.2.2.3 10.2.2.2']);
   });
 
+  test('leave out a host without an agent only while another has a replica that is as healthy', () => {
+    const orphaned: Parameters<typeof host> = ['b', [named('api', '10.2.2.2')], { isAgentGone: true }];
+    const healthy = [named('api', '10.2.3.2')];
+    expect(replicas(orphaned, ['c', healthy])).toEqual(['10.2.3.2']);
+    expect(replicas(orphaned, ['c', healthy, { isReachable: false }])).toEqual(['10.2.2.2']);
+    expect(replicas(orphaned, ['a', [sick]])).toEqual(['10.2.2.2']);
+  });
+
   test('leave out an unhealthy container only while a reachable one is healthy', () => {
     const healthy = [named('api', '10.2.2.2')];
     expect(replicas(['a', [sick], { isOwn: true }], ['b', healthy])).toEqual(['10.2.2.2']);

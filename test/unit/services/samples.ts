@@ -14,7 +14,7 @@ export function host(
   containers: readonly NamedContainer[],
   more: Partial<NamedHost> = {},
 ): NamedHost {
-  const defaults = { addresses: [], isOwn: false, isReachable: true, ownedNames: [] };
+  const defaults = { addresses: [], isOwn: false, isReachable: true, isAgentGone: false, ownedNames: [] };
   return { nodeId: name as NodeId, names: hostNames(name), containers, ...defaults, ...more };
 }
 

@@ -1,11 +1,7 @@
 /** `tsflannel names`: the containers and hosts that have DNS names. */
-import type { ReplicaId } from '../../../../raft/index.ts';
 import type { NameEntry } from '../../../api/answers.ts';
 import type { Params } from '../../../api/protocol.ts';
-import type { Replica } from '../../../cluster/replica.ts';
-import { ADDRESS_LOOKUPS_MAX } from '../../../cluster/rpc.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
-import { deadline } from '../../../lib/deadline.ts';
+import { agentsRunning } from '../../../services/dns/agent-watch.ts';
 import {
   addressesOf,
   type Directory,
@@ -14,8 +10,6 @@ import {
 } from '../../../services/dns/resolve/directory.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import type { RunningAgent } from '../operation.ts';
-
-const LEADER_MS = 2_000;
 
 /**
  * Lists everything that has a name, or all that holds `name`, in any project and network.
@@ -36,7 +30,7 @@ export async function listNames(
   const hosts = new Set(
     shown.flatMap(({ host, container }) => (host.isOwn || container === null ? [] : host.nodeId)),
   );
-  const running = replica === null ? new Set() : await runningAgents(replica, [...hosts], signal);
+  const running = replica && (await agentsRunning(replica, [...hosts], signal));
   return shown.map((target) => {
     const { host, container } = target;
     return {
@@ -48,7 +42,7 @@ export async function listNames(
       project: container?.project ?? null,
       network: directory.networkOf(target),
       healthy: container?.healthy !== false,
-      confirmed: container === null || host.isOwn || running.has(host.nodeId),
+      confirmed: container === null || host.isOwn || running?.get(host.nodeId) === true,
     };
   });
 }
@@ -58,29 +52,4 @@ function allTargets({ hosts }: Directory): readonly Target[] {
     ...hosts.flatMap((host) => host.containers.map((container) => ({ host, container }))),
     ...hosts.filter(({ names }) => names.length > 0).map((host) => ({ host, container: null })),
   ];
-}
-
-/** Those of `hosts` whose agent this host or the leader is connected to. Learners have no connection to each other. */
-async function runningAgents(
-  replica: Replica,
-  hosts: readonly NodeId[],
-  signal: AbortSignal,
-): Promise<ReadonlySet<NodeId>> {
-  const connected = new Set<ReplicaId>(
-    replica.peers().flatMap((peer) => (peer.connected ? peer.replica : [])),
-  );
-  const members = hosts.flatMap((nodeId) => replica.state?.members.get(nodeId) ?? []);
-  const others = members.map(({ replicaId }) => replicaId).filter((id) => !connected.has(id));
-  const { leader } = replica.raft;
-  const limit = deadline(LEADER_MS, signal);
-  for (
-    let at = 0;
-    leader !== null && leader !== replica.id && at < others.length;
-    at += ADDRESS_LOOKUPS_MAX
-  ) {
-    const replicas = others.slice(at, at + ADDRESS_LOOKUPS_MAX);
-    const response = await replica.ask(leader, { method: 'whereabouts', replicas }, limit);
-    if (response?.kind === 'whereabouts') for (const known of response.known) connected.add(known.replica);
-  }
-  return new Set(members.filter(({ replicaId }) => connected.has(replicaId)).map(({ nodeId }) => nodeId));
 }

@@ -35,6 +35,17 @@ export interface NamedHost extends HostNames {
   readonly isOwn: boolean;
   /** False while every path to the host is down. */
   readonly isReachable: boolean;
+  /** True once its agent has been missing for longer than a restart takes. */
+  readonly isAgentGone: boolean;
+}
+
+/** How far a host's containers can be relied on. With `agent gone` they may run, but other containers may have their addresses. */
+export function availabilityOf({
+  isReachable,
+  isAgentGone,
+}: NamedHost): 'reachable' | 'agent gone' | 'unreachable' {
+  if (!isReachable) return 'unreachable';
+  return isAgentGone ? 'agent gone' : 'reachable';
 }
 
 /** A container, or a host itself, that a name leads to. */
@@ -141,13 +152,19 @@ export function projectOf({ container }: Pick<Target, 'container'>): string | nu
 }
 
 /** The members of a cluster with the names that they have announced. */
-export function hostsOf(state: ClusterState, ownId: NodeId, down: ReadonlySet<NodeId>): readonly NamedHost[] {
+export function hostsOf(
+  state: ClusterState,
+  ownId: NodeId,
+  down: ReadonlySet<NodeId>,
+  agentsGone: ReadonlySet<NodeId> = new Set(),
+): readonly NamedHost[] {
   return [...state.members.values()].map((member) => ({
     nodeId: member.nodeId,
     names: hostNames(member.name),
     addresses: hostAddresses(state, member),
     isOwn: member.nodeId === ownId,
     isReachable: !down.has(member.nodeId),
+    isAgentGone: agentsGone.has(member.nodeId),
     containers: state.names.get(member.nodeId) ?? NONE,
     ownedNames: state.services.get(member.nodeId) ?? NONE,
   }));

@@ -5,7 +5,7 @@
 
 import { type OwnedNameKey, ownedNameKey } from '../../../cluster/state/names.ts';
 import { DOMAIN } from '../../../config/domain.ts';
-import { type Directory, projectOf, type Target } from './directory.ts';
+import { availabilityOf, type Directory, projectOf, type Target } from './directory.ts';
 
 export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;
 
@@ -120,12 +120,15 @@ export function foreignProject({ project }: Client, targets: readonly Target[]):
 
 /**
  * The targets to put into a response, in their order: this host's first, and shuffled so that replicas share the load.
- * Unreachable ones are left out, and so are unhealthy, starting and paused ones while a healthy one exists.
+ * Unreachable ones are left out, and so are unhealthy, starting and paused ones while a healthy one exists. Of the rest,
+ * those on a host without an agent are left out while another exists.
  */
 export function targetsToOffer(targets: readonly Target[], random: () => number): readonly Target[] {
-  const reachable = targets.filter(({ host }) => host.isReachable);
-  const healthy = reachable.filter(({ container }) => container?.healthy !== false);
-  return (healthy.length > 0 ? healthy : reachable)
+  const preferring = (all: readonly Target[], isGood: (target: Target) => boolean): readonly Target[] =>
+    all.some(isGood) ? all.filter(isGood) : all;
+  const reachable = targets.filter(({ host }) => availabilityOf(host) !== 'unreachable');
+  const healthy = preferring(reachable, ({ container }) => container?.healthy !== false);
+  return preferring(healthy, ({ host }) => availabilityOf(host) === 'reachable')
     .map((target) => ({ target, rank: Number(!target.host.isOwn) + random() }))
     .sort((a, b) => a.rank - b.rank)
     .map(({ target }) => target);
