@@ -98,6 +98,18 @@ describe.each(variants)(
       });
     });
 
+    test('a host with host access resolves the full names of that network, and nobody else does', async () => {
+      const full = 'db.staging.tsflannel.internal';
+      const onHost = (names: string): Promise<string> => host('a').shell(`getent hosts ${names} || true`);
+      await host('a').shell('tsflannel network update staging --host-access=a --timeout 60s');
+      const address = await addressOf('db.staging');
+      await until('the name resolves', async () => (await onHost(full)).startsWith(`${address} `));
+      expect(await onHost('db db.b db.tsflannel.internal db.production.tsflannel.internal')).toBe('');
+      expect(await lookUp('production-web-1', [full])).toEqual(['NXDOMAIN']);
+      await host('a').shell('tsflannel network update staging --no-host-access --timeout 60s');
+      await until('the name is gone', async () => (await onHost(full)) === '');
+    });
+
     test('an internal network resolves names on other hosts through its gateway, and nothing else', async () => {
       await host('a').shell('tsflannel network create --internal backend');
       await host('b').engine.runContainer('vault', ['--network', 'backend']);

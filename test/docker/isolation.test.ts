@@ -12,6 +12,7 @@ import type { Conclusion } from '../../src/api/why.ts';
 import { NetworksBootFilter } from '../../src/dataplane/firewall/drivers/boot-filter.ts';
 import type { Agent } from '../lab/agent.ts';
 import { directPaths, fourHosts, startCluster, voters } from '../lab/cluster.ts';
+import { Echo } from '../lab/echo.ts';
 import { eventually, passes, until } from '../lab/eventually.ts';
 import { vxlanHeader } from '../lab/firewall/lab-firewall.ts';
 import { isBlocked, listen, open, PORT, seenAs } from '../lab/firewall/sockets.ts';
@@ -89,6 +90,8 @@ class Site {
 let [a, b, d] = [] as unknown as [Site, Site, Site];
 let sites: readonly Site[];
 let external: Host;
+/** The hosts with host access, by network. */
+const hostAccess = new Map<string, readonly string[]>();
 
 useLab(async (lab) => {
   const hosts = await fourHosts(lab);
@@ -155,7 +158,11 @@ async function forgers(): Promise<readonly Party[]> {
 /** The rule of named networks. `connected` names the hosts that have routes to each other. */
 function mayReach(from: Party, to: Party, connected: readonly string[]): boolean {
   if (from.host === to.host) return from.network === 'host' || from.network === to.network;
-  return from.network === to.network && connected.includes(from.host) && connected.includes(to.host);
+  const isProgram = from.network === 'host' || from.network === 'gateway';
+  const isOnNetwork = isProgram
+    ? hostAccess.get(to.network)?.includes(from.host) === true
+    : from.network === to.network;
+  return isOnNetwork && connected.includes(from.host) && connected.includes(to.host);
 }
 
 /**
@@ -206,7 +213,12 @@ async function checkMatrix(connected: readonly Site[], gateway: Site): Promise<v
       const socket = await bind(from.namespace, from.address, 0);
       sockets.push(socket);
       for (const to of containers.filter((one) => isTested(from, one))) {
-        if (mayReach(from, to, names)) expected.push(`${from.name} > ${to.name}`);
+        // A host's program appears as the gateway of the network that it sends to.
+        const isTranslated = from.network === 'gateway' && to.network !== 'shop';
+        const source = isTranslated
+          ? ` from ${from.address.replace(NAMED.shop, to.address.slice(0, 4))}`
+          : '';
+        if (mayReach(from, to, names)) expected.push(`${from.name} > ${to.name}${source}`);
         // A drop on the sender's own host makes the call fail.
         await new Promise((sent) => socket.send(`${from.name}|${from.address}`, UDP_PORT, to.address, sent));
       }
@@ -442,10 +454,41 @@ describe('named networks on Docker 20.10 and 28', () => {
     expect(problems.filter((problem) => /^D(01|04|17) /.test(problem))).toEqual([]);
   });
 
-  test('isolation and traffic continue while the agents are killed', async () => {
+  test('host access opens a network to the programs of the chosen hosts, and to nobody else', async () => {
+    const { address } = d.container('shop');
+    const advice = 'network update shop --host-access=';
+    expect((await a.agent.cli(['why', address])).stdout.replace(/\s+/g, ' ')).toContain(`${advice}a"`);
+    await b.agent.json(['network', 'update', 'shop', '--host-access=a', '--timeout', '60s']);
+    await b.agent.json(['network', 'update', '--host-access', 'back', '--timeout', '60s']);
+    hostAccess.set('shop', ['a']).set('back', ['a', 'b', 'd']);
+    await checkMatrix(sites, a);
+    for (const network of ['shop', 'back'] as const)
+      for (const { namespace, address } of [b, d].map((site) => site.container(network)))
+        expect(await seenAs(a.host, address), namespace.name).toBe(`${NAMED[network]}.1.1`);
+    await Promise.all(sites.map(checkDockerPaths));
+    expect(await a.agent.ask('ping', { target: address, size: null })).toMatchObject({ result: 'answered' });
+    expect((await b.agent.refused(['ping', address])).fix).toContain(`${advice}a,b"`);
+    expect((await b.agent.cli(['network', 'inspect', 'shop'])).stdout).toMatch(/^host access +a$/m);
+  });
+
+  test('isolation and traffic continue while the agents are killed, and host access returns without a quorum', async () => {
     await Promise.all(sites.map(({ agent }) => agent.kill()));
     await checkMatrix(sites, b);
-    await Promise.all(sites.map(({ agent }) => agent.agent()));
+    await a.host.run(['nft', 'delete', 'table', 'ip', 'tsflannel-networks']);
+    await a.agent.agent();
+    await passes('host access', () => seenAs(a.host, d.container('shop').address));
+    await Promise.all([b, d].map(({ agent }) => agent.agent()));
+  });
+
+  test('switching host access off ends open connections to other hosts, and no others', async () => {
+    const echo = (site: Site): Promise<Echo> =>
+      Echo.open(a.host, site.container('shop').namespace, site.container('shop').address);
+    using remote = await echo(d);
+    using local = await echo(a);
+    await a.agent.json(['network', 'update', 'shop', '--no-host-access', '--timeout', '60s']);
+    hostAccess.delete('shop');
+    expect([await remote.echoes(), await local.echoesTimes(1)]).toEqual([false, true]);
+    await checkMatrix(sites, a);
   });
 
   test('after down the networks of a host stay closed, and its addresses cannot be forged elsewhere', async () => {

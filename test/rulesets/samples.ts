@@ -67,6 +67,8 @@ const namedBehind = (tunnel: string): NonNullable<FirewallFamily['named']> => ({
     range,
     slice,
     internal,
+    // The encrypted sample has host access: on for one network, and switched off for the other.
+    ...(tunnel === 'flannel-wg' && { hostAccess: internal }),
   })),
   holders: [
     { slot: 2, subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: mac(2) },

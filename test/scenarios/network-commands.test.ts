@@ -194,6 +194,15 @@ describe('tsflannel network', () => {
     }
   });
 
+  test('create records host access by name, and an unknown host changes nothing', async () => {
+    const create = (hostAccess: readonly string[]): Promise<NetworkDetails> =>
+      a.ask('networkCreate', { name: 'jobs', subnet: null, internal: false, hostAccess });
+    await expect(create(['c', 'nowhere'])).rejects.toThrow('No member matches "nowhere"');
+    expect((await create(['c', b.host.address, 'c'])).hostAccess).toEqual(['b', 'c']);
+    await expect(c.ask('networkUpdate', { network: 'jobs', hostAccess: 'all' })).rejects.toThrow(/voters/);
+    await remove('jobs');
+  });
+
   test('a pruned network is created again', async () => {
     dockerB.networks = dockerB.networks.filter(({ Name }) => Name !== 'shop');
     notify(dockerB);

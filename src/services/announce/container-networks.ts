@@ -1,6 +1,6 @@
 /** The container networks as DNS needs to know them on this host: which address is in which, and who may reach it. Pure. */
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
-import { gatewayOf, type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
+import { gatewayOf, hasHostAccess, type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -9,6 +9,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 export interface NetworkWithSlice extends Pick<NamedNetwork, 'id' | 'name' | 'range' | 'internal'> {
   readonly slice: Cidr;
   readonly gateway: Ip;
+  readonly hasHostAccess?: boolean;
 }
 
 export interface ContainerNetworks {
@@ -22,9 +23,11 @@ export interface ContainerNetworks {
 export function containerNetworks(snapshot: LeaseSnapshot<NetworkConfig> | null): ContainerNetworks {
   const { config, own = null, networks } = snapshot ?? {};
   const slot = networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot;
-  const named = (networks?.list ?? []).flatMap(({ id, name, range, internal }) => {
+  const named = (networks?.list ?? []).flatMap((network) => {
+    const { id, name, range, internal } = network;
+    const access = own && hasHostAccess(network, own.nodeId) && { hasHostAccess: true };
     const slice = slot === undefined ? null : sliceOf(range, slot);
-    return slice === null ? [] : { id, name, range, internal, slice, gateway: gatewayOf(slice) };
+    return slice === null ? [] : { id, name, range, internal, slice, gateway: gatewayOf(slice), ...access };
   });
   return {
     named,

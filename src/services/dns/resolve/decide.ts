@@ -18,6 +18,7 @@ import {
 } from './lookup.ts';
 import { type Answer, type Question, reverseAddress, TYPE } from './message.ts';
 import {
+  hostClientFor,
   isVisible,
   resolveQualified,
   resolveShort,
@@ -92,7 +93,11 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
 
 /** `db.PROJECT.tsflannel.internal` and all other names in that domain, which no upstream resolver is asked about. */
 function nameInDomain(name: string, facts: Facts): Outcome {
-  const meaningFor = (client: Client): Meaning => resolveQualified(facts.scope.directory, client, name);
+  const { directory } = facts.scope;
+  const accessible = facts.networks.named.flatMap(({ id, hasHostAccess }) => (hasHostAccess ? id : []));
+  const host = facts.sender.kind === 'host' ? hostClientFor(directory, accessible, name) : UNLISTED_CLIENT;
+  const meaningFor = (client: Client): Meaning =>
+    resolveQualified(directory, client === UNLISTED_CLIENT ? host : client, name);
   const respond = (targets: Meaning): Outcome => ({
     kind: 'respond',
     answer: answerWith(targets ?? [], facts),

@@ -63,6 +63,11 @@ export function resolveQualified(directory: Directory, client: Client, name: str
   return inDomain ? (meaning ?? []) : meaning;
 }
 
+/** A program of the host is on the networks `accessible` for `NAME.NETWORK.tsflannel.internal`, and for no other name. */
+export function hostClientFor(directory: Directory, accessible: readonly string[], name: string): Client {
+  return { ...UNLISTED_CLIENT, networks: networksMeant(directory, accessible, splitName(name)[1]) };
+}
+
 /** Whether a container can reach a target, and so may learn its name. */
 export function isVisible(client: Client, { container }: Target): boolean {
   if (container === null) return !client.isInternal;

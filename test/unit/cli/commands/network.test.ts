@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import type { NetworkEntry } from '../../../../src/api/networks.ts';
 import { EXIT, TsflannelError, userError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
@@ -74,4 +74,30 @@ test('network inspect prints one JSON document, also if some or all networks are
 test('network rm -f ignores a missing network', async () => {
   await host.agent({ networkRemove: details });
   expect(await host.run('network rm -f blog shop')).toEqual({ code: 0, stdout: 'shop\n', stderr: '' });
+});
+
+describe('--host-access', () => {
+  test.each([
+    ['--host-access shop', 'all'],
+    ['shop --host-access=a,b', ['a', 'b']],
+    ['shop --host-access=false', []],
+    ['--no-host-access shop', []],
+  ])('network update %s', async (words, hostAccess) => {
+    const networkUpdate = vi.fn(details);
+    await host.agent({ networkUpdate });
+    await host.text(`network update ${words}`);
+    expect(networkUpdate.mock.calls[0]?.[0]).toEqual({ network: 'shop', hostAccess });
+  });
+
+  test.each(['shop', 'shop --host-access=', 'shop --host-access=a,,b', 'shop --host-access a'])(
+    'network update %s is a usage error',
+    async (words) => {
+      expect(await host.refusal(`network update ${words}`)).toMatchObject({ exitCode: 2 });
+    },
+  );
+
+  test('create fails if an older agent has ignored the option', async () => {
+    await host.agent({ networkCreate: () => details({ network: 'shop' }) });
+    expect((await host.refusal('network create shop --host-access')).text).toContain('without host access');
+  });
 });
