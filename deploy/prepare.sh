@@ -70,6 +70,8 @@ need_debian_firewalls() {
 # Docker Compose 2, which Debian has from release 13 on.
 need_debian_compose() { releases=trixie need_unpacked /var/cache/tsflannel-compose docker-compose; }
 
+need_debian_nginx() { releases=bookworm need_unpacked /var/cache/tsflannel-nginx nginx; }
+
 # Podman 4.3 and 5.4, with the libraries that a machine without Podman, or of the older release, lacks.
 need_debian_podman() {
   local common=(podman netavark aardvark-dns conmon crun golang-github-containers-common libyajl2)

@@ -17,6 +17,7 @@ need_debian_firewalls &
 unpacking=$!
 need_debian_engines || true # the tests that start a missing one fail, the others run
 need_debian_compose || true
+need_debian_nginx || true
 wait "$unpacking"
 wait "$building"
 say "vitest run $*"

@@ -33,6 +33,7 @@ import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/eng
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
 import { inTermsOf } from '../runtime/runtimes.ts';
+import { Balancer } from '../services/addresses/balancer.ts';
 import { containerNetworks } from '../services/announce/container-networks.ts';
 import { NameService } from '../services/dns/name-service.ts';
 import type { Observer } from './applications/observer.ts';
@@ -84,6 +85,7 @@ export class Agent implements RunningAgent {
   membership: Membership;
   replica: Replica | null = null;
   names: NameService | null = null;
+  balancer: Balancer | null = null;
   backups: Backups | null = null;
   hasLeft = false;
   readonly #resources: HostResources;
@@ -173,6 +175,7 @@ export class Agent implements RunningAgent {
       log,
       onChange: () => {
         this.names?.followPaths();
+        this.balancer?.wake();
         this.#checkReady();
       },
     });
@@ -258,6 +261,7 @@ export class Agent implements RunningAgent {
       ...this.networks.problems,
       this.#managedNetwork.problem,
       ...(this.names?.problems ?? []),
+      ...(this.balancer?.problems ?? []),
     ].flatMap((problem) => (problem == null ? [] : inTermsOf(runtime, problem)));
   }
 
@@ -410,7 +414,19 @@ export class Agent implements RunningAgent {
       downPeers: () => dataPlane.downPeers,
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
       networks: () => containerNetworks(dataPlane.snapshot),
+      onChange: () => this.balancer?.wake(),
     });
+    const { engine } = this;
+    this.balancer = this.#cleanup.add(
+      new Balancer({
+        tables: this.#resources.tables,
+        replica: () => this.replica,
+        engine,
+        dataPlane,
+        names,
+        log,
+      }),
+    );
     void names.flush().then(() => {
       this.#hasNames = true;
       this.#checkReady();

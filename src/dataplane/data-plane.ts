@@ -92,7 +92,7 @@ export class DataPlane implements AsyncDisposable {
   readonly paths: PeerPaths;
   readonly endpoints: PeerEndpoints;
   /** The state of each named network on this host. */
-  readonly networks: Pick<HostNetworks, 'list' | 'onChange'>;
+  readonly networks: Pick<HostNetworks, 'list' | 'routed' | 'onChange'>;
   readonly firewallCounters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
   readonly #options: DataPlaneOptions;
   readonly #macs: PeerMacs;
@@ -232,10 +232,15 @@ export class DataPlane implements AsyncDisposable {
 
   /** The peers to which every path is down. */
   get downPeers(): ReadonlySet<NodeId> {
+    return this.peersIn('down');
+  }
+
+  /** The peers whose paths are all in this state. */
+  peersIn(state: 'down' | 'unproven'): ReadonlySet<NodeId> {
     const { current } = this.paths;
-    const isDown = (peer: Lease): boolean =>
-      subnetsOf(peer).every((subnet) => current.get(subnet)?.state === 'down');
-    return new Set(this.#snapshot?.peers.filter(isDown).map(({ nodeId }) => nodeId));
+    const isIn = (peer: Lease): boolean =>
+      subnetsOf(peer).every((subnet) => current.get(subnet)?.state === state);
+    return new Set(this.#snapshot?.peers.filter(isIn).map(({ nodeId }) => nodeId));
   }
 
   get host(): HostInterface | null {

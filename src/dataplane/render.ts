@@ -14,6 +14,7 @@ import {
   subnetOf,
 } from '../cluster/state/lease.ts';
 import { bridgeOf, hasHostAccess } from '../cluster/state/named-network.ts';
+import { servicePool } from '../cluster/state/service-addresses.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
@@ -224,9 +225,14 @@ export function renderKernel(
     rules.push(networkRule(4, range));
     routes.push(unreachable(range, MAIN_TABLE));
   }
+  // Proxy ARP responds only for addresses that are routed through another interface. NAT takes the packets before they get there.
+  for (const { id, range } of snapshot.networks?.list ?? [])
+    if (ranges.includes(range) && snapshot.networks?.withServices?.includes(id))
+      routes.push(unicast(MAIN_TABLE, servicePool(range), LOOPBACK, null, null));
   return { ...entries, addresses, routes, rules };
 }
 
+const LOOPBACK: Hop = { via: null, iface: 'lo', onlink: false, deviceMtu: 65_536 };
 const NO_TUNNEL: TunnelState = { devices: [], neighbours: [], fdb: [], hops: new Map() };
 
 /**

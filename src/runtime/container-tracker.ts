@@ -3,6 +3,7 @@
  * shows a change. The loss of an address takes effect with its event, because Docker may give it to another container before
  * the next read.
  */
+import { constants } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
 import { BRIDGE_PREFIX } from '../cluster/state/named-network.ts';
 import { DecodeError, Fields } from '../lib/strict-json.ts';
@@ -11,6 +12,7 @@ import {
   type EngineContainer,
   type ListedContainer,
   parseInspection,
+  signalNumber,
 } from './containers.ts';
 import type { EngineNetwork, UnreadableObject } from './engine.ts';
 import { type EngineClient, EngineError, isAbsent } from './engine-client.ts';
@@ -30,12 +32,16 @@ interface Inspection {
 
 /** The most changed containers to remember while the engine does not respond. Beyond that, the list shows the changes. */
 const CHANGES_MAX = 65_536;
+/** How long a container counts as stopping at least, also with a stop timeout of zero. */
+const STOPPING_MS_MIN = 5_000;
 
 export class ContainerTracker {
   readonly #client: EngineClient;
   #containers: readonly EngineContainer[] = [];
   readonly #inspections = new Map<string, Inspection>();
   readonly #changes = new Map<string, Change>();
+  /** When the stop timeout of each container that has got its stop signal ends. */
+  readonly #stopsByMs = new Map<string, number>();
   #isReadingChanges = false;
 
   constructor(client: EngineClient) {
@@ -43,7 +49,15 @@ export class ContainerTracker {
   }
 
   get containers(): readonly EngineContainer[] {
-    return this.#containers;
+    const isStopping = (id: string): boolean => (this.#stopsByMs.get(id) ?? 0) > performance.now();
+    return this.#containers.map((each) => (isStopping(each.id) ? { ...each, isStopping: true } : each));
+  }
+
+  /** The time until the next container outlives its stop timeout, and counts as running again; infinite if none is stopping. */
+  get nextTimeoutMs(): number {
+    const now = performance.now();
+    for (const [id, byMs] of this.#stopsByMs) if (byMs <= now) this.#stopsByMs.delete(id);
+    return Math.min(...this.#stopsByMs.values()) - now;
   }
 
   /** True if `containers` reflects every event about a container. */
@@ -54,6 +68,8 @@ export class ContainerTracker {
   noteEvent(event: EngineEvent | undefined): void {
     // An event that cannot be read may concern any container.
     if (event === undefined) this.#inspections.clear();
+    if (event?.action === 'kill') this.#noteSignal(event.actor, event.signal);
+    if (event?.action === 'die') this.#stopsByMs.delete(event.actor);
     if (event?.container == null || this.#changes.size >= CHANGES_MAX) return;
     const change = this.#changes.get(event.container) ?? { hasStopped: false, leftNetworks: new Set() };
     this.#changes.set(event.container, change);
@@ -101,6 +117,14 @@ export class ContainerTracker {
     this.#containers = containers.map((each) => changed(each, this.#changes.get(each.id)));
     this.#isReadingChanges = false;
     return unreadable;
+  }
+
+  /** Other signals, such as the SIGHUP that reloads nginx, do not end a container. */
+  #noteSignal(id: string, signal: number): void {
+    const { stop } =
+      this.#containers.find((each) => each.id === id && each.state !== 'stopped')?.details ?? {};
+    if (stop !== undefined && signal > 0 && (signal === stop.signal || signal === constants.signals.SIGKILL))
+      this.#stopsByMs.set(id, performance.now() + Math.max(stop.timeoutMs, STOPPING_MS_MIN));
   }
 
   async #inspect(listed: ListedContainer): Promise<EngineContainer> {
@@ -159,6 +183,8 @@ export interface EngineEvent {
   readonly name: string;
   /** The id of the container that is affected; null if there is none. */
   readonly container: string | null;
+  /** The signal of a `kill` event; otherwise 0. */
+  readonly signal: number;
 }
 
 /** Undefined if the event cannot be read. */
@@ -171,7 +197,8 @@ export function parseEvent(json: string): EngineEvent | undefined {
     const type = fields.get('Type', word);
     const container = (type === 'container' ? actor : optional(attributes, 'container', word)) || null;
     const name = optional(attributes, 'name', word) ?? '';
-    return { type, action: fields.get('Action', word), actor, name, container };
+    const signal = signalNumber(optional(attributes, 'signal', word) ?? '');
+    return { type, action: fields.get('Action', word), actor, name, container, signal };
   } catch (error) {
     if (error instanceof DecodeError || error instanceof SyntaxError) return undefined;
     throw error;

@@ -1,5 +1,6 @@
 /** Docker's descriptions of containers: an entry of its list, and the details that only `inspect` has. Pure. */
 
+import { constants } from 'node:os';
 import { type Ip, parseIp } from '../lib/net/ip.ts';
 import { array, Fields, integer, number } from '../lib/strict-json.ts';
 import { type ContainerSummary, inspectedSummary, listedSummary } from './container-summary.ts';
@@ -36,6 +37,8 @@ export interface EngineEndpoint {
 export interface EngineContainer extends ListedContainer {
   /** Null for a container that was not inspected. */
   readonly details: ContainerDetails | null;
+  /** Set from its stop signal until its stop timeout. */
+  readonly isStopping?: true;
 }
 
 export interface ContainerDetails {
@@ -48,9 +51,15 @@ export interface ContainerDetails {
   readonly exposedPorts: readonly string[];
   /** The values of `--dns-option`. */
   readonly dnsOptions: readonly string[];
+  /** The number of the signal with which `docker stop` begins, and how long it then waits. */
+  readonly stop: { readonly signal: number; readonly timeoutMs: number };
 }
 
 export const COMPOSE_PROJECT = 'com.docker.compose.project';
+/** Docker's default stop timeout, and the longest that counts: a container may also have none. */
+const STOP_SECONDS = 10;
+const STOP_SECONDS_MAX = 86_400;
+const SIGRTMIN = 34;
 
 /** Parses an entry of /containers/json. Throws DecodeError. */
 export function parseContainer(value: unknown): ListedContainer {
@@ -79,6 +88,7 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
   const fields = new Fields(value);
   const [state, config] = [section(fields, 'State'), section(fields, 'Config')];
   const health = optional(section(state, 'Health'), 'Status', word);
+  const timeout = optional(config, 'StopTimeout', number) ?? STOP_SECONDS;
   return {
     ...listed,
     state: optional(state, 'Status', parseState) ?? listed.state,
@@ -90,8 +100,24 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
       pid: optional(state, 'Pid', integer(0)) ?? 0,
       exposedPorts: Object.keys(optional(config, 'ExposedPorts', object) ?? {}),
       dnsOptions: optional(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
+      stop: {
+        signal: signalNumber(optional(config, 'StopSignal', stopSignal) || 'SIGTERM'),
+        timeoutMs: 1000 * (timeout < 0 ? STOP_SECONDS_MAX : Math.min(timeout, STOP_SECONDS_MAX)),
+      },
     },
   };
+}
+
+/** Parses `15`, `TERM`, `SIGTERM` or `SIGRTMIN+3`. Returns 0 for an unknown name. */
+export function signalNumber(signal: string): number {
+  const name = `SIG${signal.toUpperCase().replace(/^SIG/, '')}`;
+  if (name.startsWith('SIGRTMIN')) return SIGRTMIN + Number(name.slice('SIGRTMIN'.length));
+  return Number(signal) || (Object.entries(constants.signals).find(([known]) => known === name)?.[1] ?? 0);
+}
+
+/** Podman 4 gives a number. */
+function stopSignal(value: unknown): string {
+  return typeof value === 'number' ? String(value) : word(value);
 }
 
 function parseState(value: unknown): ListedContainer['state'] {

@@ -67,6 +67,7 @@ const EVENTS = {
     'connect',
     'disconnect',
     'start',
+    'kill',
     'die',
     'pause',
     'unpause',
@@ -194,6 +195,7 @@ export class EngineWatcher implements AsyncDisposable {
         tracker.isCurrent,
       );
       this.#fail(null);
+      reader.wake(tracker.nextTimeoutMs);
     };
     await using reader: Worker = new Worker({
       run: async (closing) => {

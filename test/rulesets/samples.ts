@@ -30,6 +30,7 @@ import { FAMILIES, toIp } from '../../src/lib/net/ip.ts';
 import { localMac } from '../../src/lib/net/mac.ts';
 import { NO_CHAINS, transaction } from '../../src/linux/firewall/iptables-text.ts';
 import type { Table, TableName } from '../../src/linux/firewall/nft-description.ts';
+import { balancingTables } from '../../src/services/addresses/balancing-table.ts';
 import { type Interception, namesTables } from '../../src/services/dns/intercept/ruleset.ts';
 
 const mac = (last: number) => localMac(Uint8Array.of(0, 0, 0, 0, 0, last));
@@ -202,6 +203,28 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     'names-all-redirected': FAMILIES.map((family) =>
       namesTables({ ...INTERCEPTION, takesAll: true })(family, 'redirect'),
     ),
+  },
+  'tsflannel-services': {
+    services: balancingTables([
+      {
+        bridge: 'tsfl-00000000a1',
+        pool: toCidr('10.6.0.0/24'),
+        slice: toCidr('10.6.1.0/24'),
+        hasHostAccess: true,
+        services: [
+          { address: toIp('10.6.0.7'), active: ['10.6.1.2', '10.6.2.2', '10.6.3.4'].map(toIp) },
+          { address: toIp('10.6.0.8'), active: [toIp('10.6.2.3')] },
+          { address: toIp('10.6.0.9'), active: [] },
+        ],
+      },
+      {
+        bridge: 'tsfl-00000000b2',
+        pool: toCidr('10.7.1.0/28'),
+        slice: toCidr('10.7.1.16/28'),
+        hasHostAccess: false,
+        services: [],
+      },
+    ]),
   },
   'tsflannel-relay': {
     relay: ENCRYPTED.families.flatMap(relayTables),

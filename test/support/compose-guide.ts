@@ -31,6 +31,24 @@ export async function followComposeGuide(
   resolver: string,
 ): Promise<Named<GuideHost>> {
   const guide = readFileSync(join(ROOT, 'docs/guides/compose.md'), 'utf8');
+  writeFileSync(join(lab.directory, 'compose.yaml'), /```yaml\n(.*?)```/s.exec(guide)?.[1] ?? '');
+  const host = await composeHosts(lab, which, resolver);
+  for (const [, on = '', line = '', shown = ''] of guide.matchAll(
+    /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm,
+  )) {
+    // A name appears shortly after its container has started.
+    if (shown === '') await host(on).shell(line);
+    else strictEqual(await eventually(line, () => host(on).shell(line)), shown);
+  }
+  return host;
+}
+
+/** The three hosts, without an application. Their shells start in the lab's directory. */
+export async function composeHosts(
+  lab: Lab,
+  which: DebianEngine | undefined,
+  resolver: string,
+): Promise<Named<GuideHost>> {
   const [near, far] = await Promise.all([lab.l2('near'), lab.l2('far')]);
   const router = await lab.router('router', [
     { l2: near, address: `${ROUTER}/24` },
@@ -41,7 +59,6 @@ export async function followComposeGuide(
     lab.host('b', { l2: near, address: '10.99.1.12/24', gateway: ROUTER }),
     lab.host('c', { l2: far, address: '10.99.2.13/24', gateway: '10.99.2.1' }),
   ]);
-  writeFileSync(join(lab.directory, 'compose.yaml'), /```yaml\n(.*?)```/s.exec(guide)?.[1] ?? '');
   await router.start([process.execPath, join(ROOT, 'dist/test/support/dns-server.js')]).line(/listening/);
   await a.start(dnsmasq(ROUTER)).line(/started/);
   for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
@@ -50,15 +67,7 @@ export async function followComposeGuide(
     const guideHost = await withEngine(agent, place === 0 ? which : ENGINES[place - 1], lab.directory);
     return [agent.host.name, guideHost] as const;
   });
-  const host = byName(await Promise.all(started));
-  for (const [, on = '', line = '', shown = ''] of guide.matchAll(
-    /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm,
-  )) {
-    // A name appears shortly after its container has started.
-    if (shown === '') await host(on).shell(line);
-    else strictEqual(await eventually(line, () => host(on).shell(line)), shown);
-  }
-  return host;
+  return byName(await Promise.all(started));
 }
 
 async function withEngine(agent: Agent, which: DebianEngine | undefined, cwd: string): Promise<GuideHost> {

@@ -61,6 +61,8 @@ export interface Engine {
   readonly client: string;
   /** The output of `docker ...`, which must succeed. */
   docker(args: readonly string[], options?: RunOptions): Promise<string>;
+  /** A running container. */
+  container(name: string): Promise<DockerContainer>;
   /** Runs `docker run -itd --name NAME ...OPTIONS busybox ...COMMAND`. */
   runContainer(
     name: string,
@@ -134,18 +136,22 @@ export async function startEngine(
   const client = await clientFor(socket);
   const docker: Engine['docker'] = (args, options) => run([client, '-H', socket, ...args], options);
   if (isFirstStart) await importBusybox(docker, directory);
+  const container: Engine['container'] = async (name) => {
+    const { State, NetworkSettings } = (await ask(`/containers/${name}/json`)) as Inspected;
+    const [endpoint] = Object.values(NetworkSettings.Networks);
+    const { IPAddress: address = '', GlobalIPv6Address: ipv6 = '' } = endpoint ?? {};
+    return { pid: State.Pid, address, ipv6, namespace: new ProcessNamespace(name, State.Pid) };
+  };
   return {
     version: (answer as { readonly Version: string }).Version,
     pid: daemon.pid ?? Number.NaN,
     socket,
     client,
     docker,
+    container,
     async runContainer(name, options = [], command = []) {
       await docker(['run', '-itd', '--name', name, ...options, 'busybox', ...command]);
-      const { State, NetworkSettings } = (await ask(`/containers/${name}/json`)) as Inspected;
-      const [endpoint] = Object.values(NetworkSettings.Networks);
-      const { IPAddress: address = '', GlobalIPv6Address: ipv6 = '' } = endpoint ?? {};
-      return { pid: State.Pid, address, ipv6, namespace: new ProcessNamespace(name, State.Pid) };
+      return await container(name);
     },
     async stop() {
       if (hasEnded()) return;

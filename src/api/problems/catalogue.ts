@@ -19,6 +19,7 @@ import { KERNEL_PROBLEMS } from './kernel.ts';
 import { PEER_PROBLEMS } from './peers.ts';
 import { PRECONDITION_PROBLEMS } from './preconditions.ts';
 import { ROUTE_PROBLEMS } from './routes.ts';
+import { SERVICE_PROBLEMS } from './services.ts';
 
 const DEFINITIONS = {
   ...AGENT_PROBLEMS,
@@ -33,6 +34,7 @@ const DEFINITIONS = {
   ...PEER_PROBLEMS,
   ...PRECONDITION_PROBLEMS,
   ...ROUTE_PROBLEMS,
+  ...SERVICE_PROBLEMS,
 };
 
 export type ProblemCode = keyof typeof DEFINITIONS;

@@ -7,6 +7,7 @@ export const TABLE_NAMES = [
   'tsflannel-handover',
   'tsflannel-names',
   'tsflannel-networks',
+  'tsflannel-services',
   'tsflannel-relay',
   'tsflannel-fast',
   'tsflannel-fast6',

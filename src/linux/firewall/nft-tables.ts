@@ -48,6 +48,7 @@ export async function setOrThrow(claim: TableClaim, tables: readonly Table[]): P
 interface Claim {
   readonly name: TableName;
   readonly families: readonly TableFamily[];
+  readonly onWrite: (() => void) | undefined;
   /** The wanted tables, then their fallbacks. Empty until the feature has said what it wants. */
   choices: readonly (readonly Table[])[];
   /** For each family, the description that the kernel is known to have, and how nft lists it. */
@@ -73,10 +74,14 @@ export class NftTables {
     this.#watch = watch;
   }
 
-  /** Claims the tables of this name in these families. */
-  claim(name: TableName, families: readonly TableFamily[] = TABLE_FAMILIES): TableClaim {
+  /** Claims the tables of this name in these families. `onWrite` is called after each write, repairs included. */
+  claim(
+    name: TableName,
+    families: readonly TableFamily[] = TABLE_FAMILIES,
+    onWrite?: () => void,
+  ): TableClaim {
     const state = { choices: [], hasWritten: false, choice: null, error: null, failures: 0, retryAtMs: 0 };
-    const claim: Claim = { name, families, held: new Map(), ...state };
+    const claim: Claim = { name, families, onWrite, held: new Map(), ...state };
     this.#claims.push(claim);
     const set = async (...choices: Claim['choices']): Promise<boolean> => {
       await this.#enqueue(() => {
@@ -208,6 +213,7 @@ export class NftTables {
     for (const { family } of changed.keys()) held.delete(family);
     if (!hasWritten) return false;
     claim.hasWritten = true;
+    claim.onWrite?.();
     let isRight = true;
     for (const [table, frame] of changed) {
       const listing = parseListing((await this.list(table.family, name)) ?? '', table);

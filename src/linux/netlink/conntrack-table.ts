@@ -1,10 +1,10 @@
 /**
- * Reads the kernel's connection tracking table, and changes nothing in it. Sockets are opened in the network namespace of the
+ * Reads the kernel's connection tracking table, and deletes entries from it. Sockets are opened in the network namespace of the
  * calling thread. Everything here throws a NetlinkError.
  */
 import { constants } from 'node:os';
 import { setImmediate } from 'node:timers/promises';
-import { decodeError, doneErrno, MessageWriter } from './codec.ts';
+import { decodeError, doneErrno, MessageWriter, type Request } from './codec.ts';
 import {
   type ConntrackEntry,
   CT_MSG,
@@ -18,6 +18,7 @@ import {
 import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
 import { withoutFlagProgram } from './event-filter.ts';
+import { NetlinkHandle } from './handle.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 import { align, HEADER_LENGTH, parseMessages, readU16, readU32 } from './structs.ts';
 
@@ -55,6 +56,24 @@ export async function scanConntrack(
     return false;
   } finally {
     socket.close();
+  }
+}
+
+/** Deletes the entries that `isUnwanted` selects. One that has ended meanwhile is no error. */
+export async function deleteConntrackEntries(
+  isUnwanted: (entry: ConntrackEntry) => boolean,
+  signal: AbortSignal,
+): Promise<void> {
+  const requests: Request[] = [];
+  const visit = (entry: ConntrackEntry): void => {
+    if (isUnwanted(entry)) requests.push(entryRequest(CT_MSG.delete, 0, entry.original));
+  };
+  await scanConntrack(visit, Number.POSITIVE_INFINITY, signal);
+  const handle = new NetlinkHandle(NETLINK_NETFILTER);
+  try {
+    for (const error of (await handle.change(requests)).values()) if (error.code !== 'ENOENT') throw error;
+  } finally {
+    handle.close();
   }
 }
 

@@ -8,7 +8,7 @@ import { AF, NFGENMSG_BYTES } from './constants.ts';
 import { align } from './structs.ts';
 
 /** The message types (IPCTNL_MSG_CT_*). Their high byte is the number of the conntrack subsystem, 1. */
-export const CT_MSG = { new: 0x100, get: 0x101 } as const;
+export const CT_MSG = { new: 0x100, get: 0x101, delete: 0x102 } as const;
 /** The multicast group for entries that are deleted or expire. */
 export const NFNLGRP_CONNTRACK_DESTROY = 3;
 export const CTA = { original: 1, reply: 2, status: 3, protocolInfo: 4, timeout: 7 } as const;

@@ -35,6 +35,7 @@ export const RTM = {
   newRule: 32,
   delRule: 33,
   getRule: 34,
+  getNamespaceId: 90,
 } as const;
 
 export const AF = { unspec: 0, inet: 2, bridge: 7, inet6: 10 } as const;
@@ -63,9 +64,10 @@ export const IFLA = {
   linkinfo: 18,
   ifalias: 20,
   extMask: 29,
+  linkNamespace: 37,
 } as const;
 export const RTEXT_FILTER = { skipStats: 0x8 } as const;
-export const IFLA_INFO = { kind: 1, data: 2 } as const;
+export const IFLA_INFO = { kind: 1, data: 2, slaveData: 5 } as const;
 export const IFLA_VXLAN = {
   id: 1,
   group: 2,

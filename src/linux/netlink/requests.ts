@@ -129,7 +129,7 @@ function setUpDevice(device: Device, alias: string, setMac: boolean): Request {
 }
 
 /** A request about the interface with this name. `switchOn` are the interface flags to set, such as IFF_UP. */
-function linkRequest(
+export function linkRequest(
   type: number,
   flags: number,
   name: string,

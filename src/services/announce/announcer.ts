@@ -58,6 +58,13 @@ export class Announcer implements AsyncDisposable {
     return this.#raiseAtMs !== null;
   }
 
+  /** Whether a service of this name has no address yet, and is about to get one. */
+  awaitsAddress(name: string): boolean {
+    const state = this.#options.replica()?.state ?? null;
+    const services = this.#options.services().filter((each) => each.name === name);
+    return state !== null && !this.withholdsDetails && this.#addressRequest(state, services) !== null;
+  }
+
   /** Announces any changed names. To be called when the containers or the names in the log may have changed. */
   wake(): void {
     this.#worker.wake();
@@ -72,7 +79,7 @@ export class Announcer implements AsyncDisposable {
     const own = this.#options.own();
     if (state === null || own === null) return;
     if (state.index < this.#awaitedIndex) return this.#worker.wake(PAUSE_MS);
-    const requested = this.#addressRequest(state);
+    const requested = this.#addressRequest(state, this.#options.services());
     const level = state.featureLevel;
     const proposals = [level >= 8 ? requested : null, this.#difference(state, atLevel(own, level))];
     for (const proposal of proposals) if (proposal !== null) await this.#propose(proposal, signal);
@@ -90,13 +97,11 @@ export class Announcer implements AsyncDisposable {
       : null;
   }
 
-  /** The request for the addresses that this host's services lack; null if it would change nothing. */
-  #addressRequest(state: ClusterState): Proposal | null {
-    const { nodeId, replica, services } = this.#options;
+  /** The request for the addresses that these services lack; null if it would change nothing. */
+  #addressRequest(state: ClusterState, services: readonly ServiceId[]): Proposal | null {
+    const { nodeId, replica } = this.#options;
     const known = new Set(state.serviceAddresses.map(serviceKey));
-    const missing = services()
-      .filter((each) => !known.has(serviceKey(each)))
-      .slice(0, SERVICES_MAX);
+    const missing = services.filter((each) => !known.has(serviceKey(each))).slice(0, SERVICES_MAX);
     const assigned = assignAddresses({ ...state, time: replica()?.clusterTime ?? state.time }, missing);
     return assigned === state.serviceAddresses
       ? null

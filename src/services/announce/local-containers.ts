@@ -2,6 +2,8 @@
 import { createHash } from 'node:crypto';
 import { bridgeOf } from '../../cluster/state/named-network.ts';
 import { ADDRESSES_MAX, isShortId, LABEL, type NamedContainer } from '../../cluster/state/names.ts';
+import type { ServiceId } from '../../cluster/state/service-addresses.ts';
+import { SERVICE_LABEL } from '../../config/domain.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
@@ -43,6 +45,10 @@ export interface LocalContainer extends Client {
   readonly invalidNames: readonly string[];
   /** The names that it shows to belong to its project: its aliases, and the Compose services that it depends on. */
   readonly projectNames: readonly string[];
+  /** The value of its label `io.tsflannel.service`; null without one, and for a container of `compose run`. */
+  readonly serviceLabel: string | null;
+  /** The service of which it is a replica on its named networks; null unless that label can work. */
+  readonly service: string | null;
   readonly isHealthy: boolean;
   readonly isPublished: boolean;
   /** Its first process; 0 if that is unknown. */
@@ -106,6 +112,9 @@ export function localContainers(
         return network === undefined ? [] : attachmentTo(network, endpoint, container, service);
       }),
     ];
+    const isPublished = !/^(false|no|off|0)$/i.test(labels[DNS_LABEL] ?? '');
+    const serviceLabel = isOneOff(labels) ? null : labels[SERVICE_LABEL] || null;
+    const replicaOf = isPublished ? usableService(serviceLabel, attachments) : null;
     return {
       id,
       name,
@@ -125,12 +134,29 @@ export function localContainers(
         (each) => !LABEL.test(each.toLowerCase()),
       ),
       projectNames: toLabels([...claimed, ...dependencies]).filter((each) => isOwnable(project, each)),
-      isHealthy: state === 'running' && (details?.isHealthy ?? true),
-      isPublished: !/^(false|no|off|0)$/i.test(labels[DNS_LABEL] ?? ''),
+      serviceLabel,
+      service: replicaOf,
+      isHealthy: state === 'running' && (details?.isHealthy ?? true) && !(replicaOf && container.isStopping),
+      isPublished,
       pid: details?.pid ?? 0,
       dnsOptions: details?.dnsOptions ?? [],
     };
   });
+}
+
+/** Docker resolves a container's own names itself, so a service cannot have one of them. */
+function usableService(label: string | null, attachments: readonly Attachment[]): string | null {
+  const [name] = toLabels([label ?? '']);
+  const named = attachments.filter(({ network }) => network !== undefined);
+  if (name === undefined || isShortId(name) || named.length === 0) return null;
+  return named.some(({ names }) => names.includes(name)) ? null : name;
+}
+
+/** The services of these containers, running or not. */
+export function localServices(containers: readonly LocalContainer[]): readonly ServiceId[] {
+  return containers.flatMap(({ service: name, attachments }) =>
+    attachments.flatMap(({ network }) => (name === null || network === undefined ? [] : { network, name })),
+  );
 }
 
 function attachmentTo(
@@ -154,10 +180,10 @@ function attachmentTo(
 export function published(containers: readonly LocalContainer[]): readonly NamedContainer[] {
   return containers
     .filter((each) => each.isRunning && each.isPublished)
-    .flatMap(({ attachments, project, isHealthy }) =>
-      attachments.map((each) => ({ ...each, project, isHealthy })),
+    .flatMap(({ attachments, project, isHealthy, service }) =>
+      attachments.map((each) => ({ ...each, project, isHealthy, service })),
     )
-    .flatMap(({ names, addresses: [first, ...others], network, project, isHealthy }) =>
+    .flatMap(({ names, addresses: [first, ...others], network, project, isHealthy, service }) =>
       first === undefined || names.length === 0
         ? []
         : {
@@ -165,6 +191,7 @@ export function published(containers: readonly LocalContainer[]): readonly Named
             addresses: [first, ...others].slice(0, ADDRESSES_MAX),
             project,
             ...(network !== undefined && { network }),
+            ...(network !== undefined && service !== null && { service }),
             ...(!isHealthy && { healthy: false as const }),
           },
     )
@@ -195,10 +222,14 @@ export function composeOf(labels: EngineContainer['labels']): Compose {
   const project = labels[COMPOSE_PROJECT];
   return {
     project: project ? projectLabel(project) : null,
-    service: oneOff?.toLowerCase() === 'true' ? null : (labels[`${COMPOSE}.service`] ?? null),
+    service: isOneOff(labels) ? null : (labels[`${COMPOSE}.service`] ?? null),
     // The label reads "db:service_started:false,cache:service_healthy:true".
     dependencies: (labels[`${COMPOSE}.depends_on`] ?? '').split(',').map((each) => each.replace(/:.*/, '')),
   };
+}
+
+function isOneOff(labels: EngineContainer['labels']): boolean {
+  return labels[`${COMPOSE}.oneoff`]?.toLowerCase() === 'true';
 }
 
 /** A project's name as a DNS label. Other names are shortened, and get a hash that keeps them apart. */

@@ -48,11 +48,11 @@ function networkOwnedNames(
 ): readonly OwnedNameKey[] {
   const published = containers.filter(({ isPublished }) => isPublished);
   const present = new Set(
-    published.flatMap(({ project, attachments }) =>
+    published.flatMap(({ project, attachments, service }) =>
       attachments.flatMap(({ network, names }) =>
         network === undefined
           ? []
-          : names
+          : [...names, ...(service === null ? [] : [service])]
               .filter((name) => (project === null ? !isShortId(name) : isOwnable(project, name)))
               .map((name) => ownedNameKey(project ?? '', name, network)),
       ),

@@ -16,16 +16,30 @@ import type { EngineState } from '../../runtime/engine.ts';
 import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
 import { leaseContainers } from '../../runtime/lease-containers.ts';
 import { NETWORK_DEVICE } from '../../runtime/names.ts';
+import { labelProblems } from '../addresses/label-problems.ts';
+import { servicesOf } from '../addresses/services.ts';
 import { Announcer } from '../announce/announcer.ts';
 import type { ContainerNetworks } from '../announce/container-networks.ts';
-import { type LocalContainer, localContainers, published } from '../announce/local-containers.ts';
+import {
+  type LocalContainer,
+  localContainers,
+  localServices,
+  published,
+} from '../announce/local-containers.ts';
 import { LocalProjectNames, ownedNamesOf } from '../announce/owned-names.ts';
 import { AgentWatch, type WatchingReplica } from './agent-watch.ts';
 import { Interceptor } from './intercept/interceptor.ts';
 import { hasTooManyNames, interceptedNames } from './intercept/name-selection.ts';
 import type { Interception } from './intercept/ruleset.ts';
 import * as problems from './problems.ts';
-import { Directory, type HostNames, hostsOf, projectOf } from './resolve/directory.ts';
+import {
+  Directory,
+  type HostNames,
+  hostsOf,
+  projectOf,
+  type Service,
+  serviceHost,
+} from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
 import { Responder } from './resolve/responder.ts';
 import { Attribution } from './senders/attribution.ts';
@@ -48,6 +62,8 @@ export interface NameServiceOptions {
   /** The subnets that this host's containers may be in. With none, no query is answered. */
   readonly subnets: () => readonly Cidr[];
   readonly networks: () => ContainerNetworks;
+  /** Called when `services` or `containers` may have changed. */
+  readonly onChange: () => void;
   readonly log: Log;
 }
 
@@ -82,6 +98,7 @@ export class NameService implements AsyncDisposable {
   /** This host's containers and names; null before Docker has been read. Until then the log tells them. */
   #containers: readonly LocalContainer[] | null = null;
   #own: HostNames | null = null;
+  #services: readonly Service[] = [];
   #scope: Scope;
   #namingProblems: readonly Problem[] | null = null;
   #invalidNames: readonly string[] = [];
@@ -102,9 +119,10 @@ export class NameService implements AsyncDisposable {
     });
     this.#responder = new Responder({
       scope: () => this.#scope,
-      containers: () => this.#containers ?? [],
+      containers: () => this.containers,
       networks: () => this.#networks,
       isDockerStuck: () => engine.failure !== null,
+      awaitsAddress: (name) => this.#announcer.awaitsAddress(name),
       attribution: this.#attribution,
       upstream: this.#upstream,
       usage: this.#usage,
@@ -122,7 +140,7 @@ export class NameService implements AsyncDisposable {
       nodeId,
       replica,
       own: () => this.#own,
-      services: () => [],
+      services: () => localServices(this.containers),
       onError: (error) => log.warn('names-not-shared', problems.textOf(error)),
     });
     this.#agents = new AgentWatch(replica, () => this.#update(), onError);
@@ -131,7 +149,12 @@ export class NameService implements AsyncDisposable {
     this.#recorder = new Worker({ run: record, onError });
     this.#departures = new Worker({ run: () => this.#clearContainers(), onError });
     this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
-    this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: async () => onUsage(), onError });
+    const expire = async (): Promise<void> => {
+      onUsage();
+      // The address of an unused service may have become free.
+      this.#announcer.wake();
+    };
+    this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: expire, onError });
     this.#scope = this.#makeScope();
     this.follow();
     // A container that was removed while no agent ran counts as just removed.
@@ -148,6 +171,15 @@ export class NameService implements AsyncDisposable {
     return this.#scope;
   }
 
+  get services(): readonly Service[] {
+    return this.#services;
+  }
+
+  /** This host's containers; none before Docker has been read. */
+  get containers(): readonly LocalContainer[] {
+    return this.#containers ?? [];
+  }
+
   /** How many DNS queries were answered here and how many passed on, since the start. */
   get questions(): Responder['counters'] {
     return this.#responder.counters;
@@ -155,7 +187,7 @@ export class NameService implements AsyncDisposable {
 
   get problems(): readonly Problem[] {
     const [unavailable, unshared] = [this.#interceptor.error, this.#announcer.error];
-    const containers = this.#containers ?? [];
+    const { containers } = this;
     const running = new Set(containers.filter(({ isRunning }) => isRunning).map(({ name }) => name));
     const needsSenders =
       !this.#options.engine.runtime.hasDnsOnBridges &&
@@ -174,6 +206,11 @@ export class NameService implements AsyncDisposable {
             ...(this.#announcer.withholdsDetails ? [problems.DETAILS_NOT_SHARED] : []),
             ...(unknownSenders !== null && needsSenders ? [problems.sendersUnknown(unknownSenders)] : []),
             ...this.#namingProblems,
+            ...labelProblems(containers, {
+              services: this.#services,
+              networks: this.#networks.named,
+              isWithheld: this.#announcer.withholdsDetails,
+            }),
             ...problems.crossingProblems(
               this.#usage.crossings.values().filter((each) => running.has(each.container)),
             ),
@@ -203,7 +240,15 @@ export class NameService implements AsyncDisposable {
   follow(): void {
     const [state, before] = [this.#options.replica()?.state ?? this.#state, this.#state];
     this.#state = state;
-    const parts = ['members', 'leases', 'names', 'services', 'config', 'featureLevel'] as const;
+    const parts = [
+      'members',
+      'leases',
+      'names',
+      'services',
+      'serviceAddresses',
+      'config',
+      'featureLevel',
+    ] as const;
     if (parts.some((part) => state?.[part] !== before?.[part])) this.#update();
   }
 
@@ -328,9 +373,12 @@ export class NameService implements AsyncDisposable {
   }
 
   #makeScope(): Scope {
+    const hosts = this.#hosts().map((host) => (host.isOwn ? { ...host, ...this.#own } : host));
+    this.#services = servicesOf(this.#state?.serviceAddresses ?? [], hosts);
+    this.#options.onChange();
     return {
       directory: new Directory(
-        this.#hosts().map((host) => (host.isOwn ? { ...host, ...this.#own } : host)),
+        this.#services.length > 0 ? [...hosts, serviceHost(this.#services)] : hosts,
         this.#networks.named,
       ),
       isLocal: (key) => this.#localProjectNames.has(key, performance.now()),

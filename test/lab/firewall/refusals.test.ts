@@ -133,8 +133,14 @@ test.each([...TABLES, ...RULES])(
 );
 
 test('each table is refused by some test', () => {
-  // The agent writes these; see test/scenarios/refused-rules.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
-  const elsewhere = ['tsflannel-names', 'tsflannel-fast', 'tsflannel-fast6', 'tsflannel-handover'];
+  // The agent writes these; see test/scenarios/refused-rules.test.ts, test/docker/services.test.ts and test/unit/dataplane/endpoints/handovers.test.ts.
+  const elsewhere = [
+    'tsflannel-names',
+    'tsflannel-services',
+    'tsflannel-fast',
+    'tsflannel-fast6',
+    'tsflannel-handover',
+  ];
   const isRefused = (name: string): boolean => TABLES.some(({ refuses }) => refuses.includes(` ${name} {`));
   expect(TABLE_NAMES.filter((name) => !isRefused(name) && !elsewhere.includes(name))).toEqual([]);
 });

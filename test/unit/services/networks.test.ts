@@ -139,6 +139,7 @@ function cluster(here: readonly string[], ...there: readonly (readonly string[])
         gateways: named.map(({ gateway }) => gateway),
       }),
       isDockerStuck: () => false,
+      awaitsAddress: (label) => label === 'unassigned',
       attribution: { senderOf: () => sender },
       upstream: { ask: resolver },
       usage,
@@ -390,4 +391,13 @@ test('without an agent, the kernel holds only the names of networks that contain
   const names = interceptedNames(scope.directory, containers, usage);
   const graces = ['db', 'sdb', 'old', 'tdb', 'pdb'].map((name) => names.get(name));
   expect(graces).toEqual(['held', 'held', 'held-for-containers', 'held-for-containers', 'released']);
+});
+
+test('a lookup of a service waits for its address, and is not denied', async () => {
+  const { ask } = cluster([...HERE, 'api@app staging:unassigned:other stopped'], THERE);
+  expect([await ask('s', 'unassigned'), await ask('s', `unassigned.staging.${D}`)]).toEqual([
+    'dropped',
+    'dropped',
+  ]);
+  expect(await ask('s', 'other')).toBe('NXDOMAIN');
 });

@@ -64,6 +64,7 @@ export function locals(...samples: readonly Sample[]): readonly LocalContainer[]
         pid: 0,
         exposedPorts: [],
         dnsOptions: [],
+        stop: { signal: 15, timeoutMs: 10_000 },
         ...sample.details,
       },
     };

@@ -7,12 +7,13 @@ import type { LocalContainer } from '../../announce/local-containers.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import { type Sender, unlistedClient } from '../senders/attribution.ts';
 import { neighbourAddresses } from '../senders/foreign-networks.ts';
-import { addressesOf, fullName, type Target } from './directory.ts';
+import { addressesOf, fullName, serviceOf, type Target } from './directory.ts';
 import {
   type Client,
   isInDomain,
   type Meaning,
   type Scope,
+  splitName,
   targetsToOffer,
   UNLISTED_CLIENT,
 } from './lookup.ts';
@@ -25,7 +26,16 @@ import {
   resolveShortForAll,
   resolveShortForHost,
 } from './network-lookup.ts';
-import { DROP, type Miss, NXDOMAIN, type Outcome, PASS_ON, SERVFAIL, type UpstreamFirst } from './outcome.ts';
+import {
+  DROP,
+  type Miss,
+  NXDOMAIN,
+  type Outcome,
+  PASS_ON,
+  SERVFAIL,
+  type UpstreamFirst,
+  WAIT,
+} from './outcome.ts';
 
 export interface Facts {
   readonly scope: Scope;
@@ -38,6 +48,8 @@ export interface Facts {
   readonly isForwarded: boolean;
   /** Whether the upstream resolver was recently found to lack the name. */
   readonly isUnknownUpstream: boolean;
+  /** Whether this host has a service of this name whose address is about to be assigned. */
+  readonly awaitsAddress: (name: string) => boolean;
   /** Shuffles replicas, like `Math.random`. */
   readonly random: () => number;
 }
@@ -48,11 +60,16 @@ type Route = Pick<Query, 'origin' | 'from' | 'to'>;
 export function decide(route: Route, question: Question | null, facts: Facts): Outcome {
   // Without named networks, only short names depend on the sender.
   const needsSender = facts.networks.named.length > 0 || question?.name.includes('.') === false;
-  if (facts.sender.kind === 'pending' && needsSender && !facts.isDockerStuck)
-    return { kind: 'wait for Docker' };
+  if (facts.sender.kind === 'pending' && needsSender && !facts.isDockerStuck) return WAIT;
   const known = { ...facts, sender: bestKnownSender(route, facts) };
   const outcome = question === null ? PASS_ON : byKindOfName(route, question, known);
+  // nginx exits if a name is unknown when it starts.
+  if (question && isDenial(outcome) && facts.awaitsAddress(splitName(question.name)[0])) return WAIT;
   return mayReachUpstream(route, known) ? outcome : withoutUpstream(outcome);
+}
+
+function isDenial(outcome: Outcome): boolean {
+  return 'answer' in outcome && outcome.answer.kind === 'no such name';
 }
 
 function byKindOfName(route: Route, question: Question, facts: Facts): Outcome {
@@ -136,7 +153,8 @@ function upstreamFirst(targets: readonly Target[], facts: Facts, fallBackOn: Mis
 function answerWith(targets: readonly Target[], { random }: Facts): Answer {
   if (targets.length === 0) return { kind: 'no such name' };
   const addresses = targetsToOffer(targets, random).flatMap(addressesOf);
-  return addresses.length === 0 ? { kind: 'failure' } : { kind: 'addresses', addresses };
+  if (addresses.length === 0) return { kind: 'failure' };
+  return { kind: 'addresses', addresses, ...(targets.every(serviceOf) && { isStable: true }) };
 }
 
 /** Whether a resolver on this host would cache the cluster's response and serve it to containers of other networks. */

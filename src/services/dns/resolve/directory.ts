@@ -13,6 +13,7 @@ import {
   projectOfKey,
 } from '../../../cluster/state/names.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
+import type { ServiceId } from '../../../cluster/state/service-addresses.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import { DOMAIN } from '../../../config/domain.ts';
 import { groupBy } from '../../../lib/group-by.ts';
@@ -53,6 +54,42 @@ export interface Target {
   readonly host: NamedHost;
   /** Null for the host itself. */
   readonly container: NamedContainer | null;
+}
+
+/** The containers with one value of the label `io.tsflannel.service` on one named network, behind one address. */
+export interface Service extends ServiceId {
+  readonly address: Ip;
+  /** Its running containers. */
+  readonly replicas: readonly Target[];
+  /** The Compose project of its containers; null if they have none, or several. */
+  readonly project: string | null;
+  /** Whether a running container has the service's name, which then resolves to that container. */
+  readonly isShadowed: boolean;
+}
+
+/** Services belong to no host. A directory lists them as the containers of a host without a name, so that all forms of names apply. */
+export function serviceHost(services: readonly Service[]): NamedHost {
+  const containers = services
+    .filter(({ isShadowed }) => !isShadowed)
+    .map((standsFor) => {
+      const { name, address, network, project } = standsFor;
+      return { names: [name], addresses: [address], network, project, standsFor };
+    });
+  return {
+    nodeId: NO_HOST,
+    names: [],
+    addresses: [],
+    isOwn: false,
+    isReachable: true,
+    isAgentGone: false,
+    containers,
+    ownedNames: NONE,
+  };
+}
+
+/** The service that a target is; undefined for a container or host. */
+export function serviceOf({ container }: Target): Service | undefined {
+  return container !== null && 'standsFor' in container ? (container.standsFor as Service) : undefined;
 }
 
 export class Directory {
@@ -171,6 +208,7 @@ export function hostsOf(
 }
 
 const NONE: readonly never[] = [];
+const NO_HOST = '' as NodeId;
 
 export function hostNames(memberName: string): readonly string[] {
   const whole = memberName.toLowerCase();

@@ -26,6 +26,8 @@ const RECURSION_DESIRED = 0x01;
 const RECURSION_AVAILABLE = 0x80;
 /** How long clients may cache a record, and a denial. Both are short, because containers come and go. */
 const TTL_SECONDS = 5;
+/** For the address of a service, which does not change. */
+const STABLE_TTL_SECONDS = 300;
 const NEGATIVE_TTL_SECONDS = 1;
 
 export interface Question {
@@ -71,7 +73,7 @@ export function readQuestion(message: Buffer): Question | null {
 
 /** What is known of the queried name. A name without records of the wanted type gets an empty response. */
 export type Answer =
-  | { readonly kind: 'addresses'; readonly addresses: readonly Ip[] }
+  | { readonly kind: 'addresses'; readonly addresses: readonly Ip[]; readonly isStable?: true }
   | { readonly kind: 'name'; readonly name: string }
   | { readonly kind: 'no such name' }
   /** The name exists, but cannot be used now. Clients do not cache that. */
@@ -88,7 +90,7 @@ export function writeAnswer(query: Buffer, question: Question, answer: Answer): 
   let length = end + OPT_RECORD.length * opt.length;
   const records: Buffer[] = [];
   for (const data of recordData(type, answer)) {
-    const next = record(QUESTION_NAME, type, TTL_SECONDS, data);
+    const next = record(QUESTION_NAME, type, 'isStable' in answer ? STABLE_TTL_SECONDS : TTL_SECONDS, data);
     length += next.length;
     if (length > bytesMax) break;
     records.push(next);

@@ -2,7 +2,7 @@
  * What a name means to a container, given the networks that it is on; lookup.ts has the rules within one network. A name
  * belongs to a named network also while its container is stopped, so it never falls over to another network. Pure.
  */
-import type { Directory, Target } from './directory.ts';
+import { type Directory, serviceOf, type Target } from './directory.ts';
 import {
   type Client,
   DOMAIN_SUFFIX,
@@ -131,11 +131,16 @@ function hasOwn({ project }: Client, targets: readonly Target[]): boolean {
 
 /** The containers that hold a name on all of several networks, with their addresses on the first. Any other would be a guess. */
 function common([first = [], ...others]: readonly (readonly Target[])[]): readonly Target[] {
-  const isSame = (a: Target, b: Target): boolean =>
-    a.host.nodeId === b.host.nodeId && a.container?.names[0] === b.container?.names[0];
   return first.filter((target) =>
     others.every((targets) => running(targets).some((other) => isSame(target, other))),
   );
+}
+
+/** Whether targets on two networks are one container, or services with a common replica. */
+function isSame(a: Target, b: Target): boolean {
+  const [ofA, ofB] = [serviceOf(a)?.replicas, serviceOf(b)?.replicas];
+  if (ofA && ofB) return ofA.some((replica) => ofB.some((other) => isSame(replica, other)));
+  return a.host.nodeId === b.host.nodeId && a.container?.names[0] === b.container?.names[0];
 }
 
 /** Leaves out hosts, and the names that a network only remembers. */

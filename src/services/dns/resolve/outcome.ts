@@ -7,8 +7,8 @@ import { type Client, resolveDotted } from './lookup.ts';
 import { type Answer, deniesName, hasRecords, type Question, saysNameExists, TYPE } from './message.ts';
 
 export type Outcome =
-  /** Decide again when Docker has described the sender. */
-  | { readonly kind: 'wait for Docker' }
+  /** Decide again when Docker has described the sender, or the service has its address. */
+  | { readonly kind: 'wait' }
   /** Send nothing, because any response could be wrong. The client retries. */
   | { readonly kind: 'drop' }
   /** Send the cluster's response. `isUnknownUpstream` is set if the upstream resolver was just found to lack the name. */
@@ -41,6 +41,7 @@ export interface UpstreamFirst {
 /** What counts as a miss: NXDOMAIN (`denial`), also any other `error`, or also `silence`. */
 export type Miss = 'denial' | 'error' | 'silence';
 
+export const WAIT: Outcome = { kind: 'wait' };
 export const DROP: Outcome = { kind: 'drop' };
 export const PASS_ON: Outcome = { kind: 'pass on' };
 export const NXDOMAIN: Outcome = { kind: 'respond', answer: { kind: 'no such name' } };

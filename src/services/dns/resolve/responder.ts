@@ -15,6 +15,7 @@ export interface ResponderOptions {
   readonly containers: () => Facts['containers'];
   readonly networks: () => Facts['networks'];
   readonly isDockerStuck: () => boolean;
+  readonly awaitsAddress: Facts['awaitsAddress'];
   readonly attribution: Pick<Attribution, 'senderOf'>;
   readonly upstream: Pick<Upstream, 'ask'>;
   readonly usage: Usage;
@@ -65,14 +66,15 @@ export class Responder {
       isDockerStuck: isDockerStuck(),
       isForwarded: this.#underWay.get(keyOf(question))?.some((resolver) => resolver !== query.to) ?? false,
       isUnknownUpstream: this.#unknownUpstream.get(`${query.to} ${question?.name}`) ?? false,
+      awaitsAddress: this.#options.awaitsAddress,
       random: Math.random,
     };
     const outcome = decide(query, question, facts);
-    if (outcome.kind !== 'wait for Docker') this.#held.delete(query);
+    if (outcome.kind !== 'wait') this.#held.delete(query);
     this.#carryOut(outcome, { query, question, sender: bestKnownSender(query, facts) });
   }
 
-  /** Tries again the queries that wait for Docker. To be called when Docker has been read. */
+  /** Tries again the queries that wait. To be called when Docker has been read, or the log has changed. */
   retry(): void {
     for (const query of this.#held.values()) this.handle(query);
   }
@@ -81,7 +83,7 @@ export class Responder {
     const { query, question } = request;
     const name = question?.name ?? '';
     switch (outcome.kind) {
-      case 'wait for Docker':
+      case 'wait':
         if (!this.#held.get(query)) this.#held.set(query, query);
         break;
       case 'drop':

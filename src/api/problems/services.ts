@@ -1,0 +1,63 @@
+/** Problems of service addresses. */
+
+import { SERVICE_LABEL } from '../../config/domain.ts';
+import { SERVICES_MAX } from '../../config/limits.ts';
+import { define, list } from './definition.ts';
+
+const LABEL_CAUSES = {
+  'no-named-network': {
+    reason: 'services exist only on named networks, and the container has no address of its own on one',
+    fix: () => 'Create a network with "tsflannel network create NAME", and attach the container to it.',
+  },
+  'invalid-name': {
+    reason: 'its value is not a valid service name',
+    fix: () => 'Use up to 63 letters, digits, "_" and "-", and no dot.',
+  },
+  'name-taken': {
+    reason: 'a container on the network has that name or alias, and Docker resolves it to that container',
+    fix: (label: string) =>
+      `Choose a name that no container or Compose service has, such as ${label}-service.`,
+  },
+  hidden: {
+    reason: 'the label io.tsflannel.dns keeps the container from other hosts',
+    fix: () => 'Remove one of the two labels.',
+  },
+  'no-address': {
+    reason: `no service address is left (253 in a /16, 13 in a /24, ${SERVICES_MAX} in a cluster)`,
+    fix: () =>
+      'Remove the containers of another service, which frees its address after a day, or use another network.',
+  },
+  'older-hosts': {
+    reason: 'some hosts run an older version of tsflannel, or are unreachable',
+    fix: () =>
+      'Upgrade and start tsflannel on all hosts, or remove those that are gone with "tsflannel member remove".',
+  },
+} as const;
+type LabelCause = keyof typeof LABEL_CAUSES;
+
+export const SERVICE_PROBLEMS = {
+  'service-label-unusable': define({
+    title: 'Service label cannot work',
+    severity: 'warning',
+    check: 'D24',
+    examples: (Object.keys(LABEL_CAUSES) as LabelCause[]).map((cause) => ({
+      cause,
+      label: cause === 'invalid-name' ? 'my.api' : 'api',
+      containers: ['shop-api-1'] as readonly string[],
+    })),
+    text: ({ cause, containers }) =>
+      `The label ${SERVICE_LABEL} of ${list(containers)} cannot work: ${LABEL_CAUSES[cause].reason}.`,
+    fix: ({ cause, label }) => LABEL_CAUSES[cause].fix(label),
+  }),
+  'services-not-balanced': define({
+    title: 'Service addresses are not updated',
+    severity: 'error',
+    check: 'D24',
+    explainedBy: ['no-nftables', 'firewall-tool-missing'],
+    examples: [{ reason: 'nft rejected the table.' }],
+    text: ({ reason }) =>
+      `Connections from this host to service addresses may fail or reach former replicas: ${reason}`,
+    fix: () =>
+      'Use a kernel with nft_nat, nft_hash, nft_reject_ipv4 and nf_conntrack_netlink; the agent tries again.',
+  }),
+};

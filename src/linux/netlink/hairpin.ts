@@ -1,0 +1,78 @@
+/** Turns on hairpin mode for the bridge ports of containers, which lets a frame leave by the port at which it came in. */
+import { attributes, type Request } from './codec.ts';
+import { IFLA, IFLA_INFO, NLMSG, RTEXT_FILTER, RTM } from './constants.ts';
+import { NetlinkHandle } from './handle.ts';
+import { decodeLink, LINK_BYTES } from './messages.ts';
+import { linkRequest } from './requests.ts';
+import { NETLINK_ROUTE, NetlinkSocket } from './socket.ts';
+import { getU32 } from './structs.ts';
+
+const RTGENMSG_BYTES = 4;
+const NETNSA = { id: 1, pid: 2 } as const;
+const IFLA_BRPORT_MODE = 4;
+
+/**
+ * Changes the ports that lead from a bridge with this prefix into the network namespace of one of these processes. A process
+ * or port that is gone is no error. Throws a NetlinkError.
+ */
+export async function enableHairpin(bridgePrefix: string, pids: readonly number[]): Promise<void> {
+  const handle = new NetlinkHandle();
+  try {
+    // The links are listed first, because that makes the kernel assign ids to the namespaces of their peers.
+    const links = await handle.list({
+      op: 'list bridge ports',
+      type: RTM.getLink,
+      answer: RTM.newLink,
+      write: (writer) => {
+        writer.zeros(LINK_BYTES);
+        writer.attributeU32(IFLA.extMask, RTEXT_FILTER.skipStats);
+      },
+      decode: (data) => ({ ...decodeLink(data), peer: numberIn(data, LINK_BYTES, IFLA.linkNamespace) }),
+    });
+    const bridges = new Set(
+      links.filter(({ name }) => name.startsWith(bridgePrefix)).map(({ index }) => index),
+    );
+    const namespaces = new Set(namespaceIds(pids));
+    const ports = links.filter(
+      ({ master, peer }) => bridges.has(master ?? 0) && peer !== null && namespaces.has(peer),
+    );
+    const errors = await handle.change(ports.map(({ name }) => hairpinRequest(name)));
+    for (const error of errors.values()) if (error.code !== 'ENODEV') throw error;
+  } finally {
+    handle.close();
+  }
+}
+
+function namespaceIds(pids: readonly number[]): readonly (number | null)[] {
+  const socket = new NetlinkSocket(NETLINK_ROUTE);
+  try {
+    return pids.map((pid) => {
+      const write: Request['write'] = (writer) => {
+        writer.zeros(RTGENMSG_BYTES);
+        writer.attributeU32(NETNSA.pid, pid);
+      };
+      const [response] = socket.ask(
+        { type: RTM.getNamespaceId, flags: 0, write },
+        'find a network namespace',
+      );
+      return response === undefined || response.type === NLMSG.error
+        ? null
+        : numberIn(response.data, RTGENMSG_BYTES, NETNSA.id);
+    });
+  } finally {
+    socket.close();
+  }
+}
+
+function hairpinRequest(port: string): Request {
+  return linkRequest(RTM.newLink, 0, port, 0, (writer) =>
+    writer.nested(IFLA.linkinfo, () =>
+      writer.nested(IFLA_INFO.slaveData, () => writer.attributeU8(IFLA_BRPORT_MODE, 1)),
+    ),
+  );
+}
+
+function numberIn(message: Buffer, headerBytes: number, type: number): number | null {
+  const value = attributes(message, headerBytes).get(type);
+  return value === undefined ? null : getU32(value);
+}

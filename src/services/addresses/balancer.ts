@@ -1,0 +1,163 @@
+/**
+ * Keeps the kernel's side of service addresses up to date: the table of balancing-table.ts, the bridge ports of local replicas,
+ * and the conntrack entries that lead to a withdrawn replica. All of it stays in the kernel when the agent stops.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/named-network.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import { servicePool } from '../../cluster/state/service-addresses.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
+import { compareIp, type Ip } from '../../lib/net/ip.ts';
+import { Worker } from '../../lib/worker.ts';
+import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
+import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
+import { deleteConntrackEntries } from '../../linux/netlink/conntrack-table.ts';
+import { enableHairpin } from '../../linux/netlink/hairpin.ts';
+import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
+import { containerNetworks, type NetworkWithSlice } from '../announce/container-networks.ts';
+import type { NameService } from '../dns/name-service.ts';
+import { textOf } from '../dns/problems.ts';
+import { addressesOf } from '../dns/resolve/directory.ts';
+import { balancingTables } from './balancing-table.ts';
+import { activeReplicas } from './services.ts';
+
+export interface BalancerOptions {
+  readonly tables: Pick<NftTables, 'claim'>;
+  readonly replica: () => Pick<Replica, 'state' | 'readBarrier'> | null;
+  readonly engine: Pick<EngineWatcher, 'state' | 'isCurrent' | 'failure'>;
+  readonly dataPlane: Pick<DataPlane, 'snapshot' | 'networks' | 'peersIn'>;
+  readonly names: Pick<NameService, 'services' | 'containers'>;
+  readonly log: Log;
+}
+
+/** How long a starting agent waits for the newest state of the log, before it goes on without a quorum. */
+const CATCH_UP_MS = 2_000;
+const DOCKER_POLL_MS = 100;
+
+/** The replicas of a service that get new connections, and all that can still be reached. */
+interface Destinations {
+  readonly active: readonly Ip[];
+  readonly reachable: readonly Ip[];
+}
+
+export class Balancer implements AsyncDisposable {
+  readonly #options: BalancerOptions;
+  readonly #claim: TableClaim;
+  readonly #writer: Worker;
+  readonly #cleaner: Worker;
+  #hasCaughtUp = false;
+  #hasWritten = false;
+  /** By service address, as the kernel has them. */
+  #destinations: ReadonlyMap<Ip, Destinations> = new Map();
+  #hairpinned: readonly number[] = [];
+
+  constructor(options: BalancerOptions) {
+    const onError = (error: unknown): void => options.log.warn('services-not-balanced', textOf(error));
+    this.#options = options;
+    // Connections that began while the table was missing have conntrack entries without NAT.
+    this.#claim = options.tables.claim('tsflannel-services', ['ip'], () => this.#cleaner.wake());
+    this.#writer = new Worker({ run: (signal) => this.#write(signal), onError });
+    this.#cleaner = new Worker({ run: (signal) => this.#releaseFlows(signal), onError });
+    options.dataPlane.networks.onChange(() => this.wake());
+    this.wake();
+  }
+
+  get problems(): readonly Problem[] {
+    const error = this.#claim.error ?? this.#writer.error ?? this.#cleaner.error;
+    return error === null ? [] : [problem('services-not-balanced', { reason: textOf(error) })];
+  }
+
+  /** To be called when services, networks or paths may have changed. */
+  wake(): void {
+    this.#writer.wake();
+  }
+
+  /** Resolves when the kernel has the current replicas, or when that is not possible yet. */
+  flush(): Promise<void> {
+    return this.#writer.finish();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([this.#writer.close(), this.#cleaner.close()]);
+  }
+
+  async #write(signal: AbortSignal): Promise<void> {
+    if (!(await this.#isInformed(signal))) return;
+    const { names, dataPlane } = this.#options;
+    const networks = this.#networks();
+    const unverified = networks.length > 0 ? dataPlane.peersIn('unproven') : new Set<NodeId>();
+    const balanced = networks.map((network) => ({
+      bridge: bridgeOf(network),
+      pool: servicePool(network.range),
+      slice: network.slice,
+      hasHostAccess: network.hasHostAccess === true,
+      services: names.services
+        .filter((service) => service.network === network.id)
+        .map((service) => ({
+          address: service.address,
+          active: activeReplicas(service, unverified).flatMap(addressesOf).sort(compareIp),
+          reachable: service.replicas.filter(({ host }) => host.isReachable).flatMap(addressesOf),
+        })),
+    }));
+    await setOrThrow(this.#claim, balancingTables(balanced));
+    this.#hasWritten = true;
+    const before = this.#destinations;
+    this.#destinations = new Map(
+      balanced.flatMap(({ services }) => services.map((each) => [each.address, each])),
+    );
+    if (!isDeepStrictEqual(before, this.#destinations)) this.#cleaner.wake();
+    await this.#enableHairpin();
+  }
+
+  /** The table of an earlier agent is more recent than what this one knows before it has read the log and Docker. */
+  async #isInformed(signal: AbortSignal): Promise<boolean> {
+    const { replica, engine } = this.#options;
+    if (replica()?.state == null) return false;
+    if (this.#hasWritten || this.#networks().length === 0) return true;
+    if (!this.#hasCaughtUp)
+      await replica()
+        ?.readBarrier(deadline(CATCH_UP_MS, signal))
+        .catch((error: unknown) => {
+          if (!(error instanceof TsflannelError)) throw error;
+        });
+    this.#hasCaughtUp = true;
+    const hasReadDocker = engine.state !== null || engine.isCurrent || engine.failure !== null;
+    if (!hasReadDocker) this.#writer.wake(DOCKER_POLL_MS);
+    return hasReadDocker && !signal.aborted;
+  }
+
+  /** The networks that have services and are in use on this host. Elsewhere their range may belong to the LAN. */
+  #networks(): readonly NetworkWithSlice[] {
+    const { snapshot, networks } = this.#options.dataPlane;
+    const ids = snapshot?.networks?.withServices?.filter((id) => networks.routed.has(id));
+    return ids === undefined ? [] : containerNetworks(snapshot).named.filter(({ id }) => ids.includes(id));
+  }
+
+  /** With br_netfilter, a connection from a replica to itself has to leave the bridge by the port at which it came in. */
+  async #enableHairpin(): Promise<void> {
+    const pids = this.#options.names.containers.flatMap(({ service, pid }) =>
+      service !== null && pid > 0 ? pid : [],
+    );
+    const added = pids.filter((pid) => !this.#hairpinned.includes(pid));
+    if (added.length > 0) await enableHairpin(BRIDGE_PREFIX, added);
+    this.#hairpinned = pids;
+  }
+
+  /** Deletes the conntrack entries that tie a client to a withdrawn replica, so that its next packet chooses again. */
+  async #releaseFlows(signal: AbortSignal): Promise<void> {
+    const isStranded = ({ original, reply, status }: ConntrackEntry): boolean => {
+      const { active, reachable } = this.#destinations.get(original.dst) ?? {};
+      if (active === undefined || active.includes(reply.src)) return false;
+      if ((status & CT_STATUS.seenReply) === 0) return true;
+      // An established TCP connection may outlast an outage, and no other replica could continue it.
+      return original.protocol !== IP_PROTOCOL.tcp && !reachable?.includes(reply.src);
+    };
+    if (this.#destinations.size > 0) await deleteConntrackEntries(isStranded, signal);
+  }
+}

@@ -1,0 +1,133 @@
+/**
+ * Describes the nftables table that spreads connections to service addresses over the replicas. Pure.
+ *
+ * The client's host applies destination NAT, and only to packets from the network's own bridge, or from a host with access.
+ * Afterwards the packet is one between two containers of the network, and takes their usual path.
+ */
+import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
+import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import { nftName } from '../../linux/firewall/interface-names.ts';
+import {
+  type Chain,
+  filterChain,
+  type NamedSet,
+  type ObjectName,
+  regularChain,
+  type Table,
+} from '../../linux/firewall/nft-description.ts';
+import { hashSet, intervalSet } from '../../linux/firewall/nft-text.ts';
+
+/** A named network that has services. */
+export interface BalancedNetwork {
+  readonly bridge: string;
+  /** The subnet of the service addresses. */
+  readonly pool: Cidr;
+  /** This host's slice. */
+  readonly slice: Cidr;
+  /** Whether the programs of this host may use the network. */
+  readonly hasHostAccess: boolean;
+  readonly services: readonly BalancedService[];
+}
+
+export interface BalancedService {
+  readonly address: Ip;
+  /** The replicas that get new connections, in a fixed order. */
+  readonly active: readonly Ip[];
+}
+
+const ANY_BRIDGE = `"${BRIDGE_PREFIX}*"`;
+/** Before Docker's destination NAT. nft lists this number as it is written. */
+const DNAT_PRIORITY = '-111';
+/** Before the isolation table, whose source NAT would decide otherwise. */
+const SNAT_PRIORITY = 'srcnat - 3';
+/** How long a replica's resets to a new connection are dropped. Linux repeats a SYN after one and after three seconds at the latest. */
+const RETRY_TIME = '2s500ms';
+const RETRIES_MAX = 65_536;
+
+export function balancingTables(networks: readonly BalancedNetwork[]): readonly Table[] {
+  if (networks.length === 0) return [];
+  const served = networks.flatMap(({ services }) => services).filter(({ active }) => active.length > 0);
+  const local = networks.flatMap(({ slice, services }) =>
+    services.flatMap(({ active }) => active.filter((ip) => cidrContains(slice, ip))),
+  );
+  const toService = `oifname ${ANY_BRIDGE} ct original ip daddr @tsf-pools`;
+  const sets: readonly NamedSet[] = [
+    intervalSet(
+      'tsf-pools',
+      'ipv4_addr',
+      networks.map(({ pool }) => pool),
+    ),
+    {
+      name: 'tsf-services',
+      declaration: ['type ipv4_addr : verdict'],
+      elements: served.map(({ address }) => `${address} : goto ${chainOf(address)}`),
+    },
+    hashSet(
+      'tsf-loops',
+      'ipv4_addr . ipv4_addr',
+      local.map((ip) => `${ip} . ${ip}`),
+    ),
+    recentClients('tsf-refused', '10s'),
+    recentClients('tsf-retrying', RETRY_TIME),
+  ];
+  const chains = [
+    ...served.map((service) => regularChain(chainOf(service.address), [choice(service)])),
+    // The kernel limits the rate of ICMP errors, but not of resets.
+    regularChain('tsf-refuse', ['meta l4proto tcp reject with tcp reset', 'reject']),
+    regularChain('tsf-balance', ['ip daddr vmap @tsf-services', 'goto tsf-refuse']),
+    natChain('tsf-prerouting', 'prerouting', DNAT_PRIORITY, [
+      'ip daddr != @tsf-pools accept',
+      ...networks.map(({ bridge, pool }) => `iifname ${nftName(bridge)} ip daddr ${pool} goto tsf-balance`),
+    ]),
+    natChain('tsf-output', 'output', DNAT_PRIORITY, [
+      ...networks.flatMap(({ hasHostAccess, pool }) =>
+        hasHostAccess ? `ip daddr ${pool} goto tsf-balance` : [],
+      ),
+      'ip daddr @tsf-pools goto tsf-refuse',
+    ]),
+    // A replica on this host must reply through the NAT, and not straight to the client. With br_netfilter the NAT sees the
+    // frames between two containers, which then have no input interface here and keep their source.
+    natChain('tsf-postrouting', 'postrouting', SNAT_PRIORITY, [
+      `iifname ${ANY_BRIDGE} ${toService} masquerade`,
+      `ip saddr . ip daddr @tsf-loops ${toService} masquerade`,
+      `${toService} fib saddr type local masquerade`,
+    ]),
+    // A replica may have stopped listening before this host has learnt of it. Its reset ends the conntrack entry. If the
+    // client does not get the reset, it repeats its SYN, and a replica is chosen again.
+    regularChain('tsf-retry', [
+      'ip daddr . tcp dport != @tsf-refused add @tsf-refused { ip daddr . tcp dport } add @tsf-retrying { ip daddr . tcp dport }',
+      'ip daddr . tcp dport @tsf-retrying drop',
+    ]),
+    filterChain('tsf-replies', 'prerouting', 'mangle', [
+      'tcp sequence 0 tcp flags rst ct direction reply ct status dnat ct original ip daddr @tsf-pools goto tsf-retry',
+      // Packets that conntrack does not accept miss the NAT, and would circle on the pool's route.
+      'iif "lo" ip daddr @tsf-pools drop',
+    ]),
+  ];
+  return [{ family: 'ip', sets, chains }];
+}
+
+function chainOf(address: Ip): ObjectName {
+  return `tsf-to-${address.replaceAll('.', '-')}`;
+}
+
+/** With a hash, an idle connection finds its replica again after conntrack has forgotten it. */
+function choice({ active }: BalancedService): string {
+  if (active.length === 1) return `dnat to ${active[0]}`;
+  const map = active.map((ip, index) => `${index} : ${ip}`).join(', ');
+  return `dnat to jhash ip saddr . th sport mod ${active.length} seed 0x1 map { ${map} }`;
+}
+
+function recentClients(name: ObjectName, timeout: string): NamedSet {
+  const type = 'type ipv4_addr . inet_service';
+  return {
+    name,
+    declaration: [type, `size ${RETRIES_MAX}`, 'flags dynamic,timeout', `timeout ${timeout}`],
+    elements: [],
+  };
+}
+
+function natChain(name: ObjectName, hook: string, priority: string, rules: readonly string[]): Chain {
+  return { name, base: { type: 'nat', hook, priority }, rules };
+}

@@ -1,0 +1,59 @@
+/** Finds the labels `io.tsflannel.service` on this host that cannot work, for `status`. Pure. */
+import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { isShortId, LABEL } from '../../cluster/state/names.ts';
+import { serviceCapacity } from '../../cluster/state/service-addresses.ts';
+import { SERVICES_MAX } from '../../config/limits.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import type { NetworkWithSlice } from '../announce/container-networks.ts';
+import type { LocalContainer } from '../announce/local-containers.ts';
+import type { Service } from '../dns/resolve/directory.ts';
+
+type Cause = FactsOf<'service-label-unusable'>['cause'];
+
+export interface ServiceFacts {
+  readonly services: readonly Service[];
+  readonly networks: readonly NetworkWithSlice[];
+  /** Whether the cluster's feature level allows no services. */
+  readonly isWithheld: boolean;
+}
+
+export function labelProblems(
+  containers: readonly LocalContainer[],
+  facts: ServiceFacts,
+): readonly Problem[] {
+  const unusable = containers.flatMap((container) => {
+    const { isRunning, serviceLabel: label, name } = container;
+    const cause = isRunning && label !== null ? causeOf(container, label.toLowerCase(), facts) : null;
+    return cause === null ? [] : { cause, label: label?.slice(0, 80) ?? '', name };
+  });
+  return [...groupBy(unusable, ({ cause }) => cause)].map(([cause, cases]) =>
+    problem('service-label-unusable', {
+      cause,
+      label: cases[0]?.label ?? '',
+      containers: cases.map(({ name }) => name).sort(),
+    }),
+  );
+}
+
+function causeOf(
+  { service, attachments, isPublished }: LocalContainer,
+  name: string,
+  facts: ServiceFacts,
+): Cause | null {
+  const networks = facts.networks.filter(({ id }) => attachments.some(({ network }) => network === id));
+  if (!LABEL.test(name) || isShortId(name)) return 'invalid-name';
+  if (networks.length === 0) return 'no-named-network';
+  if (!isPublished) return 'hidden';
+  if (service === null) return 'name-taken';
+  for (const { id, range } of networks) {
+    const onNetwork = facts.services.filter(({ network }) => network === id);
+    const known = onNetwork.find((each) => each.name === service);
+    if (known?.isShadowed) return 'name-taken';
+    if (known !== undefined) continue;
+    if (facts.isWithheld) return 'older-hosts';
+    if (onNetwork.length >= serviceCapacity(range) || facts.services.length >= SERVICES_MAX)
+      return 'no-address';
+  }
+  return null;
+}

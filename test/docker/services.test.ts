@@ -1,0 +1,246 @@
+/**
+ * Service addresses with real Docker, Compose and nginx on three hosts. Host a has the proxy, and host c is behind a router,
+ * so it is reached through VXLAN. The long run adds Docker 20.10 on host a, and a client that never pauses.
+ */
+import { once } from 'node:events';
+import { describe, expect, test } from 'vitest';
+import type { Named } from '../lab/cluster.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
+import { bind, isBlocked } from '../lab/firewall/sockets.ts';
+import type { Namespace } from '../lab/namespace.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { type DockerContainer, ENGINES } from '../support/docker-engine.ts';
+import { refuses, writeTools } from '../support/firewall-tools.ts';
+import { Load, request, writeShop } from '../support/shop.ts';
+
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+const HOSTS = ['a', 'b', 'c'];
+const LABEL = 'io.tsflannel.service';
+const BR_NETFILTER = 'net.bridge.bridge-nf-call-iptables';
+
+const variants = ENGINES.flatMap((engine) =>
+  engine.release === 'sid' || (LONG && engine.release === 'bookworm')
+    ? { engine, version: engine.version }
+    : [],
+);
+
+describe.each(variants)('services on Docker $version', ({ engine }) => {
+  let host: Named<GuideHost>;
+  let proxy: DockerContainer;
+  let address: string;
+
+  useLab(async (lab) => {
+    writeShop(lab.directory);
+    host = await composeHosts(lab, engine, ROUTER);
+    await host('a').shell('tsflannel network create shop --timeout 60s');
+  });
+
+  const compose = (on: string, line: string): Promise<string> =>
+    host(on).shell(`HOST=${on} DRAINS=${process.env['DRAINS'] ?? 'yes'} docker compose ${line}`);
+  const table = (on: string): Promise<string> => host(on).shell('nft list table ip tsflannel-services');
+  const problems = async (on: string): Promise<string> =>
+    (await host(on).agent.status()).problems
+      .flatMap(({ code, text, fix }) => (code.startsWith('service') ? `${text} ${fix}` : []))
+      .join('\n');
+
+  async function responses(from: Namespace, count: number): Promise<readonly (readonly string[])[]> {
+    const all = [];
+    while (all.length < count) all.push(await request(from, address, 3000));
+    return all;
+  }
+
+  /** Waits until new connections reach the replicas of exactly these hosts. */
+  function reaches(hosts: string, from: Namespace = proxy.namespace): Promise<void> {
+    return passes(`connections reach ${hosts}`, async () => {
+      const reached = new Set<string | undefined>();
+      // A paused replica that is not withdrawn yet accepts a connection and never responds.
+      for (let count = 0; count < 50 && !reached.has('timeout'); count++)
+        reached.add((await request(from, address, 3000, 1_000))[0]);
+      expect([...reached].sort().join(' ')).toBe(hosts);
+    });
+  }
+
+  test('without the label, no host has a table or route for services', async () => {
+    await compose('a', 'up -d unrelated');
+    await until(
+      'it has a name',
+      async () => (await host('b').agent.ask('names', { name: 'unrelated' })).length > 0,
+    );
+    expect(await host('a').shell('nft list tables; ip route')).not.toMatch(/services|dev lo/);
+  });
+
+  test('a created container gives the name an address, at which connections are refused at once', async () => {
+    await compose('b', 'create api');
+    await until(
+      'the name exists',
+      async () => (await host('a').agent.ask('names', { name: 'backend' })).length > 0,
+    );
+    await compose('a', 'up -d proxy');
+    proxy = await host('a').engine.container('shop-proxy-1');
+    const names = [
+      'backend',
+      ...['', 'shop.', 'shop.project.'].map((part) => `backend.${part}tsflannel.internal`),
+    ];
+    const found = await host('a').shell(`docker exec shop-proxy-1 getent hosts ${names.join(' ')}`);
+    address = found.split(/\s/)[0] ?? '';
+    expect([address, found.split(address).length - 1]).toEqual([
+      expect.stringMatching(/^10\.6\.0\./),
+      names.length,
+    ]);
+    await passes('a reset', async () =>
+      expect(await request(proxy.namespace, address, 3000)).toEqual(['ECONNREFUSED']),
+    );
+  });
+
+  test.each([0, 1])(
+    'with br_netfilter at %i, three replicas share the connections, also their own',
+    async (value) => {
+      await host('a').agent.host.sysctl(BR_NETFILTER, value);
+      await Promise.all(HOSTS.map((on) => compose(on, 'up -d api')));
+      await reaches('a b c');
+      const all = await responses(proxy.namespace, 300);
+      for (const on of HOSTS) {
+        const served = all.filter(([name]) => name === on);
+        expect(served.length).toSatisfy((count: number) => count >= 60 && count <= 135);
+        const source = on === 'a' && value === 0 ? '10.6.1.1' : proxy.address;
+        expect(new Set(served.map(([, seen]) => seen))).toEqual(new Set([source]));
+      }
+      await reaches('a b c', (await host('a').engine.container('shop-api-1')).namespace);
+    },
+  );
+
+  test('other networks and the host cannot use the address, until the host has access', async () => {
+    const outsider = await host('a').engine.runContainer('outsider');
+    const own = host('a').agent.host;
+    expect(await isBlocked(outsider.namespace, address, 3000)).toBe(true);
+    expect(await request(own, address, 3000)).toEqual(['ECONNREFUSED']);
+    await host('a').shell('tsflannel network update shop --host-access=a --timeout 60s');
+    await reaches('a b c', own);
+    expect(await request(host('b').agent.host, address, 3000)).toEqual(['ECONNREFUSED']);
+    expect(await isBlocked(outsider.namespace, address, 3000)).toBe(true);
+  });
+
+  test('a paused replica and one of "compose run" get no connections, and a UDP flow leaves a replica that is gone', async () => {
+    await compose('a', 'run -d --rm -e DRAINS=no --name once api');
+    await host('b').shell('docker pause shop-api-1');
+    await host('a').shell('docker rm -f shop-api-1');
+    await reaches('c');
+    using flow = await udpFlow(['b', 'c']);
+    await until('c responds', async () => (await flow.next()) === 'c');
+    await host('b').shell('docker unpause shop-api-1');
+    await reaches('b c');
+    expect(await flow.next()).toBe('c');
+    await host('c').shell('docker rm -f shop-api-1');
+    await until('b responds', async () => (await flow.next()) === 'b');
+    await host('a').shell('docker rm -f once');
+  });
+
+  /** One UDP socket of the proxy, whose datagrams to the service are answered with the name of the replica's host. */
+  async function udpFlow(hosts: readonly string[]) {
+    const client = await bind(proxy.namespace, '0.0.0.0', 0);
+    const sockets = [client];
+    for (const on of hosts) {
+      const server = await bind((await host(on).engine.container('shop-api-1')).namespace, '0.0.0.0', 5000);
+      sockets.push(server.on('message', (_, from) => server.send(on, from.port, from.address)));
+    }
+    const next = (): Promise<string> =>
+      eventually('a response', async () => {
+        client.send('?', 5000, address);
+        return `${(await once(client, 'message', { signal: AbortSignal.timeout(200) }))[0]}`;
+      });
+    return { next, [Symbol.dispose]: () => void sockets.map((socket) => socket.close()) };
+  }
+
+  test.each(LONG ? [0, 1] : [0])(
+    'with br_netfilter at %i, nginx fails no request while replicas are recreated, moved and scaled, and agents restart',
+    { timeout: 400_000 },
+    async (value) => {
+      await host('a').agent.host.sysctl(BR_NETFILTER, value);
+      await Promise.all(HOSTS.map((on) => compose(on, 'up -d api')));
+      await reaches('a b c');
+      await using load = new Load(proxy.namespace, LONG ? 0 : 20);
+      const isServedBy = async (on: string): Promise<void> => {
+        const from = load.results.length;
+        await until(`${on} serves`, () => load.results.includes(on, from));
+      };
+      for (const on of HOSTS) {
+        await compose(on, 'up --wait --force-recreate api');
+        await isServedBy(on);
+        if (on === 'a' || LONG) await host(on).agent.restart();
+      }
+      // A move from b to c, after which an unrelated container gets the address.
+      await compose('c', 'up --wait --scale api=2 api');
+      const former = await host('b').engine.container('shop-api-1');
+      await compose('b', 'rm --stop --force api');
+      await compose('b', 'up -d unrelated');
+      expect((await host('b').engine.container('shop-unrelated-1')).address).toBe(former.address);
+      await compose('c', 'up --wait --scale api=1 api');
+      await isServedBy('c');
+      await compose('b', 'rm --stop --force unrelated');
+      expect(new Set(load.results)).toEqual(new Set(HOSTS));
+    },
+  );
+
+  test('the address works without the agent, and after a flush the agent restores it', async () => {
+    const { agent } = host('a');
+    await reaches('a c');
+    await agent.kill();
+    await reaches('a c');
+    await agent.agent();
+    await host('a').shell('nft delete table ip tsflannel-services');
+    await reaches('a c');
+  });
+
+  test('a host that has lost power gets no connections, also after a restart of the agent', async () => {
+    const { agent, engine } = host('c');
+    const lost = (await engine.docker(['ps', '--format={{.Names}}'])).trim();
+    const replica = (await engine.container(lost)).address;
+    await agent.host.ip('link set eth0 down');
+    // A connection that has chosen the lost replica is given to another.
+    expect(new Set((await responses(proxy.namespace, 20)).map(([name]) => name))).toEqual(new Set('a'));
+    expect(await table('a')).not.toContain(replica);
+    await host('a').agent.restart();
+    await host('a').shell('nft delete table ip tsflannel-services');
+    expect(await eventually('the table', () => table('a'))).not.toContain(replica);
+    await agent.host.configure(['link set eth0 up', 'route replace default via 10.99.2.1']);
+    await reaches('a c');
+  });
+
+  test('status names labels that cannot work, and a table that nft refuses', async () => {
+    const { engine, agent } = host('a');
+    for (const [name, network, label] of [
+      ['plain', 'bridge', 'web'],
+      ['dotted', 'shop', 'my.api'],
+      ['clash', 'shop', 'proxy'],
+    ] as const)
+      await engine.runContainer(name, ['--network', network, '--label', `${LABEL}=${label}`]);
+    await passes('three labels are reported', async () => {
+      for (const pattern of [
+        /plain.*only on named networks/,
+        /dotted.*not a valid/,
+        /clash.*such as proxy-service/,
+      ])
+        expect(await problems('a')).toMatch(pattern);
+    });
+    writeTools(agent.host.tools, {
+      release: 'trixie',
+      nft: [refuses('tsflannel-services', 'Error: not on this host')],
+    });
+    await agent.restart();
+    await engine.runContainer('late', ['--network', 'shop', '--label', `${LABEL}=cache`]);
+    await passes('the refusal is reported', async () =>
+      expect(await problems('a')).toMatch(/not on this host/),
+    );
+    await reaches('a c');
+  });
+
+  test('removing the network removes the table and the route', async () => {
+    const { agent } = host('b');
+    await Promise.all(HOSTS.map((on) => host(on).shell('docker ps -aq | xargs -r docker rm -f')));
+    await host('a').agent.ask('networkRemove', { network: 'shop', yes: true });
+    await passes('they are gone', async () =>
+      expect(await agent.host.run(['sh', '-c', 'nft list tables; ip route'])).not.toMatch(/services|dev lo/),
+    );
+  });
+});

@@ -1,0 +1,178 @@
+/** Services: which containers are replicas, which replicas get connections, and what the names mean. */
+import { describe, expect, test } from 'vitest';
+import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
+import type { NamedContainer } from '../../../src/cluster/state/names.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import type { EngineContainer } from '../../../src/runtime/containers.ts';
+import type { EngineNetwork } from '../../../src/runtime/engine.ts';
+import { labelProblems } from '../../../src/services/addresses/label-problems.ts';
+import { activeReplicas, servicesOf } from '../../../src/services/addresses/services.ts';
+import {
+  localContainers,
+  localServices,
+  published,
+} from '../../../src/services/announce/local-containers.ts';
+import {
+  addressesOf,
+  Directory,
+  type NamedHost,
+  serviceHost,
+} from '../../../src/services/dns/resolve/directory.ts';
+import { UNLISTED_CLIENT } from '../../../src/services/dns/resolve/lookup.ts';
+import { resolveQualified, resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
+import { node } from '../cluster/state/samples.ts';
+import { named } from './samples.ts';
+
+const [SHOP, BLOG] = ['00000000a1', '00000000b2'];
+const NETWORKS = [
+  {
+    id: SHOP,
+    name: 'shop',
+    internal: false,
+    range: toCidr('10.6.0.0/24'),
+    slice: toCidr('10.6.0.16/28'),
+    gateway: toIp('10.6.0.17'),
+  },
+];
+const assigned = (network: string, name: string, address: string) => ({
+  network,
+  name,
+  address: toIp(address),
+  unusedSince: toClusterTime(0),
+});
+const ADDRESSES = [assigned(SHOP, 'backend', '10.6.0.7'), assigned(BLOG, 'backend', '10.7.0.9')];
+
+const replica = (name: string, address: string, more: Partial<NamedContainer> = {}) =>
+  named(name, address, { network: address.startsWith('10.6') ? SHOP : BLOG, service: 'backend', ...more });
+
+function host(n: number, containers: readonly NamedContainer[], more: Partial<NamedHost> = {}): NamedHost {
+  return {
+    nodeId: node(n),
+    names: [`h${n}`],
+    addresses: [],
+    isOwn: n === 1,
+    isReachable: true,
+    isAgentGone: false,
+    containers,
+    ownedNames: [],
+    ...more,
+  };
+}
+
+test('a replica with a drawback gets connections only while no better one exists', () => {
+  const hosts = [
+    host(1, [replica('good', '10.6.1.2')]),
+    host(2, [replica('unverified', '10.6.2.2')]),
+    host(5, [replica('agentless', '10.6.5.2')], { isAgentGone: true }),
+    host(3, [replica('unhealthy', '10.6.3.2', { healthy: false })]),
+    host(4, [replica('unreachable', '10.6.4.2')], { isReachable: false }),
+  ];
+  const active = [0, 1, 3, 4, 5].map((first) =>
+    servicesOf(ADDRESSES, hosts.slice(first))
+      .flatMap((service) => activeReplicas(service, new Set([node(2)])))
+      .map(({ container }) => container?.names[0]),
+  );
+  expect(active).toEqual([['good'], ['unverified', 'agentless'], ['unhealthy'], ['unreachable'], []]);
+});
+
+describe('the name of a service', () => {
+  function resolve(
+    hosts: readonly NamedHost[],
+    networks: readonly string[],
+    name: string,
+    project: string | null = null,
+  ) {
+    const directory = new Directory([...hosts, serviceHost(servicesOf(ADDRESSES, hosts))], NETWORKS);
+    const client = { ...UNLISTED_CLIENT, isOnNetwork: networks.length === 0, networks, project };
+    const scope = { directory, isLocal: () => false, allowsCrossProject: true };
+    const targets = name.includes('.')
+      ? resolveQualified(directory, client, name)
+      : resolveShort(scope, client, name);
+    return targets?.flatMap(addressesOf).join() ?? 'upstream';
+  }
+  const remembering = [host(1, [], { ownedNames: [`backend.store.${SHOP}`, `backend.press.${BLOG}`] })];
+
+  test('resolves on its own network only, in all forms, also without a container', () => {
+    for (const name of [
+      'backend',
+      ...['', 'shop.', 'store.'].map((part) => `backend.${part}tsflannel.internal`),
+    ])
+      expect([name, resolve(remembering, [SHOP], name)]).toEqual([name, '10.6.0.7']);
+    expect(resolve(remembering, [], 'backend')).toBe('upstream');
+    expect(resolve(remembering, [BLOG], 'backend.shop.tsflannel.internal')).toBe('');
+  });
+
+  test("on two networks is that of the client's project, or of common replicas, and never a guess", () => {
+    const both = [SHOP, BLOG];
+    expect([resolve(remembering, both, 'backend', 'press'), resolve(remembering, both, 'backend')]).toEqual([
+      '10.7.0.9',
+      '',
+    ]);
+    const [api, other] = [replica('api', '10.6.1.2'), replica('other', '10.7.1.2')];
+    expect(resolve([host(1, [api, other])], both, 'backend')).toBe('');
+    expect(resolve([host(1, [api, { ...other, names: ['api'] }])], both, 'backend')).toBe('10.6.0.7');
+  });
+
+  test('does not take the place of a running container of that name', () => {
+    const hosts = [host(2, [named('backend', '10.6.2.2', { network: SHOP })])];
+    expect(resolve(hosts, [SHOP], 'backend')).toBe('10.6.2.2');
+  });
+});
+
+describe('the label', () => {
+  function local(label: string, more: Partial<EngineContainer> = {}) {
+    const container: EngineContainer = {
+      id: 'c'.repeat(64),
+      name: 'shop-api-1',
+      state: 'running',
+      networkOwner: null,
+      endpoints: [{ network: 'id', addresses: [toIp('10.6.0.18')], aliases: ['api'], links: [] }],
+      details: null,
+      ...more,
+      labels: { 'io.tsflannel.service': label, ...more.labels },
+    };
+    const network = { id: 'id', name: 'shop', subnets: [], device: bridgeOf({ id: SHOP }) };
+    return localContainers([container], [network as unknown as EngineNetwork], [], NETWORKS);
+  }
+  const reported = (containers: ReturnType<typeof local>, addresses = ADDRESSES, isWithheld = false) =>
+    labelProblems(containers, { services: servicesOf(addresses, []), networks: NETWORKS, isWithheld })
+      .map(({ text }) => text)
+      .join();
+
+  test('makes a replica, in any case of letters, which is withdrawn while it stops', () => {
+    expect(published(local('Backend'))).toEqual([expect.objectContaining({ service: 'backend' })]);
+    expect(published(local('backend', { isStopping: true }))).toMatchObject([{ healthy: false }]);
+    expect(published(local('', { isStopping: true }))[0]).not.toHaveProperty('healthy');
+    expect(localServices(local('backend', { state: 'stopped' }))).toEqual([
+      { network: SHOP, name: 'backend' },
+    ]);
+    expect(reported(local('backend'))).toBe('');
+  });
+
+  test('is ignored silently on a container of "compose run"', () => {
+    const containers = local('backend', { labels: { 'com.docker.compose.oneoff': 'True' } });
+    expect([localServices(containers), reported(containers)]).toEqual([[], '']);
+  });
+
+  test.each([
+    ['my.api', {}, 'not a valid service name'],
+    ['x'.repeat(64), {}, 'not a valid service name'],
+    ['api', {}, 'Docker resolves it to that container'],
+    ['backend', { endpoints: [] }, 'only on named networks'],
+    ['backend', { labels: { 'io.tsflannel.dns': 'false' } }, 'io.tsflannel.dns'],
+  ])('%s with %j is reported, and makes no service', (label, more, reason) => {
+    expect([localServices(local(label, more)), reported(local(label, more))]).toEqual([
+      [],
+      expect.stringContaining(reason),
+    ]);
+  });
+
+  test('is reported while no address is left, or older hosts keep it from getting one', () => {
+    const full = Array.from({ length: 13 }, (_, n) => assigned(SHOP, `s${n}`, `10.6.0.${n + 2}`));
+    expect(reported(local('new'), full)).toContain('no service address is left');
+    expect(reported(local('new'), full.slice(1))).toBe('');
+    expect(reported(local('new'), [], true)).toContain('older version');
+  });
+});
