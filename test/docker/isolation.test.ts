@@ -524,7 +524,12 @@ describe('named networks on Docker 20.10 and 28', () => {
   test("isolation and traffic are back after a flush, without Docker's own rules", async () => {
     for (const { host } of sites) await host.run(['nft', 'flush', 'ruleset']);
     for (const { host } of sites)
-      await until('the repair', async () => (await host.run(['iptables-save'])).includes('--mark'));
+      await passes('the repair', async () => {
+        // A pass that was under way at the flush restores only the parts that it had not read yet.
+        for (const table of ['tsflannel', 'tsflannel-networks'])
+          await host.run(['nft', `list table ip ${table}`]);
+        expect(await host.run(['iptables-save'])).toContain('--mark');
+      });
     await checkMatrix(sites, a);
     await checkMatrix(sites, b);
   });

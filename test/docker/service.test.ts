@@ -3,7 +3,7 @@
  * and Docker has the lease for as long as the host does.
  */
 import { expect, test } from 'vitest';
-import { eventually } from '../lab/eventually.ts';
+import { eventually, passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES, pathOf } from '../support/docker-engine.ts';
@@ -151,7 +151,9 @@ test("default-network-opts in daemon.json do not break tsflannel's networks", as
     wanted,
   ]);
   expect(await root.shell('ip -brief -4 address')).toMatch(/10\.5\.1\.1\/24.*10\.6\.1\.1\/16/s);
-  expect(JSON.parse(await root.shell('tsflannel status --json')).problems).toEqual([]);
+  await passes('no problem is left', async () =>
+    expect(JSON.parse(await root.shell('tsflannel status --json')).problems).toEqual([]),
+  );
   expect(await root.shell('journalctl --quiet --unit tsflannel')).not.toContain('Removed Docker network');
 });
 

@@ -37,6 +37,7 @@ describe('the first named network of a cluster with one voter', () => {
     await b.join(token, [a.host.address], ['--learner']);
     await b.kill();
     await c.join(token, [a.host.address], ['--learner']);
+    await hasSeen(a, c);
   });
 
   test('is rejected with the name of the outdated host, but not of the current one that is off', async () => {

@@ -11,6 +11,7 @@ import { fourHosts, routed } from '../lab/cluster.ts';
 import { Echo } from '../lab/echo.ts';
 import { passes, until } from '../lab/eventually.ts';
 import type { Namespace } from '../lab/namespace.ts';
+import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { FakeEngine, type FakeNetwork } from '../support/fake-engine.ts';
 
@@ -123,9 +124,10 @@ describe('tsflannel network', () => {
 
   test("a new range avoids the peers of every host's connections, also of UDP", async () => {
     for (const ip of ['10.12.0.50', '10.13.0.50']) await router.ip(`address add ${ip}/32 dev lo`);
+    // "rm" waits for Docker's networks. The routes and rules of a range go a moment later, on each host in its own time.
+    await reaches(c.host, '10.12.0.50');
     using tcp = await Echo.open(c.host, router, '10.12.0.50');
     using udp = await Echo.open(b.host, router, '10.13.0.50', { protocol: 'udp' });
-    // "rm" waits for Docker's networks. The routes and rules of the range go a moment later, and UDP does not retransmit.
     await until('the removed range is reached through the router again', () => udp.echoes());
     expect((await create('beside')).subnet).toBe('10.14.0.0/16');
     await expect(
@@ -166,8 +168,10 @@ describe('tsflannel network', () => {
     await nft(
       'table inet own { chain forward { type filter hook forward priority 0; policy drop; ip daddr 10.5.0.0/16 accept; }; }',
     );
-    expect((await b.reports('forwarding-blocked')).text).toMatch(
-      /policy drop.* in 10.6.0.0\/16, 10.11.0.0\/16\./,
+    await passes('the report has the current ranges', async () =>
+      expect((await b.reports('forwarding-blocked')).text).toMatch(
+        /policy drop.* in 10.6.0.0\/16, 10.11.0.0\/16\./,
+      ),
     );
     await nft('delete table inet own');
   });

@@ -97,7 +97,7 @@ test("without the main table the agent is ready and takes commands, and the host
   await a.createToken();
   await until('DNS works', resolves);
   await passes('the tunnel is gone', async () => expect(await a.host.ip('link show type vxlan')).toBe(''));
-  expect(await shopRoutes()).toBe('');
+  await passes('the routes are gone', async () => expect(await shopRoutes()).toBe(''));
   expect(await a.host.run(['iptables-save'])).not.toContain('-j ACCEPT');
   refuse(null);
   await routed([a, b]);

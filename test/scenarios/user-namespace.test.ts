@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import type { Program } from '../lab/command.ts';
-import { passes } from '../lab/eventually.ts';
+import { passes, until } from '../lab/eventually.ts';
 import { Host, type Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -81,14 +81,16 @@ test('containers resolve the names of the cluster', async () => {
   await passes('the lookup', async () =>
     expect(await container.run([process.execPath, '-e', LOOK_UP, NAME])).toMatch(/^10\.\S+\n$/),
   );
-  expect(await agent.problemCodes()).not.toContain('names-unavailable');
+  await until('no problem with DNS', async () => !(await agent.problemCodes()).includes('names-unavailable'));
 });
 
 test("the host's own programs do too, and their other queries still reach the resolver", async () => {
+  // The resolver may have seen lookups of the previous test that came too early.
+  const seenBefore = resolver.stdout.length;
   const printed = await agent.host.run([process.execPath, '-e', LOOK_UP, NAME, 'www.example.org', NAME]);
   expect(printed).toMatch(/^(10\.\S+)\n192\.0\.2\.1\n\1\n$/);
   await resolver.line(/^www\.example\.org/);
-  expect(resolver.stdout).not.toContain(NAME);
+  expect(resolver.stdout.slice(seenBefore)).not.toContain(NAME);
 });
 
 test('a feature that the kernel forbids there is reported with the container as its cause', async () => {
