@@ -26,6 +26,8 @@ const WARM_UP = 3;
 export interface Pair {
   readonly client: Namespace;
   readonly server: Namespace & { readonly address: string };
+  /** The address to connect to, if it is not the server's own. */
+  readonly via?: string;
 }
 
 /** For each kind of work, microseconds of CPU time and the speed relative to the first pair. */
@@ -39,10 +41,14 @@ class Session {
   readonly #client: BlockingSocket;
   readonly #server: BlockingSocket;
 
-  constructor({ client, server }: Pair) {
+  constructor({ client, server, via }: Pair) {
     this.netns = client.netns;
-    this.#address = socketAddress(server.address, PORT);
-    this.#listener = inNamespace(server.netns, () => BlockingSocket.listen(this.#address));
+    // The same server may also be measured at its own address.
+    const port = via === undefined ? PORT : PORT + 1;
+    this.#address = socketAddress(via ?? server.address, port);
+    this.#listener = inNamespace(server.netns, () =>
+      BlockingSocket.listen(socketAddress(server.address, port)),
+    );
     this.#client = inNamespace(client.netns, () => BlockingSocket.connect(this.#address));
     this.#server = this.#listener.accept();
   }

@@ -1,7 +1,7 @@
 /** Builds the pairs of hosts whose packets are compared: connected by hand, or by two agents. Each pair has its own switch. */
 import { Agent } from '../lab/agent.ts';
 import { routed } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { eventually, until } from '../lab/eventually.ts';
 import { DOCKER_RULES, startDocker } from '../lab/firewall/docker-rules.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
@@ -23,6 +23,8 @@ export interface ClusterSettings {
   readonly fastPath?: boolean;
   /** Whether the cluster has a named network. */
   readonly named?: boolean;
+  /** The number of services on the named network. */
+  readonly services?: number;
   /** The build that the agents run, if not this one. */
   readonly executable?: string;
 }
@@ -56,7 +58,7 @@ export class PacketHosts implements AsyncDisposable {
   /** Containers of two agents. Null if the kernel cannot run the fast path that was asked for. */
   async cluster(
     settings: ClusterSettings,
-  ): Promise<{ readonly containers: Pair; readonly named?: Pair } | null> {
+  ): Promise<{ readonly containers: Pair; readonly named?: Pair; readonly service?: Pair } | null> {
     const [a, b] = await this.#hosts();
     const [first, second] = [await this.#agent(a, settings), await this.#agent(b, settings)];
     const options = ['--iface', 'eth0', ...(settings.fastPath ? ['--fast-path'] : [])];
@@ -71,7 +73,9 @@ export class PacketHosts implements AsyncDisposable {
     if (!settings.named) return { containers: { client, server } };
     await first.agent.json(['network', 'create', NAMED_NETWORK]);
     const named = { client: await this.#namedContainer(first), server: await this.#namedContainer(second) };
-    return { containers: { client, server }, named };
+    if (settings.services === undefined) return { containers: { client, server }, named };
+    const via = await addServices(second, named.server, settings.services, a);
+    return { containers: { client, server }, named, service: { ...named, via } };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -166,6 +170,31 @@ export class PacketHosts implements AsyncDisposable {
 interface Member {
   readonly agent: Agent;
   readonly engine: FakeEngine | null;
+}
+
+/** Makes `server` the replica of one of `count` services. Resolves to its service address once the client's host balances all. */
+async function addServices(
+  { engine }: Member,
+  server: Container,
+  count: number,
+  clientHost: Host,
+): Promise<string> {
+  const network = engine?.networks.find(({ Name }) => Name === NAMED_NETWORK)?.Id ?? '';
+  const replicas = Array.from({ length: count }, (_, n) => ({
+    Id: `replica${n}`,
+    Names: [`/replica${n}`],
+    networks: [network],
+    address: server.address.replace(/\d+$/, `${n + 2}`),
+    Labels: { 'io.tsflannel.service': `service${n}` },
+  }));
+  if (engine !== null) engine.containers = [...engine.containers, ...replicas];
+  engine?.emit({ Type: 'container', Action: 'start' });
+  return await eventually('all services are balanced', async () => {
+    const table = await clientHost.run(['nft', 'list', 'table', 'ip', 'tsflannel-services']);
+    const chains = [...table.matchAll(/chain tsf-to-(\S+) \{\s+dnat to (\S+)/g)];
+    const own = chains.find(([, , replica]) => replica === server.address);
+    return chains.length === count ? own?.[1]?.replaceAll('-', '.') : undefined;
+  });
 }
 
 /** Gives the container's host the rules of the newest Docker. */

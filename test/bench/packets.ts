@@ -14,6 +14,8 @@ const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
   'fast-path': { fastPath: true },
   named: { named: true },
   'named-fast-path': { named: true, fastPath: true },
+  'services-1': { named: true, services: 1 },
+  'services-200': { named: true, services: 200 },
 };
 
 export interface PacketsPlan {
@@ -94,6 +96,10 @@ async function measurePath(
     const cluster = clusters[index];
     if (!cluster) progress(`${name} is left out: this kernel cannot run the fast path`);
     else if (cluster.named === undefined) setups.set(name, cluster.containers);
+    else if (cluster.service !== undefined)
+      setups
+        .set(`${name}, container's address`, cluster.named)
+        .set(`${name}, service address`, cluster.service);
     else setups.set(name, cluster.named).set(`default network beside ${name}`, cluster.containers);
   }
   const [names, pairs] = [[...setups.keys()], [...setups.values()]];
@@ -113,13 +119,11 @@ interface IperfReport {
 }
 
 async function iperfCosts(pairs: readonly Pair[], rounds: number): Promise<readonly Relative[]> {
-  await Promise.all(pairs.map(({ server }) => serveIperf(server)));
-  return inTurns(pairs, rounds, async ({ client, server }) => {
+  await Promise.all([...new Set(pairs.map(({ server }) => server))].map((server) => serveIperf(server)));
+  return inTurns(pairs, rounds, async ({ client, server, via = server.address }) => {
     // On one core, so that the cost does not depend on where the scheduler puts the two processes.
     const options = ['--bytes', '300M', '--affinity', '0,0', '--json'];
-    const { end }: IperfReport = JSON.parse(
-      await client.run(['iperf3', '--client', server.address, ...options]),
-    );
+    const { end }: IperfReport = JSON.parse(await client.run(['iperf3', '--client', via, ...options]));
     const { host_total, remote_total } = end.cpu_utilization_percent;
     const cpuMs = ((host_total + remote_total) / 100) * end.sum_received.seconds * 1_000;
     return cpuMs / (end.sum_received.bytes / 1e9);
