@@ -3,7 +3,7 @@
  * disk, so that routes are right before the cluster has answered; later it gets newer leases from the replica.
  */
 
-import { problem, problemFromError } from '../api/problems/catalogue.ts';
+import { inTermsOf, problem, problemFromError } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { startCaRotation } from '../cluster/certificates/ca-rotation.ts';
 import { startCertificateRenewal } from '../cluster/certificates/certificate-renewal.ts';
@@ -32,7 +32,6 @@ import { DockerUnit } from '../runtime/docker-unit.ts';
 import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/engine-socket.ts';
 import { EngineWatcher } from '../runtime/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/problems.ts';
-import { inTermsOf } from '../runtime/runtimes.ts';
 import { Balancer } from '../services/addresses/balancer.ts';
 import { containerNetworks } from '../services/announce/container-networks.ts';
 import { NameService } from '../services/dns/name-service.ts';

@@ -137,7 +137,7 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
     const { state, client, runtime } = engine;
     const spec = this.#options.spec();
     if (state === null || client === null || spec === null || state.networks.some(isManagedNetwork)) return;
-    const plan = planNetwork(state.networks, client.apiMinor, spec);
+    const plan = planNetwork(state.networks, client.apiMinor, spec, runtime);
     const unit = this.#options.unit();
     try {
       if (plan.kind === 'docker0' || (runtime.name === 'Docker' && (await givesLeaseToDocker0(unit, spec))))

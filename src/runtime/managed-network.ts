@@ -4,6 +4,7 @@
  * only if it has our label and no containers. Pure.
  */
 
+import { DOCKER_TERMS, type RuntimeTerms } from '../api/problems/runtime-terms.ts';
 import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../lib/net/cidr.ts';
 import { ipAdd } from '../lib/net/ip.ts';
@@ -48,20 +49,22 @@ export function planNetwork(
   networks: readonly EngineNetwork[],
   apiMinor: number,
   spec: NetworkSpec,
+  runtime: RuntimeTerms = DOCKER_TERMS,
 ): NetworkPlan {
   const existing = networks.find(({ name }) => name === NETWORK_NAME);
-  if (existing !== undefined && !isManagedNetwork(existing)) return { kind: 'refuse', refusal: foreign() };
+  if (existing !== undefined && !isManagedNetwork(existing))
+    return { kind: 'refuse', refusal: foreign(runtime) };
   const overlapping = networks.filter((network) => network !== existing && overlaps(network, spec));
   const [other] = overlapping;
   if (overlapping.some((network) => network.name === DEFAULT_BRIDGE && hasSubnet(network, spec)))
     return { kind: 'docker0' };
-  if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, spec) };
+  if (other !== undefined) return { kind: 'refuse', refusal: overlap(other, spec, runtime) };
   const request = requestFor(spec, apiMinor);
   const creation = { request, isOpen: isOpen({ options: request.Options }) };
   if (existing === undefined) return { kind: 'create', remove: null, ...creation };
   if (hasSubnet(existing, spec) && hasSettings(existing, settingsOf(spec, apiMinor)))
     return { kind: 'keep', isOpen: isOpen(existing) };
-  if (existing.containers.length > 0) return { kind: 'refuse', refusal: inUse(existing, spec) };
+  if (existing.containers.length > 0) return { kind: 'refuse', refusal: inUse(existing, spec, runtime) };
   return { kind: 'create', remove: existing.id, ...creation };
 }
 
@@ -107,36 +110,36 @@ function overlaps({ subnets }: EngineNetwork, spec: NetworkSpec): boolean {
   return subnets.some((subnet) => spec.subnets.some((wanted) => cidrsOverlap(subnet, wanted)));
 }
 
-function foreign(): UserError {
+function foreign(runtime: RuntimeTerms): UserError {
   return userError(
     'network-not-ours',
     EXIT.conflict,
-    `A Docker network named ${NETWORK_NAME} already exists and was not created by tsflannel.`,
-    `Remove it with "docker network rm ${NETWORK_NAME}", or recreate it under another name.`,
+    `A ${runtime.name} network named ${NETWORK_NAME} already exists and was not created by tsflannel.`,
+    `Remove it with "${runtime.cli} network rm ${NETWORK_NAME}", or recreate it under another name.`,
   );
 }
 
-function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec): UserError {
+function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec, runtime: RuntimeTerms): UserError {
   const isDefault = name === DEFAULT_BRIDGE;
   const which = isDefault ? 'default bridge docker0' : `network ${name}`;
   return userError(
     'subnet-in-docker',
     EXIT.conflict,
-    `Docker's ${which} (${subnets.join(', ')}) overlaps this host's subnet ` +
-      `${spec.subnets.join(', ')}, and Docker does not allow overlapping networks.`,
+    `${runtime.name}'s ${which} (${subnets.join(', ')}) overlaps this host's subnet ` +
+      `${spec.subnets.join(', ')}, and ${runtime.name} does not allow overlapping networks.`,
     isDefault
-      ? 'Docker remembers the subnet of docker0, so change it explicitly: remove --bip, set "bip": "172.17.0.1/16" ' +
-          'in /etc/docker/daemon.json, restart Docker, remove "bip" again, and rerun this command.'
-      : `Remove it with "docker network rm ${name}", then run this again.`,
+      ? `${runtime.name} remembers the subnet of docker0, so change it explicitly: remove --bip, set "bip": "172.17.0.1/16" ` +
+          `in ${runtime.configFile}, restart ${runtime.name}, remove "bip" again, and rerun this command.`
+      : `Remove it with "${runtime.cli} network rm ${name}", then run this again.`,
   );
 }
 
-function inUse({ containers, subnets }: EngineNetwork, spec: NetworkSpec): UserError {
+function inUse({ containers, subnets }: EngineNetwork, spec: NetworkSpec, runtime: RuntimeTerms): UserError {
   return userError(
     'network-in-use',
     EXIT.conflict,
-    `The Docker network ${NETWORK_NAME} (${subnets.join(', ')}) must be recreated for this host's subnet ` +
+    `The ${runtime.name} network ${NETWORK_NAME} (${subnets.join(', ')}) must be recreated for this host's subnet ` +
       `${spec.subnets.join(', ')}, but still has containers: ${shortList(containers, 5)}.`,
-    'Remove them ("docker compose down"), run this command again, then recreate them.',
+    `Remove them ("${runtime.cli} compose down"), run this command again, then recreate them.`,
   );
 }

@@ -4,9 +4,11 @@
  * That API neither takes nor reports most of Docker's network options, the bridge's name among them. So networks are created
  * in Podman's own format, with Docker's options as labels, from which `describeNetwork` reads them back.
  */
+
 import { randomBytes } from 'node:crypto';
 import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { DOCKER_TERMS } from '../api/problems/runtime-terms.ts';
 import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
 import { systemReason } from '../lib/errors.ts';
 import { cidrLast, toCidr } from '../lib/net/cidr.ts';
@@ -37,7 +39,13 @@ interface PodmanNetwork {
 }
 
 export const PODMAN: Runtime = {
+  ...DOCKER_TERMS,
   name: 'Podman',
+  cli: 'podman',
+  unit: 'podman.socket',
+  logUnit: 'podman',
+  enable: 'systemctl enable --now podman.socket',
+  configFile: '/etc/containers/containers.conf',
   oldest: [4, 3],
   // Further pools cover the rest of 10.0.0.0/8, but are used only after the 256 networks of this one.
   addressPools: [toCidr('10.89.0.0/16')],
@@ -54,7 +62,6 @@ export const PODMAN: Runtime = {
   transientBridges: () => readBridges(NETWORKS_DIRECTORY),
   createNetwork,
   describeNetwork,
-  reword,
 };
 
 async function createNetwork(client: EngineClient, request: NetworkRequest): Promise<void> {
@@ -144,31 +151,4 @@ function describeNetwork<T extends NetworkDescription>(network: T): T {
     options: { ...Object.fromEntries(options), ...(name === NETWORK_NAME && UNPROTECTED) },
     ...(labels[INTERNAL_LABEL] === 'true' && { internal: true }),
   };
-}
-
-/** Docker's phrases with Podman's, the specific ones first. Names of containers and networks match none of them. */
-const PHRASES: readonly (readonly [RegExp, string])[] = [
-  [
-    /"default-address-pools" in \/etc\/docker\/daemon\.json/g,
-    '"default_subnet_pools" in /etc/containers/containers.conf',
-  ],
-  [/ and restart Docker\./g, '.'],
-  [/Start Docker\. If Docker and its data/g, 'Run "systemctl start podman.socket". If Podman and its data'],
-  [/Start Docker with the options of "tsflannel docker-opts", or create/g, 'Create'],
-  [/For docker0 start Docker with [^;]*; for the network tsflannel run/g, 'Run'],
-  [/ --format dropin --apply works without a running Docker\./g, ''],
-  [/, or with Docker 28 or later set "gw_priority: 1" on \S+\./g, '.'],
-  [
-    /Check that "docker info" works/g,
-    'Enable its API with "systemctl enable --now podman.socket" and check that "podman --remote info" works',
-  ],
-  [/(systemctl (?:enable --now|status)) docker\b/g, '$1 podman.socket'],
-  [/journalctl -u docker\b/g, 'journalctl -u podman'],
-  [/"docker (?=[a-z])/g, '"podman '],
-  [/\bthe Docker engine of this host\b/g, 'Podman on this host'],
-  [/(?<=^| )Docker(?=[ ']|\.(?: |$))/g, 'Podman'],
-];
-
-function reword(text: string): string {
-  return PHRASES.reduce((result, [phrase, replacement]) => result.replace(phrase, replacement), text);
 }

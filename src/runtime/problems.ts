@@ -2,7 +2,7 @@
  * Finds problems of the engine's networks that keep containers off the container network. Pure.
  */
 
-import { problem } from '../api/problems/catalogue.ts';
+import { inTermsOf, problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../cluster/state/lease.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
@@ -13,7 +13,7 @@ import { isManagedNetwork } from './managed-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 import { LABELS } from './network-driver.ts';
 import type { Runtime } from './runtime.ts';
-import { inTermsOf, runtimeOf } from './runtimes.ts';
+import { runtimeOf } from './runtimes.ts';
 
 interface ContainerNetwork {
   /** The container network of the cluster: one range for each address family. */

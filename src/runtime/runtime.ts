@@ -2,10 +2,11 @@
  * The differences between container runtimes. Everything else is written for Docker's API and in Docker's terms, and asks a
  * `Runtime` where another one departs from them.
  */
+
+import type { RuntimeTerms } from '../api/problems/runtime-terms.ts';
 import type { Cidr } from '../lib/net/cidr.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import type { EngineClient } from './engine-client.ts';
-import type { RuntimeName } from './names.ts';
 
 /** The body of Docker's call that creates a bridge network. */
 export interface NetworkRequest {
@@ -36,8 +37,7 @@ export interface NetworkDescription {
   readonly labels: Readonly<Record<string, string>>;
 }
 
-export interface Runtime {
-  readonly name: RuntimeName;
+export interface Runtime extends RuntimeTerms {
   /** The oldest version that is tested. */
   readonly oldest: readonly [major: number, minor: number];
   /** The ranges from which it takes the subnets of new networks, unless it reports others. */
@@ -65,6 +65,4 @@ export interface Runtime {
   createNetwork(client: EngineClient, request: NetworkRequest): Promise<void>;
   /** Corrects its description of a network to what Docker would say of the same network. */
   describeNetwork<T extends NetworkDescription>(network: T): T;
-  /** Puts a message about Docker into this runtime's terms and commands. */
-  reword(text: string): string;
 }

@@ -1,12 +1,13 @@
 /** The supported container runtimes. */
+import { DOCKER_TERMS } from '../api/problems/runtime-terms.ts';
 import { toCidr } from '../lib/net/cidr.ts';
 import { DEFAULT_BRIDGE, type RuntimeName } from './names.ts';
 import { PODMAN } from './podman.ts';
 import type { Runtime } from './runtime.ts';
-import { rewordForSnap, SNAP_UNIT } from './snap.ts';
+import { SNAP_TERMS, SNAP_UNIT } from './snap.ts';
 
 export const DOCKER: Runtime = {
-  name: 'Docker',
+  ...DOCKER_TERMS,
   oldest: [20, 10],
   addressPools: [
     '172.17.0.0/16',
@@ -27,10 +28,9 @@ export const DOCKER: Runtime = {
   transientBridges: async () => [],
   createNetwork: (client, request) => client.post('/networks/create', request),
   describeNetwork: (network) => network,
-  reword: (text) => text,
 };
 
-export const DOCKER_SNAP: Runtime = { ...DOCKER, bootUnit: SNAP_UNIT, reword: rewordForSnap };
+export const DOCKER_SNAP: Runtime = { ...DOCKER, ...SNAP_TERMS, bootUnit: SNAP_UNIT };
 
 /** The runtime that a socket, a client or an engine's state belongs to. Docker is left unnamed. */
 export function runtimeOf(
@@ -38,12 +38,4 @@ export function runtimeOf(
 ): Runtime {
   if (source?.runtime === 'Podman') return PODMAN;
   return source?.isSnap ? DOCKER_SNAP : DOCKER;
-}
-
-/** A problem or an error about Docker, in the terms of `runtime`. */
-export function inTermsOf<T extends { readonly text: string; readonly fix: string }>(
-  runtime: Runtime,
-  message: T,
-): T {
-  return { ...message, text: runtime.reword(message.text), fix: runtime.reword(message.fix) };
 }

@@ -19,6 +19,7 @@ import { KERNEL_PROBLEMS } from './kernel.ts';
 import { PEER_PROBLEMS } from './peers.ts';
 import { PRECONDITION_PROBLEMS } from './preconditions.ts';
 import { ROUTE_PROBLEMS } from './routes.ts';
+import { DOCKER_TERMS, type RuntimeTerms } from './runtime-terms.ts';
 import { SERVICE_PROBLEMS } from './services.ts';
 
 const DEFINITIONS = {
@@ -44,6 +45,8 @@ export type FactsOf<Code extends ProblemCode> = (typeof DEFINITIONS)[Code]['exam
 /** The annotation makes an unknown code in `explainedBy` a compile error. */
 const CATALOGUE: { readonly [Code in ProblemCode]: Definition<FactsOf<Code>, Cause> } = DEFINITIONS;
 
+const ORIGINS = new WeakMap<Problem, { readonly code: ProblemCode; readonly facts: FactsOf<ProblemCode> }>();
+
 export const PROBLEM_CODES = Object.keys(CATALOGUE) as readonly ProblemCode[];
 
 /**
@@ -51,15 +54,27 @@ export const PROBLEM_CODES = Object.keys(CATALOGUE) as readonly ProblemCode[];
  *
  * @example problem('no-lease', { name: 'web-1' })
  */
-export function problem<Code extends ProblemCode>(code: Code, facts: FactsOf<Code>): Problem {
+export function problem<Code extends ProblemCode>(
+  code: Code,
+  facts: FactsOf<Code>,
+  runtime: RuntimeTerms = DOCKER_TERMS,
+): Problem {
   const { severity, text, fix, peers } = CATALOGUE[code];
-  return {
+  const created = {
     code,
     severity: typeof severity === 'string' ? severity : severity(facts),
-    text: text(facts),
-    fix: fix(facts),
+    text: text(facts, runtime),
+    fix: fix(facts, runtime),
     ...(peers && { peers: peers(facts) }),
   } as Problem;
+  ORIGINS.set(created, { code, facts });
+  return created;
+}
+
+/** Most parts do not know the host's runtime. Whoever collects their problems has them written again from their facts. */
+export function inTermsOf(runtime: RuntimeTerms, found: Problem): Problem {
+  const origin = ORIGINS.get(found);
+  return origin === undefined ? found : problem(origin.code, origin.facts, runtime);
 }
 
 /**

@@ -1,6 +1,7 @@
 /** The form of an entry in the catalogue of problems. */
 
 import { shortList } from '../../lib/errors.ts';
+import type { RuntimeTerms } from './runtime-terms.ts';
 
 export type Severity = 'error' | 'warning';
 
@@ -38,9 +39,9 @@ export interface Definition<Facts, Cause extends string> {
   /** The names of the other hosts that the problem is about. Without it, the problem is about this host. */
   readonly peers?: (facts: Facts) => readonly string[];
   /** What failed, with names and numbers. */
-  readonly text: (facts: Facts) => string;
+  readonly text: (facts: Facts, runtime: RuntimeTerms) => string;
   /** What to do, as a command where there is one. */
-  readonly fix: (facts: Facts) => string;
+  readonly fix: (facts: Facts, runtime: RuntimeTerms) => string;
 }
 
 /** Declares a problem. Infers the type of its facts and the codes of its causes, which the catalogue then checks. */

@@ -38,8 +38,8 @@ export const DNS_PROBLEMS = {
     severity: 'error',
     check: 'D24',
     examples: [{ conflicts: ['"db" may resolve to blog-db-1 for project shop'] as readonly string[] }],
-    text: ({ conflicts }) =>
-      `Docker resolves names of this host's containers without regard to their Compose project: ${sorted(conflicts)}.`,
+    text: ({ conflicts }, runtime) =>
+      `${runtime.name} resolves names of this host's containers without regard to their Compose project: ${sorted(conflicts)}.`,
     fix: () =>
       `Use NAME.PROJECT.${DOMAIN} in the applications and rename one of the services, or run the projects on different hosts.`,
   }),
@@ -48,8 +48,8 @@ export const DNS_PROBLEMS = {
     severity: 'error',
     check: 'D24',
     examples: [{ conflicts: ['"db" may resolve to blog-db-1 for shop-web-1'] as readonly string[] }],
-    text: ({ conflicts }) =>
-      `For a container on several networks, Docker prefers this host's containers to its own project's service: ${sorted(conflicts)}.`,
+    text: ({ conflicts }, runtime) =>
+      `For a container on several networks, ${runtime.name} prefers this host's containers to its own project's service: ${sorted(conflicts)}.`,
     fix: () =>
       `Use NAME.NETWORK.${DOMAIN} in the application, or take the other container off the network that they share.`,
   }),
@@ -114,8 +114,8 @@ export const DNS_PROBLEMS = {
     severity: 'warning',
     check: 'D24',
     examples: [{ places: ['ndots:5 in /etc/resolv.conf'] as readonly string[] }],
-    text: ({ places }) =>
-      `Docker does not resolve short names of containers on other hosts where the option ndots is set: ${sorted(places)}.`,
+    text: ({ places }, runtime) =>
+      `${runtime.name} does not resolve short names of containers on other hosts where the option ndots is set: ${sorted(places)}.`,
     fix: () =>
       `Remove the option, or override it with "dns_opt: [edns0]" in compose.yaml, and recreate the containers. Names that end in .${DOMAIN} work with it.`,
   }),
@@ -157,8 +157,8 @@ export const DNS_PROBLEMS = {
     examples: [{ resolver: '192.0.2.53' }],
     text: ({ resolver }) =>
       `No route leads from this host to the resolver ${resolver}, which its containers use.`,
-    fix: () =>
-      'Check the routes of this host, and the resolvers in /etc/resolv.conf and /etc/docker/daemon.json.',
+    fix: (_, runtime) =>
+      `Check the routes of this host, and the resolvers in /etc/resolv.conf and ${runtime.configFile}.`,
   }),
 };
 

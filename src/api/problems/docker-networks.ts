@@ -1,6 +1,7 @@
 /** Problems of the Docker networks that the agent keeps for named networks, and of the containers on them. */
 
 import { define, list } from './definition.ts';
+import type { RuntimeTerms } from './runtime-terms.ts';
 
 const IN_USE = { name: 'shop', containers: ['web', 'db'] as readonly string[] };
 
@@ -10,10 +11,10 @@ export const DOCKER_NETWORK_PROBLEMS = {
     severity: 'error',
     check: 'D15',
     examples: [{ name: 'shop' }],
-    text: ({ name }) =>
-      `Docker already has a network ${name} that this cluster did not create. Containers on it are not on the cluster's network ${name}.`,
-    fix: ({ name }) =>
-      `Remove its containers and run "docker network rm ${name}". The agent then creates the cluster's network.`,
+    text: ({ name }, runtime) =>
+      `${runtime.name} already has a network ${name} that this cluster did not create. Containers on it are not on the cluster's network ${name}.`,
+    fix: ({ name }, runtime) =>
+      `Remove its containers and run "${runtime.cli} network rm ${name}". The agent then creates the cluster's network.`,
   }),
   'network-overlaps-docker': define({
     title: 'A Docker network overlaps a named network',
@@ -22,8 +23,8 @@ export const DOCKER_NETWORK_PROBLEMS = {
     examples: [
       { name: 'shop', range: '10.6.0.0/16', other: 'legacy', subnets: ['10.6.0.0/24'] as readonly string[] },
     ],
-    text: ({ name, range, other, subnets }) =>
-      `Network ${name} (${range}) cannot be created on this host, because it overlaps the Docker network ${other} (${list(subnets)}).`,
+    text: ({ name, range, other, subnets }, runtime) =>
+      `Network ${name} (${range}) cannot be created on this host, because it overlaps the ${runtime.name} network ${other} (${list(subnets)}).`,
     fix: ({ name, other }) =>
       `Move ${other} to another subnet, or remove ${name} with "tsflannel network rm ${name}" and create it again to get a free range.`,
   }),
@@ -34,18 +35,20 @@ export const DOCKER_NETWORK_PROBLEMS = {
     examples: [
       { name: 'shop', action: 'create' as 'create' | 'remove', reason: 'failed to set up the bridge' },
     ],
-    text: ({ name, action, reason }) => `Docker failed to ${action} network ${name}: ${reason}.`,
-    fix: () => 'The agent keeps trying. See Docker\'s log for details: "journalctl -u docker".',
+    text: ({ name, action, reason }, runtime) =>
+      `${runtime.name} failed to ${action} network ${name}: ${reason}.`,
+    fix: (_, runtime) =>
+      `The agent keeps trying. See ${runtime.name}'s log for details: "journalctl -u ${runtime.logUnit}".`,
   }),
   'network-repair-repeats': define({
     title: 'A Docker network needs repairs again and again',
     severity: 'error',
     check: 'D15',
     examples: [{ name: 'shop', repairs: 6 }],
-    text: ({ name, repairs }) =>
-      `Docker network ${name} was repaired ${repairs} times in a row and is wrong again. The agent now waits up to a minute between attempts.`,
-    fix: () =>
-      'Find the program or plugin that removes or changes it: "docker events --filter type=network".',
+    text: ({ name, repairs }, runtime) =>
+      `${runtime.name} network ${name} was repaired ${repairs} times in a row and is wrong again. The agent now waits up to a minute between attempts.`,
+    fix: (_, runtime) =>
+      `Find the program or plugin that removes or changes it: "${runtime.cli} events --filter type=network".`,
   }),
   'network-not-restored': define({
     title: 'The Docker network tsflannel cannot be recreated',
@@ -58,7 +61,8 @@ export const DOCKER_NETWORK_PROBLEMS = {
         marker: '/var/lib/tsflannel/managed-network',
       },
     ],
-    text: ({ name, reason }) => `Docker network ${name} was deleted and cannot be recreated: ${reason}.`,
+    text: ({ name, reason }, runtime) =>
+      `${runtime.name} network ${name} was deleted and cannot be recreated: ${reason}.`,
     fix: ({ marker }) =>
       `The agent keeps trying; "tsflannel docker-opts --apply" gives advice. If you no longer want the network, delete ${marker}.`,
   }),
@@ -67,8 +71,8 @@ export const DOCKER_NETWORK_PROBLEMS = {
     severity: 'error',
     check: 'D15',
     examples: [{ ...IN_USE, options: ['com.docker.network.bridge.inhibit_ipv4=true'] as readonly string[] }],
-    text: ({ name, options, containers }) =>
-      `Docker network ${name} has options from "default-network-opts" (${list(options)}) that cut off its containers: ${list(containers)}.`,
+    text: ({ name, options, containers }, runtime) =>
+      `${runtime.name} network ${name} has options from "default-network-opts" (${list(options)}) that cut off its containers: ${list(containers)}.`,
     fix: recreateContainers,
   }),
   'network-internal-local': define({
@@ -78,16 +82,16 @@ export const DOCKER_NETWORK_PROBLEMS = {
     examples: [{ name: 'backend' }],
     text: ({ name }) =>
       `Containers on the internal network ${name} reach only those of the same host, because Docker's nftables backend drops their traffic with other hosts.`,
-    fix: ({ name }) =>
-      `Set "firewall-backend": "iptables" in /etc/docker/daemon.json and restart Docker, or recreate ${name} without --internal.`,
+    fix: ({ name }, runtime) =>
+      `Set "firewall-backend": "iptables" in ${runtime.configFile} and restart Docker, or recreate ${name} without --internal.`,
   }),
   'network-slice-changed': define({
     title: "A Docker network has this host's former addresses",
     severity: 'error',
     check: 'D15',
     examples: [{ ...IN_USE, slice: '10.6.3.0/24' }],
-    text: ({ name, slice, containers }) =>
-      `This host's address range in network ${name} has changed to ${slice}. Other hosts cannot reach the containers that still use the old Docker network: ${list(containers)}.`,
+    text: ({ name, slice, containers }, runtime) =>
+      `This host's address range in network ${name} has changed to ${slice}. Other hosts cannot reach the containers that still use the old ${runtime.name} network: ${list(containers)}.`,
     fix: recreateContainers,
   }),
   'network-backend-changed': define({
@@ -104,8 +108,8 @@ export const DOCKER_NETWORK_PROBLEMS = {
     severity: 'warning',
     check: 'D15',
     examples: [{ ...IN_USE, actual: 1500, wanted: 1450 }],
-    text: ({ name, actual, wanted, containers }) =>
-      `Docker network ${name} has MTU ${actual}, but this host now needs ${wanted}. It cannot be recreated while containers use it: ${list(containers)}.`,
+    text: ({ name, actual, wanted, containers }, runtime) =>
+      `${runtime.name} network ${name} has MTU ${actual}, but this host now needs ${wanted}. It cannot be recreated while containers use it: ${list(containers)}.`,
     fix: recreateContainers,
   }),
   'network-removal-blocked': define({
@@ -115,28 +119,28 @@ export const DOCKER_NETWORK_PROBLEMS = {
     examples: [IN_USE],
     text: ({ name, containers }) =>
       `Network ${name} was removed from the cluster, but containers on this host still use it: ${list(containers)}.`,
-    fix: ({ name }) =>
-      `Remove them, or run "docker network disconnect ${name} CONTAINER". The agent then removes the Docker network.`,
+    fix: ({ name }, runtime) =>
+      `Remove them, or run "${runtime.cli} network disconnect ${name} CONTAINER". The agent then removes the ${runtime.name} network.`,
   }),
   'network-removal-needs-docker': define({
     title: 'A network cannot be removed while Docker is stopped',
     severity: 'warning',
     check: 'D15',
     examples: [{ name: 'shop', marker: '/var/lib/tsflannel/docker-networks' }],
-    text: ({ name }) =>
-      `Network ${name} cannot be removed from this host while Docker is not running. Its range stays reserved.`,
-    fix: ({ marker }) =>
-      `Start Docker. If Docker and its data have been removed permanently, delete ${marker}.`,
+    text: ({ name }, runtime) =>
+      `Network ${name} cannot be removed from this host while ${runtime.name} is not running. Its range stays reserved.`,
+    fix: ({ marker }, runtime) =>
+      `${runtime.name === 'Docker' ? 'Start Docker' : `Run "systemctl start ${runtime.unit}"`}. If ${runtime.name} and its data have been removed permanently, delete ${marker}.`,
   }),
   'network-containers-stranded': define({
     title: 'Stopped containers refer to a deleted Docker network',
     severity: 'warning',
     check: 'D15',
     examples: [IN_USE],
-    text: ({ name, containers }) =>
-      `Docker network ${name} was deleted, perhaps by "docker network prune", and has a new id now. These stopped containers refer to the old one and may fail to start: ${list(containers)}.`,
-    fix: ({ name }) =>
-      `Recreate them ("docker compose up --force-recreate"), or run "docker network disconnect ${name} CONTAINER" and "docker network connect ${name} CONTAINER".`,
+    text: ({ name, containers }, runtime) =>
+      `${runtime.name} network ${name} was deleted, perhaps by "${runtime.cli} network prune", and has a new id now. These stopped containers refer to the old one and may fail to start: ${list(containers)}.`,
+    fix: ({ name }, runtime) =>
+      `Recreate them ("${runtime.cli} compose up --force-recreate"), or run "${runtime.cli} network disconnect ${name} CONTAINER" and "${runtime.cli} network connect ${name} CONTAINER".`,
   }),
   'container-outside-slice': define({
     title: "A container has an address outside its host's slice",
@@ -152,13 +156,13 @@ export const DOCKER_NETWORK_PROBLEMS = {
     severity: 'warning',
     check: 'D15',
     examples: [{ name: 'tsflannel', containers: ['api (through shop_default)'] as readonly string[] }],
-    text: ({ name, containers }) =>
-      `Other hosts cannot reach these containers on network ${name}, because their default route is on another Docker network: ${list(containers)}.`,
-    fix: ({ name }) =>
-      `Use a named network in place of ${name} ("tsflannel network create NAME"), which works beside other networks. Or make the other network internal, or with Docker 28 or later set "gw_priority: 1" on ${name}.`,
+    text: ({ name, containers }, runtime) =>
+      `Other hosts cannot reach these containers on network ${name}, because their default route is on another ${runtime.name} network: ${list(containers)}.`,
+    fix: ({ name }, runtime) =>
+      `Use a named network in place of ${name} ("tsflannel network create NAME"), which works beside other networks. Or make the other network internal${runtime.name === 'Docker' ? `, or with Docker 28 or later set "gw_priority: 1" on ${name}` : ''}.`,
   }),
 };
 
-function recreateContainers(): string {
-  return 'Remove these containers ("docker compose down") and start them again. The agent recreates the network as soon as it is unused.';
+function recreateContainers(_: unknown, runtime: RuntimeTerms): string {
+  return `Remove these containers ("${runtime.cli} compose down") and start them again. The agent recreates the network as soon as it is unused.`;
 }

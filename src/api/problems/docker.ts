@@ -1,9 +1,7 @@
 /** Problems of the container runtime. Most are warnings, because containers in the host's subnet work. */
 
 import { define, list, plural } from './definition.ts';
-
-const SET_POOLS =
-  'Set "default-address-pools" in /etc/docker/daemon.json to ranges outside the container network';
+import { checkApi, type RuntimeTerms } from './runtime-terms.ts';
 
 export const DOCKER_PROBLEMS = {
   'docker-unreadable': define({
@@ -11,17 +9,19 @@ export const DOCKER_PROBLEMS = {
     severity: 'warning',
     check: 'D15',
     examples: [{ reason: 'permission denied' }],
-    text: ({ reason }) => `Cannot query the Docker engine of this host: ${reason}.`,
-    fix: () => 'Check that "docker info" works. Meanwhile the agent relies on what the kernel shows.',
+    text: ({ reason }, runtime) =>
+      `Cannot query ${runtime.name === 'Docker' ? 'the Docker engine of' : 'Podman on'} this host: ${reason}.`,
+    fix: (_, runtime) => `${checkApi(runtime)}. Meanwhile the agent relies on what the kernel shows.`,
   }),
   'docker-rootless': define({
     title: 'Docker is rootless',
     severity: 'error',
     check: 'D15',
     examples: [{}],
-    text: () =>
-      'Docker runs in rootless mode, which is not supported: its networks are in a namespace that no other host can reach.',
-    fix: () => 'Run Docker as root, and remove any DOCKER_HOST that names the rootless socket.',
+    text: (_, runtime) =>
+      `${runtime.name} runs in rootless mode, which is not supported: its networks are in a namespace that no other host can reach.`,
+    fix: (_, runtime) =>
+      `Run ${runtime.name} as root, and remove any DOCKER_HOST that names the rootless socket.`,
   }),
   'docker-bridges-missing': define({
     title: "Docker's bridges are not on this host",
@@ -30,8 +30,8 @@ export const DOCKER_PROBLEMS = {
     examples: [{ devices: ['docker0', 'tsfl0'] as readonly string[] }],
     text: ({ devices }) =>
       `Docker reports bridges that this host does not have, so no other host can reach their containers: ${list(devices)}. Docker runs in another network namespace, or they were deleted.`,
-    fix: () =>
-      'Run Docker in the network namespace of the host. If it is there already, restart it: "systemctl restart docker".',
+    fix: (_, runtime) =>
+      `Run Docker in the network namespace of the host. If it is there already, restart it: "${runtime.restart}".`,
   }),
   'docker-network-options': define({
     title: 'Docker network has harmful options',
@@ -40,8 +40,8 @@ export const DOCKER_PROBLEMS = {
     examples: [
       { network: 'tsflannel', options: ['com.docker.network.bridge.enable_icc=false'] as readonly string[] },
     ],
-    text: ({ network, options }) =>
-      `Docker's network ${network} has options from "default-network-opts" that cut containers off: ${list(options)}.`,
+    text: ({ network, options }, runtime) =>
+      `${runtime.name}'s network ${network} has options from "default-network-opts" that cut containers off: ${list(options)}.`,
     fix: () => 'Remove its containers, run "tsflannel docker-opts --apply", and recreate them.',
   }),
   'docker-object-unreadable': define({
@@ -49,17 +49,19 @@ export const DOCKER_PROBLEMS = {
     severity: 'warning',
     check: 'D15',
     examples: [{ objects: ['network lan (invalid subnet)'] as readonly string[] }],
-    text: ({ objects }) =>
-      `Cannot read Docker's description of ${list(objects)}. DNS names and checks may be missing for these; other containers and networks are not affected.`,
-    fix: () => 'Look at them with "docker inspect NAME", and recreate them without the value that is named.',
+    text: ({ objects }, runtime) =>
+      `Cannot read ${runtime.name}'s description of ${list(objects)}. DNS names and checks may be missing for these; other containers and networks are not affected.`,
+    fix: (_, runtime) =>
+      `Look at them with "${runtime.cli} inspect NAME", and recreate them without the value that is named.`,
   }),
   'docker-too-old': define({
     title: 'Docker is too old',
     severity: 'warning',
     check: 'D15',
     examples: [{ version: '19.03.15', oldest: '20.10' }],
-    text: ({ version, oldest }) => `Docker ${version} is older than ${oldest}, the oldest tested version.`,
-    fix: () => 'Update Docker on this host.',
+    text: ({ version, oldest }, runtime) =>
+      `${runtime.name} ${version} is older than ${oldest}, the oldest tested version.`,
+    fix: (_, runtime) => `Update ${runtime.name} on this host.`,
   }),
   'docker-network-open-at-boot': define({
     title: 'Docker network is unprotected at boot',
@@ -76,10 +78,10 @@ export const DOCKER_PROBLEMS = {
     severity: 'warning',
     check: 'D15',
     examples: [{ network: 'tsflannel', containers: ['web'] as readonly string[] }],
-    text: ({ network, containers }) =>
-      `Docker's network ${network} was removed, perhaps by "docker network prune". These stopped containers still use it and cannot start: ${list(containers)}.`,
-    fix: () =>
-      'Run "tsflannel docker-opts --apply" unless the network is back, then recreate the containers ("docker compose up --force-recreate").',
+    text: ({ network, containers }, runtime) =>
+      `${runtime.name}'s network ${network} was removed, perhaps by "${runtime.cli} network prune". These stopped containers still use it and cannot start: ${list(containers)}.`,
+    fix: (_, runtime) =>
+      `Run "tsflannel docker-opts --apply" unless the network is back, then recreate the containers ("${runtime.cli} compose up --force-recreate").`,
   }),
   'docker0-outside-lease': define({
     title: "Containers on docker0 are outside the host's subnet",
@@ -96,9 +98,9 @@ export const DOCKER_PROBLEMS = {
     ],
     text: ({ containers, subnets, isDraining, bridgeSubnets }) =>
       `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
-    fix: ({ usableNetwork }) =>
+    fix: ({ usableNetwork }, runtime) =>
       usableNetwork === null
-        ? 'Start Docker with the options of "tsflannel docker-opts", or run them on the network that "tsflannel docker-opts --apply" creates.'
+        ? `Start Docker with ${runtime.bridgeOptions}, or run them on the network that "tsflannel docker-opts --apply" creates.`
         : `Run them with "docker run --network ${usableNetwork}".`,
   }),
   'containers-outside-lease': define({
@@ -113,8 +115,8 @@ export const DOCKER_PROBLEMS = {
         networks: ['shop_default'] as readonly string[],
       },
     ],
-    text: ({ containers, subnets, isDraining, networks }) =>
-      `${running(containers)} on other Docker networks (${list(networks)}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
+    text: ({ containers, subnets, isDraining, networks }, runtime) =>
+      `${running(containers)} on other ${runtime.name} networks (${list(networks)}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
     fix: () =>
       'Create the network with "tsflannel docker-opts --apply" and name it in compose.yaml: networks: {default: {name: tsflannel, external: true}}.',
   }),
@@ -124,10 +126,10 @@ export const DOCKER_PROBLEMS = {
     check: 'D15',
     explainedBy: ['docker-network-gone', 'docker-rootless', 'docker-bridges-missing', 'network-not-restored'],
     examples: [{ subnets: ['10.5.1.0/24'] as readonly string[] }],
-    text: ({ subnets }) =>
-      `No Docker network has this host's subnet ${subnets.join(' and ')}, so other hosts will not reach new containers.`,
-    fix: () =>
-      'Start Docker with the options of "tsflannel docker-opts", or create a network with "tsflannel docker-opts --apply".',
+    text: ({ subnets }, runtime) =>
+      `No ${runtime.name} network has this host's subnet ${subnets.join(' and ')}, so other hosts will not reach new containers.`,
+    fix: (_, runtime) =>
+      `${runtime.name === 'Docker' ? `Start Docker with ${runtime.bridgeOptions}, or create` : 'Create'} a network with "tsflannel docker-opts --apply".`,
   }),
   'docker-network-overlap': define({
     title: 'Docker network overlaps the container network',
@@ -141,12 +143,12 @@ export const DOCKER_PROBLEMS = {
         networks: ['10.5.0.0/16'] as readonly string[],
       },
     ],
-    text: ({ name, subnets, networks }) =>
-      `Docker network ${name} (${subnets.join(', ')}) overlaps the container network ${networks.join(' and ')}, so this host cannot reach the hosts whose subnet it covers.`,
-    fix: ({ name, isDefault }) =>
+    text: ({ name, subnets, networks }, runtime) =>
+      `${runtime.name} network ${name} (${subnets.join(', ')}) overlaps the container network ${networks.join(' and ')}, so this host cannot reach the hosts whose subnet it covers.`,
+    fix: ({ name, isDefault }, runtime) =>
       isDefault
-        ? 'Start Docker with the options of "tsflannel docker-opts".'
-        : `Remove it with "docker network rm ${name}". ${SET_POOLS}, so that it does not happen again.`,
+        ? `Start ${runtime.name} with ${runtime.bridgeOptions}.`
+        : `Remove it with "${runtime.cli} network rm ${name}". ${setPools(runtime)}, so that it does not happen again.`,
   }),
   'docker-pool-overlap': define({
     title: 'Docker address pool overlaps the container network',
@@ -155,9 +157,9 @@ export const DOCKER_PROBLEMS = {
     examples: [
       { pools: ['10.0.0.0/8'] as readonly string[], networks: ['10.5.0.0/16'] as readonly string[] },
     ],
-    text: ({ pools, networks }) =>
-      `Docker takes the subnets of new networks from ${pools.join(', ')}, which overlaps the container network ${networks.join(' and ')}.`,
-    fix: () => `${SET_POOLS} and restart Docker.`,
+    text: ({ pools, networks }, runtime) =>
+      `${runtime.name} takes the subnets of new networks from ${pools.join(', ')}, which overlaps the container network ${networks.join(' and ')}.`,
+    fix: (_, runtime) => `${setPools(runtime)}${runtime.name === 'Docker' ? ' and restart Docker' : ''}.`,
   }),
   'mtu-too-long': define({
     title: 'Container MTU is too large',
@@ -166,8 +168,8 @@ export const DOCKER_PROBLEMS = {
     examples: [{ what: 'containers on docker0', mtu: 1450 }],
     text: ({ what, mtu }) =>
       `The MTU of ${what} is more than the ${mtu} bytes that the network carries, so large packets may be lost.`,
-    fix: () =>
-      'For docker0 start Docker with the options of "tsflannel docker-opts"; for the network tsflannel run "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.',
+    fix: (_, runtime) =>
+      `${runtime.name === 'Docker' ? `For docker0 start Docker with ${runtime.bridgeOptions}; for the network tsflannel run` : 'Run'} "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.`,
   }),
 };
 
@@ -179,4 +181,9 @@ function running(containers: readonly string[]): string {
 function outside(subnets: readonly string[], isDraining: boolean): string {
   const consequence = isDraining ? 'its former subnet cannot be released' : 'other hosts do not reach them';
   return `not in this host's subnet ${subnets.join(' and ')}, so ${consequence}`;
+}
+
+function setPools({ name, configFile }: RuntimeTerms): string {
+  const key = name === 'Docker' ? 'default-address-pools' : 'default_subnet_pools';
+  return `Set "${key}" in ${configFile} to ranges outside the container network`;
 }

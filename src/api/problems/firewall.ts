@@ -58,7 +58,7 @@ export const FIREWALL_PROBLEMS = {
     examples: [{}],
     text: () =>
       "Docker's firewall rules were removed, probably by a flush or a reload of the firewall. Published ports and the containers' access to external networks need them.",
-    fix: () => 'Restart Docker: "systemctl restart docker".',
+    fix: (_, runtime) => `Restart Docker: "${runtime.restart}".`,
   }),
   'docker-nftables-drops': define({
     title: "Docker's nftables backend drops container traffic",
@@ -67,8 +67,8 @@ export const FIREWALL_PROBLEMS = {
     examples: [{ subnet: '10.5.1.0/24', options: ['"allow-direct-routing": true'] as readonly string[] }],
     text: ({ subnet }) =>
       `Docker's nftables backend drops traffic from other hosts to the containers in ${subnet}, and rules in other tables cannot override that.`,
-    fix: ({ options }) =>
-      `Set ${options.join(' and ')} in /etc/docker/daemon.json and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates.`,
+    fix: ({ options }, runtime) =>
+      `Set ${options.join(' and ')} in ${runtime.configFile} and restart Docker, or move the containers to the network that "tsflannel docker-opts --apply" creates.`,
   }),
   'firewall-missing': define({
     title: "tsflannel's firewall rules are missing",
@@ -89,9 +89,9 @@ export const FIREWALL_PROBLEMS = {
       { tool: 'iptables', chain: 'TSFLANNEL-FORWARD', isRaw: false },
       { tool: 'iptables', chain: 'TSFLANNEL-RAW', isRaw: true },
     ],
-    text: ({ tool, chain, isRaw }) =>
+    text: ({ tool, chain, isRaw }, runtime) =>
       isRaw
-        ? `In the raw table of ${tool} the chain ${chain} is missing, or comes after Docker's drop rules.`
+        ? `In the raw table of ${tool} the chain ${chain} is missing, or comes after ${runtime.name}'s drop rules.`
         : `In ${tool} the jump to the chain ${chain} is missing, or comes after rules of other programs.`,
     fix: () => RESTORE,
   }),

@@ -60,8 +60,8 @@ export const ISOLATION_PROBLEMS = {
         reason: 'read-only file system',
       },
     ],
-    text: ({ path, reason }) =>
-      `Cannot write ${path}: ${reason}. After a boot without the agent, only Docker's own rules protect named networks.`,
+    text: ({ path, reason }, runtime) =>
+      `Cannot write ${path}: ${reason}. After a boot without the agent, only ${runtime.name}'s own rules protect named networks.`,
     fix: () =>
       'Make the directory writable for the agent (ReadWritePaths= in its unit), and restart the agent.',
   }),

@@ -5,6 +5,8 @@
 
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { inTermsOf } from '../../api/problems/catalogue.ts';
+import { checkApi } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -19,7 +21,8 @@ import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
 import { MANAGED_NETWORK_FILE, markManagedNetwork } from '../../runtime/network-marker.ts';
 import { type DockerOptions, routesDirectly, setInDaemonJson } from '../../runtime/options.ts';
 import { placementProblem } from '../../runtime/problems.ts';
-import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
+import type { Runtime } from '../../runtime/runtime.ts';
+import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
 import { SNAP_UNIT } from '../../runtime/snap.ts';
 import type { Environment } from '../options.ts';
 
@@ -64,32 +67,37 @@ export async function applyNetwork(
   try {
     using client = await EngineClient.connect(socket);
     runtime = runtimeOf({ ...found, runtime: client.runtime });
-    const plan = planNetwork(await requireReachable(client), client.apiMinor, networkSettings(options));
+    const plan = planNetwork(
+      await requireReachable(client, runtime),
+      client.apiMinor,
+      networkSettings(options),
+      runtime,
+    );
     // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
     if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
-    const applied = await applyPlan(plan, client, options);
+    const applied = await applyPlan(plan, client, options, runtime);
     // Only now does it show for an engine that had no bridge, or whose docker0 has a namesake on the host.
     if (plan.kind === 'create')
-      await requireReachable(client).catch(async (error: unknown) => {
+      await requireReachable(client, runtime).catch(async (error: unknown) => {
         if (error instanceof TsflannelError) await client.delete(`/networks/${NETWORK_NAME}`);
         throw error;
       });
     if ('isOpen' in plan && plan.isOpen && socket === DEFAULT_SOCKET)
       await filterAtBoot(unit, [NETWORK_DEVICE]);
-    return { ...applied, text: runtime.reword(applied.text) };
+    return applied;
   } catch (error) {
-    if (!(error instanceof EngineError || error instanceof TsflannelError)) throw error;
-    const refusal = error instanceof EngineError ? engineFailure(error, socket) : error.refusal;
-    throw new TsflannelError(inTermsOf(runtime, refusal), { cause: error });
+    if (!(error instanceof EngineError)) throw error;
+    throw new TsflannelError(engineFailure(error, socket, runtime), { cause: error });
   }
 }
 
 /** Reads the engine's networks. Throws TsflannelError (exit 1) if no other host could reach them, and EngineError. */
-async function requireReachable(client: EngineClient): Promise<readonly EngineNetwork[]> {
+async function requireReachable(client: EngineClient, runtime: Runtime): Promise<readonly EngineNetwork[]> {
   const networks = await readNetworks(client, 'all');
   const misplaced = placementProblem({ ...(await readEngineInfo(client)), networks }, NETWORK_NAME);
   if (misplaced === null) return networks;
-  throw new TsflannelError(userError(misplaced.code, EXIT.failed, misplaced.text, misplaced.fix));
+  const { code, text, fix } = inTermsOf(runtime, misplaced);
+  throw new TsflannelError(userError(code, EXIT.failed, text, fix));
 }
 
 /**
@@ -99,14 +107,12 @@ async function requireReachable(client: EngineClient): Promise<readonly EngineNe
 export async function checkEngine(environment: Environment): Promise<readonly EngineNetwork[]> {
   const socket = engineSocket(environment);
   if (!(await isEngineRunning(socket))) return [];
-  let runtime = runtimeOf(socket);
   try {
     using client = await EngineClient.connect(socket.path);
-    runtime = runtimeOf({ ...socket, runtime: client.runtime });
-    return await requireReachable(client);
+    return await requireReachable(client, runtimeOf({ ...socket, runtime: client.runtime }));
   } catch (error) {
     if (error instanceof EngineError) return [];
-    throw error instanceof TsflannelError ? new TsflannelError(inTermsOf(runtime, error.refusal)) : error;
+    throw error;
   }
 }
 
@@ -117,14 +123,15 @@ export async function rememberNetwork({ applied }: Pick<Applied, 'applied'>, dat
     await markManagedNetwork(path, true).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
 }
 
-function engineFailure(error: EngineError, socket: string): UserError {
+function engineFailure(error: EngineError, socket: string, runtime: Runtime): UserError {
+  const dropIn = runtime === DOCKER ? ' --format dropin --apply works without a running Docker.' : '';
   return userError(
     'docker-engine',
     EXIT.failed,
     isAbsent(error)
-      ? `Docker is not running on this host: nothing listens at ${socket}.`
-      : `Docker at ${socket} returned an error: ${error.message}.`,
-    'Check that "docker info" works, then run the command again. --format dropin --apply works without a running Docker.',
+      ? `${runtime.name} is not running on this host: nothing listens at ${socket}.`
+      : `${runtime.name} at ${socket} returned an error: ${error.message}.`,
+    `${checkApi(runtime)}, then run the command again.${dropIn}`,
   );
 }
 
@@ -139,7 +146,12 @@ async function filterAtBoot(unit: DockerUnit, openBridges: readonly string[]): P
     .catch((cause: Error) => Promise.reject(notWritten(bootFilter.path, cause)));
 }
 
-async function applyPlan(plan: NetworkPlan, client: EngineClient, options: DockerOptions): Promise<Applied> {
+async function applyPlan(
+  plan: NetworkPlan,
+  client: EngineClient,
+  options: DockerOptions,
+  runtime: Runtime,
+): Promise<Applied> {
   const subnet = networkSettings(options).subnets.join(' and ');
   switch (plan.kind) {
     case 'refuse':
@@ -154,16 +166,16 @@ async function applyPlan(plan: NetworkPlan, client: EngineClient, options: Docke
       return {
         applied: 'network',
         changed: false,
-        text: `The Docker network ${NETWORK_NAME} already has the subnet ${subnet} of this host.`,
+        text: `The ${runtime.name} network ${NETWORK_NAME} already has the subnet ${subnet} of this host.`,
       };
     case 'create':
       if (plan.remove !== null) await client.delete(`/networks/${plan.remove}`);
-      await runtimeOf(client).createNetwork(client, plan.request);
+      await runtime.createNetwork(client, plan.request);
       return {
         applied: 'network',
         changed: true,
         text:
-          `The Docker network ${NETWORK_NAME} has the subnet ${subnet} of this host. Use it with "docker run --network ${NETWORK_NAME}", or in compose.yaml:\n` +
+          `The ${runtime.name} network ${NETWORK_NAME} has the subnet ${subnet} of this host. Use it with "${runtime.cli} run --network ${NETWORK_NAME}", or in compose.yaml:\n` +
           `networks:\n  default:\n    name: ${NETWORK_NAME}\n    external: true\n`,
       };
   }

@@ -10,7 +10,7 @@ import {
   engineSocket,
 } from '../../runtime/engine-socket.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
-import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
+import { runtimeOf } from '../../runtime/runtimes.ts';
 import type { Context } from '../context.ts';
 import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../docker/docker-apply.ts';
 import { dockerOptionsOf, readLastSubnetEnv } from '../docker/subnet-env.ts';
@@ -39,33 +39,31 @@ function unavailable(
   found: EngineSocket,
   timeoutMs: number,
 ): TsflannelError {
-  const socket = found.path;
+  const [socket, runtime] = [found.path, runtimeOf(found)];
   const error = {
     missing: userError(
       'docker-missing',
       EXIT.failed,
-      `Docker is not installed: there is no dockerd, and no socket at ${socket}.`,
-      'Install Docker and run the command again, or omit --docker.',
+      `${runtime.name} is not installed: there is no dockerd, and no socket at ${socket}.`,
+      `Install ${runtime.name} and run the command again, or omit --docker.`,
     ),
     stopped: userError(
       'docker-stopped',
       EXIT.failed,
-      `Docker is not running at ${socket}.`,
-      'Start it with "systemctl enable --now docker" and run the command again, or omit --docker.',
+      `${runtime.name} is not running at ${socket}.`,
+      `Start it with "${runtime.enable}" and run the command again, or omit --docker.`,
     ),
     starting: userError(
       'docker-starting',
       EXIT.timeout,
-      `Docker is still starting after ${timeoutMs / 1_000} s.`,
-      'See "systemctl status docker", or wait longer with --timeout.',
+      `${runtime.name} is still starting after ${timeoutMs / 1_000} s.`,
+      `See "systemctl status ${runtime.unit}", or wait longer with --timeout.`,
     ),
   }[condition];
   const users = existsSync(USER_DIRECTORIES) ? readdirSync(USER_DIRECTORIES) : [];
   const rootless = users.map((uid) => `${USER_DIRECTORIES}/${uid}/docker.sock`).find(existsSync);
   const hint = rootless === undefined ? '' : ` The rootless engine at ${rootless} is not supported.`;
-  return new TsflannelError(
-    inTermsOf(runtimeOf(found), { ...error, text: `${error.text}${hint} Nothing was changed.` }),
-  );
+  return new TsflannelError({ ...error, text: `${error.text}${hint} Nothing was changed.` });
 }
 
 /** Creates the Docker network in this host's subnet. An error says that the rest of the command has succeeded. */
@@ -78,7 +76,7 @@ export async function setUpDocker(context: Context): Promise<Applied> {
     if (applied.applied !== 'network') return applied;
     return {
       ...applied,
-      text: runtime.reword(`Docker is ready. Start containers with "docker run --network ${NETWORK_NAME}".`),
+      text: `${runtime.name} is ready. Start containers with "${runtime.cli} run --network ${NETWORK_NAME}".`,
     };
   } catch (cause) {
     if (!(cause instanceof TsflannelError)) throw cause;

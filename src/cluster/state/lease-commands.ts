@@ -390,9 +390,9 @@ export function displacement(
 /** For each of Docker's bridges, the advice to the user on how to get the bridge off its old subnet. */
 const REMEDY: Readonly<Record<string, string>> = {
   docker0:
-    'Run "systemctl stop docker docker.socket" and "ip link delete docker0". Start ' +
+    'Run "systemctl stop docker docker.socket" (for the snap, "snap stop docker") and "ip link delete docker0". Start ' +
     'Docker again once the agent has leased another subnet.',
   tsfl0:
-    'Stop its containers and run "docker network rm tsflannel". Once the agent has leased another ' +
+    'Stop its containers and run "docker network rm tsflannel" (or the same with podman). Once the agent has leased another ' +
     'subnet, recreate the network with "tsflannel docker-opts --apply".',
 };

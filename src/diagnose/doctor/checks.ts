@@ -6,14 +6,14 @@
  * The problems that `status` reports appear in `doctor` in the same words, each under the check that its entry in the catalogue names.
  */
 
-import { entryOf } from '../../api/problems/catalogue.ts';
+import { entryOf, inTermsOf } from '../../api/problems/catalogue.ts';
 import type { CheckCode } from '../../api/problems/definition.ts';
 import { DOCKER_PROBLEMS } from '../../api/problems/docker.ts';
 import { markExplained } from '../../api/problems/explain.ts';
 import { HOST_SETTING_PROBLEMS } from '../../api/problems/host-settings.ts';
 import type { Problem } from '../../api/status.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/problems.ts';
-import { inTermsOf, runtimeOf } from '../../runtime/runtimes.ts';
+import { runtimeOf } from '../../runtime/runtimes.ts';
 import { checkHostSettings } from '../host/checks.ts';
 import {
   evaluateAgent,

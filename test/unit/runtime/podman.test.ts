@@ -3,7 +3,7 @@
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { examplesOf, PROBLEM_CODES } from '../../../src/api/problems/catalogue.ts';
+import { examplesOf, inTermsOf, PROBLEM_CODES, problem } from '../../../src/api/problems/catalogue.ts';
 import { DOCKER_PROBLEMS } from '../../../src/api/problems/docker.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -141,18 +141,19 @@ describe('messages', () => {
     'docker-network-open-at-boot',
     'docker-bridges-missing',
     'network-internal-local',
+    'network-backend-changed',
   ];
   const codes = PROBLEM_CODES.filter(
     (code) => (code in DOCKER_PROBLEMS || code.startsWith('network-')) && !DOCKER_ONLY.includes(code),
   );
 
   test.each(codes)('%s gives no advice for Docker', (code) => {
-    for (const { text, fix } of examplesOf(code))
-      expect(PODMAN.reword(`${text} ${fix}`)).not.toMatch(/Docker|docker |daemon\.json|Start Podman with/);
+    for (const { text, fix } of examplesOf(code).map((found) => inTermsOf(PODMAN, found)))
+      expect(`${text} ${fix}`).not.toMatch(/Docker|docker |daemon\.json|Start Podman with/);
   });
 
   test('the names of containers stay as they are', () => {
-    const text = 'These cannot start: docker, my-Docker, Docker.1.';
-    expect(PODMAN.reword(text)).toBe(text);
+    const found = problem('docker-network-gone', { network: 'tsflannel', containers: ['docker', 'Docker'] });
+    expect(inTermsOf(PODMAN, found).text).toMatch(/^Podman's network .*: docker, Docker\.$/);
   });
 });

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
+import { examplesOf, inTermsOf, PROBLEM_CODES } from '../../../src/api/problems/catalogue.ts';
 import { dropInText } from '../../../src/cli/docker/docker-apply.ts';
 import { DockerUnit } from '../../../src/runtime/docker-unit.ts';
 import { engineSocket } from '../../../src/runtime/engine-socket.ts';
-import { runtimeOf } from '../../../src/runtime/runtimes.ts';
-import { rewordForSnap } from '../../../src/runtime/snap.ts';
+import { DOCKER_SNAP, runtimeOf } from '../../../src/runtime/runtimes.ts';
 import { FileTree } from '../../support/file-tree.ts';
 import { userErrorOf } from '../agent/control/fake-agent.ts';
 
@@ -39,12 +39,7 @@ test('the drop-in for docker0 is refused for the snap, with the alternatives', a
   });
 });
 
-test.each([
-  ['"systemctl restart docker"', '"snap restart docker"'],
-  ['"systemctl stop docker docker.socket"', '"snap stop docker"'],
-  ['"systemctl enable --now docker"', '"snap start --enable docker"'],
-  ['"journalctl -u docker"', '"journalctl -u snap.docker.dockerd.service"'],
-  ['in /etc/docker/daemon.json', 'in /var/snap/docker/current/config/daemon.json'],
-])('the advice %s is reworded for the snap, once', (advice, reworded) => {
-  expect([rewordForSnap(advice), rewordForSnap(reworded)]).toEqual([reworded, reworded]);
+test.each(PROBLEM_CODES)('%s names no file or unit of the Docker package to a user of the snap', (code) => {
+  for (const { text, fix } of examplesOf(code).map((found) => inTermsOf(DOCKER_SNAP, found)))
+    expect(`${text} ${fix}`).not.toMatch(/\/etc\/docker\/|(systemctl [a-z -]+|journalctl -u) docker\b/);
 });

@@ -6,7 +6,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PathKind } from '../../../api/path-kinds.ts';
-import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
+import { inTermsOf, problem, problemFromError } from '../../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import type { PathsToPeer } from '../../../api/why.ts';
 import type { Replica } from '../../../cluster/replica.ts';
@@ -29,7 +29,6 @@ import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { programVersion } from '../../../lib/version.ts';
-import { inTermsOf } from '../../../runtime/runtimes.ts';
 import { votingState } from '../cluster/voting.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from '../operation.ts';
 import { networkStatuses } from '../queries/network-queries.ts';

@@ -72,8 +72,11 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
       !remains.openBridges.includes(NETWORK_DEVICE)
     )
-      stays.push(NETWORK_STAYS);
-    stays.push(...remains.forwards.map(forwardingText), ...(await keepIngressFilter(kernel, remains)));
+      stays.push(networkStays(runtime));
+    stays.push(
+      ...remains.forwards.map(forwardingText),
+      ...(await keepIngressFilter(kernel, remains, runtime)),
+    );
     stays.push(...(await keepBridgeFilter(kernel, remains, runtime)));
   } finally {
     kernel.close();
@@ -90,7 +93,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
     removed.push(...purged.removed);
     stays.push(...purged.stays);
   }
-  return { removed: removed.map(runtime.reword), stays: stays.map(runtime.reword) };
+  return { removed, stays };
 }
 
 /** Adds bridges that have no device now, but get one with the next container, and so must stay closed. */
@@ -182,12 +185,13 @@ function forwardingText(family: Family): string {
 async function keepIngressFilter(
   kernel: NetlinkKernel,
   { openBridges, hasPolicy }: FirewallRemains,
+  runtime: Runtime,
 ): Promise<readonly string[]> {
   const bootFilter = new BootFilter();
   const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
   if (openBridges.length > 0) {
     if (isService) await bootFilter.write(openBridges);
-    return hasPolicy ? [POLICY_STAYS] : ingressFilterTexts(openBridges);
+    return hasPolicy ? [POLICY_STAYS] : ingressFilterTexts(openBridges, runtime);
   }
   if (!isService || !bootFilter.exists()) return [];
   // Docker makes the devices of its networks when it starts. Without docker0 it has not started, so its networks are
@@ -211,7 +215,7 @@ async function keepBridgeFilter(
     if (isService) await bootFilter.write();
     return [
       `Kept the nftables table ${ISOLATION_TABLE}, which isolates this host's named networks. To ` +
-        'remove it, delete them with "docker network rm", then run "tsflannel down".',
+        `remove it, delete them with "${runtime.cli} network rm", then run "tsflannel down".`,
     ];
   }
   if (!isService || !bootFilter.exists()) return [];
@@ -224,26 +228,27 @@ async function keepBridgeFilter(
   return [];
 }
 
-const NETWORK_STAYS = `Kept the Docker network ${NETWORK_NAME}. To remove it, run "docker network rm ${NETWORK_NAME}".`;
+const networkStays = (runtime: Runtime): string =>
+  `Kept the ${runtime.name} network ${NETWORK_NAME}. To remove it, run "${runtime.cli} network rm ${NETWORK_NAME}".`;
 const FILTER_STAYS = `so the nftables table ${NFT_TABLE} was kept to block external hosts`;
 const POLICY_STAYS =
   `The firewalld policy ${POLICY_NAME} allows all traffic to containers, ${FILTER_STAYS}. To remove both, run ` +
   `"firewall-cmd --permanent --delete-policy=${POLICY_NAME}" and "firewall-cmd --reload", then "tsflannel down".`;
 
-function ingressFilterTexts(openBridges: readonly string[]): readonly string[] {
+function ingressFilterTexts(openBridges: readonly string[], runtime: Runtime): readonly string[] {
   const others = openBridges.filter((bridge) => bridge !== NETWORK_DEVICE);
   return [
     ...(openBridges.includes(NETWORK_DEVICE)
       ? [
-          `Docker allows all traffic into its network ${NETWORK_NAME}, ${FILTER_STAYS}. To remove ` +
-            `both, run "docker network rm ${NETWORK_NAME}", then "tsflannel down".`,
+          `${runtime.name} allows all traffic into its network ${NETWORK_NAME}, ${FILTER_STAYS}. To remove ` +
+            `both, run "${runtime.cli} network rm ${NETWORK_NAME}", then "tsflannel down".`,
         ]
       : []),
     ...(others.length > 0
       ? [
-          `Docker is configured to allow direct access to containers on ${others.join(', ')}, ` +
+          `${runtime.name} is configured to allow direct access to containers on ${others.join(', ')}, ` +
             `${FILTER_STAYS}. To remove it, delete "allow-direct-routing" and "bridge-accept-fwmark" from ` +
-            '/etc/docker/daemon.json, restart Docker, then run "tsflannel down".',
+            `${runtime.configFile}, restart ${runtime.name}, then run "tsflannel down".`,
         ]
       : []),
   ];

@@ -6,6 +6,7 @@ import { readEngineInfo, readNetworks } from '../../../runtime/engine.ts';
 import { EngineClient, EngineError } from '../../../runtime/engine-client.ts';
 import { type EngineSocket, isEngineRunning } from '../../../runtime/engine-socket.ts';
 import { LABELS, networkDriver } from '../../../runtime/network-driver.ts';
+import { runtimeOf } from '../../../runtime/runtimes.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
 
 const NAMED_MAX = 5;
@@ -16,6 +17,7 @@ export async function removeDockerNetworks(
   markerPath: string,
 ): Promise<TeardownResult> {
   if (!existsSync(markerPath)) return { removed: [], stays: [] };
+  const runtime = runtimeOf(socket);
   const removed: string[] = [];
   const stays: string[] = [];
   try {
@@ -28,18 +30,18 @@ export async function removeDockerNetworks(
       if (labels[LABELS.network] === undefined) continue;
       if (containers.length > 0) {
         stays.push(
-          `Kept the Docker network ${name}, which containers still use: ` +
-            `${shortList(containers, NAMED_MAX)}. Remove them, then run "docker network rm ${name}".`,
+          `Kept the ${runtime.name} network ${name}, which containers still use: ` +
+            `${shortList(containers, NAMED_MAX)}. Remove them, then run "${runtime.cli} network rm ${name}".`,
         );
         continue;
       }
       await driver.remove(network);
-      removed.push(`Docker network ${name}`);
+      removed.push(`${runtime.name} network ${name}`);
     }
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     stays.push(
-      `Docker may still have named networks (${error.message}). Remove them with "docker network prune --filter label=${LABELS.network}".`,
+      `${runtime.name} may still have named networks (${error.message}). Remove them with "${runtime.cli} network prune --filter label=${LABELS.network}".`,
     );
   }
   if (stays.length === 0) await rm(markerPath, { force: true });

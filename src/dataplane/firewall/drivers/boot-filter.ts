@@ -36,7 +36,7 @@ abstract class DropInFile {
 
   /** The path of the drop-in. */
   get path(): string {
-    return join(dropInDirectory(this.#root, this.#runtime), `${this.#name}.conf`);
+    return join(dropInDirectory(this.#root, this.runtime), `${this.#name}.conf`);
   }
 
   exists(): boolean {
@@ -58,8 +58,7 @@ abstract class DropInFile {
 
   /** Writes the drop-in, unless it is up to date or Docker has no unit. */
   protected async install(dropIn: RulesetDropIn): Promise<void> {
-    const { bootUnit, reword } = this.#runtime;
-    const text = rulesetDropInText(bootUnit, { ...dropIn, comment: reword(dropIn.comment) });
+    const text = rulesetDropInText(this.runtime.bootUnit, dropIn);
     if (text !== (await readText(this.path))) {
       if (!this.#isPodman && (await new DockerUnit(this.#root).texts()).length === 0) return;
       await writeFileAtomic(this.path, text, { mode: 0o644, parentMode: 0o755 });
@@ -68,7 +67,7 @@ abstract class DropInFile {
   }
 
   /** Looked up each time, because the snap may be installed while the agent runs. */
-  get #runtime(): Runtime {
+  protected get runtime(): Runtime {
     if (this.#isPodman) return PODMAN;
     return usesSnap(this.#root) ? DOCKER_SNAP : DOCKER;
   }
@@ -115,7 +114,7 @@ export class NetworksBootFilter extends DropInFile {
     const tunnel = vxlan === undefined ? findVxlanId(await this.readRuleset()) : vxlan;
     await this.install({
       comment: `# Created by tsflannel: keeps the networks of "tsflannel network create" closed while no agent runs.
-# To remove it: "docker network rm" for each of them, then "tsflannel down" or delete this file.`,
+# To remove it: "${this.runtime.cli} network rm" for each of them, then "tsflannel down" or delete this file.`,
       table: ISOLATION_TABLE,
       ruleset: tableText(ISOLATION_TABLE, bridgeFilterTable(tunnel)),
     });

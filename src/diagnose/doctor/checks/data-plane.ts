@@ -12,6 +12,7 @@ import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { isOnLease } from '../../../runtime/problems.ts';
+import { runtimeOf } from '../../../runtime/runtimes.ts';
 import { isVpn } from '../../peers/exposure.ts';
 import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';
 import type { HostRecord } from '../host-record.ts';
@@ -135,7 +136,7 @@ function containersLongerThan(record: HostRecord, full: number): readonly Proble
   const where = [
     ...new Set([
       ...ports.map(({ bridge }) => `containers on ${bridge}`),
-      ...networks.map(({ name }) => `the Docker network ${name}`),
+      ...networks.map(({ name }) => `the ${runtimeOf(record).name} network ${name}`),
     ]),
   ];
   return where.map((what) => problem('mtu-too-long', { what, mtu: full }));

@@ -1,6 +1,7 @@
 /** Reads the resolver settings that Docker passes on to containers: those of the host, unless daemon.json overrides them. */
 
 import { readFileSync, statSync } from 'node:fs';
+import { DOCKER_TERMS } from '../../../api/problems/runtime-terms.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { daemonJsonPath } from '../../../runtime/snap.ts';
 
@@ -13,8 +14,6 @@ export interface ResolverSettings {
 }
 
 const RESOLV_CONF = '/etc/resolv.conf';
-/** For messages, which are reworded for the snap. */
-const DAEMON_JSON = '/etc/docker/daemon.json';
 const FILE_BYTES_MAX: number = 64 << 10;
 const RESOLVERS_MAX = 16;
 const SEARCH_DOMAINS_MAX = 16;
@@ -22,11 +21,15 @@ const SEARCH_DOMAINS_MAX = 16;
 const SEARCH_DOMAIN: RegExp = /^(?=.{1,189}$)([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}$/;
 
 export function readResolverSettings(): ResolverSettings {
-  return parseResolverSettings(readText(RESOLV_CONF), readText(daemonJsonPath()));
+  return parseResolverSettings(readText(RESOLV_CONF), readText(daemonJsonPath()), daemonJsonPath());
 }
 
 /** Parses the texts of resolv.conf and daemon.json, each of which may be empty or damaged. Pure. */
-export function parseResolverSettings(resolvConf: string, daemonJson: string): ResolverSettings {
+export function parseResolverSettings(
+  resolvConf: string,
+  daemonJson: string,
+  path: string = DOCKER_TERMS.configFile,
+): ResolverSettings {
   const lines = resolvConf.split('\n').map((line) =>
     line
       .replace(/[#;].*/, '')
@@ -46,8 +49,7 @@ export function parseResolverSettings(resolvConf: string, daemonJson: string): R
       .map((domain) => domain.toLowerCase().replace(/\.$/, ''))
       .filter((domain) => SEARCH_DOMAIN.test(domain))
       .slice(0, SEARCH_DOMAINS_MAX),
-    ndots:
-      option === undefined ? null : { option, file: dockerOptions.length > 0 ? DAEMON_JSON : RESOLV_CONF },
+    ndots: option === undefined ? null : { option, file: dockerOptions.length > 0 ? path : RESOLV_CONF },
   };
 }
 

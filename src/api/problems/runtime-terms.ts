@@ -1,0 +1,33 @@
+/** The names, commands and files by which a message refers to the container runtime of a host. */
+export interface RuntimeTerms {
+  readonly name: 'Docker' | 'Podman';
+  /** Its command-line program. */
+  readonly cli: 'docker' | 'podman';
+  /** The systemd unit of its API, and the one that has its log. */
+  readonly unit: string;
+  readonly logUnit: string;
+  /** The command that starts it now and at every boot. */
+  readonly enable: string;
+  readonly configFile: string;
+  /** For problems that only Docker has: the command that restarts it, and where the options for docker0 come from. */
+  readonly restart: string;
+  readonly bridgeOptions: string;
+}
+
+export const DOCKER_TERMS: RuntimeTerms = {
+  name: 'Docker',
+  cli: 'docker',
+  unit: 'docker',
+  logUnit: 'docker',
+  enable: 'systemctl enable --now docker',
+  restart: 'systemctl restart docker',
+  configFile: '/etc/docker/daemon.json',
+  bridgeOptions: 'the options of "tsflannel docker-opts"',
+};
+
+/** The start of the advice for a runtime that cannot be queried. */
+export function checkApi({ name, enable }: RuntimeTerms): string {
+  return name === 'Docker'
+    ? 'Check that "docker info" works'
+    : `Enable its API with "${enable}" and check that "podman --remote info" works`;
+}
