@@ -40,6 +40,11 @@ export const NETWORK_DOUBTS = {
       `${ip} is on network ${network} on ${peer}. It was not tested, because this host cannot send a probe from a container's address.`,
       `Run "tsflannel why ${port === undefined ? ip : `${ip}:${port}`}" on ${peer}. To test from this host, its agent needs CAP_NET_RAW and the kernel module nf_conntrack_netlink.`,
     ),
+  noResponse: (ip: string): Conclusion =>
+    unknown(
+      `${ip} does not respond to this host.`,
+      'Run the same command on the host that has that address.',
+    ),
   noReply: (host: string, ip: string, network: string): Conclusion =>
     unknown(
       `${ip} does not reply to its own host ${host}. No container may have that address.`,

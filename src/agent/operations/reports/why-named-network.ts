@@ -67,6 +67,27 @@ export function hostAccessCommand(
   return `"tsflannel network update ${name} --host-access=${[...others, options.name].join(',')}"`;
 }
 
+/** Adds to the conclusion about this host's containers, of which it may have none, what holds for its programs. */
+export function forHost(
+  agent: RunningAgent,
+  { network }: NetworkOnHost,
+  { ip, ping, port }: WhyObservations,
+  conclusion: Conclusion,
+): Conclusion {
+  if (conclusion.kind !== 'works' && conclusion.code !== 'no-bridge-here') return conclusion;
+  const command = hostAccessCommand(agent, network);
+  if (command !== null)
+    return {
+      ...conclusion,
+      text: `${conclusion.text} Programs of this host need host access to reach it: ${command}.`,
+    };
+  if (conclusion.kind === 'works') return conclusion;
+  const isReached = port === undefined ? ping?.answered : port.state === 'open';
+  return isReached
+    ? works('works', `${ip} responds, and this host has access to network ${network.name}.`)
+    : NETWORK_DOUBTS.noResponse(ip);
+}
+
 /** Examines an address in this host's slice. */
 export async function examineLocal(
   host: string,

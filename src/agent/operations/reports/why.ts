@@ -26,14 +26,7 @@ import { probePort } from '../../../linux/tcp-probe.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 import { pathsToPeer } from './status.ts';
-import {
-  CONNECT_MS,
-  examineLocal,
-  hostAccessCommand,
-  PING_MS,
-  probeRemote,
-  sliceOwner,
-} from './why-named-network.ts';
+import { CONNECT_MS, examineLocal, forHost, PING_MS, probeRemote, sliceOwner } from './why-named-network.ts';
 
 /** One run of `why` for an address in a subnet that some host holds. */
 interface Inquiry extends Params<'why'> {
@@ -110,12 +103,11 @@ export async function why(
       name,
     };
   const conclusion = conclude(facts, dead && agent.outages.diagnose(dead));
-  const command =
-    target && from === null && conclusion.kind === 'works' && hostAccessCommand(agent, target.network);
-  const note = command
-    ? ` That holds for the containers of network ${network}. Programs of this host need host access: ${command}.`
-    : '';
-  return { facts, conclusion: { ...conclusion, text: conclusion.text + note }, name };
+  return {
+    facts,
+    conclusion: target && from === null ? forHost(agent, target, facts, conclusion) : conclusion,
+    name,
+  };
 }
 
 async function observeLocal(inquiry: Inquiry): Promise<Partial<WhyObservations>> {
