@@ -116,6 +116,16 @@ test('without the DNS table everything else works, and DNS returns by itself', a
   await until('the problem is gone', async () => !(await a.problemCodes()).includes('names-unavailable'));
 });
 
+test("DNS diverts the host's queries by NAT only for as long as nft refuses to rewrite them", async () => {
+  const table = (): Promise<string> => a.host.run(['nft', 'list table ip tsflannel-names']);
+  refuse('daddr set 127');
+  expect(await reboot()).toEqual([]);
+  expect(await table()).toContain('redirect');
+  await until('DNS works', resolves);
+  refuse(null);
+  await passes('the NAT rule is gone', async () => expect(await table()).not.toContain('redirect'));
+});
+
 test('config set fails if this host refuses the rules of the feature, and other changes still succeed', async () => {
   refuse('^table ip tsflannel-fast [{]|allowed-sources');
   // In the long run the fast path may be on already.

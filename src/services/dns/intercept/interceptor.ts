@@ -8,6 +8,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { CpuBudget } from '../../../lib/cpu-budget.ts';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { Worker } from '../../../lib/worker.ts';
+import { isInUserNamespace } from '../../../linux/capabilities.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { type LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.ts';
@@ -147,8 +148,8 @@ export class Interceptor implements AsyncDisposable {
       const [tables = [], ...fallbacks] =
         tableOf === null ? [] : diversions.map((each) => [tableOf(family, each)]);
       await claim.set(tables, ...fallbacks);
-      // Both work, so the one that was refused is not tried again.
-      if (claim.choice === 1) {
+      // In a user namespace the refusal is the kernel's policy. Elsewhere it may pass, and the claim tries again.
+      if (claim.choice === 1 && isInUserNamespace()) {
         entry.diversions = diversions.slice(1);
         await claim.set(fallbacks[0] ?? []);
       }
