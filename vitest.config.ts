@@ -103,7 +103,7 @@ export default defineConfig({
         }),
       ),
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
-      project('docker', 180_000, { ...THEN, exclude: longOnly('docker', 'flush', 'podman') }),
+      project('docker', 180_000, { ...THEN, exclude: longOnly('docker', 'flush', 'podman', 'restarts') }),
       project('scenarios', 180_000, {
         ...THEN,
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],

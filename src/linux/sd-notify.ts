@@ -3,7 +3,7 @@
  * path or an abstract name. Node has no unix datagram sockets, so libc is called.
  */
 
-export type NotifyState = 'READY=1' | 'STOPPING=1';
+import * as libc from './syscalls/libc.ts';
 
 const AF_UNIX = 1;
 const SOCK_DGRAM_CLOEXEC = 2 | 0o2000000;
@@ -12,26 +12,23 @@ const MSG_NOSIGNAL = 0x4000;
 const PATH_BYTES_MAX = 108;
 
 /**
- * Sends a state to systemd. Resolves to false outside systemd. Throws if NOTIFY_SOCKET is set and the socket cannot be
- * reached.
+ * Sends a message of sd_notify(3), with a copy of the descriptor `passedFd`. Returns false outside systemd, where
+ * `socketName` is unset. Throws if the socket cannot be reached.
  */
-export async function notifySystemd(
-  state: NotifyState,
-  socketName: string | undefined = process.env['NOTIFY_SOCKET'],
-): Promise<boolean> {
+export function notifySystemd(message: string, socketName: string | undefined, passedFd?: number): boolean {
   if (socketName === undefined || socketName === '') return false;
   const address = unixAddress(socketName);
-  const libc = await import('./syscalls/libc.ts');
   const fail = (call: string): never => {
     throw new Error(`${call} for NOTIFY_SOCKET ${socketName} failed with errno ${libc.errno()}`);
   };
   const fd = libc.socket(AF_UNIX, SOCK_DGRAM_CLOEXEC, 0);
   if (fd < 0) return fail('socket');
   try {
-    const message = Buffer.from(state);
-    const sent = libc.sendto(fd, message, message.length, MSG_NOSIGNAL, address, address.length);
-    if (sent !== message.length) return fail('sendto');
-    return true;
+    // A control message: its length in 64 bits, SOL_SOCKET, SCM_RIGHTS, the descriptor, and padding.
+    const control = Buffer.from(
+      new Int32Array(passedFd === undefined ? [] : [20, 0, 1, 1, passedFd, 0]).buffer,
+    );
+    return libc.sendmsg(fd, Buffer.from(message), MSG_NOSIGNAL, address, control) >= 0 || fail('sendmsg');
   } finally {
     libc.close(fd);
   }

@@ -2,13 +2,16 @@
  * Docker and the agent as services of a real systemd: each starts, stops and stays stopped as its administrator says,
  * and Docker has the lease for as long as the host does.
  */
+import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import { eventually, passes } from '../lab/eventually.ts';
+import type { Program } from '../lab/command.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES, pathOf } from '../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 
+const CLIENT = fileURLToPath(new URL('../../dist/test/support/dns-client.js', import.meta.url));
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
 const SNAP = 'snap.docker.dockerd.service';
 const SNAP_DROP_INS = `/etc/systemd/system/${SNAP}.d`;
@@ -40,12 +43,52 @@ useLab(async (lab) => {
 const isActive = async (unit: string): Promise<boolean> =>
   (await root.tryRun(['systemctl', 'is-active', unit])).stdout === 'active\n';
 
+async function expectStored(count: number): Promise<void> {
+  expect(await root.unitProperty('NFileDescriptorStore')).toBe(`${count}`);
+}
+
 /** The options that dockerd has beyond those of the distribution's unit; null if it does not run. */
 async function docker(): Promise<string | null> {
   return (await isActive('docker'))
     ? (await root.dockerCommand()).replace(/.*containerd\.sock/, '').trim()
     : null;
 }
+
+test.each([
+  ['restart', 'systemctl restart --no-block tsflannel'],
+  ['crash', 'systemctl kill --kill-who=main --signal=KILL tsflannel'],
+])('a DNS query that is sent once, between two agents, is answered after a %s', async (_, end) => {
+  await passes('the socket, the maps and the link are stored', () => expectStored(5));
+  const { node } = JSON.parse(await root.shell('tsflannel status --json || true'));
+  let client: Program | undefined;
+  await root.betweenAgents(end, () => {
+    client = root.host.start([
+      process.execPath,
+      CLIENT,
+      '127.0.0.1',
+      `${node.name}.tsflannel.internal`,
+      '1',
+      '0',
+    ]);
+    return until('the query waits in the socket', async () =>
+      /^\S+ +12 +\d+ +0+ +[1-9]/m.test(await root.host.run(['cat', '/proc/net/netlink'])),
+    );
+  });
+  expect(await client?.line(/answers/)).toContain(root.host.address);
+});
+
+test('turning DNS off, and stopping the service, leave nothing in the descriptor store', async () => {
+  await root.shell('tsflannel config set Names=false');
+  await passes('the store is empty', () => expectStored(0));
+  await root.shell('tsflannel config set Names=true');
+  await passes('the store is filled', () => expectStored(5));
+  await root.shell('systemctl stop tsflannel');
+  await passes('the store is empty', () => expectStored(0));
+  expect(await root.unitProperty('Result')).toBe('success');
+  await passes('the socket is closed', async () =>
+    expect(await root.host.run(['cat', '/proc/net/netfilter/nfnetlink_log'])).toBe(''),
+  );
+});
 
 test("Docker starts on the host's subnet, and does not start a stopped agent", async () => {
   await root.shell('systemctl stop tsflannel; systemctl restart docker');

@@ -8,7 +8,7 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Program, RunResult } from '../lab/command.ts';
 import { type RunOptions, run, tryRun } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
+import { eventually, until } from '../lab/eventually.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import { cgroupOf } from '../lab/leftovers.ts';
 import { repository } from './packages.ts';
@@ -163,6 +163,29 @@ export class DebianRoot {
   /** The command line of the running dockerd. */
   dockerCommand(): Promise<string> {
     return this.shell('xargs -0 </proc/$(systemctl show --property=MainPID --value docker)/cmdline');
+  }
+
+  /** A property of the agent's unit, such as `MainPID`. */
+  async unitProperty(name: string): Promise<string> {
+    return (await this.run(['systemctl', 'show', `--property=${name}`, '--value', 'tsflannel'])).trim();
+  }
+
+  /** Ends the agent with a shell line, and runs `between` before systemd starts the next one. */
+  async betweenAgents(end: string, between: () => Promise<unknown>): Promise<void> {
+    const dropIns = '/run/systemd/system/tsflannel.service.d';
+    await this.shell(`
+      mkfifo /run/next-agent
+      mkdir ${dropIns}
+      printf '[Service]\nExecStartPre=cat /run/next-agent\n' >${dropIns}/wait.conf
+      systemctl daemon-reload
+      ${end}`);
+    await until('the agent has ended', async () => (await this.unitProperty('SubState')) === 'start-pre');
+    await between();
+    await this.shell(`
+      : >/run/next-agent
+      systemctl start tsflannel
+      rm -r /run/next-agent ${dropIns}
+      systemctl daemon-reload`);
   }
 
   /** Starts a program that stays until the lab is removed. */

@@ -96,10 +96,11 @@ describe('tsflannel.service', () => {
       StateDirectoryMode: '0700',
       CapabilityBoundingSet: 'CAP_NET_ADMIN CAP_NET_RAW CAP_BPF',
       LimitMEMLOCK: 'infinity',
-      Environment: 'UV_THREADPOOL_SIZE=6',
     };
     for (const [key, value] of Object.entries(wanted))
       expect([key, ...values(service, key)]).toEqual([key, value]);
+    const [storeSize] = values(service, 'FileDescriptorStoreMax');
+    expect(values(service, 'Environment')).toEqual(['UV_THREADPOOL_SIZE=6', `FDSTORE=${storeSize}`]);
   });
 
   test("allows writes to /proc/sys/net, V8's JIT compiler, and access to the host network", () => {

@@ -6,7 +6,6 @@
 import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
 import { EXIT, type ExitCode, TsflannelError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
-import { type NotifyState, notifySystemd } from '../../linux/sd-notify.ts';
 import type { Context } from '../context.ts';
 import type { Report } from '../text/output.ts';
 import { isDetached, tellParent, warnParent } from './detach.ts';
@@ -41,6 +40,8 @@ async function supervise<R extends Ready>(
   const { log, runDir } = options;
   stop.whenRequested(interruptStart);
   const launcher = await context.deps.launcher();
+  // Like the agent's code, this loads native code that other commands do without.
+  const { descriptorStore } = await import('../../linux/descriptor-store.ts');
   const running = await plan.launch(
     launcher,
     isDetached(context) ? { ...options, showWarning: warnParent } : options,
@@ -49,6 +50,8 @@ async function supervise<R extends Ready>(
   running.ready.catch(() => undefined);
   running.stopped.catch(() => undefined);
   stop.whenRequested(async () => {
+    // The unit sends SIGINT to stop the agent, and SIGTERM to restart it.
+    if (stop.signal === 'SIGINT') descriptorStore.clear('all');
     await notify(log, 'STOPPING=1');
     await running.stop();
   });
@@ -56,12 +59,13 @@ async function supervise<R extends Ready>(
   try {
     const ready = await Promise.race([running.ready, running.stopped.then(() => null)]);
     if (ready === null) return await running.stopped;
+    descriptorStore.clear('untaken');
     await announce(context, plan, ready);
     await notify(log, 'READY=1');
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();
-    if (stop.requested) return await running.stopped; // the error only says that the start was interrupted
+    if (stop.signal !== null) return await running.stopped; // the error only says that the start was interrupted
     throw error;
   } finally {
     await removePidFile(runDir);
@@ -109,9 +113,10 @@ async function untilStopped(running: Running<Ready>, log: Log): Promise<ExitCode
 }
 
 /** Tells systemd the agent's state. A failure is only logged, because containers do not depend on it. */
-async function notify(log: Log, state: NotifyState): Promise<void> {
+async function notify(log: Log, state: 'READY=1' | 'STOPPING=1'): Promise<void> {
   try {
-    await notifySystemd(state);
+    const { notifySystemd } = await import('../../linux/sd-notify.ts');
+    notifySystemd(state, process.env['NOTIFY_SOCKET']);
   } catch (error) {
     log.warn('sd-notify-failed', `Cannot notify systemd of ${state}`, { err: error });
   }
@@ -125,8 +130,8 @@ const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 class StopRequest implements Disposable {
   /** Rejects when stopping took too long. The caller then leaves the process, whatever is unfinished. */
   readonly overdue: Promise<ExitCode>;
-  readonly #listener = (): void => this.#onSignal();
-  #requested = false;
+  readonly #listener = (signal: NodeJS.Signals): void => this.#onSignal(signal);
+  #signal: NodeJS.Signals | null = null;
   #react: (() => Promise<void>) | undefined;
   #giveUp: (error: unknown) => void = () => undefined;
   #timer: NodeJS.Timeout | undefined;
@@ -139,8 +144,9 @@ class StopRequest implements Disposable {
     for (const signal of SIGNALS) process.on(signal, this.#listener);
   }
 
-  get requested(): boolean {
-    return this.#requested;
+  /** The signal that has requested the stop; null if none has. */
+  get signal(): NodeJS.Signals | null {
+    return this.#signal;
   }
 
   /**
@@ -149,7 +155,7 @@ class StopRequest implements Disposable {
    */
   whenRequested(react: () => Promise<void>): void {
     this.#react = react;
-    if (this.#requested) this.#run();
+    if (this.#signal !== null) this.#run();
   }
 
   [Symbol.dispose](): void {
@@ -157,12 +163,12 @@ class StopRequest implements Disposable {
     for (const signal of SIGNALS) process.off(signal, this.#listener);
   }
 
-  #onSignal(): void {
-    if (this.#requested) {
+  #onSignal(signal: NodeJS.Signals): void {
+    if (this.#signal !== null) {
       this.#giveUp(stoppedEarly('a second signal arrived'));
       return;
     }
-    this.#requested = true;
+    this.#signal = signal;
     this.#timer = setTimeout(() => this.#giveUp(stoppedEarly('shutdown took more than 5 s')), STOP_MS_MAX);
     this.#run();
   }

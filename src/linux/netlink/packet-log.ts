@@ -3,6 +3,8 @@
  * only one reader in each network namespace. Packets that arrive faster than they are read are lost.
  */
 
+import { readFileSync, readlinkSync } from 'node:fs';
+import { descriptorStore } from '../descriptor-store.ts';
 import { attributes, decodeError, type Request } from './codec.ts';
 import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
@@ -37,20 +39,18 @@ export class PacketLog {
   /**
    * Opens a socket in the network namespace of the calling thread. The bytes of a packet are
    * valid during the call of `onPacket` only. Throws a NetlinkError, EBUSY if another program reads the group.
+   * The socket is kept in the descriptor store as `storedAs`. An inherited one delivers the packets that wait in it.
    */
-  constructor(group: number, onPacket: (packet: LoggedPacket) => void) {
+  constructor(group: number, onPacket: (packet: LoggedPacket) => void, storedAs: string) {
     this.#onPacket = onPacket;
-    this.#socket = new NetlinkSocket(NETLINK_NETFILTER, (socket) => {
-      configure(socket, group, (writer) => writer.attributeU8(NFULA_CFG.command, BIND));
-      configure(socket, group, (writer) => {
-        const mode = Buffer.alloc(6);
-        mode.writeUInt32BE(PACKET_BYTES_MAX);
-        mode.writeUInt8(COPY_PACKET, 4);
-        writer.attribute(NFULA_CFG.mode, mode);
-        writer.attributeU32be(NFULA_CFG.threshold, 1);
-      });
+    const inherited = descriptorStore.take(storedAs, (fd) => readsGroup(fd, group));
+    const setUp = (socket: NetlinkSocket): void => {
+      if (inherited === null) bindGroup(socket, group);
       socket.listen([], () => this.#schedule());
-    });
+    };
+    this.#socket = new NetlinkSocket(NETLINK_NETFILTER, setUp, inherited);
+    descriptorStore.put(storedAs, this.#socket.fd);
+    this.#schedule(); // no signal comes for packets that are waiting already
   }
 
   close(): void {
@@ -86,6 +86,26 @@ export class PacketLog {
     }
     this.#schedule();
   }
+}
+
+/** Whether a descriptor is the netlink socket that reads a group in this network namespace. */
+function readsGroup(fd: number, group: number): boolean {
+  const find = (file: string, row: string): RegExpExecArray | null =>
+    new RegExp(row, 'm').exec(readFileSync(`/proc/self/net/${file}`, 'latin1'));
+  const portId = find('netfilter/nfnetlink_log', `^ *${group} +(\\d+)`)?.[1];
+  const inode = find('netlink', `^\\S+ +${NETLINK_NETFILTER} +${portId} .* (\\d+) *$`)?.[1];
+  return readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`;
+}
+
+function bindGroup(socket: NetlinkSocket, group: number): void {
+  configure(socket, group, (writer) => writer.attributeU8(NFULA_CFG.command, BIND));
+  configure(socket, group, (writer) => {
+    const mode = Buffer.alloc(6);
+    mode.writeUInt32BE(PACKET_BYTES_MAX);
+    mode.writeUInt8(COPY_PACKET, 4);
+    writer.attribute(NFULA_CFG.mode, mode);
+    writer.attributeU32be(NFULA_CFG.threshold, 1);
+  });
 }
 
 function configure(socket: NetlinkSocket, group: number, writeAttributes: Request['write']): void {

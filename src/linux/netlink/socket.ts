@@ -46,15 +46,15 @@ export class NetlinkSocket {
   readonly #buffer = Buffer.alloc(DATAGRAM_BYTES_MAX);
   readonly #sender = Buffer.alloc(SOCKADDR_BYTES);
 
-  /** `setUp` may configure the socket further. If it throws, the socket is closed. */
-  constructor(subsystem: number, setUp?: (socket: NetlinkSocket) => void) {
-    const socket = Socket.open(AF_NETLINK, subsystem);
+  /** `setUp` may configure the socket further. If it throws, the socket is closed. `boundFd` is a socket to take over. */
+  constructor(subsystem: number, setUp?: (socket: NetlinkSocket) => void, boundFd: number | null = null) {
+    const socket = boundFd === null ? Socket.open(AF_NETLINK, subsystem) : new Socket(boundFd);
     if (socket === null) throw errnoError(libc.errno(), 'open a netlink socket');
     this.#socket = socket;
     try {
       const address = Buffer.alloc(SOCKADDR_BYTES);
       writeU16.call(address, AF_NETLINK);
-      check(socket.bind(address), 'bind a netlink socket');
+      if (boundFd === null) check(socket.bind(address), 'bind a netlink socket');
       check(libc.getsockname(socket.fd, address, [SOCKADDR_BYTES]) >= 0, 'name a netlink socket');
       this.portId = readU32.call(address, PORT_ID_AT);
       // Without CAP_NET_ADMIN the buffer is limited to the host's net.core.rmem_max.
@@ -67,6 +67,10 @@ export class NetlinkSocket {
       socket.close();
       throw error;
     }
+  }
+
+  get fd(): number {
+    return this.#socket.fd;
   }
 
   /** Attaches a BPF filter: from now on the kernel drops the messages that `program` does not pass. */

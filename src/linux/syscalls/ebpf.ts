@@ -1,6 +1,6 @@
 /**
  * Creates eBPF maps, loads programs and attaches them, through bpf(2) of Linux 5.10 or later. Nothing is pinned: each
- * object lives as long as its file descriptor, so the kernel removes everything when the process ends, however it ends.
+ * object lives as long as its file descriptor, so the kernel removes it once the process and systemd's store are gone.
  */
 import { close as closeFile, readFileSync } from 'node:fs';
 import { constants } from 'node:os';
@@ -123,7 +123,7 @@ function allocate(run: () => number): number {
   return retried;
 }
 
-class Descriptor implements Disposable, AsyncDisposable {
+export class Descriptor implements Disposable, AsyncDisposable {
   #fd: number;
 
   constructor(fd: number) {
@@ -163,9 +163,11 @@ export class BpfMap extends Descriptor {
   readonly valueBytes: number;
   readonly #definition: MapDefinition;
 
-  constructor(definition: MapDefinition) {
+  /** Creates a map, or takes over `existingFd`; see `isMap`. */
+  constructor(definition: MapDefinition, existingFd: number | null = null) {
     const type = MAP_TYPES[definition.type];
-    const fd = allocate(() => mapCreate({ ...definition, type, flags: 0, innerMap: 0, numaNode: 0 }));
+    const fd =
+      existingFd ?? allocate(() => mapCreate({ ...definition, type, flags: 0, innerMap: 0, numaNode: 0 }));
     if (fd < 0) throw new BpfError('create', `map ${definition.name}`, -fd);
     super(fd);
     this.#definition = definition;
@@ -201,6 +203,18 @@ export class BpfMap extends Descriptor {
   }
 }
 
+/** Whether a descriptor is a map of this type and size. */
+export function isMap(fd: number, { type, keyBytes, valueBytes, entries }: MapDefinition): boolean {
+  const lines = readFileSync(`/proc/self/fdinfo/${fd}`, 'latin1').split('\n');
+  const want = {
+    map_type: MAP_TYPES[type],
+    key_size: keyBytes,
+    value_size: valueBytes,
+    max_entries: entries,
+  };
+  return Object.entries(want).every(([name, value]) => lines.includes(`${name}:\t${value}`));
+}
+
 /** The number of processors that the kernel has room for. The file has ranges, such as `0-3,8`. */
 function possibleCpus(): number {
   const ranges = readFileSync('/sys/devices/system/cpu/possible', 'latin1').trim().split(',');
@@ -221,7 +235,7 @@ export interface ProgramDefinition {
  * Loads a program and attaches it to `target`, the file descriptor of a cgroup, until the result is disposed. It is
  * attached by a bpf_link, which runs beside the other programs there and replaces none. Throws BpfError.
  */
-export function attachProgram(program: ProgramDefinition, target: number): Disposable {
+export function attachProgram(program: ProgramDefinition, target: number): Descriptor {
   // The link keeps the program loaded.
   using loaded = new BpfProgram(program);
   return link(loaded, target, HOOKS[program.hook].attachType);

@@ -64,6 +64,21 @@ export const sendto: (
 ) => number = libc.func(
   'long sendto(int fd, const uint8_t *data, size_t length, int flags, const uint8_t *address, uint32_t addressLength)',
 );
+/** Sends a datagram with control messages. */
+export function sendmsg(fd: number, data: Buffer, flags: number, to: Buffer, control: Buffer): number {
+  const lengths = { toBytes: to.length, parts: 1, controlBytes: control.length };
+  return sendMessage(fd, { to, part: { data, bytes: data.length }, control, ...lengths, flags: 0 }, flags);
+}
+const messageType = koffi.struct({
+  to: 'const uint8_t *',
+  toBytes: 'uint32_t',
+  part: koffi.pointer(koffi.struct({ data: 'const uint8_t *', bytes: 'size_t' })),
+  parts: 'size_t',
+  control: 'const uint8_t *',
+  controlBytes: 'size_t',
+  flags: 'int',
+});
+const sendMessage = libc.func('sendmsg', 'long', ['int', koffi.pointer(messageType), 'int']);
 export const recvfrom: (
   fd: number,
   data: Uint8Array,

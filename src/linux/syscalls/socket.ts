@@ -46,7 +46,8 @@ function onSigio(): void {
 export class Socket {
   #fd: number;
 
-  private constructor(fd: number) {
+  /** Takes over an open socket. */
+  constructor(fd: number) {
     this.#fd = fd;
   }
 
@@ -102,7 +103,8 @@ export class Socket {
 
   /** Closes the socket. Idempotent. */
   close(): void {
-    listeners.delete(this);
+    // The socket may stay open in systemd, and a SIGIO while Node exits would kill the process.
+    if (listeners.delete(this)) libc.fcntl(this.#fd, F_SETFL, O_NONBLOCK);
     if (this.#fd >= 0) libc.close(this.#fd);
     this.#fd = -1;
   }

@@ -134,6 +134,9 @@ export class NameService implements AsyncDisposable {
       tables,
       wanted: () => this.#interception(),
       onQuery: (query) => this.#responder.handle(query),
+      isInformed: () => engine.state !== null || engine.isCurrent || engine.failure !== null,
+      onTakeover: () => this.#record(),
+      isIdle: () => this.#upstream.isIdle && engine.isCurrent,
       onError,
     });
     this.#announcer = new Announcer({
@@ -144,9 +147,7 @@ export class NameService implements AsyncDisposable {
       onError: (error) => log.warn('names-not-shared', problems.textOf(error)),
     });
     this.#agents = new AgentWatch(replica, () => this.#update(), onError);
-    const record = async (): Promise<void> =>
-      options.subnets().length > 0 ? this.#attribution.start() : undefined;
-    this.#recorder = new Worker({ run: record, onError });
+    this.#recorder = new Worker({ run: async () => this.#record(), onError });
     this.#departures = new Worker({ run: () => this.#clearContainers(), onError });
     this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
     const expire = async (): Promise<void> => {
@@ -268,6 +269,7 @@ export class NameService implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    await this.#interceptor.handOver();
     const parts = [
       this.#agents,
       this.#recorder,
@@ -282,6 +284,11 @@ export class NameService implements AsyncDisposable {
     this.#upstream[Symbol.dispose]();
     await closed;
     this.#attribution[Symbol.dispose]();
+  }
+
+  #record(): void {
+    if (this.#options.subnets().length > 0) this.#attribution.start();
+    else this.#attribution.stop();
   }
 
   /**

@@ -32,30 +32,30 @@ function listen(path: Buffer) {
 }
 
 describe('sd_notify', () => {
-  test('sends to a socket path', async () => {
+  test('sends to a socket path', () => {
     const path = join(temporaryDirectory(), 'notify');
     using systemd = listen(Buffer.from(`${path}\0`));
-    expect(await notifySystemd('READY=1', path)).toBe(true);
+    expect(notifySystemd('READY=1', path)).toBe(true);
     expect(systemd.next()).toBe('READY=1');
-    await notifySystemd('STOPPING=1', path);
+    notifySystemd('STOPPING=1', path);
     expect(systemd.next()).toBe('STOPPING=1');
   });
 
-  test('sends to an abstract socket', async () => {
+  test('sends to an abstract socket', () => {
     const name = `cl-notify-${process.pid}`;
     using systemd = listen(Buffer.from(`\0${name}`));
-    expect(await notifySystemd('READY=1', `@${name}`)).toBe(true);
+    expect(notifySystemd('READY=1', `@${name}`)).toBe(true);
     expect(systemd.next()).toBe('READY=1');
   });
 
-  test('does nothing outside systemd', async () => {
-    expect(await notifySystemd('READY=1', undefined)).toBe(false);
-    expect(await notifySystemd('READY=1', '')).toBe(false);
+  test('does nothing outside systemd', () => {
+    expect(notifySystemd('READY=1', undefined)).toBe(false);
+    expect(notifySystemd('READY=1', '')).toBe(false);
   });
 
-  test("fails with the socket's name if it does not exist", async () => {
+  test("fails with the socket's name if it does not exist", () => {
     const path = join(temporaryDirectory(), 'gone');
-    await expect(notifySystemd('READY=1', path)).rejects.toThrow(`NOTIFY_SOCKET ${path} failed with errno 2`);
-    await expect(notifySystemd('READY=1', `/${'x'.repeat(200)}`)).rejects.toThrow('too long');
+    expect(() => notifySystemd('READY=1', path)).toThrow(`NOTIFY_SOCKET ${path} failed with errno 2`);
+    expect(() => notifySystemd('READY=1', `/${'x'.repeat(200)}`)).toThrow('too long');
   });
 });

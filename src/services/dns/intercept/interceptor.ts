@@ -1,6 +1,9 @@
 /**
  * The kernel's side of DNS: keeps the table of ruleset.ts and its heartbeat, receives the queries that it takes, and sends
  * responses in the name of the resolver that was asked.
+ *
+ * The socket that receives the queries is in the descriptor store. Between two agents they wait in it, and the next agent
+ * leaves them and the table alone until it knows the containers.
  */
 import { randomInt } from 'node:crypto';
 import { constants } from 'node:os';
@@ -9,6 +12,7 @@ import { CpuBudget } from '../../../lib/cpu-budget.ts';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { Worker } from '../../../lib/worker.ts';
 import { isInUserNamespace } from '../../../linux/capabilities.ts';
+import { descriptorStore } from '../../../linux/descriptor-store.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { type LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.ts';
@@ -43,6 +47,12 @@ export interface InterceptorOptions {
   /** What to intercept; null for nothing. */
   readonly wanted: () => Interception | null;
   readonly onQuery: (query: Query) => void;
+  /** Whether the container runtime has been read, or cannot be. */
+  readonly isInformed: () => boolean;
+  /** Called before the queries that have waited for this agent are delivered. */
+  readonly onTakeover: () => void;
+  /** Whether all delivered queries have been dealt with. */
+  readonly isIdle: () => boolean;
   /** Called when DNS queries cannot be intercepted, and again each time the reason changes. */
   readonly onError: (error: unknown) => void;
 }
@@ -54,11 +64,16 @@ interface FamilyEntry {
   diversions: readonly Diversion[];
 }
 
-/** A third of the time for which a heartbeat keeps the set `alive` filled. */
+/** At most a third of the time for which a heartbeat keeps the set `alive` filled. */
 const HEARTBEAT_MS = 500;
 const RETRY_MS = 5_000;
 /** The wait at shutdown for queries that the kernel has already passed to us. */
 const DRAIN_MS = 30;
+/** The longest waits for `isInformed` at the start, and for `isIdle` at a handover. */
+const TAKEOVER_MS_MAX = 3_000;
+const HANDOVER_MS_MAX = 500;
+const POLL_MS = 10;
+const STORED_SOCKET = 'dns-queries';
 const LOOPBACK_INDEX = 1;
 
 export class Interceptor implements AsyncDisposable {
@@ -87,7 +102,14 @@ export class Interceptor implements AsyncDisposable {
         });
     }
     this.#writer = new Worker({
-      run: () => this.#budget.charge(() => this.#write()),
+      run: async (signal) => {
+        if (this.#packetLog === null && descriptorStore.has(STORED_SOCKET)) {
+          this.#signal(HEARTBEAT_PORT);
+          await waitFor(options.isInformed, TAKEOVER_MS_MAX, signal);
+          options.onTakeover();
+        }
+        await this.#budget.charge(() => this.#write());
+      },
       retryMs: RETRY_MS,
       onError,
     });
@@ -118,15 +140,22 @@ export class Interceptor implements AsyncDisposable {
     this.#send({ from: to, fromPort: toPort, to: from, toPort: fromPort, payload }, interfaceIndex);
   }
 
-  /** Releases the names that need not be ours to their resolvers at once, then closes the sockets. */
+  /** If another agent may follow, leaves further queries to it, and resolves when the delivered ones are dealt with. */
+  async handOver(): Promise<void> {
+    if (this.#packetLog === null || !descriptorStore.has(STORED_SOCKET)) return;
+    this.#packetLog.close();
+    await waitFor(this.#options.isIdle, HANDOVER_MS_MAX);
+  }
+
+  /** Closes the sockets. Unless another agent may follow, first releases the names that need not be ours to their resolvers. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#heartbeat.close();
     await this.#writer.close();
-    if (this.#packetLog !== null) {
+    if (this.#packetLog !== null && !descriptorStore.has(STORED_SOCKET)) {
       this.#signal(GOODBYE_PORT);
       await delay(DRAIN_MS);
-      this.#packetLog.close();
     }
+    this.#packetLog?.close();
     for (const { socket } of this.#families.values()) socket.close();
   }
 
@@ -135,13 +164,14 @@ export class Interceptor implements AsyncDisposable {
     let wanted = this.#options.wanted();
     let logError: unknown = null;
     try {
-      if (wanted !== null) this.#packetLog ??= new PacketLog(LOG_GROUP, (packet) => this.#receive(packet));
+      if (wanted !== null)
+        this.#packetLog ??= new PacketLog(LOG_GROUP, (each) => this.#receive(each), STORED_SOCKET);
     } catch (error) {
       // A table without a reader would discard queries forever.
       logError = error;
       wanted = null;
     }
-    const tableOf = wanted && namesTables(wanted);
+    const tableOf = wanted && namesTables({ ...wanted, isQueued: descriptorStore.has(STORED_SOCKET) });
     const before = String(this.#tableError);
     for (const [family, entry] of this.#families) {
       const { claim, diversions } = entry;
@@ -155,6 +185,7 @@ export class Interceptor implements AsyncDisposable {
       }
     }
     if (wanted === null) {
+      descriptorStore.remove(STORED_SOCKET);
       this.#packetLog?.close();
       this.#packetLog = null;
     }
@@ -172,7 +203,7 @@ export class Interceptor implements AsyncDisposable {
 
   /** Sends a control packet, which the table consumes. */
   #signal(toPort: number): void {
-    if (this.#packetLog === null) return;
+    if (this.#packetLog === null && !descriptorStore.has(STORED_SOCKET)) return;
     for (const family of this.#families.keys()) {
       const loopback = LOOPBACK[family];
       this.#send({ from: loopback, fromPort: DNS_PORT, to: loopback, toPort, payload: Buffer.alloc(0) }, 0);
@@ -201,6 +232,12 @@ export class Interceptor implements AsyncDisposable {
     for (const fragment of fragments(packet, family, randomInt(1, 0x1_0000)))
       socket.sendTo(datagram.to, fragment, interfaceIndex);
   }
+}
+
+/** Resolves when `holds` returns true, or after `limitMs`. Rejects if the signal aborts. */
+async function waitFor(holds: () => boolean, limitMs: number, signal?: AbortSignal): Promise<void> {
+  const endMs = performance.now() + limitMs;
+  while (!holds() && performance.now() < endMs) await delay(POLL_MS, undefined, { signal });
 }
 
 /** Opens a socket whose packets the table leaves alone. Null if the kernel refuses: no privilege, or no such family. */

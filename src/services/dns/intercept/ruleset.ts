@@ -24,8 +24,8 @@ import type { NetworkWithSlice } from '../../announce/container-networks.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import { acceptOthers, type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
 
-/** The nflog group by which DNS queries reach the agent. */
-export const LOG_GROUP = 6473;
+/** The nflog group of DNS queries. Not the 6473 of 0.2.0, which after a downgrade could not bind a stored socket's group. */
+export const LOG_GROUP = 6474;
 /** The firewall mark on the DNS packets that the agent sends. Probe marks use other values of the same bits. */
 export const NAMES_MARK = 0x3000_0000;
 /** The destination ports of the agent's control packets, whose source port is 53. */
@@ -73,6 +73,8 @@ export interface Interception {
   readonly takesAll: boolean;
   /** The containers that are DNS servers. Their queries are never held. */
   readonly dnsServers: readonly Ip[];
+  /** Whether queries wait for the next agent. The agent then counts as alive for as long as Docker waits for a response. */
+  readonly isQueued?: boolean;
 }
 
 /**
@@ -97,7 +99,7 @@ export function namesTables(interception: Interception): (family: Family, divers
 function namesTable(
   family: Family,
   diversion: Diversion,
-  { subnets, networks, takesAll, dnsServers }: Interception,
+  { subnets, networks, takesAll, dnsServers, isQueued }: Interception,
   listed: readonly Match[],
 ): Table {
   const { ip, type } = FAMILY_WORDS[family];
@@ -186,7 +188,7 @@ function namesTable(
     },
   ];
   const sets: readonly NamedSet[] = [
-    dynamicSet('tsf-alive', 'inet_service', BEATS_MAX, '1s500ms', [String(DNS_PORT)]),
+    dynamicSet('tsf-alive', 'inet_service', BEATS_MAX, isQueued ? '4s500ms' : '1s500ms', [String(DNS_PORT)]),
     dynamicSet('tsf-recent', 'inet_service', BEATS_MAX, '30s', [String(DNS_PORT)]),
     dynamicSet('tsf-senders', type, SENDERS_MAX, '10s', []),
     dynamicSet('tsf-flooders', type, SENDERS_MAX, '1s', []),

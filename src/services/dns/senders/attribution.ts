@@ -73,10 +73,17 @@ export class Attribution implements Disposable {
     if (this.#senders !== null || this.#error !== null) return;
     try {
       this.#senders = new QuerySenders();
-      this.#recordsSinceMs = performance.now();
+      this.#recordsSinceMs = this.#senders.isInherited ? Number.NEGATIVE_INFINITY : performance.now();
     } catch (error) {
       this.#error = error;
     }
+  }
+
+  /** Stops recording, because DNS is turned off. */
+  stop(): void {
+    this.#senders?.discard();
+    this.#senders = null;
+    this.#recordsSinceMs = Number.POSITIVE_INFINITY;
   }
 
   update(containers: readonly LocalContainer[]): void {

@@ -1,18 +1,21 @@
 /**
  * Tells which container sent a query that Docker's embedded DNS server has forwarded from the host's namespace, where
  * the source address no longer shows it. It attaches sender-program.ts to the root cgroup and reads its records.
+ * The descriptor store keeps it recording between two agents. The next one inherits the maps and replaces the program.
  */
 import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, release } from 'node:os';
 import { EXIT, systemReason, TsflannelError, userError } from '../../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../../../linux/capabilities.ts';
-import { attachProgram, BpfError, BpfMap } from '../../../linux/syscalls/ebpf.ts';
+import { descriptorStore } from '../../../linux/descriptor-store.ts';
+import * as ebpf from '../../../linux/syscalls/ebpf.ts';
 import { ContainerCgroups } from './container-cgroups.ts';
 import {
   COUNTER,
   COUNTERS,
   KEY,
   keyOf,
+  LAYOUT,
   lineageOf,
   PERIOD_BITS,
   RECORD,
@@ -29,13 +32,17 @@ const RECORDS_PER_PROCESSOR = 128;
 const CGROUP_MOUNTS = ['/sys/fs/cgroup', '/sys/fs/cgroup/unified'];
 const CGROUP2_SUPER_MAGIC = 0x6367_7270;
 const MOUNT_CGROUPS = 'give its container the volume /sys/fs/cgroup:/sys/fs/cgroup:ro';
+const STORED_LINK = `dns-senders-${LAYOUT}`;
 
 export class QuerySenders implements Disposable {
+  /** Whether the records go back to before this agent started, without a gap. */
+  isInherited: boolean = descriptorStore.has(STORED_LINK);
   readonly #nowNs: () => bigint;
   readonly #cgroups: ContainerCgroups;
-  readonly #resources: Disposable[] = [];
+  /** The maps and the link, by their names in the store. */
+  readonly #resources = new Map<string, ebpf.Descriptor>();
   readonly #record = Buffer.alloc(RECORD.bytes);
-  #tables: readonly BpfMap[];
+  #tables: readonly ebpf.BpfMap[];
 
   /** Starts recording. Throws TsflannelError where the host does not allow it. `nowNs` reads CLOCK_MONOTONIC. */
   constructor(nowNs: () => bigint = process.hrtime.bigint) {
@@ -45,7 +52,7 @@ export class QuerySenders implements Disposable {
       this.#cgroups = new ContainerCgroups(mount);
       this.#tables = this.#attach(mount);
     } catch (cause) {
-      this[Symbol.dispose]();
+      this.discard();
       throw cause instanceof TsflannelError ? cause : explain(cause);
     }
   }
@@ -75,20 +82,26 @@ export class QuerySenders implements Disposable {
     return [...senders];
   }
 
-  /** Detaches the program; every sender is unknown afterwards. Idempotent. */
-  [Symbol.dispose](): void {
-    this.#tables = [];
-    for (const resource of this.#resources.splice(0)) resource[Symbol.dispose]();
+  /** Detaches the program, and leaves nothing to the next agent. */
+  discard(): void {
+    for (const name of this.#resources.keys()) descriptorStore.remove(name);
+    this[Symbol.dispose]();
   }
 
-  /** Creates the maps, attaches the program, and returns the tables of records. */
-  #attach(mount: string): readonly BpfMap[] {
+  /** Detaches the program, unless the store keeps it. Every sender is unknown afterwards. Idempotent. */
+  [Symbol.dispose](): void {
+    this.#tables = [];
+    for (const resource of this.#resources.values()) resource[Symbol.dispose]();
+  }
+
+  /** Inherits or creates the maps, attaches the program, and returns the tables of records. */
+  #attach(mount: string): readonly ebpf.BpfMap[] {
     const entries = TABLE_RECORDS + RECORDS_PER_PROCESSOR * availableParallelism();
     const table = { type: 'lruHash', keyBytes: KEY.bytes, valueBytes: RECORD.bytes, entries } as const;
     const array = { type: 'array', keyBytes: 4, valueBytes: COUNTER.bytes, entries: COUNTERS } as const;
-    const withinQuota = this.#own(new BpfMap({ ...table, name: 'tsfl_dns' }));
-    const overQuota = this.#own(new BpfMap({ ...table, name: 'tsfl_dns_busy' }));
-    const counters = this.#own(new BpfMap({ ...array, name: 'tsfl_dns_counts' }));
+    const withinQuota = this.#map({ ...table, name: 'tsfl_dns' });
+    const overQuota = this.#map({ ...table, name: 'tsfl_dns_busy' });
+    const counters = this.#map({ ...array, name: 'tsfl_dns_counts' });
     const code = senderProgram({
       withinQuota: withinQuota.fd,
       overQuota: overQuota.fd,
@@ -96,16 +109,22 @@ export class QuerySenders implements Disposable {
     });
     const cgroup = openSync(mount, 'r');
     try {
-      this.#own(attachProgram({ name: 'tsflannel_dns', hook: 'cgroupEgress', code }, cgroup));
+      const link = ebpf.attachProgram({ name: 'tsflannel_dns', hook: 'cgroupEgress', code }, cgroup);
+      this.#resources.set(STORED_LINK, link);
     } finally {
       closeSync(cgroup);
     }
+    for (const [name, { fd }] of this.#resources) descriptorStore.put(name, fd);
     return [withinQuota, overQuota];
   }
 
-  #own<T extends Disposable>(resource: T): T {
-    this.#resources.push(resource);
-    return resource;
+  #map(definition: ebpf.MapDefinition): ebpf.BpfMap {
+    const name = `${definition.name}-${LAYOUT}`;
+    const inherited = descriptorStore.take(name, (fd) => ebpf.isMap(fd, definition));
+    const map = new ebpf.BpfMap(definition, inherited);
+    this.isInherited &&= inherited !== null;
+    this.#resources.set(name, map);
+    return map;
   }
 }
 
@@ -143,7 +162,7 @@ function explain(cause: unknown): TsflannelError {
 
 function fixFor(cause: unknown): string {
   if (isInUserNamespace()) return USER_NAMESPACE_ADVICE;
-  if (!(cause instanceof BpfError)) return 'Let the agent read /sys/fs/cgroup.';
+  if (!(cause instanceof ebpf.BpfError)) return 'Let the agent read /sys/fs/cgroup.';
   if (cause.operation === 'attach' && (cause.code === 'EPERM' || cause.code === 'E2BIG'))
     return (
       'Use "bpftool cgroup tree" to find exclusively attached egress programs, then ' +

@@ -29,6 +29,8 @@ import {
   store,
 } from '../../../linux/syscalls/ebpf-assembler.ts';
 
+/** The version of the keys and records. Raise it when their meaning changes: an agent inherits only maps of its own version. */
+export const LAYOUT = 1;
 /** A period lasts 2^34 ns, about 17 seconds. */
 export const PERIOD_BITS = 34;
 /** The senders of one query that are recorded in a period. Further ones share the slot with this number. */

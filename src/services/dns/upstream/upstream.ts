@@ -35,6 +35,10 @@ export class Upstream implements Disposable {
     return this.#obstacles.values();
   }
 
+  get isIdle(): boolean {
+    return this.#waiting.size === 0;
+  }
+
   /** Resolves to the resolver's response; to null if none comes in time, and to `busy` if the agent has no room for the query, or stops. */
   ask({ to, interfaceIndex }: Resolver, query: Buffer, timeoutMs: number): Promise<Buffer | null | 'busy'> {
     const socket =

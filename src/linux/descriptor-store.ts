@@ -1,0 +1,77 @@
+/**
+ * systemd's file descriptor store, which keeps sockets and eBPF objects open from one agent to the next, across a restart or
+ * a crash. systemd empties it when the service stops. Without a store nothing is inherited, and nothing is kept.
+ */
+import { readlinkSync } from 'node:fs';
+import { notifySystemd } from './sd-notify.ts';
+import * as libc from './syscalls/libc.ts';
+
+export class DescriptorStore {
+  readonly #socket: string | undefined;
+  readonly #names = new Set<string>();
+  /** The inherited descriptors that nobody has taken yet. */
+  readonly #untaken = new Map<string, number>();
+
+  /** Reads the variables of sd_listen_fds(3). Node has already made the inherited descriptors close-on-exec. */
+  constructor({ FDSTORE, NOTIFY_SOCKET, LISTEN_PID, LISTEN_FDNAMES }: NodeJS.ProcessEnv, firstFd = 3) {
+    this.#socket = Number(FDSTORE) > 0 ? NOTIFY_SOCKET : undefined;
+    if (this.#socket === undefined || LISTEN_PID !== `${process.pid}`) return;
+    for (const [place, name] of (LISTEN_FDNAMES?.split(':') ?? []).entries()) {
+      const fd = firstFd + place;
+      this.#names.add(name);
+      // If a wrapper script has closed the descriptor, its number is now one of Node's own.
+      if (holds(() => /^(socket:|anon_inode:bpf)/.test(readlinkSync(`/proc/self/fd/${fd}`))))
+        this.#untaken.set(name, fd);
+    }
+  }
+
+  has(name: string): boolean {
+    return this.#names.has(name);
+  }
+
+  /**
+   * The inherited descriptor of this name, which the caller then owns. Another version may have stored it, so `isUsable` has
+   * to check what it is. Null if there is none, or if the check fails or throws; the name is then removed.
+   */
+  take(name: string, isUsable: (fd: number) => boolean): number | null {
+    const fd = this.#untaken.get(name);
+    if (fd !== undefined && holds(() => isUsable(fd)) && this.#untaken.delete(name)) return fd;
+    this.remove(name);
+    return null;
+  }
+
+  /** Stores a descriptor in place of any other of this name, which must have no colon. The caller still owns it. */
+  put(name: string, fd: number): void {
+    this.remove(name);
+    // By default systemd drops a descriptor that polls as an error, as an eBPF map does.
+    if (this.#send(`FDSTORE=1\nFDPOLL=0\nFDNAME=${name}`, fd)) this.#names.add(name);
+  }
+
+  /** To be called when a stored descriptor is closed for good. */
+  remove(name: string): void {
+    if (this.#names.delete(name)) this.#send(`FDSTOREREMOVE=1\nFDNAME=${name}`);
+    const fd = this.#untaken.get(name);
+    if (fd !== undefined) libc.close(fd);
+    this.#untaken.delete(name);
+  }
+
+  /** `untaken` is removed when the agent is ready, so every part has to take its descriptors before that. */
+  clear(which: 'untaken' | 'all'): void {
+    for (const name of (which === 'all' ? this.#names : this.#untaken).keys()) this.remove(name);
+  }
+
+  /** A failure costs only the handover, and is logged when the agent reports its readiness to the same socket. */
+  #send(message: string, fd?: number): boolean {
+    return holds(() => notifySystemd(message, this.#socket, fd));
+  }
+}
+
+function holds(check: () => boolean): boolean {
+  try {
+    return check();
+  } catch {
+    return false;
+  }
+}
+
+export const descriptorStore: DescriptorStore = new DescriptorStore(process.env);
