@@ -24,6 +24,8 @@ import { inNamespace } from '../support/in-namespace.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
 
 const NAMED = { shop: '10.6', blog: '10.7', back: '10.8' } as const;
+/** The host whose container is the one replica of each network's service. */
+const REPLICAS: Readonly<Record<string, string>> = { shop: 'd', blog: 'b', back: 'b' };
 const NETWORKS = [...Object.keys(NAMED), 'bridge', 'other'];
 /** The host port at which each container of `shop` is published. */
 const PUBLISHED = 8081;
@@ -73,6 +75,9 @@ class Site {
         '--network',
         network,
         ...ports,
+        ...(REPLICAS[network] === this.host.name
+          ? ['--label', `io.tsflannel.service=${network}-service`]
+          : []),
       ]);
       await listen(namespace);
       return { name: `${network}@${this.host.name}`, network, host: this.host.name, address, namespace };
@@ -92,6 +97,8 @@ let sites: readonly Site[];
 let external: Host;
 /** The hosts with host access, by network. */
 const hostAccess = new Map<string, readonly string[]>();
+/** The replicas, each with the address of its service. */
+const services: Party[] = [];
 
 useLab(async (lab) => {
   const hosts = await fourHosts(lab);
@@ -119,6 +126,16 @@ useLab(async (lab) => {
     }),
   );
   await directPaths(cluster.agents);
+  for (const replica of sites
+    .flatMap(({ containers }) => containers)
+    .filter(({ network, host }) => REPLICAS[network] === host)) {
+    const name = `${replica.network}-service`;
+    const address = await eventually(
+      name,
+      async () => (await a.agent.ask('names', { name }))[0]?.addresses[0],
+    );
+    services.push({ ...replica, name, address });
+  }
 });
 
 async function bind(on: Namespace, address: string, port: number): Promise<Socket> {
@@ -232,8 +249,41 @@ async function checkMatrix(connected: readonly Site[], gateway: Site): Promise<v
   } finally {
     for (const socket of sockets) socket.close();
   }
+  await checkServiceAddresses(senders, names);
   await checkHostServices(connected);
   await checkTunnelPort(connected);
+}
+
+/** A service address leads to its replica from the network's containers and from hosts with access, and from nowhere else. */
+async function checkServiceAddresses(senders: readonly Party[], connected: readonly string[]): Promise<void> {
+  const arrived = new Set<string>();
+  const receivers = await Promise.all(
+    services.map(async (to) =>
+      (await bind(to.namespace, '0.0.0.0', UDP_PORT + 1)).on('message', (name) =>
+        arrived.add(`${name} > ${to.name}`),
+      ),
+    ),
+  );
+  // Without host access, the host of a replica is refused too.
+  const expected = senders.flatMap((from) =>
+    services
+      .filter((to) => mayReach(from, { ...to, host: '' }, [...connected, '']))
+      .map((to) => `${from.name} > ${to.name}`),
+  );
+  const sendAll = async (): Promise<boolean> => {
+    for (const from of senders) {
+      const socket = await bind(from.namespace, from.address, 0);
+      for (const to of services)
+        await new Promise((sent) => socket.send(from.name, UDP_PORT + 1, to.address, sent));
+      socket.close();
+    }
+    await delay(DROPPED_MS);
+    return expected.every((pair) => arrived.has(pair));
+  };
+  // The balancing rules follow a change a moment after the others. A datagram that must not arrive counts in any round.
+  await until('the allowed datagrams', sendAll, 20_000).catch(() => undefined);
+  for (const socket of receivers) socket.close();
+  expect([...arrived].sort()).toEqual(expected.sort());
 }
 
 /** A container of the internal network reaches the services of its own host, and of no other. */
@@ -471,12 +521,13 @@ describe('named networks on Docker 20.10 and 28', () => {
     expect((await b.agent.cli(['network', 'inspect', 'shop'])).stdout).toMatch(/^host access +a$/m);
   });
 
-  test('isolation and traffic continue while the agents are killed, and host access returns without a quorum', async () => {
+  test('isolation and traffic continue while the agents are killed, and host access and services return without a quorum', async () => {
     await Promise.all(sites.map(({ agent }) => agent.kill()));
     await checkMatrix(sites, b);
-    await a.host.run(['nft', 'delete', 'table', 'ip', 'tsflannel-networks']);
+    await a.host.run(['nft', 'delete table ip tsflannel-networks; delete table ip tsflannel-services']);
     await a.agent.agent();
     await passes('host access', () => seenAs(a.host, d.container('shop').address));
+    await checkServiceAddresses([a.container('shop')], ['a']);
     await Promise.all([b, d].map(({ agent }) => agent.agent()));
   });
 
