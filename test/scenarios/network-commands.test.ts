@@ -337,12 +337,20 @@ describe('tsflannel network', () => {
       expect(changes).toEqual(['DELETE', 'POST', 'DELETE', 'POST']);
     });
 
+  test('a member without bridges keeps its containers out of the tunnel after down', async () => {
+    await b.stop();
+    expect((await b.cli(['down'])).stdout).toContain('then run "tsflannel leave"');
+    expect(await b.host.run(['nft', 'list table ip tsflannel-networks'])).toContain('udp dport 8472');
+    await b.agent();
+  });
+
   test('leave removes the unused Docker networks and names the others', async () => {
     await create('used');
     attach(dockerB, 'job', 'used', false);
     const { code, stdout, stderr } = await b.cli(['leave', '--yes', ...PATIENT]);
     expect([code, stdout + stderr]).toEqual([0, expect.stringMatching(/network\s+used\b.*job/s)]);
     expect(dockerB.networks.map(({ Name }) => Name).sort()).toEqual(['legacy', 'used']);
+    expect(await b.host.run(['nft', 'list', 'tables'])).not.toContain('tsflannel');
   });
 
   if (LONG)

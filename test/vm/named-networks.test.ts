@@ -61,13 +61,20 @@ test('without br_netfilter, a container on two networks does not pass packets fr
   expect(await shell(`send() { ${pings}; }; capture shop-a icmp send`)).not.toContain('echo request');
 });
 
+test('without br_netfilter, a gateway container passes on replies, and nothing else from outside the cluster', async () => {
+  const ping = 'unanswered proxy -I 192.0.2.1 10.6.1.2';
+  await shell('ip -n proxy address add 192.0.2.1/32 dev lo');
+  expect(await shell(`send() { ${ping}; }; capture shop-a icmp send`)).not.toContain('echo request');
+  await shell('ip -n shop-a route add 192.0.2.1 via 10.6.1.3; await on shop-a ping -c 1 -W 2 192.0.2.1');
+});
+
 test("a container cannot answer ARP for another host's address", async () => {
   await shell(`
     ip -n proxy address add 10.6.2.99/32 dev eth6
     unanswered shop-a 10.6.2.99`);
 });
 
-test('the service raises the neighbour limits and installs the boot filter, and down undoes both', async () => {
+test('the service raises the neighbour limits and installs the boot filter, and a purge undoes both', async () => {
   const dropIn = '/etc/systemd/system/docker.service.d/tsflannel-networks.conf';
   const limit = 'cat /proc/sys/net/ipv4/neigh/default/gc_thresh3';
   const before = await shell(limit);
@@ -77,6 +84,8 @@ test('the service raises the neighbour limits and installs the boot filter, and 
     await test -e ${dropIn}
     await sh -c '${limit} | grep -x 32768'
     systemctl stop tsflannel
-    tsflannel down`);
+    tsflannel down
+    test -e ${dropIn}
+    tsflannel down --purge --yes`);
   expect(await shell(`${limit}; ls ${dropIn} 2>/dev/null || true`)).toBe(before);
 });

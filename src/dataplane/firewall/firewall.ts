@@ -26,8 +26,8 @@ export interface Firewall {
   relayedBytes(): number | null;
   /** Calls the listener when another program has changed rules since the last `apply`. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void;
-  /** Removes our rules and restores the settings that we changed, except those that containers still rely on. */
-  remove(): Promise<FirewallRemains>;
+  /** Removes our rules and restores the settings that we changed, except those that containers rely on or the tunnel needs. */
+  remove(keepsTunnelClosed?: boolean): Promise<FirewallRemains>;
 }
 
 /** What has to stay closed because its rules were refused. */
@@ -55,8 +55,8 @@ export interface FirewallRemains {
   readonly forwards: readonly Family[];
   /** The Docker bridges that only the remaining ingress filter protects from outside traffic. */
   readonly openBridges: readonly string[];
-  /** The bridges of named networks, which the bridge filter keeps closed. Left out if there are none. */
-  readonly networkBridges?: readonly string[];
+  /** Whether the bridge filter stays, for the bridges of named networks or for the tunnel. Left out if not. */
+  readonly hasBridgeFilter?: true;
   /** Whether our firewalld policy is one of the reasons why bridges are open. */
   readonly hasPolicy: boolean;
 }

@@ -172,8 +172,8 @@ export class HostFirewall implements Firewall {
     });
   }
 
-  remove(): Promise<FirewallRemains> {
-    return this.#enqueue(() => this.#remove());
+  remove(keepsTunnelClosed = false): Promise<FirewallRemains> {
+    return this.#enqueue(() => this.#remove(keepsTunnelClosed));
   }
 
   async #apply(given: FirewallConfig): Promise<boolean> {
@@ -308,7 +308,7 @@ export class HostFirewall implements Firewall {
     return this.#settings.apply(config, this.#forwardable, failures);
   }
 
-  async #remove(): Promise<FirewallRemains> {
+  async #remove(keepsTunnelClosed: boolean): Promise<FirewallRemains> {
     this.#settled = null;
     this.#problems = [];
     this.#rules = FULL_PROTECTION;
@@ -317,7 +317,7 @@ export class HostFirewall implements Firewall {
     this.#foreignDrops = [];
     this.#config = null;
     const before = await this.#records.readFound();
-    const bridges = await this.#isolation.remove(await this.#interfaces());
+    const hasBridgeFilter = await this.#isolation.remove(await this.#interfaces(), keepsTunnelClosed);
     // The main table is removed last, or reduced to the ingress filter.
     await this.tables.removeUnwanted(NFT_TABLE);
     const rulesFour = await this.#families[4].read();
@@ -329,7 +329,7 @@ export class HostFirewall implements Firewall {
     return {
       forwards: FAMILIES.filter((f) => FORWARDING[f] in sysctls),
       openBridges: [...new Set([four, six].flatMap((removed) => removed?.openBridges ?? []))],
-      ...(bridges.length > 0 && { networkBridges: bridges }),
+      ...(hasBridgeFilter && { hasBridgeFilter }),
       hasPolicy: rulesFour.opened.length > 0,
     };
   }

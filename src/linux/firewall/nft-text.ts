@@ -65,6 +65,15 @@ function setSize(elements: number): number {
   return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
 }
 
+/** A set that packets fill, and whose elements expire. `more` are further lines of its declaration. */
+export function expiringSet(name: ObjectName, type: string, size: number, ...more: string[]): NamedSet {
+  return {
+    name,
+    declaration: [`type ${type}`, `size ${size}`, 'flags dynamic,timeout', ...more],
+    elements: [],
+  };
+}
+
 /** A set of at least one subnet. nft lists a single address without its prefix length. */
 export function intervalSet(name: ObjectName, type: string, subnets: readonly Cidr[]): NamedSet {
   const elements = sortedCidrs(subnets).map((subnet) =>

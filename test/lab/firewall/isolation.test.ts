@@ -1,18 +1,23 @@
 /** The isolation tables on a real kernel, without Docker: the cases that the matrix with real engines does not have. */
 
-import { beforeEach, expect, onTestFinished, test } from 'vitest';
+import { once } from 'node:events';
+import { beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import type {
   FirewallConfig,
   FirewallFamily,
   FirewallNetworks,
 } from '../../../src/dataplane/firewall/rules/config.ts';
+import { internetChecksum } from '../../../src/lib/net/checksum.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Mac } from '../../../src/lib/net/mac.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
+import { udpPacket } from '../crafted-packets.ts';
 import type { Container, Host, Lab } from '../lab.ts';
+import { PacketTap } from '../packet-tap.ts';
 import { useLab } from '../use-lab.ts';
 import {
   allowing,
@@ -27,7 +32,7 @@ import {
   twoHosts,
   vxlanHeader,
 } from './lab-firewall.ts';
-import { arrives, isBlocked, listen, PORT, seenAs } from './sockets.ts';
+import { arrives, bind, isBlocked, listen, PORT, seenAs } from './sockets.ts';
 
 /** Two networks of different sizes. In both, the host with slot N has its gateway at `prefix(N)` + 1. */
 const NETWORKS = {
@@ -118,6 +123,8 @@ function configOf(
   return { ...config, families };
 }
 
+const localOf = (side: Side) => configOf(side).families[0]?.named?.local ?? [];
+
 test('networks of different sizes are connected within, and apart from each other', async () => {
   expect(await seenAs(a.large, b.large.address)).toBe(a.large.address);
   expect(await seenAs(b.small, a.small.address)).toBe(b.small.address);
@@ -177,29 +184,97 @@ test("a container cannot send the cluster's VXLAN packets through its host's mas
   await iptables(a.host, 'nft', ...rules.map((rule) => rule.replace('-I', '-D')));
 });
 
-test("a container is another's gateway with NAT, but cannot pass on an address of the cluster or a new connection", async () => {
-  const client = await lab.container('client', a.host, {
-    bridge: NETWORKS.large.bridge,
-    address: '10.6.1.3/16',
-    gateway: '10.6.1.2/16',
+describe.each([1, 0])('with bridge-nf-call-iptables=%d, a container that is a gateway', (hasNetfilter) => {
+  let client: Container;
+  let gateway: Container;
+  beforeAll(async () => {
+    const [own, other] = [`10.6.1.${10 + hasNetfilter}/16`, `10.6.1.${20 + hasNetfilter}/16`];
+    const { bridge } = NETWORKS.large;
+    gateway = await lab.container(`gw${hasNetfilter}`, a.host, {
+      bridge,
+      address: own,
+      gateway: '10.6.1.1/16',
+    });
+    client = await lab.container(`client${hasNetfilter}`, a.host, { bridge, address: other, gateway: own });
+    await listen(client);
+    await gateway.run([
+      'sh',
+      '-ec',
+      `sysctl -q net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0
+      iptables -t nat -A POSTROUTING -s ${client.address} -j MASQUERADE`,
+    ]);
+    await a.host.sysctl('net.bridge.bridge-nf-call-iptables', hasNetfilter);
+    await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
+    return async () => {
+      await iptables(a.host, 'nft', '-D FORWARD -j ACCEPT');
+      await a.host.run(['nft', 'delete table bridge tsflannel-networks']);
+      await a.host.sysctl('net.bridge.bridge-nf-call-iptables', 1);
+    };
   });
-  await a.large.run([
-    'sh',
-    '-ec',
-    `sysctl -q net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0
-    iptables -t nat -A POSTROUTING -s ${client.address} -j MASQUERADE`,
-  ]);
-  await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
-  expect(await seenAs(client, external.address)).toBe(a.large.address);
-  for (const source of ['10.6.2.9', a.small.address, '10.5.2.9', b.host.address, '192.0.2.1']) {
-    await a.large.ip(`address add ${source}/32 dev lo`);
-    expect(
-      await arrives({ from: a.large, to: client, destination: client.address, source }, false),
-      source,
-    ).toBe(false);
-    await a.large.ip(`address delete ${source}/32 dev lo`);
-  }
-  await iptables(a.host, 'nft', '-D FORWARD -j ACCEPT');
+
+  // Many kernels lack nft_meta_bridge. The kind of a port, which has the same type, stands in for the name of its bridge.
+  beforeEach(async () => {
+    const tools = toolsOf(a.host, 'nft');
+    const byKind = (table: string): string =>
+      table.replaceAll('meta ibrname', 'meta iifkind').replace(/"tsfl-(\*|0+1)"/g, '"veth"');
+    const portable: Exec = (argv, input) => tools(argv, input?.includes('ibrname') ? byKind(input) : input);
+    const { firewall } = firewallOn(a.host, 'nft', null, null, portable);
+    await firewall.apply(configOf(a));
+    expect(firewall.problems).toEqual([]);
+  });
+
+  test('passes on the replies of TCP, UDP and ping', async () => {
+    expect(await seenAs(client, external.address)).toBe(gateway.address);
+    const [server, socket] = await Promise.all([bind(external, '0.0.0.0', 0), bind(client, '0.0.0.0', 0)]);
+    onTestFinished(() => {
+      for (const each of [server, socket]) each.close();
+    });
+    server.on('message', (message, from) => server.send(message, from.port, from.address));
+    socket.send('hello', server.address().port, external.address);
+    await once(socket, 'message');
+    await client.run(['ping', '-c', '1', external.address]);
+  });
+
+  test('cannot pass on an address of the cluster or a new connection', async () => {
+    for (const source of ['10.6.2.9', a.small.address, '10.5.2.9', b.host.address, '192.0.2.1']) {
+      await gateway.ip(`address add ${source}/32 dev lo`);
+      const datagram = { from: gateway, to: client, destination: client.address, source };
+      expect(await arrives(datagram, false), source).toBe(false);
+      expect(await isBlocked(gateway, client.address, PORT, source), source).toBe(true);
+      await gateway.ip(`address delete ${source}/32 dev lo`);
+    }
+  });
+});
+
+test('a container of an internal network cannot make its host quote a packet to an outside address', async () => {
+  await a.firewall.apply(
+    configOf(a, { local: localOf(a).map((network) => ({ ...network, internal: true })) }),
+  );
+  await a.host.sysctl('net.ipv4.icmp_ratelimit', 0);
+  const header = { from: toIp(external.address), to: toIp('10.7.1.19') };
+  const expiring = udpPacket({ ...header, ttl: 1 }, [1, 1], Buffer.from('secret'));
+  // The pointer of its option "record route" is invalid.
+  const malformed = udpPacket({ ...header, hasOptions: true }, [1, 1], Buffer.from('secret'));
+  malformed
+    .fill(0, 10, 12)
+    .fill(0, 22, 23)
+    .writeUInt16BE(internetChecksum(malformed.subarray(0, 32)), 10);
+  const mac = await a.host.run(['cat', `/sys/class/net/${NETWORKS.small.bridge}/address`]);
+  const sender = new PacketTap(a.small, 'eth0');
+  const receiver = new PacketTap(external, 'eth0');
+  onTestFinished(() => {
+    for (const tap of [sender, receiver]) tap.close();
+  });
+  const quoted = async (): Promise<number> => {
+    for (const packet of [expiring, malformed])
+      sender.send(packet, Buffer.from(mac.replaceAll(/\W/g, ''), 'hex'));
+    // The errors would have left before this.
+    await seenAs(a.host, external.address);
+    return receiver.take().filter((packet) => packet.includes('secret')).length;
+  };
+  expect(await quoted()).toBe(0);
+  await a.host.run(['nft', 'delete table ip tsflannel-networks']);
+  expect(await quoted()).toBe(2);
 });
 
 test("another program's mark that contains our bit opens nothing, and stays as it is", async () => {
@@ -247,7 +322,7 @@ test("a peer's ICMP errors reach the sender", async () => {
 
 test('a bridge whose network is gone stays closed, and a host without such bridges has no isolation table', async () => {
   await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
-  const [, small] = configOf(a).families[0]?.named?.local ?? [];
+  const [, small] = localOf(a);
   for (const config of [configOf(a, { local: small ? [small] : [] }), labConfig('10.5.1.0/24', MEMBERS)]) {
     await a.firewall.apply(config);
     expect(await isBlocked(a.host, a.large.address)).toBe(false);
@@ -257,4 +332,24 @@ test('a bridge whose network is gone stays closed, and a host without such bridg
   await a.host.configure(Object.values(NETWORKS).map(({ bridge }) => `link delete ${bridge}`));
   await a.firewall.apply(labConfig('10.5.1.0/24', MEMBERS));
   expect(await allRules(a.host, 'iptables-save')).not.toMatch(/tsfl-|tsflannel-networks/);
+});
+
+test('a member without such bridges keeps its containers out of the tunnel after down, until it leaves', async () => {
+  await a.firewall.apply(configOf(a));
+  await a.firewall.remove(true);
+  await a.host.sysctl('net.ipv4.ip_forward', 1);
+  await iptables(a.host, 'nft', '-I FORWARD -j ACCEPT');
+  const datagram = {
+    from: onDefault,
+    to: b.host,
+    destination: b.host.address,
+    port: 8472,
+    payload: vxlanHeader(1),
+  };
+  await iptables(a.host, 'nft', '-t nat -I POSTROUTING -p udp -j MASQUERADE');
+  expect(await arrives(datagram, false)).toBe(false);
+  await a.firewall.remove();
+  await a.host.sysctl('net.ipv4.ip_forward', 1);
+  expect(await a.host.run(['nft', 'list', 'tables'])).not.toContain('tsflannel-networks');
+  expect(await arrives(datagram, true)).toBe(true);
 });

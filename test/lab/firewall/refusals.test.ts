@@ -1,7 +1,7 @@
 /** Refuses each table and some single rules in turn, on a real kernel: the others are installed, and the feature is named. */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { withNetworks } from '../../../src/dataplane/firewall/rules/variants.ts';
@@ -11,7 +11,7 @@ import { TABLE_NAMES } from '../../../src/linux/firewall/nft-description.ts';
 import { ENCRYPTED } from '../../rulesets/samples.ts';
 import type { Host } from '../lab.ts';
 import { useLab } from '../use-lab.ts';
-import { firewallOn, runTool, toolsOf } from './lab-firewall.ts';
+import { allowing, firewallOn, runTool, toolsOf } from './lab-firewall.ts';
 
 const COMPLAINT = 'Error: not on this host';
 const [SHOP, BACK] = ['tsfl-00000000a1', 'tsfl-00000000b2'];
@@ -153,13 +153,22 @@ test('a refused table for bridge ports is reported where br_netfilter does not d
   expect(closedNetworks()).toEqual([]);
 });
 
+test('a kernel that looks up routes only at prerouting gets the tables without the rules for foreign bridges', async () => {
+  await host.ip('link add virbr0 type bridge');
+  onTestFinished(async () => void (await host.ip('link delete virbr0')));
+  refused = /tsf-from-bridge/;
+  await firewall.apply(ENCRYPTED);
+  expect([await missing(), closedNetworks()]).toEqual([[], []]);
+  expect(reported()).toEqual([expect.stringContaining("other programs' bridges")]);
+});
+
 test('iptables accepts neither allowed sources nor named networks whose checks were refused', async () => {
   refused = /tsf-allowed-sources|tsf-record-and-drop/;
   await firewall.apply(ENCRYPTED);
   const rules = await runTool(host, 'iptables-save');
   expect(rules).toContain('-s 10.5.0.0/16 -d 10.5.1.0/24 -j ACCEPT');
   expect(rules).not.toMatch(/192\.168\.1\.0|10\.6\.0\.0|--mark/);
-  expect(await isolation()).toMatch(/fib daddr oifname "tsfl-\*".* drop/);
+  expect(await isolation()).toMatch(/fib daddr oifname "tsfl-\*".* goto tsf-only-bridged/);
 });
 
 describe('on a host whose rules worked before', () => {
@@ -175,6 +184,29 @@ describe('on a host whose rules worked before', () => {
     await firewall.apply(withMember(ENCRYPTED));
     expect([await missing(), firewall.protection.unfiltered]).toEqual([[], []]);
     expect(reported()).toEqual([expect.stringContaining('the earlier ones stay')]);
+  });
+
+  test('a refused update keeps the accepts of those allowed sources that the earlier table checks', async () => {
+    await firewall.apply(
+      allowing(ENCRYPTED, '192.168.1.0/24', '192.168.2.7', '192.168.3.0/24', '172.20.0.0/16', 'fd99::7'),
+    );
+    refused = /table ip6? tsflannel\b(?!-)/;
+    restart();
+    await firewall.apply(
+      allowing(
+        ENCRYPTED,
+        '192.168.1.0/24',
+        '192.168.2.7',
+        '192.168.4.0/24',
+        '172.20.0.0/15',
+        'fd99::7',
+        'fd99::8',
+      ),
+    );
+    const rules = (await runTool(host, 'iptables-save')) + (await runTool(host, 'ip6tables-save'));
+    expect(new Set(rules.match(/(?<=-s )(192\.168|172\.20|fd99)\S+/g))).toEqual(
+      new Set(['192.168.1.0/24', '192.168.2.7/32', 'fd99::7/128']),
+    );
   });
 
   test('the accepts go when the table is flushed and cannot be restored', async () => {

@@ -44,8 +44,13 @@ export async function seenAs(
 }
 
 /** Whether a TCP connection is refused or stays unanswered. */
-export async function isBlocked(from: Namespace, to: string, port: number = PORT): Promise<boolean> {
-  const socket = open(from, to, port);
+export async function isBlocked(
+  from: Namespace,
+  to: string,
+  port: number = PORT,
+  source?: string,
+): Promise<boolean> {
+  const socket = open(from, to, port, source);
   const isConnected = await happens(once(socket, 'connect'), DROPPED_MS).catch(() => false);
   socket.destroy();
   return !isConnected;

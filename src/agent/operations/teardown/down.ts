@@ -8,6 +8,7 @@ import { rm } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { loadIdentity } from '../../../cluster/certificates/identity.ts';
 import { loadClusterFile } from '../../../cluster/cluster-file.ts';
+import { readLeaseCache } from '../../../cluster/state/lease-cache.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { readAgentOptions, resolveAgentOptions } from '../../../config/agent-options.ts';
 import { BootFilter, NetworksBootFilter } from '../../../dataplane/firewall/drivers/boot-filter.ts';
@@ -54,6 +55,9 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
     : await removeDockerNetworks(engineSocket(process.env), dataFiles(dataDir).dockerNetworks);
   const removed = [...networks.removed];
   const stays = [...networks.stays];
+  // Peers trust a member's address while it is down too, so its containers must stay out of their named networks.
+  const leases = staysMember ? await readLeaseCache(dataFiles(dataDir).leaseCache) : undefined;
+  const isTrusted = leases?.snapshot.networks !== undefined;
   const hadRules = existsSync(foundFile(runDir));
   const runtime = runtimeOf(engineSocket(process.env));
   const transient = (await runtime.transientBridges()).filter(isNetworkBridge);
@@ -67,7 +71,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       counters: null,
       interfaces: async () => withBridges(await kernel.interfaces(), transient),
     });
-    const remains = await firewall.remove();
+    const remains = await firewall.remove(isTrusted);
     if (
       (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
       !remains.openBridges.includes(NETWORK_DEVICE)
@@ -77,7 +81,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       ...remains.forwards.map(forwardingText),
       ...(await keepIngressFilter(kernel, remains, runtime)),
     );
-    stays.push(...(await keepBridgeFilter(kernel, remains, runtime)));
+    stays.push(...(await keepBridgeFilter(kernel, remains, runtime, isTrusted)));
   } finally {
     kernel.close();
   }
@@ -202,23 +206,24 @@ async function keepIngressFilter(
   return [];
 }
 
-/** Keeps the filter that closes named networks at boot for as long as Docker has one. Returns the texts for the user. */
+/** Keeps the filter that closes named networks at boot for as long as Docker or the cluster has one. Returns the texts for the user. */
 async function keepBridgeFilter(
   kernel: NetlinkKernel,
-  { networkBridges }: FirewallRemains,
+  { hasBridgeFilter }: FirewallRemains,
   runtime: Runtime,
+  isTrusted: boolean,
 ): Promise<readonly string[]> {
   const bootFilter = new NetworksBootFilter('/', runtime);
   const socket = engineSocket(process.env);
   const isService = socket.path === DEFAULT_SOCKET || socket.runtime !== undefined;
-  if (networkBridges !== undefined) {
+  if (hasBridgeFilter) {
     if (isService) await bootFilter.write();
     return [
-      `Kept the nftables table ${ISOLATION_TABLE}, which isolates this host's named networks. To ` +
-        `remove it, delete them with "${runtime.cli} network rm", then run "tsflannel down".`,
+      `Kept the nftables table ${ISOLATION_TABLE}, which isolates named networks. To remove it, delete ` +
+        `them with "${runtime.cli} network rm", then run "tsflannel ${isTrusted ? 'leave' : 'down'}".`,
     ];
   }
-  if (!isService || !bootFilter.exists()) return [];
+  if (isTrusted || !isService || !bootFilter.exists()) return [];
   if (runtime.name === 'Docker' && !(await kernel.read()).links.some(({ name }) => name === 'docker0'))
     return [
       `Kept ${bootFilter.path}: Docker has not started since the last boot and may still have ` +

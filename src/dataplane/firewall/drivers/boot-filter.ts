@@ -114,7 +114,7 @@ export class NetworksBootFilter extends DropInFile {
     const tunnel = vxlan === undefined ? findVxlanId(await this.readRuleset()) : vxlan;
     await this.install({
       comment: `# Created by tsflannel: keeps the networks of "tsflannel network create" closed while no agent runs.
-# To remove it: "${this.runtime.cli} network rm" for each of them, then "tsflannel down" or delete this file.`,
+# To remove it: "${this.runtime.cli} network rm" for each of them, then "tsflannel leave" or delete this file.`,
       table: ISOLATION_TABLE,
       ruleset: tableText(ISOLATION_TABLE, bridgeFilterTable(tunnel)),
     });

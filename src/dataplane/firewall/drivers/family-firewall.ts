@@ -45,7 +45,7 @@ import { mainTable } from '../rules/main-table.ts';
 import { RELAY_TABLE, relayTables } from '../rules/relay-table.ts';
 import { routingRules } from '../rules/routing-filter.ts';
 import { TRAFFIC_TABLE, trafficTables } from '../rules/traffic-table.ts';
-import { type Variant, withNetworks, withoutAllowedSources, withoutClamps } from '../rules/variants.ts';
+import { type Variant, variantsOf, withCheckedSources, withNetworks } from '../rules/variants.ts';
 import { type Failures, refusalOf } from './failures.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { type FilterMemory, Iptables, type IptablesWanted } from './iptables.ts';
@@ -195,9 +195,8 @@ export class FamilyFirewall {
     present: KernelRules,
     failures: Failures,
   ): Promise<MainState> {
-    const [membersOnly] = withoutAllowedSources(config);
     const { wrote, variant, error } = await this.#main.set<Variant>(
-      [{ config }, ...withoutClamps(config), ...(membersOnly ? [membersOnly] : [])],
+      variantsOf(config),
       (each) => [mainTable(each.config, this.#partOf(each.config), needs)],
       ingressFilterTables(this.#family, bridgesLeftOpen(present)),
     );
@@ -211,7 +210,8 @@ export class FamilyFirewall {
       return { wrote, checked: null, obstacle: failures.add(effect, error) };
     }
     const effect = `Cannot update ${rules}, so the earlier ones stay and new hosts cannot reach containers here`;
-    return { wrote, checked: membersOnly?.config ?? config, obstacle: failures.add(effect, error) };
+    const checked = withCheckedSources(config, (await this.#main.list().catch(() => null)) ?? '');
+    return { wrote, checked, obstacle: failures.add(effect, error) };
   }
 
   /** The rules by which iptables accepts what our nftables tables have checked. */

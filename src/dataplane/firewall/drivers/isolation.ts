@@ -10,7 +10,7 @@ import { type FirewallConfig, localNetworks, vxlanIdOf } from '../rules/config.t
 import { isolationTables } from '../rules/isolation-tables.ts';
 import { arpTables, bridgePortTables } from '../rules/link-tables.ts';
 import { findVxlanId } from '../rules/tunnel-filter.ts';
-import { type Variant, withNetworks, withoutClamps } from '../rules/variants.ts';
+import { type Variant, variantsOf, withNetworks } from '../rules/variants.ts';
 import type { NetworksBootFilter } from './boot-filter.ts';
 import { type Failures, refusalOf } from './failures.ts';
 import { type Installed, ProtectingTable } from './protecting-table.ts';
@@ -59,7 +59,7 @@ export class Isolation {
     const earlier = { config: withNetworks(config, established) };
     const hasBoth = established.length > 0 && established.length < networks.length;
     const { wrote, variant, error } = await this.#table.set<Variant>(
-      [{ config }, ...withoutClamps(config), ...(hasBoth ? [earlier] : [])],
+      [...variantsOf(config), ...(hasBoth ? [earlier] : [])],
       (each) => isolationTables(each.config, links),
       [bridgeFilterTable(vxlanIdOf(config))],
     );
@@ -98,16 +98,15 @@ export class Isolation {
     }
   }
 
-  /** Leaves only the bridge filter, or nothing if no bridge needs it. Resolves to the bridges. Throws TsflannelError. */
-  async remove(interfaces: HostInterfaces): Promise<readonly string[]> {
-    const bridges = networkBridges(interfaces);
+  /** Leaves only the bridge filter, if a bridge or the tunnel needs it. Resolves to whether it does. Throws TsflannelError. */
+  async remove(interfaces: HostInterfaces, keepsTunnelClosed: boolean): Promise<boolean> {
     this.#problems = [];
     await this.setProxyArp([], interfaces);
-    const stays =
-      bridges.length > 0 ? [bridgeFilterTable(findVxlanId((await this.#table.list()) ?? ''))] : [];
-    await setOrThrow(this.#table.claim, stays);
+    const vxlan = findVxlanId((await this.#table.list()) ?? '');
+    const stays = networkBridges(interfaces).length > 0 || (keepsTunnelClosed && vxlan !== null);
+    await setOrThrow(this.#table.claim, stays ? [bridgeFilterTable(vxlan)] : []);
     for (const claim of [this.#arp, this.#ports]) await setOrThrow(claim, []);
-    return bridges;
+    return stays;
   }
 
   async #optionalTableProblems(): Promise<readonly Problem[]> {

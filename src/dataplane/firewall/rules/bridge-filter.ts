@@ -5,7 +5,7 @@
  * host. Pure.
  */
 import { BRIDGE_PREFIX } from '../../../cluster/state/named-network.ts';
-import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { type Chain, filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import type { VxlanId } from './config.ts';
 import { departuresChain } from './tunnel-filter.ts';
 
@@ -15,22 +15,40 @@ export const ISOLATION_TABLE = 'tsflannel-networks';
 export const ANY_BRIDGE: string = `"${BRIDGE_PREFIX}*"`;
 /** After defragmentation, and before conntrack and the main table: `raw - 11`, as nft lists it. */
 export const SOURCES_PRIORITY = '-311';
+const ONLY_BRIDGED_MARK = '0x08000000';
 
 export function isNetworkBridge(name: string): boolean {
   return name.startsWith(BRIDGE_PREFIX);
 }
 
-/** The prerouting rules that close these bridges. `bridges` is an nft expression for their names. */
-export function closedBridgeRules(bridges: string): readonly string[] {
-  return [
-    `fib daddr oifname ${bridges} fib daddr . iif oif missing drop`,
-    `fib saddr oifname ${bridges} fib saddr . iif oif missing drop`,
-    `iifname ${bridges} fib saddr . iif oif missing drop`,
-  ];
+/**
+ * The prerouting rules that close these bridges, and the chains that they need. `bridges` is an nft expression for their names.
+ *
+ * A packet from another bridge may be a frame between its guests. It passes as one for another host, which the kernel bridges
+ * but never routes. NAT would undo that, so it is not tracked. A VLAN or macvlan device on the bridge does too, hence the mark.
+ */
+export function closedBridges(bridges: string): { rules: readonly string[]; chains: readonly Chain[] } {
+  const fromGuest = `meta iifkind "bridge" iifname != ${ANY_BRIDGE}`;
+  const stamp = `notrack meta pkttype set other meta mark set ${ONLY_BRIDGED_MARK}`;
+  const escaped = `meta mark ${ONLY_BRIDGED_MARK} ct state invalid,untracked meta iifkind != "bridge" drop`;
+  const entering = `oifname ${bridges} iifname != ${ANY_BRIDGE} ct state invalid,untracked drop`;
+  return {
+    rules: [
+      `fib daddr oifname ${bridges} fib daddr . iif oif missing goto tsf-only-bridged`,
+      `fib saddr oifname ${bridges} fib saddr . iif oif missing goto tsf-only-bridged`,
+      `iifname ${bridges} fib saddr . iif oif missing drop`,
+    ],
+    chains: [
+      { name: 'tsf-only-bridged', rules: [`${fromGuest} ${stamp} accept`, 'drop'] },
+      filterChain('tsf-closed-input', 'input', 'raw', ['meta pkttype other drop', escaped]),
+      filterChain('tsf-closed-forward', 'forward', 'raw', [entering, escaped]),
+    ],
+  };
 }
 
 /** With `vxlan`, it also keeps this host's containers out of the cluster's tunnel. */
 export function bridgeFilterTable(vxlan: VxlanId | null): Table {
-  const closed = filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, closedBridgeRules(ANY_BRIDGE));
-  return { family: 'ip', sets: [], chains: vxlan === null ? [closed] : [closed, departuresChain(vxlan)] };
+  const { rules, chains } = closedBridges(ANY_BRIDGE);
+  const closed = [...chains, filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, rules)];
+  return { family: 'ip', sets: [], chains: vxlan === null ? closed : [...closed, departuresChain(vxlan)] };
 }

@@ -14,6 +14,8 @@ import type { FirewallConfig } from './config.ts';
 
 /** The bridges of Docker's and Podman's networks, unless a user has named them. */
 const RUNTIME_BRIDGE = /^(br-[0-9a-f]{12}|podman\d+)$/;
+/** A frame for such a device on top of a bridge passes prerouting only once, as the bridge's. */
+const STACKED = '{ "ipvlan", "macvlan", "vlan" }';
 
 /** The bridges that hold no containers of tsflannel or of this host's runtime, in order. */
 export function findForeignBridges(
@@ -40,6 +42,8 @@ export interface Exemption {
   readonly prerouting: readonly string[];
   /** For the start of the chains at input and forward. */
   readonly routed: readonly string[];
+  /** The matches for a bridged frame at postrouting. */
+  readonly matches: readonly string[];
   /** For the start of each chain at postrouting. */
   readonly postrouting: readonly string[];
 }
@@ -54,7 +58,7 @@ export function exemptBridged(
   checks: readonly string[],
 ): Exemption {
   if (foreignBridges.length === 0)
-    return { sets: [], chains: [], prerouting: [], routed: [], postrouting: [] };
+    return { sets: [], chains: [], prerouting: [], routed: [], matches: [], postrouting: [] };
   const bridges = anyOf(foreignBridges);
   const pairs = foreignBridges.map(nftName).map((name) => `${name} . ${name}`);
   const staysOnBridge = `iifname . oifname @tsf-foreign-bridges rt ${ip} nexthop != @tsf-members`;
@@ -63,14 +67,20 @@ export function exemptBridged(
     `${staysOnBridge} accept`,
     ...checks.map((rule) => rule.replace(/ accept$/, ' return')),
   ];
+  // At postrouting a bridged frame has no input interface, like the host's own packets. Those have a local source, which a
+  // guest may use too, and no Ethernet header yet.
+  const matches = ['fib saddr type != local', `@ll,96,16 ${ip === 'ip' ? '0x800' : '0x86dd'}`].map(
+    (match) => `iif 0 oifname ${bridges} ${match}`,
+  );
   return {
     sets: [hashSet('tsf-foreign-bridges', 'ifname . ifname', pairs)],
     chains: [regularChain('tsf-from-bridge', rules)],
     prerouting: [`iifname ${bridges} accept`],
-    routed: [`iifname ${bridges} jump tsf-from-bridge`],
-    // Here a bridged frame has no input interface, like the host's own packets. One that has was routed, and is unchecked.
+    routed: [`iifname ${bridges} jump tsf-from-bridge`, `meta iifkind ${STACKED} jump tsf-from-bridge`],
+    matches,
     postrouting: [
-      `iif 0 oifname ${bridges} fib saddr type != local accept`,
+      ...matches.map((match) => `${match} accept`),
+      // This one was routed, and is unchecked.
       ...sources.map((source) => `${ip} saddr ${source} ${staysOnBridge} drop`),
     ],
   };

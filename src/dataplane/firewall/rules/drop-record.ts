@@ -3,6 +3,7 @@
  * conntrack. Only dropped packets reach the chain, so it costs other traffic nothing. Pure.
  */
 import type { Chain, NamedSet, ObjectName } from '../../../linux/firewall/nft-description.ts';
+import { expiringSet } from '../../../linux/firewall/nft-text.ts';
 
 /** The keys are source, destination, protocol and destination port. ICMP has only the first two. */
 export const DROP_SETS = { withPort: 'tsf-dropped', icmp: 'tsf-dropped-icmp' } as const;
@@ -15,12 +16,7 @@ const CHAIN = 'tsf-record-and-drop';
 export const RECORD_AND_DROP: string = `goto ${CHAIN}`;
 
 function recordSet(name: ObjectName, type: string): NamedSet {
-  const lifetime = [`timeout ${DROP_MINUTES}m`, 'gc-interval 30s'];
-  return {
-    name,
-    declaration: [`type ${type}`, `size ${DROPS_MAX}`, 'flags dynamic,timeout', ...lifetime],
-    elements: [],
-  };
+  return expiringSet(name, type, DROPS_MAX, `timeout ${DROP_MINUTES}m`, 'gc-interval 30s');
 }
 
 export const DROP_RECORD: { readonly sets: readonly NamedSet[]; readonly chains: readonly Chain[] } = {

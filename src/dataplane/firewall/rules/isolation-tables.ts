@@ -7,8 +7,7 @@
  * iptables accepts only those, so nothing is accepted while this table is missing.
  */
 
-import { gatewayOf } from '../../../cluster/state/named-network.ts';
-import { type Cidr, cidrLast } from '../../../lib/net/cidr.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
 import {
@@ -22,7 +21,7 @@ import { anyOf, hashSet, hex, intervalSet } from '../../../linux/firewall/nft-te
 import {
   ANY_BRIDGE,
   bridgeFilterTable,
-  closedBridgeRules,
+  closedBridges,
   isNetworkBridge,
   SOURCES_PRIORITY,
 } from './bridge-filter.ts';
@@ -108,7 +107,7 @@ interface Part {
 function ipTable(context: Context): Table {
   const parts = [
     context.bridged,
-    ...[tunnel, sources, clamp, forward, postrouting, clearText].map((part) => part(context)),
+    ...[tunnel, sources, input, clamp, forward, postrouting, clearText].map((part) => part(context)),
     { sets: [], chains: hostAccessChains(context.named.local) },
   ];
   return {
@@ -127,15 +126,11 @@ const NOTHING: Part = { sets: [], chains: [] };
 function sources({ named, all, strays, vxlan, bridged }: Context): Part {
   const [own, held] = [onOwnBridge(named.local, 'ip saddr', 'slice'), fromHolder(named)];
   const unrelated = vxlan.length === 0 ? [] : [...bridged.prerouting, ...checkVxlan(vxlan)];
-  // The addresses at which a container of an internal network would reach the services of this host.
-  const gateways = named.local.flatMap(({ internal, hostAccess, slice, range }) =>
-    internal ? [...(hostAccess ? [] : [gatewayOf(slice)]), cidrLast(range)] : [],
-  );
+  const closed = strays === null ? null : closedBridges(strays);
   const rules = [
-    ...(strays === null ? [] : [...closedBridgeRules(strays), `iifname ${strays} accept`]),
+    ...(closed === null ? [] : [...closed.rules, `iifname ${strays} accept`]),
     `ip saddr != ${all} iifname != ${ANY_BRIDGE} ${unrelated.length > 0 ? 'goto tsf-unrelated' : 'accept'}`,
     ...own.map(({ rule }) => `iifname ${ANY_BRIDGE} ${rule} accept`),
-    ...(gateways.length > 0 ? ['ip daddr @tsf-internal-gateways iifname != "lo" drop'] : []),
     ...held.map(({ rule }) => `${rule} accept`),
     // What a gateway container passes on to its neighbours. `forward` lets only replies through. An expiring TTL or an IP
     // option would make this host quote the packet in an ICMP error to the claimed source.
@@ -147,18 +142,22 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
     ...forgeries(vxlan),
   ];
   return {
-    sets: [
-      ...[...own, ...held].map(({ set }) => set),
-      ...(gateways.length > 0 ? [hashSet('tsf-internal-gateways', 'ipv4_addr', gateways)] : []),
-    ],
+    sets: [...own, ...held].map(({ set }) => set),
     chains: [
+      ...(closed?.chains ?? []),
       ...(unrelated.length > 0 ? [regularChain('tsf-unrelated', unrelated)] : []),
       filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, rules),
-      ...(bridged.routed.length > 0
-        ? [filterChain('tsf-input', 'input', FILTER_PRIORITY, bridged.routed)]
-        : []),
     ],
   };
+}
+
+/** Keeps other hosts' containers of internal networks from this host's services. Replies pass, for host access. */
+function input({ named, bridged }: Context): Part {
+  const isNew = `iifname != ${ANY_BRIDGE} iifname != "lo" ct state invalid,new,untracked`;
+  const hasInternal = named.local.some(({ internal }) => internal);
+  const rules = [...bridged.routed, ...(hasInternal ? [`ip saddr @tsf-internal ${isNew} drop`] : [])];
+  if (rules.length === 0) return NOTHING;
+  return { sets: [], chains: [filterChain('tsf-input', 'input', FILTER_PRIORITY, rules)] };
 }
 
 /** The drops for packets that come neither from a network's bridge nor from the holder of their source. */
@@ -194,7 +193,12 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
   const same = sameNetwork(named.local);
   const internal = mergeCidrs(named.local.filter((network) => network.internal).map(({ range }) => range));
   const pairs = named.local.map(({ bridge }) => `${nftName(bridge)} . ${nftName(bridge)}`);
+  const hasGuests = internal.length > 0 && bridged.routed.length > 0;
   const rules = [
+    // A port of this host may lead to a guest on the uplink's bridge, and such a packet counts as bridged.
+    ...(hasGuests
+      ? ['ct status dnat ip saddr @tsf-internal iifname . oifname @tsf-foreign-bridges drop']
+      : []),
     ...bridged.routed,
     `ip saddr != ${all} ip daddr != ${all} iifname != ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} accept`,
     ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
@@ -231,6 +235,8 @@ function postrouting({ config, named, bridged }: Context): Part {
   const leaves = `oifname != ${ANY_BRIDGE} oifname != "lo"`;
   const masquerade = `masquerade${config.randomFully ? ' fully-random' : ''}`;
   const rules = [
+    // Docker's masquerade would apply to guests too.
+    ...bridged.matches.map((match) => `ip saddr @tsf-ranges ${match} snat to ip saddr`),
     ...bridged.postrouting,
     ...hostAccessNat(named.local, leaves),
     // Otherwise a host reaches only its own containers, also if a program binds to a gateway address.

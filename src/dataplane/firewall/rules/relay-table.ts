@@ -12,7 +12,7 @@ import {
   type ObjectName,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
+import { expiringSet, FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { type FirewallFamily, type FirewallRelay, familyOf } from './config.ts';
 
 export const RELAY_TABLE = 'tsflannel-relay';
@@ -32,11 +32,7 @@ const WIREGUARD_DATA = '@th,64,32 0x4000000';
  * The ports of the peers that this host itself reaches through a relay. It does not relay to those. Otherwise two hosts
  * that have lost a third could pass its packets to each other for ever, because each encapsulation renews the TTL.
  */
-const INDIRECT: NamedSet = {
-  name: 'tsf-indirect',
-  declaration: ['type inet_service', 'size 4096', 'flags dynamic,timeout', 'timeout 2s'],
-  elements: [],
-};
+const INDIRECT = expiringSet('tsf-indirect', 'inet_service', 4096, 'timeout 2s');
 
 /** The table of a host; none in a cluster that uses no relays. */
 export function relayTables(family: FirewallFamily): readonly Table[] {

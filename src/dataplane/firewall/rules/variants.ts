@@ -1,4 +1,6 @@
 /** The configuration without one of its features, for a host that refuses the rules of that feature. Pure. */
+import { isDeepStrictEqual } from 'node:util';
+import { type Cidr, cidrBase, cidrSize } from '../../../lib/net/cidr.ts';
 import type { FirewallConfig, FirewallFamily } from './config.ts';
 
 export interface Variant {
@@ -7,23 +9,42 @@ export interface Variant {
   readonly effect?: string;
 }
 
-/** None if no path needs a clamp. */
-export function withoutClamps(config: FirewallConfig): readonly Variant[] {
-  if (config.clamps.length === 0) return [];
-  const reduced = mapFamilies(config, (family) =>
+/** The whole configuration, then one without each feature that it has and that a table can do without. */
+export function variantsOf(config: FirewallConfig): readonly [Variant, ...Variant[]] {
+  const without = (feature: string, reduced: FirewallConfig): readonly Variant[] =>
+    isDeepStrictEqual(reduced, config)
+      ? []
+      : [{ config: reduced, effect: `Cannot install the rules for ${feature}` }];
+  const unclamped = mapFamilies(config, (family) =>
     family.named ? { ...family, named: { ...family.named, clamps: [] } } : family,
   );
-  const effect =
-    'Cannot install the rules for TCP MSS clamping, so connections over paths with a small MTU may stall';
-  return [{ config: { ...reduced, clamps: [] }, effect }];
+  return [
+    { config },
+    ...without('TCP MSS clamping, so connections over paths with a small MTU may stall', {
+      ...unclamped,
+      clamps: [],
+    }),
+    ...without(
+      '"AllowedSources", so those hosts cannot connect to containers here',
+      mapFamilies(config, ({ allowedSources: _, ...family }) => family),
+    ),
+    // Their rules look up routes after prerouting, which older kernels refuse.
+    ...without(
+      "other programs' bridges, so virtual machines on them cannot use the cluster's addresses or VXLAN port",
+      { ...config, foreignBridges: [] },
+    ),
+  ];
 }
 
-/** None if there are no allowed sources. */
-export function withoutAllowedSources(config: FirewallConfig): readonly Variant[] {
-  if (config.families.every(({ allowedSources }) => allowedSources === undefined)) return [];
-  const effect =
-    'Cannot install the rules for "AllowedSources", so those hosts cannot connect to containers here';
-  return [{ config: mapFamilies(config, ({ allowedSources: _, ...family }) => family), effect }];
+/** The configuration with only those allowed sources that a listing of the main table checks. */
+export function withCheckedSources(config: FirewallConfig, listing: string): FirewallConfig {
+  const listed = /set tsf-allowed-sources \{[^}]*\{ ([^}]*) \}/.exec(listing)?.[1]?.split(/,\s+/) ?? [];
+  const isListed = (range: Cidr): boolean =>
+    listed.includes(cidrSize(range) === 1n ? cidrBase(range) : range);
+  return mapFamilies(config, (one) => ({
+    ...one,
+    allowedSources: one.allowedSources?.filter(isListed) ?? [],
+  }));
 }
 
 /** The configuration with only those named networks that have one of these bridges. */

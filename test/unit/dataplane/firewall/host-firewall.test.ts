@@ -267,6 +267,8 @@ describe('removing the host firewall', () => {
     host.takeLog();
     await remove();
     expect(host.takeLog()).toEqual([
+      // Finds the tunnel that the isolation table names.
+      'nft --stateless',
       ...ISOLATION,
       ...['nft list', 'iptables-save', 'nft --stateless', 'iptables-legacy-save'],
       ...[`${FORWARDING}=0`, 'nft --stateless', 'iptables-restore --noflush'],
