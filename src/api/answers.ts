@@ -24,6 +24,7 @@ import {
   type Parser,
   string,
 } from '../lib/strict-json.ts';
+import { serviceEntry } from './networks.ts';
 import { nodeRef, nodeRefFields, PATH_STATES, type Status, status } from './status.ts';
 import { conclusion, whyObservations } from './why.ts';
 
@@ -91,13 +92,14 @@ export const leaseEntry = looseObject({
 });
 export type LeaseEntry = ReturnType<typeof leaseEntry>;
 
-/** A container or host that has a DNS name in the container network. */
+/** A container, host or service that has a DNS name in the container network. */
 export const nameEntry = looseObject({
   /** The full name: `web.host-b.tsflannel.internal`. */
   name: string,
   /** The DNS names that resolve to this entry on every host, its own name first. Other entries may share them. */
   names: array(string),
-  kind: oneOf('container', 'host'),
+  kind: oneOf('container', 'host', 'service'),
+  /** Empty for a service. */
   nodeName: string,
   addresses: array(string),
   /** The container's Compose project. */
@@ -108,6 +110,7 @@ export const nameEntry = looseObject({
   healthy: optional(boolean),
   /** False while there is no contact with the agent of the container's host, so that the entry may be outdated. */
   confirmed: optional(boolean),
+  service: optional(serviceEntry),
 });
 export type NameEntry = ReturnType<typeof nameEntry>;
 
@@ -234,7 +237,13 @@ export type Left = ReturnType<typeof left>;
 /** The full name of the container or host that has an address; null if it is not known. */
 const nameOfAddress = optional(nullable(string));
 
-export const whyAnswer = looseObject({ facts: whyObservations, conclusion, name: nameOfAddress });
+export const whyAnswer = looseObject({
+  facts: whyObservations,
+  conclusion,
+  name: nameOfAddress,
+  /** Set for the address of a service. If it has replicas, the other fields are about one of them. */
+  service: optional(serviceEntry),
+});
 export type WhyAnswer = ReturnType<typeof whyAnswer>;
 
 /** The result of a ping from the base address of this host's lease. */

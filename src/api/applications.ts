@@ -10,10 +10,13 @@ import {
   nullable,
   number,
   oneOf,
+  optional,
   type Parsed,
   string,
 } from '../lib/strict-json.ts';
+import { serviceEntry } from './networks.ts';
 import { nodeRef, nodeRefFields } from './status.ts';
+import { conclusion } from './why.ts';
 
 /** How long a failed connection attempt stays visible. */
 export const FAILURE_SECONDS = 60;
@@ -22,8 +25,11 @@ export const CONTAINER_STATES = ['running', 'paused', 'restarting', 'stopped'] a
 export const CONTAINER_HEALTHS = ['healthy', 'unhealthy', 'starting'] as const;
 export const PROTOCOLS = ['tcp', 'udp', 'sctp', 'icmp'] as const;
 export type Protocol = (typeof PROTOCOLS)[number];
-/** `established` includes connections that were closed recently. `dropped`: by the isolation between networks. */
-export const OUTCOMES = ['dropped', 'no-reply', 'refused', 'established'] as const;
+/**
+ * `established` includes connections that were closed recently. `dropped`: by the isolation between networks. `unresolved`:
+ * the client got no address for the name `lookup`.
+ */
+export const OUTCOMES = ['unresolved', 'dropped', 'no-reply', 'refused', 'established'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
 const containerNetwork = looseObject({
@@ -55,6 +61,15 @@ const container = looseObject({
   health: nullable(oneOf(...CONTAINER_HEALTHS)),
   /** The exit code of a container that has ended; otherwise null. */
   exitCode: nullable(number),
+  /** When it last ended (ISO 8601), also if it runs again. This and the next three are left out where they do not apply. */
+  endedAt: optional(string),
+  /** How often its restart policy has started it again. */
+  restarts: optional(number),
+  outOfMemory: optional(boolean),
+  /** The addresses that it had before it stopped. */
+  lastAddresses: optional(array(ip)),
+  /** The service of which it is a replica while it runs. */
+  replicaOf: optional(string),
   networks: array(containerNetwork),
   ports: array(publishedPort),
   /** True if its host gave no current list, so that this is the last known state. */
@@ -78,15 +93,21 @@ const connection = looseObject({
   client: connectionEnd,
   server: connectionEnd,
   protocol: oneOf(...PROTOCOLS),
-  /** The server's port; null for ICMP. */
+  /** The server's port; null for ICMP and for a lookup. */
   port: nullable(number),
   /** The port of the server's host to which the client connected; null unless the server's port is published. */
   publishedPort: nullable(number),
+  /** The service to whose address the client connected. The server is the replica, or without one the service itself. */
+  service: optional(string),
   outcome: oneOf(...OUTCOMES),
-  /** The number of connections; for `dropped`, of packets. */
+  /** The number of connections; for `dropped`, of packets; for `unresolved`, of queries. */
   count: number,
   /** The seconds since the last failed attempt; null for `established`. */
   ageSeconds: nullable(number),
+  /** The name that did not resolve. The server is the container that should have it, and has no address. */
+  lookup: optional(string),
+  /** Why the attempts fail, if the state of the server tells. */
+  cause: optional(conclusion),
 });
 export type Connection = Parsed<typeof connection>;
 
@@ -109,6 +130,9 @@ export const applications = looseObject({
   hosts: array(applicationHost),
   /** Ordered by project, name and host. */
   containers: array(container),
+  /** The containers that were removed recently. Older agents leave out this list and the next. */
+  removed: optional(array(container)),
+  services: optional(array(serviceEntry)),
   /** Failures first. Empty unless they were requested. */
   connections: array(connection),
   /** Whether a limit has cut a list, here or on any host. */

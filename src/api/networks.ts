@@ -53,8 +53,21 @@ export type NetworkStatus = Parsed<typeof networkStatus>;
 const networkContainer = looseObject({ name: string, address: nullable(ip), running: boolean });
 export type NetworkContainer = Parsed<typeof networkContainer>;
 
+const node = looseObject({ id: string, name: string });
+
+/** The containers with one value of the label `io.tsflannel.service` on one network, behind one address. */
+export const serviceEntry = looseObject({
+  name: string,
+  network: string,
+  address: ip,
+  project: nullable(string),
+  /** The running containers, by their first DNS name. `active`: this host gives it new connections. */
+  replicas: array(looseObject({ node, name: string, address: ip, active: boolean })),
+});
+export type ServiceEntry = Parsed<typeof serviceEntry>;
+
 const networkHost = looseObject({
-  node: looseObject({ id: string, name: string }),
+  node,
   ...sliceFields,
   /** `unreachable`: the host is not responding. `unknown`: it was not queried, because the command ran on a learner. */
   state: oneOf(...LOCAL_NETWORK_STATES, 'unreachable', 'unknown'),
@@ -73,6 +86,7 @@ export const networkDetails = looseObject({
   /** The names of the hosts with host access, or `all`. Older agents leave it out. */
   hostAccess,
   hosts: array(networkHost),
+  services: optional(array(serviceEntry)),
   /** What a user should know about this network, one sentence or two each. */
   notices: array(string),
 });

@@ -65,7 +65,7 @@ async function addressesOf(context: Context, name: string): Promise<readonly Ip[
   const entries = await context.ask('names', { name, withUnreachable: true });
   requireOneOwner(name, entries);
   const [entry] = entries;
-  if (entry?.kind === 'container') return entry.addresses.flatMap((address) => parseIp(address) ?? []);
+  if (entry && entry.kind !== 'host') return entry.addresses.flatMap((address) => parseIp(address) ?? []);
   const host = (entry?.nodeName ?? name).toLowerCase();
   const { data: leases } = await context.ask('leases', {});
   return leases

@@ -44,6 +44,13 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       .flatMap(({ code, text, fix }) => (code.startsWith('service') ? `${text} ${fix}` : []))
       .join('\n');
 
+  async function why(on: string, line: string): Promise<string> {
+    const { conclusion } = JSON.parse(
+      (await host(on).agent.cli(['why', ...line.split(' '), '--json'])).stdout,
+    );
+    return `${conclusion.code}: ${conclusion.text}`;
+  }
+
   async function responses(from: Namespace, count: number): Promise<readonly (readonly string[])[]> {
     const all = [];
     while (all.length < count) all.push(await request(from, address, 3000));
@@ -91,6 +98,8 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     await passes('a reset', async () =>
       expect(await request(proxy.namespace, address, 3000)).toEqual(['ECONNREFUSED']),
     );
+    expect(await why('a', 'backend:3000')).toMatch(/^no-replica: Service backend/);
+    expect(await host('a').agent.refused(['ping', 'backend'])).toMatchObject({ code: 'no-replica' });
   });
 
   test.each([0, 1])(
@@ -110,6 +119,23 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     },
   );
 
+  test('commands show the service with its address and replicas', async () => {
+    const { shell, agent } = host('a');
+    const row = new RegExp(`backend +shop +${address} +(shop-api-1@[abc]\\s+){3}`);
+    for (const command of ['network inspect shop', 'names backend', 'ps backend', 'why backend:3000'])
+      await passes(command, async () => expect(`${await shell(`tsflannel ${command}`)}\n`).toMatch(row));
+    expect(await agent.ask('names', { name: 'backend' })).toMatchObject([
+      { kind: 'service', confirmed: true },
+    ]);
+    await passes('each replica has one line', async () => {
+      const { connections } = await agent.ask('applications', { withConnections: true });
+      const lines = connections
+        .filter(({ client, outcome }) => client.name === 'shop-proxy-1' && outcome === 'established')
+        .map(({ service, server, publishedPort }) => [service, server.node?.name, publishedPort]);
+      expect(lines).toEqual(HOSTS.map((on) => ['backend', on, null]));
+    });
+  });
+
   test('other networks and the host cannot use the address, until the host has access', async () => {
     const outsider = await host('a').engine.runContainer('outsider');
     const own = host('a').agent.host;
@@ -117,6 +143,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     expect(await request(own, address, 3000)).toEqual(['ECONNREFUSED']);
     await host('a').shell('tsflannel network update shop --host-access=a --timeout 60s');
     await reaches('a b c', own);
+    expect(await host('a').shell('tsflannel ping backend --count 1')).toContain('shop-api-1');
     expect(await request(host('b').agent.host, address, 3000)).toEqual(['ECONNREFUSED']);
     expect(await isBlocked(outsider.namespace, address, 3000)).toBe(true);
   });

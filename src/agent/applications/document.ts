@@ -38,6 +38,7 @@ export function applicationsDocument({ hosts, restricted, directory }: SurveyRes
   return {
     hosts: hosts.map(({ host }) => host).sort((a, b) => compareNames(a.name, b.name)),
     containers: containers.toSorted(byProjectAndName),
+    services: [...directory.services.values()],
     connections,
     truncated: isCut || hosts.some(({ host }) => host.truncated),
     restricted,

@@ -15,6 +15,7 @@ import { AddressBook } from '../../diagnose/connections/address-book.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { localState, nodeRef, type RunningAgent } from '../operations/operation.ts';
 import { queryAll, queryHost } from '../operations/queries/query-host.ts';
+import { listServices } from '../operations/reports/services.ts';
 import { announcedContainers } from './container-list.ts';
 import { applicationsDocument, type SurveyedHost } from './document.ts';
 import { HostPoll } from './host-poll.ts';
@@ -77,6 +78,7 @@ export class ApplicationSurvey implements Disposable {
         book: new AddressBook(this.#agent.dataPlane.snapshot),
         nodeOf: (nodeId) => nodeRef(replica, nodeId),
         containerAt: (nodeId, ip) => this.#hosts.get(nodeId)?.names.get(ip) ?? null,
+        services: new Map(listServices(this.#agent).map((service) => [service.address, service])),
       },
     });
   }

@@ -6,6 +6,7 @@ export const CAUSE_CODES = {
   'networks-isolated': '`--from` and the address are on different networks',
   'network-internal': '`--from` is on an internal network, and the address is outside it',
   'network-unavailable': 'the address is in a named network that is not set up on this host',
+  'no-replica': 'the address belongs to a service without a running container',
   'link-down-here': "this host's interface to the other hosts is down",
   'wrong-address':
     'a host announces one address and is seen at another: public and private addresses are mixed, or NAT translates it',

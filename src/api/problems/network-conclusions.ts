@@ -26,6 +26,12 @@ export const NETWORK_CAUSES = {
       `Network ${network} is not set up on ${host}.`,
       `"tsflannel status" on ${host} shows the reason.`,
     ),
+  noReplica: (service: string): Conclusion =>
+    cause(
+      'no-replica',
+      `Service ${service} has no running container, so connections to it are refused.`,
+      `Start a container with the label io.tsflannel.service=${service}.`,
+    ),
   noSlice: (ip: string, network: string): Conclusion =>
     cause(
       'no-lease',

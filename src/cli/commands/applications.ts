@@ -14,9 +14,11 @@ import {
   hostNotes,
   selectConnections,
   selectContainers,
+  selectServices,
   whyHint,
 } from '../text/application-text.ts';
 import { count, wrap } from '../text/format.ts';
+import { serviceTables } from '../text/service-text.ts';
 import { type WatchedReport, watchReports } from '../text/watch.ts';
 
 const WATCH = switchOption('watch', 'show the list again whenever it changes');
@@ -73,15 +75,18 @@ async function show(context: Context, list: () => Promise<Listing>): Promise<Exi
 async function listContainers(context: Context, name: string | undefined): Promise<Listing> {
   const all = await context.ask('applications', { withConnections: false });
   const containers = name === undefined ? all.containers : selectContainers(all.containers, name);
-  const isFound = name === undefined || containers.length > 0 || hasHost(all, name);
-  const { connections: _, ...document } = { ...all, containers };
-  const text =
-    containers.length === 0
-      ? layOut(context, isFound ? 'No containers.' : notFound(name), hostNotes(all))
-      : layOut(context, containerTable(containers, context.output.paint), [
-          containerCount(containers),
-          ...hostNotes(all),
-        ]);
+  const services = selectServices(all, name);
+  const isFound = name === undefined || containers.length + services.length > 0 || hasHost(all, name);
+  const { connections: _, ...document } = { ...all, containers, services };
+  const hasContainers = containers.length > 0;
+  const tables = [
+    ...(hasContainers ? [containerTable(containers, context.output.paint)] : []),
+    ...serviceTables(services),
+  ];
+  const text = layOut(context, tables.join('\n\n') || (isFound ? 'No containers.' : notFound(name)), [
+    ...(hasContainers ? [containerCount(containers)] : []),
+    ...hostNotes(all),
+  ]);
   return { document, text, steady: document, isFound };
 }
 

@@ -7,6 +7,7 @@ import { EXIT } from '../../lib/errors.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { table } from '../text/format.ts';
+import { serviceTables } from '../text/service-text.ts';
 
 export const names: CommandSpec = {
   usage: 'names [name]',
@@ -19,7 +20,10 @@ export const names: CommandSpec = {
   async run(context, [name = null]) {
     const entries = await context.ask('names', { name });
     const none = name === null ? 'no container has a name yet' : `no container or host is named ${name}`;
-    const text = [nameTable(entries), ...notes(name?.toLowerCase() ?? null, entries)].join('\n\n');
+    const services = serviceTables(entries.flatMap(({ service }) => service ?? []));
+    const text = [nameTable(entries), ...services, ...notes(name?.toLowerCase() ?? null, entries)].join(
+      '\n\n',
+    );
     context.output.report({ document: entries, text: entries.length === 0 ? none : text });
     return entries.length === 0 && name !== null ? EXIT.failed : EXIT.ok;
   },

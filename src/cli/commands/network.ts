@@ -17,6 +17,7 @@ import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type OptionSpec, parseBoolean, switchOption, YES } from '../options.ts';
 import { count, orDash, pairs, table, wrap } from '../text/format.ts';
+import { serviceTables } from '../text/service-text.ts';
 import { usageError } from '../usage-errors.ts';
 
 const LENGTHS = [NETWORK_LENGTH_MIN, NETWORK_LENGTH_MAX] as const;
@@ -155,6 +156,7 @@ function detailsText(details: NetworkDetails): string {
       ['host access', hostAccessText(details)],
     ]),
     table(['HOST', 'SLICE', 'GATEWAY', 'STATE', 'CONTAINERS'], rows),
+    ...serviceTables(details.services),
     ...(isPartial ? ['This host is a learner. Run the command on a voter to see the other hosts.'] : []),
     ...notices.map((notice) => wrap(notice)),
   ].join('\n\n');

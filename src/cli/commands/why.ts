@@ -17,6 +17,7 @@ import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { type OptionSpec, textOption } from '../options.ts';
 import { named, orDash, type Paint, pairs, wrap } from '../text/format.ts';
+import { serviceTables } from '../text/service-text.ts';
 import { askWhy } from '../why-target.ts';
 
 const FROM: OptionSpec<Ip> = {
@@ -47,7 +48,7 @@ export const why: CommandSpec = {
   },
 };
 
-function whyText({ facts, conclusion, name = null }: WhyAnswer, paint: Paint): string {
+function whyText({ facts, conclusion, name = null, service }: WhyAnswer, paint: Paint): string {
   const { kind, text, fix } = conclusion;
   const [label, painted] = {
     works: ['works:', paint.good] as const,
@@ -56,7 +57,9 @@ function whyText({ facts, conclusion, name = null }: WhyAnswer, paint: Paint): s
   }[kind];
   const sentence = wrap(`${label} ${text}`).slice(label.length);
   const advice = fix === '' ? [] : [wrap(fix)];
-  return [`${painted(label)}${sentence}`, ...advice, '', pairs(rows(facts, name))].join('\n');
+  const verdict = [`${painted(label)}${sentence}`, ...advice].join('\n');
+  const observed = facts.ip === service?.address ? [] : [pairs(rows(facts, name))];
+  return [verdict, ...serviceTables(service && [service]), ...observed].join('\n\n');
 }
 
 type Row = readonly [name: string, value: string];

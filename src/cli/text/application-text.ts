@@ -9,6 +9,7 @@ import type {
 } from '../../api/applications.ts';
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../api/bridge-traffic.ts';
 import { endName, isFailing } from '../../api/connections.ts';
+import type { ServiceEntry } from '../../api/networks.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import { type Column, fittedTable } from './fitted-table.ts';
@@ -32,6 +33,13 @@ export function selectContainers(containers: readonly Container[], text: string)
   );
 }
 
+/** The services with this name, network, project or address. */
+export function selectServices({ services = [] }: Applications, text?: string): readonly ServiceEntry[] {
+  return services.filter(({ name, network, project, address }) =>
+    [undefined, name, network.toLowerCase(), project, address].includes(text?.toLowerCase()),
+  );
+}
+
 export function hasHost({ hosts }: Applications, text: string): boolean {
   return hosts.some(({ name }) => name.toLowerCase() === text.toLowerCase());
 }
@@ -44,8 +52,10 @@ export function selectConnections(all: Applications, text: string): readonly Con
   const isWanted = ({ kind, node, name, address }: ConnectionEnd): boolean =>
     [name, node?.name, address].some((each) => each?.toLowerCase() === wanted) ||
     (kind === 'container' && keys.has(`${node?.id} ${name}`));
-  const selected = connections.filter(({ client, server }) => isWanted(client) || isWanted(server));
-  const isKnown = keys.size > 0 || hasHost(all, text);
+  const selected = connections.filter(
+    ({ client, server, service }) => isWanted(client) || isWanted(server) || service === wanted,
+  );
+  const isKnown = keys.size > 0 || hasHost(all, text) || selectServices(all, text).length > 0;
   return isKnown || selected.length > 0 ? selected : null;
 }
 
@@ -104,6 +114,7 @@ const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
   'no-reply': 'no reply',
   refused: 'refused',
   dropped: 'dropped',
+  unresolved: 'no address',
 };
 
 export function connectionTable(connections: readonly Connection[], paint: Paint): string {
@@ -112,7 +123,7 @@ export function connectionTable(connections: readonly Connection[], paint: Paint
   return fittedTable(
     [
       { title: 'CLIENT', lines: ({ client }) => [endText(client)], shrinks: 'cut' },
-      { title: 'SERVER', lines: ({ server }) => [endText(server)], shrinks: 'cut' },
+      { title: 'SERVER', lines: serverLines, shrinks: 'cut' },
       { title: 'PORT', lines: (one) => [portText(one)] },
       { title: 'COUNT', lines: (one) => [String(one.count)] },
       {
@@ -132,6 +143,11 @@ const LAST_ATTEMPT: Column<Connection> = {
     ageSeconds === null ? [] : [ageSeconds ? `${duration(ageSeconds * 1_000)} ago` : 'now'],
   shrinks: 'extra',
 };
+
+function serverLines({ server, service }: Connection): readonly string[] {
+  if (service === undefined) return [endText(server)];
+  return [`service ${service}`, ...(server.node === null ? [] : [`  ${endText(server)}`])];
+}
 
 function endText(end: ConnectionEnd): string {
   if (end.kind === 'host') return `host ${endName(end)}`;

@@ -59,6 +59,7 @@ export class FlowTable {
     'no-reply': new Map(),
     refused: new Map(),
     dropped: new Map(),
+    unresolved: new Map(),
   };
   /** The number of listed external addresses, by outcome and the key of the flow that combines the others. */
   readonly #externals = new Map<string, number>();

@@ -8,6 +8,7 @@
 import { type Connection, type ConnectionEnd, OUTCOMES } from '../../api/applications.ts';
 import { endName } from '../../api/connections.ts';
 import { type Flow, type LocalKind, youngest } from '../../api/flow.ts';
+import type { ServiceEntry } from '../../api/networks.ts';
 import type { NodeRef } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -17,6 +18,8 @@ export interface Directory {
   readonly book: AddressBook;
   readonly nodeOf: (nodeId: NodeId) => NodeRef;
   readonly containerAt: (nodeId: NodeId, ip: Ip) => string | null;
+  /** By address. */
+  readonly services: ReadonlyMap<Ip | null, ServiceEntry>;
 }
 
 export function mergeFlows(
@@ -27,7 +30,7 @@ export function mergeFlows(
     const endOf = endResolver(nodeId, directory);
     return flows
       .filter((flow) => isOwnFlow(nodeId, flow, directory.book))
-      .map((flow) => sighting(nodeId, flow, endOf, directory.book));
+      .map((flow) => sighting(nodeId, flow, endOf, directory));
   });
   const leaving = new Set(seen.flatMap(({ leavesAs }) => leavesAs));
   const arriving = new Map(seen.flatMap((one) => (one.arrivesAs === null ? [] : [[one.arrivesAs, one]])));
@@ -69,11 +72,24 @@ interface Sighting {
 
 type EndResolver = (address: Ip | null, local: LocalKind) => ConnectionEnd;
 
-function sighting(reporter: NodeId, flow: Flow, endOf: EndResolver, book: AddressBook): Sighting {
-  const { protocol, port, published, outcome, count, ageSeconds } = flow;
+function sighting(reporter: NodeId, flow: Flow, endOf: EndResolver, { book, services }: Directory): Sighting {
+  const { protocol, port, outcome, count, ageSeconds } = flow;
+  // The client's host translates a service's address, so the server's host sees an ordinary connection.
+  const service = services.get(flow.published?.address ?? flow.server)?.name;
+  const published = service === undefined ? flow.published : null;
   const [client, server] = [endOf(flow.client, flow.localClient), endOf(flow.server, flow.localServer)];
   const publishedPort = published?.port ?? null;
-  const connection = { client, server, protocol, port, publishedPort, outcome, count, ageSeconds };
+  const connection = {
+    client,
+    server,
+    protocol,
+    port,
+    publishedPort,
+    outcome,
+    count,
+    ageSeconds,
+    ...(service && { service }),
+  };
   const target = `${published === null ? wireName(server) : reporter} ${protocol} ${publishedPort ?? port}`;
   if (flow.localClient === null)
     return { connection, leavesAs: [], arrivesAs: `${wireName(client)} ${target}` };
@@ -88,7 +104,7 @@ function wireName({ kind, node, address }: ConnectionEnd): string | null {
   return kind === 'host' ? (node?.id ?? null) : address;
 }
 
-function endResolver(reporter: NodeId, { book, nodeOf, containerAt }: Directory): EndResolver {
+function endResolver(reporter: NodeId, { book, nodeOf, containerAt, services }: Directory): EndResolver {
   const known = new Map<string, ConnectionEnd>();
   return (address, local) => {
     if (address === null) return { kind: 'external', node: null, name: null, address };
@@ -99,15 +115,15 @@ function endResolver(reporter: NodeId, { book, nodeOf, containerAt }: Directory)
     const node = nodeId === null ? null : nodeOf(nodeId);
     const name =
       kind === 'container' && nodeId !== null ? containerAt(nodeId, address) : (node?.name ?? null);
-    const end = { kind, node, name, address };
+    const end = { kind, node, name: services.get(address)?.name ?? name, address };
     known.set(key, end);
     return end;
   };
 }
 
-function keyOf({ client, server, protocol, port, publishedPort, outcome }: Connection): string {
+function keyOf({ client, server, protocol, port, publishedPort, service, outcome }: Connection): string {
   const ends = `${client.node?.id} ${client.address} ${server.node?.id} ${server.address}`;
-  return `${ends} ${protocol} ${port} ${publishedPort} ${outcome}`;
+  return `${ends} ${protocol} ${port} ${publishedPort} ${service} ${outcome}`;
 }
 
 function add(merged: Map<string, Connection>, connection: Connection): void {

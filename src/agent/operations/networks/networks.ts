@@ -38,6 +38,7 @@ import { checkNetworkRules } from '../cluster/refused-rules.ts';
 import { change, localState, newestState, nodeRef, type Operation } from '../operation.ts';
 import { queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
 import { queryAll } from '../queries/query-host.ts';
+import { listServices } from '../reports/services.ts';
 import type { RangeInUse } from './network-ranges.ts';
 
 const POLL_MS = 100;
@@ -265,7 +266,7 @@ function summaryOf({ id, name, range, internal }: NamedNetwork): Omit<NetworkEnt
 }
 
 function detailsOf(
-  { replica }: Operation,
+  { agent, replica }: Operation,
   { config }: ClusterState,
   network: NamedNetwork,
   hosts: readonly NetworkHost[],
@@ -280,6 +281,7 @@ function detailsOf(
     ...summaryOf(network),
     hostAccess: hostAccess === 'all' ? 'all' : hostAccess.map((host) => nodeRef(replica, host).name).sort(),
     hosts,
+    services: listServices(agent).filter((service) => service.network === network.name),
     notices: isRemoved(network) ? [] : notices.filter((text) => text !== false),
   };
 }

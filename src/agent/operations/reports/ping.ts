@@ -4,6 +4,7 @@
  * packets of containers take, and the answer names that path.
  */
 import type { PingAnswer } from '../../../api/answers.ts';
+import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import { relayInUse } from '../../../api/relayed.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
@@ -18,6 +19,7 @@ import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts
 import { addressesOf } from '../../../services/dns/resolve/directory.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
+import { listServices } from './services.ts';
 import { pathOf } from './why.ts';
 import { hostAccessCommand } from './why-named-network.ts';
 
@@ -65,12 +67,12 @@ interface Destination {
 
 /**
  * Resolves `target` to an address. The target is an address of the network, the name of a host (which stands for the
- * first address of its lease), or the name of a container.
+ * first address of its lease), or the name of a container or service.
  */
 function destination(agent: RunningAgent, target: string): Destination {
   const { own = null, peers = [], networks } = agent.dataPlane.snapshot ?? {};
   const leases = own === null ? peers : [own, ...peers];
-  const ip = parseIp(target) ?? containerAddress(agent, target);
+  const ip = replicaBehind(agent, parseIp(target) ?? containerAddress(agent, target));
   const slicesOf = (lease: Lease): readonly Cidr[] => {
     const slot = networks?.slots.find(({ nodeId }) => nodeId === lease.nodeId)?.slot;
     return slot === undefined
@@ -112,6 +114,15 @@ function containerAddress({ names, replica }: RunningAgent, target: string): Ip 
   );
   const holder = holders.find(({ host }) => host.isReachable) ?? holders[0];
   return holder && addressesOf(holder)[0];
+}
+
+/** A service's address stands for that of a replica which gets connections; any other for itself. */
+function replicaBehind(agent: RunningAgent, ip: Ip | undefined): Ip | undefined {
+  const service = listServices(agent).find(({ address }) => address === ip);
+  const replica = service?.replicas.find(({ active }) => active);
+  if (service === undefined || replica !== undefined) return replica?.address ?? ip;
+  const { text, fix } = NETWORK_CAUSES.noReplica(service.name);
+  throw new TsflannelError(userError('no-replica', EXIT.failed, text, fix));
 }
 
 function refOf({ replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {

@@ -25,6 +25,7 @@ import { nextProbePort } from '../../../linux/probe-ports.ts';
 import { probePort } from '../../../linux/tcp-probe.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import { listServices } from './services.ts';
 import { pathsToPeer } from './status.ts';
 import { CONNECT_MS, examineLocal, forHost, PING_MS, probeRemote, sliceOwner } from './why-named-network.ts';
 
@@ -38,11 +39,29 @@ interface Inquiry extends Params<'why'> {
   readonly signal: AbortSignal;
 }
 
+/** How many replicas of a service are examined. A host serves five such requests at once. */
+const REPLICAS_MAX = 4;
+
+/** For a service, examines the replicas that get connections, and reports on the first that fails. */
 export async function why(
   agent: RunningAgent,
   params: Params<'why'>,
   signal: AbortSignal,
 ): Promise<WhyAnswer> {
+  const service = listServices(agent).find(({ address }) => address === params.ip);
+  const replicas = service?.replicas.filter(({ active }) => active).slice(0, REPLICAS_MAX) ?? [];
+  const answers = await Promise.all(
+    replicas.map(({ address: ip }) => examine(agent, { ...params, ip }, signal)),
+  );
+  const failed = answers.find(({ conclusion }) => conclusion.kind !== 'works');
+  const answer = failed ?? answers[0] ?? (await examine(agent, params, signal));
+  if (service === undefined) return answer;
+  // No host holds the address of a service.
+  const isEmpty = answer.conclusion.code === 'no-lease';
+  return { ...answer, service, ...(isEmpty && { conclusion: NETWORK_CAUSES.noReplica(service.name) }) };
+}
+
+async function examine(agent: RunningAgent, params: Params<'why'>, signal: AbortSignal): Promise<WhyAnswer> {
   const { ip, from } = params;
   const snapshot = snapshotFor(agent, ip, from ?? ip);
   if (snapshot === null) throw new TsflannelError(noNetwork());

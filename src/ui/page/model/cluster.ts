@@ -3,7 +3,7 @@ import type { Applications } from '../../../api/applications.ts';
 import { type Flow, groupFlows } from './flows.ts';
 import { type Application, containerKey, groupApplications, type Service } from './services.ts';
 
-export interface Cluster extends Omit<Applications, 'connections'> {
+export interface Cluster extends Omit<Applications, 'services' | 'connections'> {
   readonly applications: readonly Application[];
   readonly services: readonly Service[];
   /** The service of each container, by the container's key. */

@@ -26,6 +26,7 @@ export interface Flow extends Pick<Connection, 'protocol' | 'outcome'> {
 export const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
   established: 'established',
   refused: 'refused',
+  unresolved: 'no address',
   'no-reply': 'no reply',
   dropped: 'dropped between networks',
 };

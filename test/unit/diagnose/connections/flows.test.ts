@@ -64,7 +64,7 @@ const syn = (timeout: number): Partial<ConntrackEntry> => ({
 function merged(...tables: readonly FlowTable[]): readonly string[] {
   const reports = new Map(tables.map((table, at) => [nodeIdOf(at + 1), table.flows]));
   const nodeOf = (id: string): { id: string; name: string } => ({ id, name: `host-${id.at(-1)}` });
-  return mergeFlows(reports, { book, nodeOf, containerAt: () => null }).map(
+  return mergeFlows(reports, { book, nodeOf, containerAt: () => null, services: new Map() }).map(
     ({ client, server, port, outcome, count }) =>
       `${endName(client)} on ${client.node?.name} > ${endName(server)}:${port} ${outcome} ${count}`,
   );
@@ -148,7 +148,7 @@ describe('a false report', () => {
         [nodeIdOf(1), [visit]],
         [nodeIdOf(2), [{ ...visit, localServer: null, ...claim }]],
       ]),
-      { book, nodeOf: (id) => ({ id, name: id }), containerAt: () => null },
+      { book, nodeOf: (id) => ({ id, name: id }), containerAt: () => null, services: new Map() },
     ).map(({ client }) => `${client.kind} ${client.address}`);
 
   test("cannot add a connection in the name of another host's container", () => {

@@ -1,0 +1,12 @@
+/** The table of services that several commands print. Pure. */
+import type { ServiceEntry } from '../../api/networks.ts';
+import { table } from './format.ts';
+
+/** One table; none without services. */
+export function serviceTables(services: readonly ServiceEntry[] = []): readonly string[] {
+  const rows = services.map(({ name, network, address, replicas }) => {
+    const lines = replicas.map((one) => `${one.name}@${one.node.name}${one.active ? '' : ' (withdrawn)'}`);
+    return [name, network, address, lines.join('\n') || 'none'];
+  });
+  return rows.length === 0 ? [] : [table(['SERVICE', 'NETWORK', 'ADDRESS', 'REPLICAS'], rows)];
+}
