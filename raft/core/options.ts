@@ -33,6 +33,8 @@ export interface RaftOptions {
    * and a busy leader sends larger requests instead of more. For clusters with hundreds of learners; off by default.
    */
   readonly batchesForLearners?: boolean;
+  /** A learner that has not heard from its leader for this long reports no leader. By default it keeps the last one. */
+  readonly learnerTimeoutMs?: number;
   /** Lower end of the election timeout. A follower that heard from its leader within this time refuses votes. */
   readonly electionTimeoutMsMin: number;
   /** Upper end of the election timeout. A leader that no quorum answers for this long steps down. */

@@ -140,6 +140,7 @@ export class RaftCore {
     switch (role.kind) {
       case 'follower':
         if (now >= role.electionAt && replica.mayCampaign) startPreVote(replica);
+        else if (now >= replica.leaderLostAt) replica.becomeFollower(replica.term, null);
         break;
       case 'candidate':
         tickCandidate(replica, role);
@@ -154,10 +155,10 @@ export class RaftCore {
 
   /** When tick() must be called next. Infinity if nothing depends on time. */
   deadline(): number {
-    const { role, mayCampaign } = this.#replica;
+    const { role, mayCampaign, leaderLostAt } = this.#replica;
     switch (role.kind) {
       case 'follower':
-        return mayCampaign ? role.electionAt : Number.POSITIVE_INFINITY;
+        return mayCampaign ? role.electionAt : leaderLostAt;
       case 'candidate':
         return Math.min(role.electionAt, role.retryAt);
       case 'leader':

@@ -203,6 +203,13 @@ export class ReplicaState {
     return this.now - this.role.heardAt < this.options.electionTimeoutMsMin;
   }
 
+  /** When a follower that cannot campaign forgets its leader; infinity if it never does. */
+  get leaderLostAt(): number {
+    const { role, options } = this;
+    if (role.kind !== 'follower' || role.leader === null || this.mayCampaign) return Number.POSITIVE_INFINITY;
+    return role.heardAt + (options.learnerTimeoutMs ?? Number.POSITIVE_INFINITY);
+  }
+
   get mayVote(): boolean {
     return this.now >= this.#votesFrom;
   }

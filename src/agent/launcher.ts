@@ -5,10 +5,12 @@
 
 import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
+import { resolveEndpoints } from '../cluster/dns-names.ts';
+import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { cidrFamily } from '../lib/net/cidr.ts';
-import { FAMILIES } from '../lib/net/ip.ts';
+import { FAMILIES, parseIp } from '../lib/net/ip.ts';
 import { Agent } from './agent.ts';
 import type { InitReady, Launcher, Ready, Running, StartOptions } from './control/local-api.ts';
 import { onDisk } from './disk-fault.ts';
@@ -17,7 +19,7 @@ import { type HostResources, openHostResources } from './membership/host-resourc
 import { checkInit, FOUNDING_MS, initCluster, initHints } from './membership/init.ts';
 import { joinExisting, requireToken } from './membership/join.ts';
 import { alreadyMember, requireMember } from './membership/life.ts';
-import { endpointOf, resumeMember } from './membership/replica-start.ts';
+import { resumeMember } from './membership/replica-start.ts';
 import { joinCommand } from './operations/cluster/tokens.ts';
 import { change } from './operations/operation.ts';
 import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
@@ -39,11 +41,12 @@ export const launcher: Launcher = {
     }),
   join: async (options) => {
     const token = requireToken(options.token);
+    const contacts = await resolveEndpoints(options.contacts.map(endpointOf));
     return await launch(
       options,
-      { ...NO_HINTS, joins: options.contacts[0]?.ip ?? null },
+      { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
       async (resources) => {
-        const agent = await Agent.start(resources, await joinExisting(resources, options, token));
+        const agent = await Agent.start(resources, await joinExisting(resources, options, token, contacts));
         return running(agent, () => ready(agent, resources));
       },
     );

@@ -116,6 +116,11 @@ export const METHODS = {
   memberRole: { params: looseObject({ node: string, role: answers.memberRole }), answer: answers.roleChange },
   memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
   transferLeader: { params: looseObject({ node: nullable(string) }), answer: answers.newLeader },
+  /** Connects to the member at an address or DNS name, and returns that member's name. */
+  contact: {
+    params: looseObject({ host: string, port: tcpPort }),
+    answer: looseObject({ name: string }),
+  },
   /** Releases the lease and leaves the cluster. The agent stops after it has answered. */
   leave: { params: looseObject({ yes: boolean }), answer: answers.left },
   /** Sets the log level until the agent stops; null only reads it. */

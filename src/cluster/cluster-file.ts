@@ -28,7 +28,7 @@ import {
   unlessMalformed,
   type Variant,
 } from '../lib/strict-json.ts';
-import { port, replicaId } from './state/member.ts';
+import { dnsName, port, replicaId } from './state/member.ts';
 import { nodeId } from './state/node-id.ts';
 
 /** The maximum length of the `known` list in cluster.json or in a join answer. No cluster has that many members. */
@@ -37,7 +37,13 @@ const KNOWN_MEMBERS_MAX = 10_000;
 export const endpoint = openObject({ host: text(/^.{0,64}$/), port });
 
 /** A voter as this host last knew it: enough to find and recognise it before the log has arrived. */
-const knownMember = openObject({ replicaId, nodeId, endpoint, localAddress: optional(ip) });
+const knownMember = openObject({
+  replicaId,
+  nodeId,
+  endpoint,
+  localAddress: optional(ip),
+  dnsName: optional(dnsName),
+});
 export type KnownMember = Parsed<typeof knownMember>;
 export const knownMembers = list(knownMember, KNOWN_MEMBERS_MAX);
 
@@ -58,6 +64,8 @@ const STATES = {
     caCert: string,
     nodeCert: string,
     known: knownMembers,
+    /** The DNS names that `join` was given. */
+    contacts: optional(list(openObject({ host: dnsName, port }), KNOWN_MEMBERS_MAX)),
     /**
      * Malformed records count as missing. Older versions drop this field when they start, so records do not outlive a time
      * in which nobody updated them.

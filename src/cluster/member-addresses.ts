@@ -13,6 +13,8 @@ import { type ClusterState, memberByReplica } from './state/state.ts';
 
 const INTERVAL_MS = 1_000;
 const ASK_MS = 2_000;
+/** How long a new, verified address is the only one dialled. Each attempt at an old one would take five seconds. */
+const PREFERRED_MS = 15_000;
 
 interface SearchingReplica extends Pick<Asker, 'ask'> {
   peers(): readonly PeerStatus[];
@@ -27,6 +29,7 @@ export class AddressSearch implements AsyncDisposable {
   readonly #replica: SearchingReplica;
   readonly #worker: Worker;
   readonly #found = new Map<ReplicaId, Endpoint>();
+  readonly #preferredUntilMs = new Map<ReplicaId, number>();
   /** A round-robin counter that selects the connected member to ask next. */
   #turn = 0;
 
@@ -46,6 +49,17 @@ export class AddressSearch implements AsyncDisposable {
   /** Records an address at which a replica has responded. */
   add(replica: ReplicaId, endpoint: Endpoint): void {
     this.#found.set(replica, endpoint);
+  }
+
+  /** Like `add`. If the address is new, it is preferred for a while. */
+  prefer(replica: ReplicaId, endpoint: Endpoint): void {
+    if (this.#found.get(replica)?.host !== endpoint.host)
+      this.#preferredUntilMs.set(replica, performance.now() + PREFERRED_MS);
+    this.add(replica, endpoint);
+  }
+
+  isPreferred(replica: ReplicaId): boolean {
+    return performance.now() < (this.#preferredUntilMs.get(replica) ?? 0);
   }
 
   /** The address that was last found for this replica; empty if there is none. */
@@ -69,7 +83,7 @@ export class AddressSearch implements AsyncDisposable {
     const answer = await this.#replica.ask(asked.replica, request, deadline(ASK_MS, signal));
     if (answer?.kind !== 'whereabouts') return; // the session has just ended
     for (const { replica, endpoint } of answer.known)
-      if (replicas.includes(replica)) this.#found.set(replica, endpoint);
+      if (replicas.includes(replica) && !this.isPreferred(replica)) this.#found.set(replica, endpoint);
   }
 }
 

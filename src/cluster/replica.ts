@@ -14,13 +14,14 @@ import {
   TransportError,
 } from '../../raft/index.ts';
 import type { NodeRef } from '../api/status.ts';
-import { untilAborted } from '../lib/deadline.ts';
+import { deadline, untilAborted } from '../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { Credentials, type ShownCertificates } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
 import { ClusterClock } from './cluster-clock.ts';
 import type { KnownMember } from './cluster-file.ts';
+import { hasAddress } from './dns-names.ts';
 import { type ClockReading, NO_READING } from './downtime.ts';
 import { askLeader, Leadership } from './leader.ts';
 import { LeaderSearch } from './leader-search.ts';
@@ -44,7 +45,7 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly bind: Endpoint;
   /** Returns the cluster time according to this host's disk. Without it the clock starts from the log. */
   readonly loadClock?: () => Promise<ClockReading>;
-  /** More addresses to try for every peer, because recorded ones may have changed. */
+  /** More addresses and DNS names to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
   /** True starts the replica as after `hold`. */
   readonly isHeld?: boolean;
@@ -62,7 +63,7 @@ const NAT_SILENCE_MS = 6_000;
  */
 const MANY_HOSTS = {
   snapshots: { entries: 100, logRatio: 0.1 },
-  options: { trailingEntries: 100, batchesForLearners: true },
+  options: { trailingEntries: 100, batchesForLearners: true, learnerTimeoutMs: 5_000 },
 } as const;
 
 export class Replica implements AsyncDisposable {
@@ -74,13 +75,13 @@ export class Replica implements AsyncDisposable {
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly presence: PresenceServer;
+  readonly leaderSearch: LeaderSearch;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;
   readonly #transport: PeerTransport;
   readonly #node: RaftNode<CommandResult>;
   readonly #server: RpcServer;
   readonly #addressSearch: AddressSearch;
-  readonly #leaderSearch: LeaderSearch;
   readonly #listeners = new Set<() => void>();
   #lingerTimer: NodeJS.Timeout | null = null;
   /**
@@ -173,11 +174,13 @@ export class Replica implements AsyncDisposable {
     this.presence = new PresenceServer(this, options.log);
     this.#server = new RpcServer(this, options);
     this.#addressSearch = new AddressSearch(this, options.log);
-    this.#leaderSearch = new LeaderSearch(this, {
+    this.leaderSearch = new LeaderSearch(this, {
       contacts: options.contacts ?? [],
-      onFound: (leader, endpoint) => {
-        this.#addressSearch.add(leader, endpoint);
+      onFound: (member, endpoint) => {
+        this.#addressSearch.prefer(member, endpoint);
         this.#changed();
+        // A request dials at once, whatever the backoff.
+        void this.ask(member, { method: 'probe' }, deadline(LINGER_MS));
       },
       log: options.log,
     });
@@ -328,6 +331,7 @@ export class Replica implements AsyncDisposable {
 
   /** The addresses at which this host may reach a replica, those from its member record first. */
   endpointsOf(replica: ReplicaId): readonly Endpoint[] {
+    if (this.#addressSearch.isPreferred(replica)) return this.#addressSearch.of(replica);
     return this.#endpointsFrom(memberByReplica(this.state, this.id), replica);
   }
 
@@ -341,7 +345,7 @@ export class Replica implements AsyncDisposable {
     const member = memberByReplica(this.state, replica);
     const known = membership.known.filter((one) => one.replicaId === replica).map(({ endpoint }) => endpoint);
     const recorded = member === undefined ? known : endpointsFrom(own, member);
-    return [...recorded, ...this.#addressSearch.of(replica), ...contacts];
+    return [...recorded, ...this.#addressSearch.of(replica), ...contacts.filter(hasAddress)];
   }
 
   /**
@@ -403,7 +407,7 @@ export class Replica implements AsyncDisposable {
   }
 
   async close(): Promise<void> {
-    await this.#leaderSearch[Symbol.asyncDispose]();
+    await this.leaderSearch[Symbol.asyncDispose]();
     if (this.#lingerTimer !== null) clearTimeout(this.#lingerTimer);
     await this.#addressSearch[Symbol.asyncDispose]();
     await this.#node.close();
@@ -420,7 +424,7 @@ export class Replica implements AsyncDisposable {
     this.clock.observeLog();
     const isBehindNat = memberByReplica(this.state, this.id)?.behindNat === true;
     this.#transport.silenceMsMax = isBehindNat ? NAT_SILENCE_MS : undefined;
-    this.#leaderSearch.update();
+    this.leaderSearch.update();
     const wanted = this.#wantedPeers();
     this.#transport.setPeers([...new Set([...wanted, ...this.#lingering])]);
     this.#lingerTimer ??= setTimeout(() => this.#dropFormerPeers(), LINGER_MS);
@@ -453,7 +457,7 @@ export class Replica implements AsyncDisposable {
     const { role, configuration } = this.raft;
     const all = new Set([
       ...this.#voters(),
-      ...this.#leaderSearch.found,
+      ...this.leaderSearch.found,
       ...(role === 'learner' ? [] : configuration.learners),
     ]);
     all.delete(this.id);
@@ -481,8 +485,9 @@ export class Replica implements AsyncDisposable {
     return this.#voters().flatMap((voter) => {
       const member = memberByReplica(state, voter);
       if (member === undefined) return [];
-      const { nodeId, address: host, port, localAddress } = member;
-      return [{ replicaId: voter, nodeId, endpoint: { host, port }, ...(localAddress && { localAddress }) }];
+      const { nodeId, address: host, port, localAddress, dnsName } = member;
+      const others = { ...(localAddress && { localAddress }), ...(dnsName && { dnsName }) };
+      return [{ replicaId: voter, nodeId, endpoint: { host, port }, ...others }];
     });
   }
 }

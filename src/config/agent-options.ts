@@ -21,6 +21,7 @@ import {
 import {
   AGENT_OPTIONS_BYTES_MAX,
   DEFAULT_PORT,
+  DNS_NAME_PATTERN,
   NAME_PATTERN,
   PORT_MAX,
   RENEW_MARGIN_MINUTES_MAX,
@@ -41,6 +42,7 @@ export const AGENT_OPTION_NAMES = [
   'iface-can-reach',
   'public-ip',
   'public-ipv6',
+  'dns-name',
   'port',
   'subnet-file',
   'ip-masq',
@@ -115,6 +117,8 @@ function readOptions(raw: RawAgentOptions, hostName: string) {
     ifaceCanReach: read.ip('iface-can-reach'),
     publicIp: read.ip('public-ip', 4),
     publicIpv6: read.ip('public-ipv6', 6),
+    /** The name by which other hosts find this one when its address has changed. */
+    dnsName: read.dnsName('dns-name'),
     /** The port of this agent: UDP for Raft datagrams, TCP for TLS. */
     port: read.integer('port', 1, PORT_MAX, DEFAULT_PORT),
     subnetFile: read.path('subnet-file', '/run/flannel/subnet.env'),
@@ -168,6 +172,12 @@ class OptionReader {
     if (!NAME_PATTERN.test(value))
       throw wrong(option, 'a name of up to 64 letters, digits, dots, dashes and underscores', value);
     return value;
+  }
+
+  dnsName(option: AgentOptionName): string | null {
+    const value = this.#last(option) ?? null;
+    if (value === null || DNS_NAME_PATTERN.test(value)) return value;
+    throw wrong(option, 'a DNS name such as vps.example.org', value);
   }
 
   path(option: AgentOptionName, fallback: string): string {

@@ -115,3 +115,5 @@ export const NETWORK_LENGTH_MIN = 12;
 export const NETWORK_LENGTH_MAX = 24;
 /** Host names: letters, digits, dots, dashes and underscores, beginning with a letter or digit. */
 export const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
+/** A DNS name of up to 253 characters. Its last label begins with a letter, so that a mistyped address is none. */
+export const DNS_NAME_PATTERN = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*[A-Za-z][\w-]{0,62}\.?$/;

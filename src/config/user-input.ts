@@ -3,7 +3,7 @@
  * these), durations (`10s`, `1h30m`) and points in time (`2026-11-24`).
  */
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
-import { DEFAULT_PORT, PORT_MAX } from './limits.ts';
+import { DEFAULT_PORT, DNS_NAME_PATTERN, PORT_MAX } from './limits.ts';
 
 /** Reads a text file of a user: UTF-8, or UTF-16 with a byte-order mark, which editors and shells of Windows write. */
 export function decodeText(bytes: Uint8Array): string {
@@ -40,6 +40,22 @@ export function parseAddress(text: string): Address | undefined {
 export function parseAddressList(text: string): readonly Address[] | undefined {
   const addresses = text.split(',').map((item) => parseAddress(item.trim()));
   return addresses.every((address) => address !== undefined) ? addresses : undefined;
+}
+
+/** A member to connect to, as the user has named it. */
+export type Contact = Address | { readonly name: string; readonly port: number | null };
+
+/** Parses an address, `NAME` or `NAME:PORT`. */
+export function parseContact(text: string): Contact | undefined {
+  const [name = '', ...ports] = text.split(':');
+  if (ports.length > 1 || !DNS_NAME_PATTERN.test(name)) return parseAddress(text);
+  const port = ports[0] === undefined ? null : parsePort(ports[0]);
+  return port === undefined ? undefined : { name, port };
+}
+
+/** The endpoint of a host that the user has named, with or without a port. */
+export function endpointOf(contact: Contact): { readonly host: string; readonly port: number } {
+  return { host: 'ip' in contact ? contact.ip : contact.name, port: contact.port ?? DEFAULT_PORT };
 }
 
 /** Writes `IP:PORT` or `[IPv6]:PORT`. */

@@ -12,7 +12,7 @@ import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import type { RawAgentOptions } from '../../config/agent-options.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
-import type { Address } from '../../config/user-input.ts';
+import type { Address, Contact } from '../../config/user-input.ts';
 import type { ExitCode, UserError } from '../../lib/errors.ts';
 import type { Log, ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
@@ -45,7 +45,7 @@ export interface InitOptions extends StartOptions {
 export interface JoinOptions extends StartOptions {
   /** The token, of which only the form has been checked. */
   readonly token: string;
-  readonly contacts: readonly Address[];
+  readonly contacts: readonly Contact[];
   /** The role to join with; null for the role that the token gives. */
   readonly role: MemberRole | null;
   /** The lease to ask for: at most one subnet of each address family. */
@@ -53,7 +53,7 @@ export interface JoinOptions extends StartOptions {
 }
 
 export interface AgentStart extends StartOptions {
-  readonly contacts: readonly Address[];
+  readonly contacts: readonly Contact[];
 }
 
 /** What the user is shown when the agent is ready. */

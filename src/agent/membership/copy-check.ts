@@ -13,12 +13,15 @@ import type { Endpoint } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { KnownMember } from '../../cluster/cluster-file.ts';
+import { hasAddress, namedEndpoints, resolveEndpoints } from '../../cluster/dns-names.ts';
 import { knownEndpoints } from '../../cluster/member-endpoints.ts';
 import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/presence.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import { DEFAULT_PORT } from '../../config/limits.ts';
+import { formatAddress } from '../../config/user-input.ts';
 import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { reportTo } from '../../lib/log.ts';
@@ -107,9 +110,14 @@ export class CopyCheck implements AsyncDisposable {
   }
 
   get problem(): Problem | null {
-    const { selection } = this.#options.resources.watcher;
+    const { watcher, options, lastLease } = this.#options.resources;
+    const { selection } = watcher;
     if (this.#state !== 'unconfirmed' || selection === null || !this.#hasMoved()) return null;
-    return problem('address-unconfirmed', { address: `${selection.publicIp ?? selection.publicIpv6}` });
+    const address = `${selection.publicIp ?? selection.publicIpv6}`;
+    const outer = lastLease?.attributes.behindNat ? 'PUBLIC-ADDRESS' : address;
+    const contact = options.port === DEFAULT_PORT ? outer : formatAddress(outer, options.port);
+    const isOnlyVoter = this.#otherVoters().length === 0;
+    return problem('address-unconfirmed', { address, contact: isOnlyVoter ? contact : null });
   }
 
   /** To be called at the start, and whenever the interface or the replica has changed. */
@@ -168,7 +176,11 @@ export class CopyCheck implements AsyncDisposable {
     const query = { identity: member.identity, pingsSubnet: this.#isSubnetAbsent(), isKnown };
     await this.#refreshArp();
     await this.#advertiseIpv6();
-    const reports = await askAll(this.#endpoints(voters, peers), query, signal);
+    // The start of the data plane waits for the first round, which therefore must not wait for a name server.
+    const given = [...(member.contacts ?? []), ...namedEndpoints(voters)];
+    const usable = this.#state === 'checking' ? given.filter(hasAddress) : given;
+    const contacts = await resolveEndpoints(usable, deadline(ROUND_MS_MAX, signal));
+    const reports = await askAll(this.#endpoints(voters, peers, contacts), query, signal);
     await this.#refreshArp(); // for the neighbours that the kernel has learned meanwhile
     if (signal.aborted) return;
     // A learner must not be able to stop another host, so it is believed only if there is no other voter.
@@ -244,8 +256,12 @@ export class CopyCheck implements AsyncDisposable {
     return (this.#options.leases()?.peers ?? []).filter(({ nodeId }) => members?.has(nodeId) ?? true);
   }
 
-  #endpoints(voters: readonly KnownMember[], peers: readonly Lease[]): readonly Endpoint[] {
-    const { resources, member, replica, leases } = this.#options;
+  #endpoints(
+    voters: readonly KnownMember[],
+    peers: readonly Lease[],
+    contacts: readonly Endpoint[],
+  ): readonly Endpoint[] {
+    const { resources, replica, leases } = this.#options;
     const { port } = resources.options;
     const own = leases()?.own;
     const first = (this.#turn++ * ASKED_MAX) % Math.max(1, peers.length);
@@ -260,7 +276,7 @@ export class CopyCheck implements AsyncDisposable {
     const { address, address6 } = resources.watcher.selection?.host ?? {};
     const all = [
       ...knownEndpoints([...ofLeases, ...voters], [address, address6]),
-      ...(member.contacts ?? []),
+      ...contacts,
       ...[...this.#contacted].map((host) => ({ host, port })),
     ];
     return [...new Map(all.map((endpoint) => [`${endpoint.host} ${endpoint.port}`, endpoint])).values()];

@@ -16,6 +16,7 @@ import type { Problem } from '../../api/status.ts';
 import { rejoinCluster } from '../../cluster/admission/admission-request.ts';
 import type { Identity } from '../../cluster/certificates/identity.ts';
 import { type KnownMember, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import { namedEndpoints, resolveEndpoints } from '../../cluster/dns-names.ts';
 import { knownEndpoints } from '../../cluster/member-endpoints.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
@@ -102,9 +103,13 @@ export class DamagedDatabase {
     const { selection } = this.#resources.watcher;
     if (selection === null) return null;
     const { address, address6 } = selection.host;
+    const others = await resolveEndpoints(
+      [...this.#contacts, ...namedEndpoints(this.#otherVoters())],
+      signal,
+    );
     const answer = await rejoinCluster(
       {
-        contacts: [...knownEndpoints(this.#otherVoters(), [address, address6]), ...this.#contacts],
+        contacts: [...knownEndpoints(this.#otherVoters(), [address, address6]), ...others],
         identity: this.#identity,
         own: (family) => ownAddress(selection, family),
         membership: this.#membership,

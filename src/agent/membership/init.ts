@@ -26,7 +26,7 @@ import { toClusterTime } from '../../cluster/state/lease.ts';
 import type { TokenGrant } from '../../cluster/state/token.ts';
 import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
-import type { Address } from '../../config/user-input.ts';
+import { type Address, endpointOf } from '../../config/user-input.ts';
 import { controlAddress, type InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
 import type { InterfaceHints } from '../../dataplane/interface/interface-watcher.ts';
 import { TsflannelError } from '../../lib/errors.ts';
@@ -38,13 +38,7 @@ import { rangesInUse, requireNoConflicts } from './host-conflicts.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
 import { initStep } from './life.ts';
 import { takeFirstLease } from './own-lease.ts';
-import {
-  createDatabase,
-  endpointOf,
-  resumeMember,
-  type StartedMember,
-  startReplica,
-} from './replica-start.ts';
+import { createDatabase, resumeMember, type StartedMember, startReplica } from './replica-start.ts';
 
 const FIRST_REPLICA = toReplicaId(1);
 

@@ -23,9 +23,11 @@ import {
   saveIdentity,
 } from '../../cluster/certificates/identity.ts';
 import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
+import { hasAddress } from '../../cluster/dns-names.ts';
 import { isEpochAt } from '../../cluster/probe.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { JoinAnswer } from '../../cluster/rpc.ts';
+import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -37,7 +39,6 @@ import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from '
 import { takeFirstLease } from './own-lease.ts';
 import {
   createDatabase,
-  endpointOf,
   openDatabase,
   resumeMember,
   type StartedMember,
@@ -64,16 +65,19 @@ export function requireToken(text: string): JoinToken {
   return token;
 }
 
+/** `contacts` are those of `options`, with their names resolved. */
 export async function joinExisting(
   resources: HostResources,
   options: JoinOptions,
   token: JoinToken,
+  contacts: readonly Endpoint[],
 ): Promise<StartedMember> {
-  const contacts = options.contacts.map(endpointOf);
+  const given = options.contacts.map(endpointOf);
   const stored = await loadLife(options.dataDir);
   const { file, identity } = stored;
   const step = joinStep(stored, file?.state === 'member' && (await isOfEpoch(token, file, contacts)));
-  if (step.kind === 'run') return await resumeMember(resources, step, contacts);
+  if (step.kind === 'run') return await resumeMember(resources, step, given);
+  if (contacts.length === 0) throw new TsflannelError(unresolved(given));
   const join = { resources, options, token, contacts, signal: AbortSignal.timeout(options.timeoutMs) };
   try {
     return await (step.kind === 'join'
@@ -185,9 +189,11 @@ async function becomeMember(
 ): Promise<StartedMember> {
   const { dataDir } = options;
   const { kind: _, ...admitted } = answer;
-  const membership: Membership = { state: 'member', ...admitted, announced: true };
+  const contacts = options.contacts.map(endpointOf).filter((contact) => !hasAddress(contact));
+  const named = contacts.length > 0 && { contacts };
+  const membership: Membership = { state: 'member', ...admitted, ...named, announced: true };
   const storage = await databaseFor(dataDir, membership);
-  const member = { identity, membership };
+  const member = { identity, membership, contacts };
   const replica = await startReplica(resources, { ...member, storage });
   try {
     // The request id for the lease is derived from the join's, so that a repeated join uses the same id again.
@@ -275,6 +281,16 @@ function olderEpoch(theirs: number, ours: number): UserError {
       `host was recovered to the newer epoch ${ours}.`,
     'Join that host to the recovered cluster instead, with a token from ' +
       '"tsflannel token create" on one of its voters.',
+  );
+}
+
+function unresolved(contacts: readonly Endpoint[]): UserError {
+  const names = contacts.map(({ host }) => host);
+  return userError(
+    'name-unresolved',
+    EXIT.usage,
+    `Cannot resolve ${names.join(', ')} to an address.`,
+    `Check the name with "getent ahosts ${names[0]}", or give the IP address of a member.`,
   );
 }
 

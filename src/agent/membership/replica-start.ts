@@ -13,8 +13,6 @@ import {
 } from '../../../raft/index.ts';
 import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
 import { Replica } from '../../cluster/replica.ts';
-import { DEFAULT_PORT } from '../../config/limits.ts';
-import type { Address } from '../../config/user-input.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
@@ -35,7 +33,7 @@ const ANY_IPV6 = toIp('::');
 export interface StartedMember extends StoredMember {
   /** This host's replica, or the reason why its database cannot be used. */
   readonly replica: Replica | StorageDamagedError | DiskFault;
-  /** Addresses from the command line, which are tried as well when connecting to other members. */
+  /** Addresses and DNS names from the command line, which are tried as well when connecting to other members. */
   readonly contacts?: readonly Endpoint[];
 }
 
@@ -43,10 +41,10 @@ export interface StartedMember extends StoredMember {
 export async function resumeMember(
   resources: HostResources,
   { identity, membership }: StoredMember,
-  contacts: readonly Endpoint[] = [],
+  given: readonly Endpoint[] = [],
 ): Promise<StartedMember> {
   const { dataDir, log } = resources.start;
-  const member = { identity, membership, contacts };
+  const member = { identity, membership, contacts: [...given, ...(membership.contacts ?? [])] };
   await requireOriginal(dataDir, membership);
   const isHeld = mayBeCopy(resources);
   const caKey = await loadCaKey(dataDir, membership.epoch);
@@ -154,9 +152,4 @@ function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {
     ),
     { cause },
   );
-}
-
-/** The endpoint of a host that the user has named, with or without a port. */
-export function endpointOf({ ip, port }: Address): Endpoint {
-  return { host: ip, port: port ?? DEFAULT_PORT };
 }

@@ -2,6 +2,7 @@
  * Computes the description that this host announces: its name, its addresses, and the MACs and the key of its tunnels.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { SelfDescription } from '../../cluster/lease-holder.ts';
 import {
@@ -49,9 +50,15 @@ export function describeSelf(self: Describing): SelfDescription | null {
   const { options, nodeId, selection, state } = self;
   const member = state?.members.get(nodeId);
   if (selection === null || state === null || member === undefined) return null;
-  const location = currentLocation(self, selection, state, member);
+  const { dnsName: _, ...recorded } = locationOf(member);
+  const location = currentLocation(self, selection, state, recorded);
   const attributes = location && attributesOf(self, selection, state, location);
-  return attributes && { profile: { name: options.name, ...location }, attributes };
+  // The DNS name needs a higher level than the addresses, so it waits for them: an older member must not hold them up.
+  const mayName = state.featureLevel >= 8 || (self.mayRaiseLevel && isDeepStrictEqual(location, recorded));
+  const dnsName = mayName ? options.dnsName : null;
+  return (
+    attributes && { profile: { name: options.name, ...location, ...(dnsName && { dnsName }) }, attributes }
+  );
 }
 
 /** Null while a new private address may be behind NAT. Announced as public, it could be that of a host in another home. */
@@ -66,7 +73,7 @@ function currentLocation(
   const family = ipFamily(recorded.address);
   const configured = family === 4 ? options.publicIp : options.publicIpv6;
   const local = hostAddress(selection.host, family);
-  if (local === null) return { ...locationOf(recorded), address: configured ?? recorded.address, port };
+  if (local === null) return { ...recorded, address: configured ?? recorded.address, port };
   const sightings = sightingsOf(local);
   const hasNatFields = state.featureLevel >= 7;
   if (configured != null)

@@ -15,7 +15,7 @@ import { programVersion } from '../../lib/version.ts';
 import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
 import { rekey } from './cluster/encryption.ts';
 import { leaseHistory, listLeases, releaseLease, reserveLease } from './cluster/leases.ts';
-import { changeRole, listMembers, removeMember, transferLeader } from './cluster/members.ts';
+import { changeRole, contactMember, listMembers, removeMember, transferLeader } from './cluster/members.ts';
 import { createToken, listTokens, revokeToken } from './cluster/tokens.ts';
 import {
   createNetwork,
@@ -89,6 +89,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     memberRole: async ({ node, role }, call) => changeRole(asVoter(call), node, role),
     memberRemove: async ({ node, yes }, call) => removeMember(await afterBackup(call), node, yes),
     transferLeader: async ({ node }, call) => transferLeader(asVoter(call), node),
+    contact: async (endpoint, call) => contactMember(asMember(call), endpoint),
     leave: async ({ yes }, call) => {
       const left = await leaveCluster(asMember(call), yes);
       agent.hasLeft = true;

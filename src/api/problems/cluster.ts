@@ -31,7 +31,7 @@ export const CLUSTER_PROBLEMS = {
     text: ({ voters, missing }) =>
       `No leader among ${plural(voters, 'voter')}${missing.length === 0 ? '' : `; missing: ${missing.join(', ')}`}.`,
     fix: () =>
-      'Containers stay connected, but DNS names of other hosts are not updated. Start the missing voters again, so that the cluster can be changed. If their addresses have changed, start this agent with --contact ADDR.',
+      'Containers stay connected, but DNS names of other hosts are not updated. Start the missing voters again, so that the cluster can be changed. If one has a new address, run "tsflannel agent --contact NEW-ADDRESS" here. If they are permanently lost, see "tsflannel recover --help".',
   }),
   'voter-missing': define({
     title: 'Voter is unreachable',
@@ -111,11 +111,17 @@ export const CLUSTER_PROBLEMS = {
     severity: 'error',
     check: 'D23',
     isolatesHost: true,
-    examples: [{ address: '192.0.2.8' }],
+    // `contact` is where the others reach this host, if it is the only voter.
+    examples: [
+      { address: '192.0.2.8', contact: null as string | null },
+      { address: '192.0.2.8', contact: '192.0.2.8' },
+    ],
     text: ({ address }) =>
       `This host has the new address ${address}, and waits for another member to respond before it announces it.`,
-    fix: () =>
-      'Start the agent on another member. If the others have new addresses too, start this agent with --contact ADDR. If they are permanently gone, run "tsflannel member remove" for each on the only voter, or else "tsflannel recover".',
+    fix: ({ contact }) =>
+      contact === null
+        ? 'Start the agent of a voter. If the voters have new addresses too, run "tsflannel agent --contact NEW-ADDRESS" here. If they are permanently lost, see "tsflannel recover --help".'
+        : `Run "tsflannel agent --contact ${contact}" on each host that is cut off, or update this host's DNS name if it has one (--dns-name). If the others are permanently gone, run "tsflannel member remove" for each.`,
   }),
   'database-damaged': define({
     title: 'Raft database is damaged',

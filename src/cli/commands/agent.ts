@@ -1,18 +1,21 @@
 /** `agent` runs the agent of a host that is a member; `log-level` and `rekey` change the running agent. */
-import { type Address, parseAddress } from '../../config/user-input.ts';
+import { type Contact, endpointOf, parseContact } from '../../config/user-input.ts';
+import { EXIT, type ExitCode } from '../../lib/errors.ts';
 import { LOG_LEVELS, type LogLevel } from '../../lib/log-level.ts';
 import type { CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
 import { type OptionSpec, YES } from '../options.ts';
 import { AGENT_OPTIONS, DETACH, readyReport, startAgent } from '../start/agent-start.ts';
+import { agentPid } from '../start/run-directory.ts';
 import { usageError } from '../usage-errors.ts';
 
-const CONTACT: OptionSpec<Address> = {
+const CONTACT: OptionSpec<Contact> = {
   name: 'contact',
   hint: 'ADDR',
-  help: 'address of a member to contact if addresses have changed; repeatable',
+  help: 'new address or DNS name of a member; also works while the agent runs; repeatable',
   repeatable: true,
-  expected: 'an address (IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535)',
-  parse: parseAddress,
+  expected: 'an address (IP, IP:PORT, [IPv6]:PORT, NAME or NAME:PORT; ports from 1 to 65535)',
+  parse: parseContact,
 };
 
 export const agent: CommandSpec = {
@@ -21,6 +24,7 @@ export const agent: CommandSpec = {
   options: [DETACH, CONTACT, ...AGENT_OPTIONS],
   async run(context) {
     const contacts = context.flags.all(CONTACT) ?? [];
+    if (contacts.length > 0 && (await isForRunningAgent(context))) return await passOn(context, contacts);
     return await startAgent(context, {
       launch: (launcher, options) => launcher.agent({ ...options, contacts }),
       report: readyReport,
@@ -29,6 +33,24 @@ export const agent: CommandSpec = {
     });
   },
 };
+
+/** True if an agent runs already, and the command line has no option that only a new agent could apply. */
+async function isForRunningAgent({ argv, directories }: Context): Promise<boolean> {
+  const given = argv.map((word) => /^--(?:no-)?([^=]+)/.exec(word)?.[1]);
+  if (!given.includes(CONTACT.name) || AGENT_OPTIONS.some(({ name }) => given.includes(name))) return false;
+  return (await agentPid(directories.runDir)) !== null;
+}
+
+/** Gives contacts to the running agent. Throws the first one's error if no member responds at any. */
+async function passOn(context: Context, contacts: readonly Contact[]): Promise<ExitCode> {
+  const asked = contacts.map((contact) => context.ask('contact', endpointOf(contact)));
+  const document = await Promise.any(asked).catch(({ errors }: AggregateError) => Promise.reject(errors[0]));
+  context.output.report({
+    document,
+    text: `The running agent has found ${document.name}, and is connecting to it.`,
+  });
+  return EXIT.ok;
+}
 
 export const logLevel: CommandSpec = {
   usage: 'log-level [level]',

@@ -2,7 +2,7 @@
 import type { Readable } from 'node:stream';
 import type { MemberRole } from '../../api/answers.ts';
 import { findToken, formatToken } from '../../cluster/admission/token.ts';
-import { type Address, parseAddressList, parseDuration } from '../../config/user-input.ts';
+import { type Contact, parseAddressList, parseContact, parseDuration } from '../../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -122,11 +122,11 @@ async function readTokenText(source: string, stdin: Readable): Promise<string> {
 }
 
 /** Parses one argument into addresses to join. It may be a list with commas, as for --peers. */
-function readContacts(word: string): readonly Address[] {
-  const addresses = parseAddressList(word);
-  if (addresses !== undefined) return addresses;
+function readContacts(word: string): readonly Contact[] {
+  const contacts = word.split(',').map((item) => parseContact(item.trim()));
+  if (contacts.every((contact) => contact !== undefined)) return contacts;
   throw usageError(
-    `${JSON.stringify(word)} is not an address (IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535).`,
+    `${JSON.stringify(word)} is not an address (IP, IP:PORT, [IPv6]:PORT, NAME or NAME:PORT; ports from 1 to 65535).`,
   );
 }
 

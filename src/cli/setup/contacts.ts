@@ -3,9 +3,9 @@
  * wait or fail a command, but never makes this host trust anybody. No secret is sent.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { resolveEndpoints } from '../../cluster/dns-names.ts';
 import { probe } from '../../cluster/probe.ts';
-import { DEFAULT_PORT } from '../../config/limits.ts';
-import { type Address, formatAddress } from '../../config/user-input.ts';
+import { type Contact, endpointOf, formatAddress } from '../../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import type { Output } from '../text/output.ts';
 
@@ -18,11 +18,10 @@ export interface ContactedCluster {
 }
 
 /** The cluster of each contact that responds and is a member. */
-export async function clustersAt(contacts: readonly Address[]): Promise<readonly ContactedCluster[]> {
+export async function clustersAt(contacts: readonly Contact[]): Promise<readonly ContactedCluster[]> {
+  const endpoints = await resolveEndpoints(contacts.map(endpointOf));
   const signal = AbortSignal.timeout(PROBE_MS);
-  const responses = await Promise.all(
-    contacts.map(({ ip, port }) => probe({ host: ip, port: port ?? DEFAULT_PORT }, () => true, signal)),
-  );
+  const responses = await Promise.all(endpoints.map((endpoint) => probe(endpoint, () => true, signal)));
   return responses.flatMap((response) =>
     response?.state === 'member'
       ? { clusterId: response.clusterId, hasLeader: response.isLeader || response.leader !== null }
@@ -32,12 +31,15 @@ export async function clustersAt(contacts: readonly Address[]): Promise<readonly
 
 /** Waits until a contact is in a cluster that has a leader. Throws TsflannelError (exit 8) after `waitMs`. */
 export async function waitForCluster(
-  contacts: readonly Address[],
+  contacts: readonly Contact[],
   waitMs: number,
   output: Output,
 ): Promise<void> {
   const deadline = performance.now() + waitMs;
-  const where = contacts.map(({ ip, port }) => formatAddress(ip, port ?? DEFAULT_PORT)).join(', ');
+  const where = contacts
+    .map(endpointOf)
+    .map(({ host, port }) => formatAddress(host, port))
+    .join(', ');
   for (let attempt = 0; ; attempt++) {
     const clusters = await clustersAt(contacts);
     if (clusters.some(({ hasLeader }) => hasLeader)) return;

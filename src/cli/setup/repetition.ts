@@ -15,7 +15,7 @@ import {
 } from '../../config/agent-options.ts';
 import { configDifferences, type NetworkConfig } from '../../config/network-config.ts';
 import { readSetupRecord, type SetupRequest } from '../../config/setup-record.ts';
-import type { Address } from '../../config/user-input.ts';
+import type { Address, Contact } from '../../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
@@ -27,7 +27,7 @@ export interface SetupArguments {
   readonly caDigest: string | null;
   readonly network?: NetworkConfig;
   readonly peers?: readonly Address[];
-  readonly contacts?: readonly Address[];
+  readonly contacts?: readonly Contact[];
   readonly role?: string | null;
   readonly subnets?: readonly Cidr[];
 }
@@ -91,7 +91,7 @@ function requireFounder(membership: Membership, first: SetupRequest | null, hasC
 }
 
 /** The token alone is not enough: credentials that were used twice make one token valid in two clusters. */
-async function requireSameCluster({ clusterId }: Membership, contacts: readonly Address[]): Promise<void> {
+async function requireSameCluster({ clusterId }: Membership, contacts: readonly Contact[]): Promise<void> {
   const { clustersAt } = await import('./contacts.ts');
   const ids = (await clustersAt(contacts)).map((cluster) => cluster.clusterId);
   if (ids.length === 0 || ids.includes(clusterId)) return;

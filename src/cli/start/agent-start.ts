@@ -49,6 +49,7 @@ export const AGENT_OPTIONS: readonly (OptionHelp & { readonly name: AgentOptionN
   { name: 'iface-can-reach', hint: 'IP', help: 'use the interface that routes to this address' },
   { name: 'public-ip', hint: 'IP', help: 'address that other hosts use to reach this host' },
   { name: 'public-ipv6', hint: 'IP', help: 'IPv6 address that other hosts use to reach this host' },
+  { name: 'dns-name', hint: 'NAME', help: 'DNS name by which other hosts find this voter at a new address' },
   { name: 'port', hint: 'PORT', help: 'UDP and TCP port of the agent (default 6473)' },
   {
     name: 'subnet-file',

@@ -5,8 +5,7 @@
  */
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../../config/limits.ts';
-import { type Address, formatAddress, parseAddress } from '../../config/user-input.ts';
-import type { Ip } from '../../lib/net/ip.ts';
+import { type Contact, formatAddress, parseAddress, parseContact } from '../../config/user-input.ts';
 import { certificatesOf } from '../certificates/certificate-authority.ts';
 import { hashSecret, type TokenGrant } from '../state/token.ts';
 
@@ -45,8 +44,8 @@ export function formatToken(token: JoinToken): string {
 }
 
 /** The command line that a user pastes on the host that is to join. */
-export function joinLine(token: string, address: Ip, port: number): string {
-  const isUnambiguous = port === DEFAULT_PORT && parseAddress(address) !== undefined;
+export function joinLine(token: string, address: string, port: number): string {
+  const isUnambiguous = port === DEFAULT_PORT && parseContact(address) !== undefined;
   return `tsflannel join ${token} ${isUnambiguous ? address : formatAddress(address, port)}`;
 }
 
@@ -67,7 +66,7 @@ const COMMENT = /^[ \t]*(#|\/\/).*$/gm;
 export interface FoundToken {
   readonly token: JoinToken;
   /** The addresses that follow the token. */
-  readonly addresses: readonly Address[];
+  readonly addresses: readonly Contact[];
 }
 
 /**
@@ -84,10 +83,12 @@ function lastToken(text: string): FoundToken | undefined {
   const found = [...text.matchAll(TOKEN_IN_TEXT)].at(-1);
   const token = parseToken(found?.[0].replace(/\s/g, '') ?? '');
   if (found === undefined || token === undefined) return undefined;
-  const addresses: Address[] = [];
+  const addresses: Contact[] = [];
   const [, ...following] = text.slice(found.index + found[0].length).split(/[\s,]+/);
+  // Any word may be a DNS name, so a name counts only where the printed join command has it.
+  const isCommand = /\bjoin\s+$/.test(text.slice(0, found.index));
   for (const word of following) {
-    const address = parseAddress(word);
+    const address = isCommand && addresses.length === 0 ? parseContact(word) : parseAddress(word);
     if (address === undefined) break;
     addresses.push(address);
   }

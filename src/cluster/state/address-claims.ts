@@ -88,8 +88,9 @@ export function withdrawal(state: ClusterState, { address, holder: { nodeId } }:
     commands.push({ kind: 'update-attributes', nodeId, attributes: { ...old, publicIp, publicIpv6 } });
   }
   if (holder.address === address && !holder.behindNat) {
-    const { name, port } = holder;
-    commands.push({ kind: 'member-update', nodeId, name, address: placeholder(ipFamily(address)), port });
+    const { name, port, dnsName } = holder;
+    const location = { address: placeholder(ipFamily(address)), port, ...(dnsName && { dnsName }) };
+    commands.push({ kind: 'member-update', nodeId, name, ...location });
   }
   return commands;
 }

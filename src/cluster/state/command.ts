@@ -194,10 +194,10 @@ export class UnknownCommandError extends Error {
 export function commandVersion(command: Proposal): number {
   switch (command.kind) {
     case 'bootstrap':
-      return Math.max(hasNatFields(command.member) ? 7 : 0, levelFor(command.config));
+      return Math.max(levelOfLocation(command.member), levelFor(command.config));
     case 'join':
     case 'member-update':
-      return hasNatFields(command) ? 7 : 1;
+      return levelOfLocation(command);
     case 'raise-level':
     case 'set-ca':
       return 5;
@@ -229,8 +229,9 @@ export function levelFor(config: NetworkConfig): number {
   return newestSetting(config).level;
 }
 
-function hasNatFields({ localAddress, behindNat }: Location): boolean {
-  return localAddress !== undefined || behindNat !== undefined;
+function levelOfLocation({ localAddress, behindNat, dnsName }: Location): 1 | 7 | 8 {
+  if (dnsName !== undefined) return 8;
+  return localAddress !== undefined || behindNat !== undefined ? 7 : 1;
 }
 
 function versionOfAttributes(attributes: LeaseAttributes, wantsIpv6: boolean): 1 | 2 | 6 | 7 {

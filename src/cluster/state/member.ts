@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
-import { NAME_PATTERN, PORT_MAX } from '../../config/limits.ts';
+import { DNS_NAME_PATTERN, NAME_PATTERN, PORT_MAX } from '../../config/limits.ts';
 import {
   boolean,
   flag,
@@ -23,6 +23,7 @@ import { type NodeId, nodeId, toNodeId } from './node-id.ts';
 
 export const replicaId = integer(1) as Parser<ReplicaId>;
 export const port = integer(1, PORT_MAX);
+export const dnsName = text(DNS_NAME_PATTERN);
 
 /** Where a host is. */
 export const LOCATION = {
@@ -33,12 +34,15 @@ export const LOCATION = {
   localAddress: optional(ip),
   /** Set if `address` was observed, not configured: other hosts may share it, and it may change. */
   behindNat: flag,
+  /** The name from `--dns-name`. Hosts without a leader resolve those of the voters. Needs feature level 8. */
+  dnsName: optional(dnsName),
 };
 export type Location = ObjectOf<typeof LOCATION>;
 
 /** The location in a record or command, without its other fields. */
-export function locationOf({ address, port, localAddress, behindNat }: Location): Location {
-  return { address, port, ...(localAddress && { localAddress }), ...(behindNat && { behindNat }) };
+export function locationOf({ address, port, localAddress, behindNat, dnsName }: Location): Location {
+  const nat = { ...(localAddress && { localAddress }), ...(behindNat && { behindNat }) };
+  return { address, port, ...nat, ...(dnsName && { dnsName }) };
 }
 
 /** The properties that a host announces when it joins. */

@@ -4,6 +4,7 @@
  * says which voters are missing.
  */
 
+import type { Endpoint } from '../../../../raft/index.ts';
 import type {
   Member as MemberEntry,
   MemberRole,
@@ -19,6 +20,7 @@ import type { Member } from '../../../cluster/state/member.ts';
 import { memberToChange } from '../../../cluster/state/member-match.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
 import { roleProspect } from '../../../cluster/state/voters.ts';
+import { formatAddress, parseContact } from '../../../config/user-input.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { change, localState, newestState, type Operation } from '../operation.ts';
@@ -138,5 +140,23 @@ function notYet({ name }: Member, role: MemberRole): UserError {
     EXIT.timeout,
     text,
     'The change continues as soon as the hosts involved have caught up with the leader. Check them with "tsflannel members".',
+  );
+}
+
+/** `agent --contact` for a running agent. Throws TsflannelError (exit 8) unless a member responds at the endpoint. */
+export async function contactMember(
+  { replica, signal }: Operation,
+  endpoint: Endpoint,
+): Promise<{ name: string }> {
+  const where = formatAddress(endpoint.host, endpoint.port);
+  const member = parseContact(where) ? await replica.leaderSearch.addContact(endpoint, signal) : null;
+  if (member !== null) return { name: replica.nameOf(member) };
+  throw new TsflannelError(
+    userError(
+      'nobody-listens',
+      EXIT.timeout,
+      `No other member of this cluster responded at ${where}.`,
+      'Check the address, that the agent runs there, and that its port is open. After "recover" or "snapshot restore", join with a new token.',
+    ),
   );
 }

@@ -31,7 +31,9 @@ export function joinCommand({ replica, nodeId, options, watcher }: RunningAgent,
   const { address: recorded, behindNat } = replica?.state?.members.get(nodeId) ?? {};
   const { selection } = watcher;
   const ip = recorded && selection && !behindNat ? controlAddress(selection, ipFamily(recorded)) : recorded;
-  return ip === undefined ? `tsflannel join ${token} ADDRESS` : joinLine(token, ip, options.port);
+  return ip === undefined
+    ? `tsflannel join ${token} ADDRESS`
+    : joinLine(token, options.dnsName ?? ip, options.port);
 }
 
 /** The tokens with which a host can still join. */

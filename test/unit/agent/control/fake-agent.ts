@@ -40,6 +40,7 @@ const network = {
 export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
   return {
     version: async () => ({ version: '1.0.0', pid: 2 ** 22 + 1 }),
+    contact: async () => ({ name: hostA.name }),
     status: async () => buildStatus(healthy),
     wait: async () => buildStatus(healthy),
     hostStatus: async ({ id }) =>
