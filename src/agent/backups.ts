@@ -86,8 +86,10 @@ export class Backups implements AsyncDisposable {
     return this.#worker.finish();
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.#worker.close();
+  /** Writes a backup that is still scheduled, then stops. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (this.#isPlanned) await this.#worker.finish();
+    await this.#worker.close();
   }
 
   #follow(): void {
@@ -137,15 +139,23 @@ export class Backups implements AsyncDisposable {
 }
 
 /**
- * A text that changes whenever a new backup is worthwhile. It covers members, leases and configuration, but no
- * timestamps.
+ * A text that changes whenever a new backup is worthwhile. It covers members, leases, networks and configuration,
+ * but no timestamps.
  */
-function fingerprintOf({ epoch, configRevision, members, leases, reservations }: ClusterState): string {
+function fingerprintOf({
+  epoch,
+  configRevision,
+  members,
+  leases,
+  reservations,
+  networks,
+}: ClusterState): string {
   return JSON.stringify([
     epoch,
     configRevision,
     [...members.values()].map(({ nodeId, replicaId, wantsVoter }) => [nodeId, replicaId, wantsVoter]),
     [...leases.values()].map((lease) => [lease.nodeId, lease.state, ...subnetsOf(lease)]),
     [...reservations],
+    networks,
   ]);
 }

@@ -13,6 +13,7 @@ import { type Cidr, cidrFamily } from '../lib/net/cidr.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Replica } from './replica.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
+import { type Acquire, type FormerPlace, withFormerPlace } from './state/former-place.ts';
 import {
   type ClusterTime,
   type Lease,
@@ -64,10 +65,19 @@ export interface LeaseRequest {
 export async function acquireFirstLease(
   host: Pick<LeaseHolderOptions, 'replica' | 'nodeId' | 'previous'>,
   self: SelfDescription,
-  request: LeaseRequest,
+  request: LeaseRequest & { readonly former?: FormerPlace },
   signal: AbortSignal,
 ): Promise<number> {
-  const { index, result } = await host.replica.propose(acquireCommand(host, self, request), signal);
+  const { replica } = host;
+  const plain = acquireCommand(host, self, request);
+  const command =
+    request.former && replica.state ? withFormerPlace(replica.state, plain, request.former) : plain;
+  const { index, result } = await replica.propose(command, signal).catch((error: unknown) => {
+    // An older member cannot read the request for a slot.
+    if (!(error instanceof TsflannelError && ABOVE_LEVEL.includes(error.refusal.code))) throw error;
+    const { slot: _, ...older } = command;
+    return replica.propose(older, signal);
+  });
   if (result.kind === 'refused') throw new TsflannelError(result.refusal);
   return index;
 }
@@ -76,12 +86,12 @@ export async function acquireFirstLease(
  * Builds the `acquire` command. `lost` lists subnets that the cluster took from this host, which are not requested
  * again.
  */
-function acquireCommand(
+export function acquireCommand(
   { nodeId, previous }: Pick<LeaseHolderOptions, 'nodeId' | 'previous'>,
   { attributes }: SelfDescription,
   { requestId, wanted }: LeaseRequest,
   lost: readonly Cidr[] = [],
-): Proposal {
+): Acquire {
   const wantedIpv6 = wanted.find((subnet) => cidrFamily(subnet) === 6);
   return {
     kind: 'acquire',

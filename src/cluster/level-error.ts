@@ -21,6 +21,8 @@ export function requestedFeature(proposal: Proposal): string | null {
       return hasOptions(proposal) ? '"--host-access"' : '"network create"';
     case 'network-update':
       return '"network update"';
+    case 'acquire':
+      return proposal.slot === undefined ? null : 'Keeping the addresses in named networks';
     case 'join':
       return 'Joining from behind NAT';
     case 'set-config': {

@@ -74,7 +74,8 @@ test('after all hosts change address at once, giving one host a new contact reun
     ]);
   // Host a needs no --contact, because the others dial it.
   await agent('a').agent();
-  await Promise.all(['b', 'c'].map((name) => agent(name).agent(['--contact', '10.99.1.40'])));
+  await Promise.all([agent('b').agent(['--contact', '10.99.1.40']), agent('c').agent()]);
+  expect(await agent('c').json(['agent', '--contact', '10.99.1.40'])).toEqual({ name: 'a' });
   for (const one of agents) await one.ask('wait', { target: 'quorum' });
   for (const [from, to] of orderedPairs(['a', 'b', 'c'])) await reaches(box(from), box(to).address);
   expect(agents.map(({ subnet }) => subnet)).toEqual(subnets);

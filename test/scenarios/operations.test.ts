@@ -2,7 +2,7 @@
  * The runbooks of docs/guides/operations.md, followed to the letter on one cluster, one calamity after the other. Five machines
  * vote, one of them with a small disk of its own; a sixth is the new machine of the runbooks.
  */
-import { cpSync, existsSync, readdirSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
@@ -15,6 +15,7 @@ import { Machine } from '../lab/machine.ts';
 import { startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { readExposition } from '../support/exposition.ts';
+import { FakeEngine } from '../support/fake-engine.ts';
 import { follow, runbookTitles } from '../support/runbook.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
@@ -231,7 +232,10 @@ describe('a cluster of five', () => {
     const { subnet } = old;
     for (const letter of ['c', 'd']) await machine(`host-${letter}`).cut();
     await first.sh('tsflannel down --purge --yes');
+    await using docker = await FakeEngine.start();
+    symlinkSync(docker.socket, join(first.host.directory, 'run', 'docker.sock'));
     const printed = await typed('Restore into a new cluster');
+    expect(docker.networks.map(({ Name }) => Name)).toEqual(['tsflannel']);
     expect(printed.at(-1)).toMatch(/host-a/);
     expect(old.subnet).toBe(subnet);
     expect(first.subnet).not.toBe(subnet);

@@ -1,6 +1,7 @@
 /**
  * A DNS server for labs, run as a program of its own: `node dns-server.js [ADDRESS [NAME...]]`. The NAMEs and everything
- * below `example.org` are 192.0.2.1, and nothing else exists. Answers by UDP and TCP and repeats an EDNS record, as a resolver of the public DNS
+ * below `example.org` are 192.0.2.1, an argument `NAME=IP` gives a name another address, and nothing else
+ * exists. Answers by UDP and TCP and repeats an EDNS record, as a resolver of the public DNS
  * would. Prints `listening`, then a line for each query: name, type, and the address that asked.
  */
 import { createSocket } from 'node:dgram';
@@ -16,11 +17,13 @@ function answer(query: Buffer, client: string | undefined): Buffer {
   if (question === null) return Buffer.alloc(0);
   const { name, type } = question;
   process.stdout.write(`${name} ${type} ${client}\n`);
-  const isKnown = names.includes(name) || name === 'example.org' || name.endsWith('.example.org');
+  const given = names.find((one) => one.startsWith(`${name}=`))?.slice(name.length + 1);
+  const isKnown =
+    given !== undefined || names.includes(name) || name === 'example.org' || name.endsWith('.example.org');
   return writeAnswer(
     query,
     question,
-    isKnown ? { kind: 'addresses', addresses: [toIp('192.0.2.1')] } : { kind: 'no such name' },
+    isKnown ? { kind: 'addresses', addresses: [toIp(given ?? '192.0.2.1')] } : { kind: 'no such name' },
   );
 }
 

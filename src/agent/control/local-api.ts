@@ -135,6 +135,8 @@ export interface Survey {
   readonly epoch: number;
   readonly node: NodeRef;
   readonly role: MemberRole;
+  /** Set if the host's public address is that of a router. */
+  readonly behindNat?: true;
   readonly term: number;
   readonly lastTerm: number;
   readonly lastIndex: number;

@@ -5,7 +5,7 @@
  */
 
 import { hostname } from 'node:os';
-import type { Lease } from '../../cluster/state/lease.ts';
+import type { FormerPlace } from '../../cluster/state/former-place.ts';
 import { readLeaseCache } from '../../cluster/state/lease-cache.ts';
 import {
   type AgentOptions,
@@ -37,7 +37,7 @@ import type { DiskFault } from '../disk-fault.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
 
-export interface HostResources extends AsyncDisposable {
+export interface HostResources extends FormerPlace, AsyncDisposable {
   readonly start: StartOptions;
   readonly options: AgentOptions;
   readonly kernel: NetlinkKernel;
@@ -47,8 +47,6 @@ export interface HostResources extends AsyncDisposable {
   readonly fastPath: FastPath;
   readonly macStore: MacStore;
   readonly previous: PreviousSubnets;
-  /** This host's lease from the cache on disk; null if there is none. */
-  readonly lastLease: Lease | null;
   /** Aborted, with a TsflannelError as the reason, when no agent may run from this data directory any more. */
   readonly disqualification: AbortController;
   /** Set by a running agent, which outlives a replica that a disk error has stopped. */
@@ -91,6 +89,7 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
       watcher,
       previous: await readPreviousSubnets(own, options.subnetFile, addresses),
       lastLease: own,
+      lastSlot: leases?.networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot ?? null,
       firewall,
       tables: firewall.tables,
       fastPath: new FastPath(firewall.tables, watch),

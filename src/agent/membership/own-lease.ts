@@ -1,10 +1,16 @@
 /** Gets this host's first lease for `init` and `join`, and builds the options of the LeaseHolder that keeps the lease. */
 import type { Identity } from '../../cluster/certificates/identity.ts';
 import { readKeyFile, WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
-import { acquireFirstLease, type LeaseHolderOptions, type LeaseRequest } from '../../cluster/lease-holder.ts';
+import {
+  acquireCommand,
+  acquireFirstLease,
+  type LeaseHolderOptions,
+  type LeaseRequest,
+} from '../../cluster/lease-holder.ts';
 import type { Replica } from '../../cluster/replica.ts';
+import { withRestoringHost } from '../../cluster/state/former-place.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
-import { type ClusterState, notAMember } from '../../cluster/state/state.ts';
+import { type ClusterState, notAMember, ownLease } from '../../cluster/state/state.ts';
 import { networkFamilies } from '../../config/network-config.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { TsflannelError } from '../../lib/errors.ts';
@@ -49,9 +55,42 @@ export async function takeFirstLease(
   const host = leaseHolderOptions(resources, nodeId, replica, keys, { taken });
   const self = host.describe(false);
   if (self === null) throw new TsflannelError(notAMember(state, nodeId));
-  const index = await acquireFirstLease(host, self, request, signal);
+  const index = await acquireFirstLease(host, self, { ...request, former: resources }, signal);
   // Wait until the local state has the lease. Otherwise the agent would start as if this host had lost its lease.
   await stateWhere(replica, (state) => state.index >= index, signal);
+}
+
+/** Adds this host's lease to the first state of a restored cluster, unless it has one there. */
+export async function withOwnLease(
+  resources: HostResources,
+  identity: Identity,
+  state: ClusterState,
+): Promise<ClusterState> {
+  const {
+    options,
+    watcher: { selection },
+    previous,
+    start,
+  } = resources;
+  const { nodeId } = identity;
+  const keys = await loadKeys(start.dataDir, identity);
+  const self = describeSelf({
+    options,
+    nodeId,
+    selection,
+    state,
+    keys,
+    taken: new Map(),
+    sightings: () => [],
+    mayRaiseLevel: false,
+  });
+  if (self === null || ownLease(state, nodeId) !== undefined) return state;
+  const host = { nodeId, previous: () => previous.of(state.config) };
+  return withRestoringHost(
+    state,
+    acquireCommand(host, self, { requestId: 'restored', wanted: [] }),
+    resources,
+  );
 }
 
 export async function loadKeys(dataDir: string, identity: Identity): Promise<WireguardKeys> {

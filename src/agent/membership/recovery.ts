@@ -49,6 +49,7 @@ import { loadLife, lockDirectory } from './data-directory.ts';
 import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
 import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
+import { withOwnLease } from './own-lease.ts';
 import { createDatabase, openDatabase } from './replica-start.ts';
 
 export const recovery: Recovery = { survey, recover, clusterOf, restore };
@@ -72,6 +73,7 @@ async function survey(options: RecoverOptions): Promise<Survey> {
     epoch,
     node: { id: member.nodeId, name: member.name },
     role: configuration.voters.includes(member.replicaId) ? 'voter' : 'learner',
+    ...(member.localAddress && { behindNat: true }),
     term,
     lastTerm: last.term,
     lastIndex: last.index,
@@ -161,7 +163,7 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
   await requireNoConflicts(resources, state.config, nodeId, [...state.leases.values()]);
   await saveIdentity(dataDir, identity);
   await resources.saveOptions();
-  const { name, port } = resources.options;
+  const { name, port, dnsName } = resources.options;
   const publicKey = identity.publicKey.toString('base64');
   const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
   return await beginEpoch({
@@ -173,6 +175,8 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
     state,
     checkpoint: checkpointOf(snapshot),
     profile: { nodeId, publicKey, name, address, port, wantsVoter },
+    dnsName,
+    complete: (first) => withOwnLease(resources, identity, first),
   });
 }
 
@@ -200,6 +204,10 @@ interface EpochOrigin {
   /** When `state` was saved, if it comes from a snapshot file. */
   readonly checkpoint: Checkpoint | null;
   readonly profile: MemberProfile;
+  /** The name for the join command, if the profile lacks it. The agent announces it when the feature level allows. */
+  readonly dnsName?: string | null;
+  /** A last change to the first state of the epoch. */
+  readonly complete?: (state: ClusterState) => Promise<ClusterState>;
 }
 
 /**
@@ -240,13 +248,13 @@ async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   const storage = await createDatabase(
     dataDir,
     membership,
-    oneVoterState(last, term, replicaId, encodeState(state)),
+    oneVoterState(last, term, replicaId, encodeState((await origin.complete?.(state)) ?? state)),
   );
   await storage.close();
   await saveCaKey(dataDir, epoch, authority.caKey);
   await saveClusterFile(dataDir, membership);
   const text = token.text(caCert);
-  const joinCommand = joinLine(text, profile.address, profile.port);
+  const joinCommand = joinLine(text, origin.dnsName ?? profile.dnsName ?? profile.address, profile.port);
   return { clusterId, epoch, node: { id: nodeId, name: profile.name }, token: text, joinCommand };
 }
 

@@ -3,6 +3,7 @@
  * good. Runs without an agent. `--dry-run` shows what this host holds, so that the best survivor can be chosen.
  */
 
+import { join } from 'node:path';
 import type { NewEpoch, Survey } from '../../agent/control/local-api.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -42,11 +43,20 @@ export const recover: CommandSpec = {
     const recovery = await context.deps.recovery();
     const options = { ...directories, discardUncommitted: flags.isOn(DISCARD_UNCOMMITTED) };
     const survey = await recovery.survey(options);
-    if (flags.isOn(DRY_RUN)) return output.report(surveyReport(survey));
-    await context.confirm(warning(survey));
-    output.report(await newEpochReport(context, await recovery.recover(options)));
+    const instead = natAdvice(survey, `copy the newest file in ${join(directories.dataDir, 'backups')} to`);
+    if (flags.isOn(DRY_RUN)) return output.report(surveyReport(survey, instead));
+    await context.confirm(`${warning(survey)} ${instead}`.trimEnd());
+    // The backups belong to the old epoch, and would lead to a second epoch with the number of this one.
+    const afterwards = natAdvice(survey, 'run "tsflannel snapshot save FILE" here, copy FILE to');
+    output.report(await newEpochReport(context, await recovery.recover(options), afterwards));
   },
 };
+
+/** The advice for a learner behind NAT, which unlike a voter is not known to accept connections; else empty. */
+function natAdvice({ behindNat, role, members }: Survey, copy: string): string {
+  if (!behindNat || role === 'voter' || members.length === 1) return '';
+  return `This host is behind NAT: hosts elsewhere can join it only if its ports are forwarded to it. Otherwise ${copy} a server that accepts connections, and run "tsflannel snapshot restore FILE" there.`;
+}
 
 function warning({ clusterId, epoch, node, members, lastIndex, lastTerm, ...survey }: Survey): string {
   const others = members.filter(({ id }) => id !== node.id).map(({ name }) => name);
@@ -63,7 +73,7 @@ function uncommittedText({ keptUncommitted, dropped }: Pick<Survey, 'keptUncommi
   return dropped > 0 ? `${entries(dropped)} dropped` : `${entries(keptUncommitted)} kept`;
 }
 
-function surveyReport(survey: Survey): Report {
+function surveyReport(survey: Survey, note: string): Report {
   const { clusterId, epoch, node, role, term, lastTerm, lastIndex, commitIndex, members, leases } = survey;
   const details = pairs([
     ['cluster', clusterId],
@@ -73,7 +83,8 @@ function surveyReport(survey: Survey): Report {
     ['committed', `index ${commitIndex}; ${uncommittedText(survey)}`],
     ['term', String(term)],
   ]);
-  const advice = 'Recover on the host with the highest last term, then the highest last index.';
+  const advice =
+    `Recover on the host with the highest last term, then the highest last index.\n${note}`.trimEnd();
   return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
 }
 
@@ -98,7 +109,7 @@ export function overviewText(members: readonly MemberOverview[], leases: readonl
 }
 
 /** The result of `recover` and `snapshot restore`, with what to do next. */
-export async function newEpochReport(context: Context, newEpoch: NewEpoch): Promise<Report> {
+export async function newEpochReport(context: Context, newEpoch: NewEpoch, note: string): Promise<Report> {
   const { clusterId, epoch, node, joinCommand } = newEpoch;
   const details = pairs([
     ['cluster', clusterId],
@@ -107,6 +118,7 @@ export async function newEpochReport(context: Context, newEpoch: NewEpoch): Prom
   ]);
   const next = [
     'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").',
+    ...(note === '' ? [] : [note]),
     'On every other host that stays in the cluster, stop the agent and run',
   ].join('\n');
   return {

@@ -19,6 +19,7 @@ import { canonicalJson } from '../../lib/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import { readInputBytes } from '../input-file.ts';
 import { YES } from '../options.ts';
+import { isService } from '../service/service-manager.ts';
 import { AGENT_OPTIONS, startOptions } from '../start/agent-start.ts';
 import { duration, moment, pairs } from '../text/format.ts';
 import { type Report, unwritable } from '../text/output.ts';
@@ -101,6 +102,8 @@ function inspection({ state, ...header }: SnapshotFile): Report {
   };
 }
 
+const CREATE_NETWORK = 'Then create the Docker network on this host with "tsflannel docker-opts --apply".';
+
 const restore: CommandSpec = {
   usage: 'restore <file>',
   summary: 'restart the cluster on this host from a snapshot; stop the agent first',
@@ -113,7 +116,13 @@ const restore: CommandSpec = {
     // the restore refuses a host in another cluster.
     if (ownCluster === snapshot.state.clusterId) await context.confirm(restoreWarning(snapshot));
     const newEpoch = await recovery.restore({ ...(await startOptions(context)), snapshot });
-    context.output.report(await newEpochReport(context, newEpoch));
+    const { services, directories, output } = context;
+    // The restore has succeeded, so a failure must not keep its token from being shown.
+    if (ownCluster === null && (await isService(services, directories)))
+      await services
+        .enable()
+        .catch(() => output.remark('To start at boot, run "systemctl enable tsflannel".'));
+    output.report(await newEpochReport(context, newEpoch, ownCluster === null ? CREATE_NETWORK : ''));
   },
 };
 

@@ -18,6 +18,7 @@ export interface ServiceManager {
   hasUnit(): Promise<boolean>;
   /** Whether the service starts at boot. */
   isEnabled(): Promise<boolean>;
+  enable(): Promise<void>;
   /**
    * Enables and starts the service. Returns when the agent is ready (`Type=notify`). Throws TsflannelError when it does not
    * become ready.
@@ -34,6 +35,7 @@ export interface ServiceManager {
 export const systemd: ServiceManager = {
   hasUnit: async () => existsSync(BOOTED) && (await succeeds('cat', UNIT)),
   isEnabled: () => succeeds('is-enabled', UNIT),
+  enable: () => change('get enabled', ['enable', UNIT]),
   enableAndStart: () => change('start', ['enable', '--now', UNIT]),
   async restartIfRunning() {
     if (!existsSync(BOOTED)) return false;

@@ -95,6 +95,8 @@ const COMMANDS = {
     wantedIpv6: optional(cidr),
     /** Subnets that the host had before, best first. They are only hints. */
     previous: list(cidr, PREVIOUS_SUBNETS_MAX),
+    /** The slot that the host had before a restore. It gets it if that is free. */
+    slot: optional(integer(1, LEASES_MAX)),
   },
   renew: { nodeId, subnet: cidr },
   'update-attributes': { nodeId, attributes: leaseAttributes },
@@ -216,6 +218,7 @@ export function commandVersion(command: Proposal): number {
       if (command.by !== undefined) return 3;
       return command.config.EnableIPv6 ? 2 : 1;
     case 'acquire':
+      if (command.slot !== undefined) return 8;
       return versionOfAttributes(command.attributes, command.wantedIpv6 !== undefined);
     case 'update-attributes':
       return versionOfAttributes(command.attributes, false);

@@ -20,6 +20,7 @@ import {
   leaseKey,
   subnetsOf,
 } from './lease.ts';
+import { requestSlot } from './network-commands.ts';
 import type { NodeId } from './node-id.ts';
 import {
   answerTo,
@@ -61,6 +62,7 @@ export function acquire(state: ClusterState, command: AcquireCommand): Outcome {
   };
   const next: ClusterState = {
     ...addLease(vacated, lease),
+    slots: requestSlot(vacated, nodeId, command.slot),
     answers: remember(state, { requestId, time, nodeId, replicaId: null, subnet: leaseKey(lease) }),
   };
   if (next.leases.size > LEASES_MAX) return tooManyLeases(state);

@@ -99,6 +99,19 @@ export function slotsNeeded(state: ClusterState): number {
   return Math.max(0, ...slotsOfHolders(state).values());
 }
 
+/** The highest slot that has a slice in every network. */
+export function slotsAvailable({ networks }: ClusterState): number {
+  return Math.min(...networks.map(({ range }) => hostCapacity(range)));
+}
+
+/** The slots after a host without one has asked for `slot`, which it gets unless that is taken or too high. */
+export function requestSlot(state: ClusterState, host: NodeId, slot?: number): ClusterState['slots'] {
+  const { slots, leases } = state;
+  if (slot === undefined || slots.has(host) || slot > slotsAvailable(state)) return slots;
+  const isTaken = [...leases.values()].some(({ nodeId }) => slots.get(nodeId) === slot);
+  return isTaken ? slots : new Map(slots).set(host, slot);
+}
+
 /** The ranges that the cluster knows to be in use, each with a phrase that names its user. */
 export function usedRanges(state: ClusterState): readonly { readonly range: Cidr; readonly by: string }[] {
   const shared = subnetRange(state.config, 4)?.network;

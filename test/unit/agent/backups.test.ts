@@ -8,6 +8,7 @@ import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import { type BackupSource, Backups } from '../../../src/agent/backups.ts';
 import { toClusterTime } from '../../../src/cluster/state/lease.ts';
 import { decodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { acquireCommand, cluster, joinCommand, node, type Replica } from '../cluster/state/samples.ts';
 import { recordingLog } from './control/fake-agent.ts';
 
@@ -132,3 +133,19 @@ test('a failed backup is reported as a problem until the next one succeeds', asy
 function fail(): never {
   throw new Error('no subnet');
 }
+
+test('a new named network is backed up, at the latest when the agent stops', async () => {
+  const { backups } = start();
+  await backups.take();
+  const first = state.state.index;
+  state.expect('network-created', {
+    kind: 'network-create',
+    id: '0000000001',
+    name: 'shop',
+    range: toCidr('10.6.0.0/16'),
+    internal: false,
+  });
+  changed();
+  await backups[Symbol.asyncDispose]();
+  expect(saved()).toEqual([first, state.state.index]);
+});

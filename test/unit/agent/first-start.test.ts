@@ -72,6 +72,7 @@ async function fakeHostResources(start: StartOptions): Promise<HostResources> {
       protection: FULL_PROTECTION,
     },
     previous: { of: () => [] },
+    lastLease: null,
     saveOptions: async () => undefined,
     [Symbol.asyncDispose]: () => lock[Symbol.asyncDispose](),
   };

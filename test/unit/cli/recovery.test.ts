@@ -9,7 +9,8 @@ import { encodeState } from '../../../src/cluster/state/state.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
 import { refusing } from '../agent/control/fake-agent.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
-import { useFakeHost } from './harness.ts';
+import { cli, useFakeHost } from './harness.ts';
+import { noServices } from './samples.ts';
 
 const survey: Survey = {
   clusterId: 'c1',
@@ -244,6 +245,14 @@ describe('snapshot restore', () => {
     expect(recovery.restore.mock.calls).toMatchObject([
       [{ dataDir: path('data'), flags: { name: ['other'] }, snapshot: { state: sample.state } }],
     ]);
+  });
+
+  test('on a new machine enables the service, and names the command for the Docker network', async () => {
+    writeSnapshot();
+    const services = { ...noServices, hasUnit: async () => true, enable: vi.fn(async () => undefined) };
+    const { stdout } = await cli(snapshot('restore'), { services, recovery: async () => recovery });
+    expect(services.enable).toHaveBeenCalledOnce();
+    expect(stdout).toContain('"tsflannel docker-opts --apply"');
   });
 
   test('rejects a corrupt file without prompting', async () => {

@@ -14,6 +14,7 @@ export async function unexpected(): Promise<never> {
 export const noServices: ServiceManager = {
   hasUnit: async () => false,
   isEnabled: unexpected,
+  enable: unexpected,
   enableAndStart: unexpected,
   stop: unexpected,
   restartIfRunning: unexpected,

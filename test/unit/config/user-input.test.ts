@@ -3,6 +3,7 @@ import {
   formatAddress,
   parseAddress,
   parseAddressList,
+  parseContact,
   parseDuration,
   parseInteger,
 } from '../../../src/config/user-input.ts';
@@ -78,4 +79,16 @@ it('only decimal numbers are accepted', () => {
   expect([parseInteger('0'), parseInteger('42')]).toEqual([0, 42]);
   for (const bad of ['', '-1', '+1', '01', '1.0', '1e3', '0x1', ' 1', '9'.repeat(16)])
     expect(parseInteger(bad)).toBeUndefined();
+});
+
+it.each<readonly [string, object | undefined]>([
+  ['vps.example.org', { name: 'vps.example.org', port: null }],
+  ['vps:7000', { name: 'vps', port: 7_000 }],
+  ['fd00::1', { ip: 'fd00::1', port: null }],
+  ['10.0.0.1:7000', { ip: '10.0.0.1', port: 7_000 }],
+  ...['10.0.0.256', 'vps:0', 'vps:', '-vps', 'a..b', 'a b', `${'a.'.repeat(127)}org`].map(
+    (text) => [text, undefined] as const,
+  ),
+])('a contact is an address or a DNS name: %s', (text, contact) => {
+  expect(parseContact(text)).toEqual(contact);
 });

@@ -80,6 +80,7 @@ describe('control socket calls', () => {
       hostWhy: { node: 'host-a', ip: '10.5.42.7', from: null },
       hostChecks: { node: 'host-a' },
       applications: { withConnections: true },
+      contact: { host: 'vps.example.org', port: 6473 },
       leave: { yes: false },
       logLevel: { level: 'debug' },
     };

@@ -30,6 +30,7 @@ function join(replicaId: number, first: ClusterState) {
     start: { dataDir: '/nonexistent' },
     options: { name, port },
     previous: { of: () => [] },
+    lastLease: null,
     watcher: { selection, require: () => selection, requireAll: vi.fn(), setFamilies: vi.fn() },
   };
   const identity = { ...createIdentity(), nodeId: node(2) };

@@ -59,3 +59,10 @@ describe('join token', () => {
     );
   });
 });
+
+it('a DNS name is read from a join command, but other words after a token are no addresses', () => {
+  const token = `tsf1.0123456789.${'d'.repeat(43)}.${'s'.repeat(43)}`;
+  const named = findToken(`tsflannel join ${token} vps.example.org\n\nNext, create the Docker network`);
+  expect(named?.addresses).toEqual([{ name: 'vps.example.org', port: null }]);
+  expect(findToken(`${token} for production`)?.addresses).toEqual([]);
+});
