@@ -1,4 +1,6 @@
 /** The documents about named networks: what `tsflannel network ... --json` prints, and the `networks` of `status`. */
+import { dnsAddressOf } from '../config/domain.ts';
+import type { Cidr } from '../lib/net/cidr.ts';
 import {
   array,
   boolean,
@@ -93,5 +95,6 @@ export const networkDetails = looseObject({
 export type NetworkDetails = Parsed<typeof networkDetails>;
 
 /** Docker's embedded DNS server forwards no query from an internal network, so the agent never sees it. */
-export const INTERNAL_DNS_NOTICE =
-  'Containers on an internal network resolve names on other hosts only if their DNS server is the gateway of their host: "--dns GATEWAY", or "dns:" in Compose. "tsflannel network inspect NAME" lists the gateways.';
+export function internalDnsNotice(name: string, range: Cidr): string {
+  return `Containers on the internal network ${name} resolve names on other hosts only with "--dns ${dnsAddressOf(range)}", or that address under "dns:" in Compose.`;
+}

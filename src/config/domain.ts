@@ -1,4 +1,11 @@
-/** The names that users type to find containers. */
+/** The names and addresses that users type to find containers. */
+import { type Cidr, cidrBase } from '../lib/net/cidr.ts';
+import { type Ip, ipAdd } from '../lib/net/ip.ts';
+
+/** The DNS server of an internal network on every host. It lies in slice 0, which no host holds. */
+export function dnsAddressOf(range: Cidr): Ip {
+  return ipAdd(cidrBase(range), 1);
+}
 
 /** The DNS domain of containers and hosts. */
 export const DOMAIN = 'tsflannel.internal';

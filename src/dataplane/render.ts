@@ -16,6 +16,7 @@ import {
 import { bridgeOf, hasHostAccess } from '../cluster/state/named-network.ts';
 import { servicePool } from '../cluster/state/service-addresses.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
+import { dnsAddressOf } from '../config/domain.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
 import { mergeCidrs } from '../lib/net/cidr-set.ts';
@@ -225,10 +226,13 @@ export function renderKernel(
     rules.push(networkRule(4, range));
     routes.push(unreachable(range, MAIN_TABLE));
   }
-  // Proxy ARP responds only for addresses that are routed through another interface. NAT takes the packets before they get there.
-  for (const { id, range } of snapshot.networks?.list ?? [])
-    if (ranges.includes(range) && snapshot.networks?.withServices?.includes(id))
-      routes.push(unicast(MAIN_TABLE, servicePool(range), LOOPBACK, null, null));
+  // Proxy ARP responds only for addresses that are routed through another interface. NAT and DNS take the packets before they get there.
+  for (const { id, range, internal } of snapshot.networks?.list ?? []) {
+    const pool = snapshot.networks?.withServices?.includes(id) ? [servicePool(range)] : [];
+    const virtual = internal ? [...pool, hostCidr(dnsAddressOf(range))] : pool;
+    if (ranges.includes(range))
+      routes.push(...virtual.map((dst) => unicast(MAIN_TABLE, dst, LOOPBACK, null, null)));
+  }
   return { ...entries, addresses, routes, rules };
 }
 

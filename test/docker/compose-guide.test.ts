@@ -61,6 +61,7 @@ describe.each(variants)(
         const formsOf = (stage: typeof own) => [
           `${stage}-db-1`,
           `db.${DB_HOST[stage]}`,
+          `db.${stage}`,
           `db.${stage}.tsflannel.internal`,
         ];
         const names = ['db', 'db.tsflannel.internal', ...formsOf(own)];
@@ -110,14 +111,27 @@ describe.each(variants)(
       await until('the name is gone', async () => (await onHost(full)) === '');
     });
 
-    test('an internal network resolves names on other hosts through its gateway, and nothing else', async () => {
+    test('an internal network resolves names on other hosts at its DNS address and its gateway, and nothing else', async () => {
       await host('a').shell('tsflannel network create --internal backend');
-      await host('b').engine.runContainer('vault', ['--network', 'backend']);
+      await host('b').engine.runContainer('vault', [
+        '--network',
+        'backend',
+        '--network-alias',
+        'vault.example.org',
+      ]);
       const gateway = await host('a').shell(
         "docker network inspect backend --format '{{(index .IPAM.Config 0).Gateway}}'",
       );
       await host('a').engine.runContainer('inner', ['--network', 'backend', '--dns', gateway.trim()]);
-      const vault = await addressOf('vault');
+      const server = /--dns\s+([\d.]+)/.exec(
+        await host('b').shell('tsflannel network inspect backend 2>&1'),
+      )?.[1];
+      await host('a').engine.runContainer('portable', ['--network', 'backend', '--dns', `${server}`]);
+      const vault = await addressOf('vault.example.org');
+      expect(
+        await lookUp('portable', ['vault', 'vault.backend', 'vault.example.org', 'www.example.org']),
+      ).toEqual([vault, vault, vault, 'NXDOMAIN']);
+      expect(await lookUp('staging-web-1', ['vault.backend'])).toEqual(['NXDOMAIN']);
       expect(await lookUp('inner', ['vault', 'vault.b', 'db', 'db.b', 'b'])).toEqual([
         vault,
         vault,

@@ -164,7 +164,10 @@ const NEEDS: TableNeeds = {
 
 const INTERCEPTION: Interception = {
   subnets: [IPV4.subnet, IPV6.subnet],
-  networks: [{ ...SHOP, gateway: toIp('10.6.1.1') }],
+  networks: [
+    { ...SHOP, gateway: toIp('10.6.1.1') },
+    { ...BACK, gateway: toIp('10.7.1.17') },
+  ],
   names: new Map([
     ['db', 'held'],
     ['a-name-of-several-pieces', 'held'],

@@ -341,6 +341,26 @@ describe('container DNS', () => {
     await peer.agent();
   });
 
+  if (LONG)
+    test('leaves out the replicas of a host whose agent stays away, until it is back', async () => {
+      const [here, there] = [addressOn(0, 201), addressOn(1, 201)];
+      begin(0, { name: 'worker-1', address: here }, 'worker');
+      begin(1, { name: 'worker-2', address: there }, 'worker');
+      const resolvesTo = (wanted: readonly string[]) =>
+        until(
+          `worker is ${wanted}`,
+          async () =>
+            (await resolve(boxes[0], 'worker')).split(' ').sort().join() === wanted.toSorted().join(),
+          60_000,
+        );
+      await resolvesTo([here, there]);
+      await agents[1].stop();
+      await resolvesTo([here]);
+      expect(await resolve(boxes[0], 'worker-2')).toBe(there);
+      await agents[1].agent();
+      await resolvesTo([here, there]);
+    });
+
   test('never denies an existing name or loses an external query while agents are killed and restarted', async () => {
     const [box, other] = boxes;
     const [own, peer] = agents;

@@ -68,9 +68,9 @@ describe('tsflannel network', () => {
     });
     expect(inDocker(dockerA, 'back')).toMatchObject({ IPAM: { Config: [{ IPRange: '10.6.1.0/24' }] } });
     expect([code, stdout]).toEqual([0, expect.stringContaining('(10.6.0.0/16), ready on 2 of 3 hosts')]);
-    expect(stderr).toMatch(/not ready on c: Docker is not running.*--dns GATEWAY/s);
+    expect(stderr).toMatch(/not ready on c: Docker is not running.*--dns\s+10\.6\.0\.1/s);
     expect((await b.cli(['status'])).stdout).toMatch(
-      /back +10\.6\.0\.0\/16 +10\.6\.2\.0\/24 +10\.6\.2\.1 +ready.*--dns GATEWAY/s,
+      /back +10\.6\.0\.0\/16 +10\.6\.2\.0\/24 +10\.6\.2\.1 +ready.*--dns\s+10\.6\.0\.1/s,
     );
     expect(await a.refused(['network', 'create', 'back'])).toMatchObject({
       code: 'network-exists',

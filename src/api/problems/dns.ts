@@ -176,7 +176,7 @@ function notShared(facts: NotShared): { readonly text: string; readonly fix: str
       };
     case 'older-hosts':
       return {
-        text: "Other hosts do not know the Compose projects, the health and more than 16 names of this host's containers, because some hosts run an older version or are unreachable. Older versions do not keep projects apart.",
+        text: "Other hosts do not know everything about this host's containers, because some hosts run an older version or are unreachable. 0.2.0 lacks services and aliases with a dot. Earlier versions also lack Compose projects, health and more than 16 names, and do not keep projects apart.",
         fix: 'Upgrade and start tsflannel on all hosts, or remove those that are gone with "tsflannel member remove".',
       };
     case 'error':

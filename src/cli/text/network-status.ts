@@ -1,8 +1,8 @@
 /** The named networks in the output of `status`. Pure. */
-import { INTERNAL_DNS_NOTICE, type NetworkStatus } from '../../api/networks.ts';
+import { internalDnsNotice, type NetworkStatus } from '../../api/networks.ts';
 import { orDash, table, wrap } from './format.ts';
 
-/** A table of the networks on this host, and a notice if any is internal. */
+/** A table of the networks on this host, and a notice for each internal one. */
 export function networkStatusTexts(networks: readonly NetworkStatus[]): readonly string[] {
   const rows = networks.map(({ name, subnet, slice, gateway, state, internal }) => [
     name,
@@ -14,6 +14,6 @@ export function networkStatusTexts(networks: readonly NetworkStatus[]): readonly
   const internal = networks.filter((one) => one.internal && !one.state.startsWith('remov'));
   return [
     table(['NETWORK', 'SUBNET', 'SLICE', 'GATEWAY', 'STATE'], rows),
-    ...(internal.length === 0 ? [] : [wrap(INTERNAL_DNS_NOTICE)]),
+    ...internal.map(({ name, subnet }) => wrap(internalDnsNotice(name, subnet))),
   ];
 }

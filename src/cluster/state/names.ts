@@ -26,6 +26,8 @@ import type { NodeId } from './node-id.ts';
 
 /** A DNS label. It may also have underscores, which are common in container names. */
 export const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
+/** A name of several labels. */
+export const DOTTED = /^(?=.{1,253}$)[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})+$/;
 /** The most addresses of a container: one IPv4 and one IPv6 address each on docker0 and on the network `tsflannel`. */
 export const ADDRESSES_MAX = 4;
 /** The most names of a container that hosts of feature level 6 accept. */
@@ -35,6 +37,8 @@ export const LEVEL_6_NAMES_MAX = 16;
 const namedContainer = object({
   /** The container's names as lower-case DNS labels; its own name is the first. */
   names: notEmpty(list(text(LABEL), NAMES_PER_CONTAINER_MAX)),
+  /** Its network aliases with a dot. Left out if it has none. Needs feature level 8. */
+  aliases: optional(notEmpty(list(text(DOTTED), NAMES_PER_CONTAINER_MAX))),
   /** The container's addresses in order. The first identifies the container on its host. */
   addresses: notEmpty(list(ip, ADDRESSES_MAX)),
   /** The container's Compose project, or null. Left out below feature level 7. */
@@ -99,7 +103,7 @@ export type NamesDifference = ObjectOf<typeof NAMES_DIFFERENCE>;
 
 /** The lowest feature level at which all hosts understand a difference. */
 export function levelOfNames({ containers, services }: NamesDifference): 6 | 7 | 8 {
-  if (containers.some(({ service }) => service !== undefined)) return 8;
+  if (containers.some(({ service, aliases }) => (service ?? aliases) !== undefined)) return 8;
   const isNew = ({ names, project, healthy, network }: NamedContainer): boolean =>
     [project, healthy, network].some((field) => field !== undefined) || names.length > LEVEL_6_NAMES_MAX;
   return services !== undefined || containers.some(isNew) ? 7 : 6;

@@ -2,8 +2,8 @@
  * Announces changes in the names of this host's containers to the cluster. It compares with the names in the log, so a host
  * that was removed or came back with another lease announces all of them again.
  *
- * Projects and health need feature level 7, services level 8. Below that the names go first, without them. Then the announcer
- * proposes the rest, which makes the leader raise the level as soon as all hosts support it.
+ * Projects and health need feature level 7, services and aliases with a dot level 8. Below that the names go first, without
+ * them. Then the announcer proposes the rest, which makes the leader raise the level as soon as all hosts support it.
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
@@ -154,7 +154,8 @@ function hasDetails({ containers, ownedNames }: HostNames): boolean {
 /** The part of a host's names that hosts of a feature level understand. */
 function atLevel(own: HostNames, level: number): HostNames {
   if (level >= 8) return own;
-  if (level === 7) return { ...own, containers: own.containers.map(({ service: _, ...others }) => others) };
+  if (level === 7)
+    return { ...own, containers: own.containers.map(({ service: _, aliases: __, ...others }) => others) };
   return {
     containers: own.containers.map(({ names, addresses }) => ({
       names: names.slice(0, LEVEL_6_NAMES_MAX),

@@ -1,7 +1,7 @@
 /** Turns what Docker reports about this host's containers into DNS names and clients. Pure. */
 import { createHash } from 'node:crypto';
 import { bridgeOf } from '../../cluster/state/named-network.ts';
-import { ADDRESSES_MAX, isShortId, LABEL, type NamedContainer } from '../../cluster/state/names.ts';
+import { ADDRESSES_MAX, DOTTED, isShortId, LABEL, type NamedContainer } from '../../cluster/state/names.ts';
 import type { ServiceId } from '../../cluster/state/service-addresses.ts';
 import { SERVICE_LABEL } from '../../config/domain.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
@@ -10,7 +10,7 @@ import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import { COMPOSE_PROJECT, type EngineContainer, type EngineEndpoint } from '../../runtime/containers.ts';
 import type { EngineNetwork } from '../../runtime/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
-import type { Client } from '../dns/resolve/lookup.ts';
+import { type Client, isInDomain } from '../dns/resolve/lookup.ts';
 import type { NetworkWithSlice } from './container-networks.ts';
 
 /** With the value `false`, this label keeps a container's names out of the cluster's DNS. */
@@ -28,6 +28,8 @@ export interface Attachment {
   readonly addresses: readonly Ip[];
   /** Its names there that are valid DNS labels, its own name first. */
   readonly names: readonly string[];
+  /** Its network aliases there that have a dot. */
+  readonly aliases: readonly string[];
 }
 
 export interface LocalContainer extends Client {
@@ -103,6 +105,7 @@ export function localContainers(
     const names = toLabels([name, ...aliases.filter((alias) => alias !== shortId), ...implied]);
     const shared = {
       names,
+      aliases: named.flatMap((endpoint) => dottedAliases(endpoint.aliases, shortId, details?.hostname)),
       addresses: attached.flatMap(({ addresses }) => addresses.filter(isInSubnets)).sort(compareIp),
     };
     const attachments = [
@@ -115,6 +118,7 @@ export function localContainers(
     const isPublished = !/^(false|no|off|0)$/i.test(labels[DNS_LABEL] ?? '');
     const serviceLabel = isOneOff(labels) ? null : labels[SERVICE_LABEL] || null;
     const replicaOf = isPublished ? usableService(serviceLabel, attachments) : null;
+    const dotted = attachments.flatMap((each) => each.aliases);
     return {
       id,
       name,
@@ -131,7 +135,7 @@ export function localContainers(
       addresses: attachments.flatMap(({ addresses }) => addresses),
       names,
       invalidNames: [name, ...aliases, ...onNamed.flatMap((endpoint) => endpoint.aliases)].filter(
-        (each) => !LABEL.test(each.toLowerCase()),
+        (each) => !LABEL.test(each.toLowerCase()) && !dotted.includes(each.toLowerCase()),
       ),
       projectNames: toLabels([...claimed, ...dependencies]).filter((each) => isOwnable(project, each)),
       serviceLabel,
@@ -173,7 +177,15 @@ function attachmentTo(
     network: network.id,
     addresses: addresses.filter((ip) => cidrContains(network.slice, ip)),
     names: toLabels([name, ...chosen, details?.hostname ?? '', shortId]),
+    aliases: dottedAliases(aliases, shortId, details?.hostname),
   };
+}
+
+/** Docker before 26 adds the short id and `--hostname` to the aliases. Such a host name is often a public one. */
+function dottedAliases(aliases: readonly string[], shortId: string, hostname?: string): readonly string[] {
+  const implied = aliases.includes(shortId) ? hostname : undefined;
+  const chosen = aliases.filter((alias) => alias !== implied).map((alias) => alias.toLowerCase());
+  return [...new Set(chosen)].filter((alias) => DOTTED.test(alias) && !isInDomain(alias));
 }
 
 /** The containers as the cluster records them, once for each network, in the order of their addresses. */
@@ -183,11 +195,12 @@ export function published(containers: readonly LocalContainer[]): readonly Named
     .flatMap(({ attachments, project, isHealthy, service }) =>
       attachments.map((each) => ({ ...each, project, isHealthy, service })),
     )
-    .flatMap(({ names, addresses: [first, ...others], network, project, isHealthy, service }) =>
+    .flatMap(({ names, aliases, addresses: [first, ...others], network, project, isHealthy, service }) =>
       first === undefined || names.length === 0
         ? []
         : {
             names: names.slice(0, NAMES_PER_CONTAINER_MAX),
+            ...(aliases.length > 0 && { aliases: aliases.slice(0, NAMES_PER_CONTAINER_MAX) }),
             addresses: [first, ...others].slice(0, ADDRESSES_MAX),
             project,
             ...(network !== undefined && { network }),

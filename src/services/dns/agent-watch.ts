@@ -13,42 +13,28 @@ const CHECK_MS = 5_000;
 /** An agent that is back within this time was only restarted. */
 const RESTART_MS = 14_000;
 
-export class AgentWatch implements AsyncDisposable {
-  /** The hosts with containers whose agent has been missing for longer than a restart takes. */
-  gone: ReadonlySet<NodeId> = new Set();
-  #missingSinceMs: ReadonlyMap<NodeId, number> = new Map();
-  #nextCheckMs = 0;
-  readonly #worker: Worker;
-
-  constructor(
-    replica: () => WatchingReplica | null,
-    onChange: () => void,
-    onError: (error: unknown) => void,
-  ) {
-    const run = async (signal: AbortSignal): Promise<void> => {
-      const [current, before] = [replica(), [...this.gone].join()];
-      if (current !== null && performance.now() >= this.#nextCheckMs) await this.#check(current, signal);
-      if ([...this.gone].join() !== before) onChange();
-    };
-    this.#worker = new Worker({ intervalMs: CHECK_MS, run, onError });
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.#worker.close();
-  }
-
-  async #check(replica: WatchingReplica, signal: AbortSignal): Promise<void> {
-    const hosts = [...(replica.state?.names.keys() ?? [])];
-    const running = await agentsRunning(replica, hosts, signal);
-    const nowMs = performance.now();
-    const missing = hosts.filter((host) => running.get(host) === false);
-    this.#missingSinceMs = new Map(missing.map((host) => [host, this.#missingSinceMs.get(host) ?? nowMs]));
-    this.gone = new Set(
-      missing.filter((host) => nowMs - (this.#missingSinceMs.get(host) ?? 0) >= RESTART_MS),
-    );
+/** Calls `onChange` with the hosts that have containers and whose agent has been missing for longer than a restart takes. */
+export function watchAgents(
+  replica: () => WatchingReplica | null,
+  onChange: (gone: ReadonlySet<NodeId>) => void,
+  onError: (error: unknown) => void,
+): Worker {
+  let goneAtMs: ReadonlyMap<NodeId, number> = new Map();
+  let gone: readonly NodeId[] = [];
+  let nextCheckMs = 0;
+  async function run(signal: AbortSignal): Promise<void> {
+    const [current, nowMs, before] = [replica(), performance.now(), gone.join()];
+    if (current === null || nowMs < nextCheckMs) return;
+    const hosts = [...(current.state?.names.keys() ?? [])];
     // Every learner asks about every other, so the leader's load stays the same only if the pause grows with the square.
-    this.#nextCheckMs = nowMs + CHECK_MS * ((hosts.length / ADDRESS_LOOKUPS_MAX) ** 2 - 1);
+    nextCheckMs = nowMs + CHECK_MS * ((hosts.length / ADDRESS_LOOKUPS_MAX) ** 2 - 1);
+    const running = await agentsRunning(current, hosts, signal);
+    const missing = hosts.filter((host) => running.get(host) === false);
+    goneAtMs = new Map(missing.map((host) => [host, goneAtMs.get(host) ?? nowMs + RESTART_MS]));
+    gone = [...goneAtMs].flatMap(([host, atMs]) => (atMs <= nowMs ? host : []));
+    if (gone.join() !== before) onChange(new Set(gone));
   }
+  return new Worker({ intervalMs: CHECK_MS, run, onError });
 }
 
 /**
@@ -60,10 +46,8 @@ export async function agentsRunning(
   hosts: readonly NodeId[],
   signal: AbortSignal,
 ): Promise<ReadonlyMap<NodeId, boolean>> {
-  const running = new Map(replica.peers().map((peer) => [peer.replica, peer.connected])).set(
-    replica.id,
-    true,
-  );
+  const running = new Map(replica.peers().map((peer) => [peer.replica, peer.connected]));
+  running.set(replica.id, true);
   const members = hosts.flatMap((nodeId) => replica.state?.members.get(nodeId) ?? []);
   const others = members.map(({ replicaId }) => replicaId).filter((id) => !running.get(id));
   const { leader } = replica.raft;
@@ -72,11 +56,8 @@ export async function agentsRunning(
     const replicas = others.splice(0, ADDRESS_LOOKUPS_MAX);
     const response = await replica.ask(leader, { method: 'whereabouts', replicas }, limit);
     if (response?.kind !== 'whereabouts') break;
-    for (const id of replicas)
-      running.set(
-        id,
-        response.known.some((known) => known.replica === id),
-      );
+    const connected = new Set(response.known.map((known) => known.replica));
+    for (const id of replicas) running.set(id, connected.has(id));
   }
   const known = members.filter(({ replicaId }) => running.has(replicaId));
   return new Map(known.map(({ nodeId, replicaId }) => [nodeId, running.get(replicaId) === true]));

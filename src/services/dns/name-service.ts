@@ -27,7 +27,7 @@ import {
   published,
 } from '../announce/local-containers.ts';
 import { LocalProjectNames, ownedNamesOf } from '../announce/owned-names.ts';
-import { AgentWatch, type WatchingReplica } from './agent-watch.ts';
+import { type WatchingReplica, watchAgents } from './agent-watch.ts';
 import { Interceptor } from './intercept/interceptor.ts';
 import { hasTooManyNames, interceptedNames } from './intercept/name-selection.ts';
 import type { Interception } from './intercept/ruleset.ts';
@@ -85,7 +85,7 @@ export class NameService implements AsyncDisposable {
   readonly #responder: Responder;
   readonly #interceptor: Interceptor;
   readonly #announcer: Announcer;
-  readonly #agents: AgentWatch;
+  readonly #agents: Worker;
   readonly #recorder: Worker;
   readonly #departures: Worker;
   readonly #settingsReader: Worker;
@@ -95,6 +95,7 @@ export class NameService implements AsyncDisposable {
   #state: ClusterState | null = null;
   #networks: ContainerNetworks;
   #down: ReadonlySet<NodeId> = new Set();
+  #agentsGone: ReadonlySet<NodeId> = new Set();
   /** This host's containers and names; null before Docker has been read. Until then the log tells them. */
   #containers: readonly LocalContainer[] | null = null;
   #own: HostNames | null = null;
@@ -146,7 +147,7 @@ export class NameService implements AsyncDisposable {
       services: () => localServices(this.containers),
       onError: (error) => log.warn('names-not-shared', problems.textOf(error)),
     });
-    this.#agents = new AgentWatch(replica, () => this.#update(), onError);
+    this.#agents = watchAgents(replica, (gone) => this.#followAgents(gone), onError);
     this.#recorder = new Worker({ run: async () => this.#record(), onError });
     this.#departures = new Worker({ run: () => this.#clearContainers(), onError });
     this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
@@ -312,6 +313,11 @@ export class NameService implements AsyncDisposable {
     this.#update();
   }
 
+  #followAgents(gone: ReadonlySet<NodeId>): void {
+    this.#agentsGone = gone;
+    this.#scope = this.#makeScope();
+  }
+
   #localContainers({ networks }: EngineState): readonly LocalContainer[] {
     const { containers, runtime } = this.#options.engine;
     const local = localContainers(containers, networks, this.#options.subnets(), this.#named());
@@ -374,7 +380,7 @@ export class NameService implements AsyncDisposable {
 
   #hosts(): Directory['hosts'] {
     const { nodeId } = this.#options;
-    if (this.#state !== null) return hostsOf(this.#state, nodeId, this.#down, this.#agents.gone);
+    if (this.#state !== null) return hostsOf(this.#state, nodeId, this.#down, this.#agentsGone);
     const unknown = { names: [], addresses: [], containers: [], ownedNames: [] };
     return [{ ...unknown, nodeId, isOwn: true, isReachable: true, isAgentGone: false }];
   }

@@ -112,11 +112,11 @@ function hostLikeProjects(directory: Directory, holders: ProjectsByName): readon
 function omittedNames(containers: readonly LocalContainer[]): readonly Problem[] {
   const named = containers.filter((each) => each.isRunning && each.isPublished && each.addresses.length > 0);
   const attachments = named.flatMap(({ name, attachments }) =>
-    attachments.map(({ names }) => ({ name, names })),
+    attachments.map(({ names, aliases }) => ({ name, lists: [names, aliases] })),
   );
   const crowded = attachments
-    .filter(({ names }) => names.length > NAMES_PER_CONTAINER_MAX)
-    .map(({ name, names }) => `${name} (from "${names[NAMES_PER_CONTAINER_MAX]}" on)`);
+    .flatMap(({ name, lists }) => lists.map((list) => ({ name, first: list[NAMES_PER_CONTAINER_MAX] })))
+    .flatMap(({ name, first }) => (first === undefined ? [] : `${name} (from "${first}" on)`));
   const tooMany = problem('names-not-shared', { cause: 'too-many-containers' });
   return [
     ...problemIf(crowded, (crowded) =>

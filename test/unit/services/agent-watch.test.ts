@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
-import { AgentWatch, type WatchingReplica } from '../../../src/services/dns/agent-watch.ts';
+import { type WatchingReplica, watchAgents } from '../../../src/services/dns/agent-watch.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -23,9 +23,9 @@ function watch(hosts = 3) {
     ask,
   } as unknown as WatchingReplica;
   const changes: string[] = [];
-  const agents = new AgentWatch(
+  const agents = watchAgents(
     () => replica,
-    () => changes.push([...agents.gone].join()),
+    (gone) => changes.push([...gone].join()),
     expect.unreachable as () => void,
   );
   onTestFinished(() => agents[Symbol.asyncDispose]());

@@ -95,3 +95,16 @@ test('beside hosts of feature level 7, a replica is announced as an ordinary con
   }, 10_000);
   expect(replica.state.serviceAddresses).toEqual([]);
 });
+
+test.each([7, 8])(
+  'an alias with a dot is announced only at feature level 8; hosts support %i',
+  async (featureLevel) => {
+    const aliased = { ...DB, aliases: ['db.example.org'] };
+    const { announcer, recorded } = announce({ containers: [aliased], ownedNames: [] }, featureLevel);
+    await vi.waitFor(() => {
+      announcer.wake();
+      expect(recorded()).toEqual({ featureLevel, containers: [featureLevel === 8 ? aliased : DB] });
+      expect(announcer.withholdsDetails).toBe(featureLevel === 7);
+    }, 10_000);
+  },
+);

@@ -42,8 +42,30 @@ describe('the DNS names of a container', () => {
     expect(namesOf(sample)).toEqual(wanted);
   });
 
+  test.each<[string, Partial<Sample>, readonly string[] | undefined]>([
+    ['include an alias with a dot', { aliases: ['Auth.example.org'] }, ['auth.example.org']],
+    [
+      'omit invalid aliases and those in our domain',
+      { aliases: ['a..b', 'a.', `${'x'.repeat(64)}.org`, `${'x.'.repeat(127)}x`, 'a.tsflannel.internal'] },
+      undefined,
+    ],
+    [
+      'omit a host name with a dot, which older Docker lists as an alias',
+      { aliases: [SHORT_ID, 'example.org'], details: { hostname: 'example.org' } },
+      undefined,
+    ],
+    [
+      'include a host name that is also an explicit alias',
+      { aliases: ['example.org'], details: { hostname: 'example.org' } },
+      ['example.org'],
+    ],
+  ])('%s', (_, sample, wanted) => {
+    const id = SHORT_ID.padEnd(64, 'c');
+    expect(namedContainers(published(locals({ name: 'box', id, ...sample })))[0]?.aliases).toEqual(wanted);
+  });
+
   test('always fit into a log entry, for any name that Docker allows', () => {
-    const aliases = Array.from({ length: 500 }, (_, n) => `alias-${n}`);
+    const aliases = Array.from({ length: 1_000 }, (_, n) => `alias${n % 2 ? '-' : '.'}${n}`);
     const containers = locals(
       ...['x'.repeat(200), `${'x'.repeat(200)}y`, 'my app-'].map((project) => ({
         name: 'a',

@@ -100,6 +100,31 @@ describe('DNS responses', () => {
     expect(respond(query('web', 1), WEB).readUInt16BE(10)).toBe(0);
   });
 
+  const [CLIENT, SERVER] = ['c1'.repeat(8), '5e'.repeat(16)];
+  const withOptions = (hex: string): Buffer => {
+    const options = Buffer.from(hex.replaceAll(' ', ''), 'hex');
+    const plain = query('web', 1, { ednsBytes: 512 });
+    return Buffer.concat([plain.subarray(0, -1), Buffer.of(options.length), options]);
+  };
+
+  test.each([
+    ['a client cookie', `000a 0008 ${CLIENT}`, `000c000a0008${CLIENT}`],
+    [
+      'a whole cookie after another option',
+      `000c 0001 00 000a 0018 ${CLIENT}${SERVER}`,
+      `001c000a0018${CLIENT}${SERVER}`,
+    ],
+    ['no cookie that is cut short', `000a 0018 ${CLIENT}`, '0000'],
+    ['no cookie that is too long', `000a 0038 ${CLIENT}${SERVER.repeat(3)}`, '0000'],
+    ['no other option', `000c 0008 ${CLIENT}`, '0000'],
+  ])('return %s', (_, options, returned) => {
+    for (const answer of [MANY, { kind: 'no such name' }, { kind: 'failure' }] as const) {
+      const response = respond(withOptions(options), answer);
+      expect(response.toString('hex')).toMatch(new RegExp(`00002904d000000000${returned}$`));
+      expect(response.length).toBeLessThanOrEqual(512);
+    }
+  });
+
   test.each([
     [null, 512],
     [100, 512],

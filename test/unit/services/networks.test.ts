@@ -30,7 +30,8 @@ import { Responder } from '../../../src/services/dns/resolve/responder.ts';
 import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
 import type { Resolver } from '../../../src/services/dns/upstream/upstream.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
-import { host } from './samples.ts';
+import { query } from './query.ts';
+import { host, named } from './samples.ts';
 
 /** The second byte of each network's addresses. The third is the host, and the fourth the container, from 2 on. */
 const BYTE: Readonly<Record<string, number>> = { tsflannel: 5, staging: 6, prod: 7, back: 8, private: 9 };
@@ -193,6 +194,7 @@ function summary(response: Buffer, recordsAt: number, name: string): string {
       .subarray(recordsAt + 16 * place + 12)
       .subarray(0, 4)
       .join('.');
+  if (response.readUInt16BE(6) === 0) return 'no records';
   return Array.from({ length: response.readUInt16BE(6) }, (_, place) => addressAt(place))
     .sort()
     .join(' ');
@@ -248,8 +250,20 @@ describe('each network has a db, and all projects have the same name', () => {
     expect([await ask('s', 'b'), await ask('inner', 'b'), await ask('inner', `b.${D}`)]).toEqual([
       '192.0.2.2',
       'NXDOMAIN',
-      'NXDOMAIN',
+      'no records',
     ]);
+  });
+
+  test.each(['', 'staging.', 'network.', 'staging.network.', 'app.', 'project.', 'app.project.'])(
+    `%s${D} exists without records, because there are names below it`,
+    async (prefix) => expect(await ask('s', `${prefix}${D}`)).toBe('no records'),
+  );
+
+  test("the names above another network's records, and those beside any record, do not exist", async () => {
+    for (const name of ['prod', 'prod.network', 'ging', 'x.staging', 'x.db'])
+      expect(await ask('s', `${name}.${D}`)).toBe('NXDOMAIN');
+    expect([await ask('inner', `app.${D}`), await ask(HOST, `prod.${D}`)]).toEqual(['NXDOMAIN', 'NXDOMAIN']);
+    expect([await ask(HOST, D), await ask(HOST, `app.${D}`)]).toEqual(['no records', 'no records']);
   });
 
   test('commands find a name on all networks, and take a network after it', () => {
@@ -265,6 +279,97 @@ describe('each network has a db, and all projects have the same name', () => {
       'several networks are named db: prod, tsflannel',
     );
   });
+});
+
+describe("Docker's names with a dot", () => {
+  const [ALIAS, PUBLIC] = ['auth.example.org', '198.51.100.1'];
+  const withPublicNames = (...args: Parameters<typeof cluster>) => {
+    const made = cluster(...args);
+    made.resolver.mockImplementation(async (_to, query) => respond(query, [PUBLIC]));
+    return made;
+  };
+  const there = [...THERE, `idp prod:${ALIAS}`, 'mock@app tsflannel:mock.example.org'];
+
+  test.each([
+    ['db.prod', ['p', 'proxy'], '10.7.2.3'],
+    [ALIAS, ['p', 'proxy'], '10.7.2.6'],
+    [`${ALIAS}.prod`, ['p', 'proxy'], '10.7.2.6'],
+    ['db.tsflannel', ['shared'], '10.5.2.4'],
+    ['mock.example.org', ['shared'], '10.5.2.7'],
+  ])('%s is the container for %j, and public for everybody else', async (name, members, address) => {
+    const { ask, resolver, scope, containers, usage } = withPublicNames(HERE, there);
+    for (const who of members) expect(await ask(who, name)).toBe(address);
+    expect(resolver).not.toHaveBeenCalled();
+    const others = ['s', 'p', 'shared', 'outside', 'proxy'].filter((who) => !members.includes(who));
+    for (const who of [...others, HOST, { ...HOST, isUnsure: true }])
+      expect(await ask(who, name)).toBe(PUBLIC);
+    expect(interceptedNames(scope.directory, containers, usage).get(name)).toBe('released');
+    expect(interceptedNames(scope.directory, containers.slice(0, 1), usage).has(name)).toBe(false);
+  });
+
+  test('hide the public IPv6 address, but not the mail server', async () => {
+    const { ask, resolver } = withPublicNames(HERE, there);
+    expect([await ask('p', ALIAS, { payload: query(ALIAS, TYPE.aaaa) }), resolver.mock.calls]).toEqual([
+      'no records',
+      [],
+    ]);
+    await ask('p', ALIAS, { payload: query(ALIAS, TYPE.mx) });
+    expect(resolver).toHaveBeenCalledOnce();
+  });
+
+  test('are public again once the container has stopped', async () => {
+    const { ask } = withPublicNames(HERE, [`idp prod:${ALIAS}`], [`idp prod:${ALIAS} stopped`]);
+    expect([await ask('p', ALIAS), await ask('p', 'idp.prod')]).toEqual([PUBLIC, PUBLIC]);
+  });
+
+  test('yield to NAME.HOST', async () => {
+    expect(await cluster(HERE, [...THERE, 'other prod:db.b']).ask('p', 'db.b')).toBe('10.7.2.3');
+  });
+
+  test('are not guessed for a container whose networks disagree, or for a DNS server', async () => {
+    const { ask, containers } = withPublicNames(HERE, [...there, `second staging:${ALIAS}`]);
+    const clients = containers
+      .filter(({ name }) => name === 'p')
+      .map((p) => ({ ...p, getsShortNames: false }));
+    expect([await ask('proxy', ALIAS), await ask({ kind: 'container', clients }, ALIAS)]).toEqual([
+      PUBLIC,
+      PUBLIC,
+    ]);
+  });
+
+  test('reach an uncertain sender only if the upstream resolver lacks them', async () => {
+    for (const [make, address] of [
+      [cluster, '10.7.2.6'],
+      [withPublicNames, PUBLIC],
+    ] as const) {
+      const { ask, containers } = make(['p prod'], there);
+      expect(await ask({ kind: 'unknown', clients: containers }, ALIAS)).toBe(address);
+    }
+  });
+
+  test('are not held without an agent in a cluster that is too large to list', async () => {
+    const { ask, scope, containers, usage } = cluster(HERE, there);
+    for (const name of [ALIAS, 'db.prod', 'db']) await ask('p', name);
+    const crowd = host('c', Array(3_000).fill(named('x', '10.5.3.2')));
+    const directory = new Directory([...scope.directory.hosts, crowd], scope.directory.networks);
+    const names = interceptedNames(directory, containers, usage);
+    expect([ALIAS, 'db.prod', 'db'].filter((name) => names.has(name))).toEqual(['db']);
+  });
+
+  test('are found by commands', () => {
+    expect(targetsOfTypedName(cluster(HERE, there).scope.directory, ALIAS).flatMap(addressesOf)).toEqual([
+      '10.7.2.6',
+    ]);
+  });
+});
+
+test("an internal network's DNS address fails an external name if the container may have a second resolver", async () => {
+  const { ask, resolver } = cluster(['inner back', 'both back prod'], THERE);
+  const found = [
+    await ask('inner', 'example.org', fromAddress('10.8.1.2', '10.8.0.1')),
+    await ask('both', 'example.org', fromAddress('10.8.1.3', '10.8.0.1')),
+  ];
+  expect([found, resolver.mock.calls]).toEqual([['NXDOMAIN', 'SERVFAIL'], []]);
 });
 
 describe('a container on several networks', () => {

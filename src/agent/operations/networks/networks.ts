@@ -6,7 +6,7 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout } from 'node:timers/promises';
 import {
-  INTERNAL_DNS_NOTICE,
+  internalDnsNotice,
   type NetworkDetails,
   type NetworkEntry,
   type NetworkHost,
@@ -273,7 +273,7 @@ function detailsOf(
 ): NetworkDetails {
   const { hostAccess = [] } = network;
   const notices = [
-    network.internal && INTERNAL_DNS_NOTICE,
+    network.internal && internalDnsNotice(network.name, network.range),
     config.EnableIPv6 &&
       `Network ${network.name} has IPv4 only. Containers get IPv6 addresses on the default network.`,
   ];

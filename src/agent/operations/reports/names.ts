@@ -40,8 +40,8 @@ export async function listNames(
     const [service] = addressesOf(target).flatMap((address) => services.get(address) ?? []);
     return {
       name: fullName(target),
-      names: (container ?? host).names,
       kind: service ? 'service' : container === null ? 'host' : 'container',
+      names: [...(container ?? host).names, ...(container?.aliases ?? [])],
       nodeName: host.names[0] ?? '',
       addresses: addressesOf(target),
       project: container?.project ?? null,

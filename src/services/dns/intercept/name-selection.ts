@@ -2,6 +2,8 @@
 import { isShortId, nameOfKey, networkOfKey, projectOfKey } from '../../../cluster/state/names.ts';
 import type { LocalContainer } from '../../announce/local-containers.ts';
 import type { Directory } from '../resolve/directory.ts';
+import { listDockerNames } from '../resolve/docker-names.ts';
+import { resolveDotted } from '../resolve/lookup.ts';
 import { reverseName } from '../resolve/message.ts';
 import type { Usage } from '../usage.ts';
 import type { Grace } from './ruleset.ts';
@@ -64,7 +66,9 @@ export function interceptedNames(
   ))
     if (!isForeign(name)) hold(name, true);
   if (hasTooManyNames(directory)) {
-    for (const name of answered.keys()) hold(name, false);
+    // Docker's names with a dot are never held.
+    for (const name of answered.keys())
+      if (!name.includes('.') || resolveDotted(directory, name)) hold(name, false);
     return names;
   }
   for (const host of directory.hosts) {
@@ -83,6 +87,8 @@ export function interceptedNames(
     for (const { addresses } of [host, ...host.containers])
       for (const ip of addresses) names.set(reverseName(ip), 'released');
   }
+  for (const name of listDockerNames(directory, containers))
+    if (!names.has(name) && name.length <= NAME_LENGTH_MAX) names.set(name, 'released');
   return names;
 }
 

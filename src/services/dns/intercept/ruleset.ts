@@ -9,6 +9,7 @@
  */
 
 import { BRIDGE_PREFIX, bridgeOf } from '../../../cluster/state/named-network.ts';
+import { dnsAddressOf } from '../../../config/domain.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../../lib/net/ip.ts';
 import {
@@ -207,8 +208,9 @@ function namesTable(
 function networkRules(network: NetworkWithSlice): readonly string[] {
   const { slice, range } = network;
   const fromSlice = `iifname "${bridgeOf(network)}" ip saddr ${slice}`;
-  // The agent could not pass a query on to a resolver in the network on another host, so that one gets all but our domain.
   return [
+    ...(network.internal ? [`${fromSlice} ip daddr ${dnsAddressOf(range)} goto tsf-take`] : []),
+    // The agent could not pass a query on to a resolver in the network on another host, so that one gets all but our domain.
     `${fromSlice} ip daddr ${range} ip daddr != ${slice} goto tsf-domain`,
     `${fromSlice} goto tsf-query`,
   ];

@@ -8,6 +8,7 @@ import type { Query } from '../intercept/interceptor.ts';
 import { type Sender, unlistedClient } from '../senders/attribution.ts';
 import { neighbourAddresses } from '../senders/foreign-networks.ts';
 import { addressesOf, fullName, serviceOf, type Target } from './directory.ts';
+import { isDockerName, resolveDockerName } from './docker-names.ts';
 import {
   type Client,
   isInDomain,
@@ -19,12 +20,13 @@ import {
 } from './lookup.ts';
 import { type Answer, type Question, reverseAddress, TYPE } from './message.ts';
 import {
+  hasNamesBelow,
   hostClientFor,
   isVisible,
   resolveQualified,
   resolveShort,
-  resolveShortForAll,
   resolveShortForHost,
+  rightForAll,
 } from './network-lookup.ts';
 import {
   DROP,
@@ -58,14 +60,16 @@ type Route = Pick<Query, 'origin' | 'from' | 'to'>;
 
 /** `question` is null for a query that the agent cannot read. */
 export function decide(route: Route, question: Question | null, facts: Facts): Outcome {
-  // Without named networks, only short names depend on the sender.
-  const needsSender = facts.networks.named.length > 0 || question?.name.includes('.') === false;
+  // Without named networks, only short names and Docker's names depend on the sender.
+  const dependsOnSender = ({ name }: Question): boolean =>
+    !name.includes('.') || isDockerName(facts.scope.directory, name);
+  const needsSender = facts.networks.named.length > 0 || (question !== null && dependsOnSender(question));
   if (facts.sender.kind === 'pending' && needsSender && !facts.isDockerStuck) return WAIT;
   const known = { ...facts, sender: bestKnownSender(route, facts) };
   const outcome = question === null ? PASS_ON : byKindOfName(route, question, known);
   // nginx exits if a name is unknown when it starts.
   if (question && isDenial(outcome) && facts.awaitsAddress(splitName(question.name)[0])) return WAIT;
-  return mayReachUpstream(route, known) ? outcome : withoutUpstream(outcome);
+  return mayReachUpstream(route, known) ? outcome : withoutUpstream(outcome, route, known);
 }
 
 function isDenial(outcome: Outcome): boolean {
@@ -78,7 +82,7 @@ function byKindOfName(route: Route, question: Question, facts: Facts): Outcome {
   if (isInDomain(name)) return nameInDomain(name, facts);
   const address = type === TYPE.ptr ? reverseAddress(name) : null;
   const owner = address && facts.scope.directory.targetAt(address);
-  return owner ? reverseName(owner, facts) : dottedName(name, facts);
+  return owner ? reverseName(owner, facts) : (dockerName(question, facts) ?? dottedName(name, facts));
 }
 
 /** `db` and `HOST`. */
@@ -101,7 +105,7 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
   const [client] = sender.kind === 'container' ? sender.clients : [];
   const addresses = client !== undefined && 'id' in client ? neighbourAddresses(client, name) : [];
   if (addresses.length > 0) return { kind: 'respond', answer: { kind: 'addresses', addresses } };
-  const targets = resolveShortForAll(scope, sender.clients, name);
+  const targets = rightForAll(sender.clients.map((each) => resolveShort(scope, each, name)));
   if (targets === null || type === TYPE.ptr) return PASS_ON;
   if (sender.kind === 'unknown') return upstreamFirst(targets, facts, 'silence');
   const checksLan = targets.some(({ container }) => container !== null);
@@ -115,10 +119,12 @@ function nameInDomain(name: string, facts: Facts): Outcome {
   const host = facts.sender.kind === 'host' ? hostClientFor(directory, accessible, name) : UNLISTED_CLIENT;
   const meaningFor = (client: Client): Meaning =>
     resolveQualified(directory, client === UNLISTED_CLIENT ? host : client, name);
-  const respond = (targets: Meaning): Outcome => ({
-    kind: 'respond',
-    answer: answerWith(targets ?? [], facts),
-  });
+  const clients =
+    'clients' in facts.sender ? facts.sender.clients : [{ ...UNLISTED_CLIENT, networks: accessible }];
+  const respond = (targets: Meaning): Outcome =>
+    !targets?.length && clients.some((client) => hasNamesBelow(directory, client, name))
+      ? { kind: 'respond', answer: { kind: 'addresses', addresses: [] } }
+      : { kind: 'respond', answer: answerWith(targets ?? [], facts) };
   return forAnySender(facts, meaningFor, respond, SERVFAIL);
 }
 
@@ -133,6 +139,16 @@ function reverseName(owner: Target, facts: Facts): Outcome {
     if (owner.container !== null || facts.isUnknownUpstream) return { kind: 'respond', answer };
     return { ...upstreamFirst(targets, facts, 'denial'), answer };
   });
+}
+
+/** `db.NETWORK`, and an alias such as `auth.example.org`; null unless the sender is on that network. */
+function dockerName({ name, type }: Question, facts: Facts): Outcome | null {
+  const { scope, sender } = facts;
+  if (!('clients' in sender) || (type !== TYPE.a && type !== TYPE.aaaa)) return null;
+  const targets = rightForAll(sender.clients.map((each) => resolveDockerName(scope, each, name)));
+  if (targets === null || wouldBeCached(facts)) return null;
+  if (sender.kind === 'unknown') return upstreamFirst(targets, facts, 'denial');
+  return { kind: 'respond', answer: answerWith(targets, facts) };
 }
 
 /** `db.HOST`, and a host's name with a domain. `web.app` may be a public site, and a host's name belongs to its LAN first. */
@@ -204,8 +220,11 @@ function mayReachUpstream({ origin, from, to }: Route, { sender, networks }: Fac
 }
 
 /** For a sender that is isolated from the resolver that it has addressed, only the cluster's names exist. */
-function withoutUpstream(outcome: Outcome): Outcome {
-  if (outcome.kind === 'pass on') return NXDOMAIN;
+function withoutUpstream(outcome: Outcome, { from }: Route, { sender, networks }: Facts): Outcome {
+  // A container that is not only on internal networks may have a second resolver, which it tries after a failure.
+  const hasWayOut = 'clients' in sender && sender.clients.some(({ isInternal }) => !isInternal);
+  if (outcome.kind === 'pass on')
+    return hasWayOut && networkAt(networks.named, from)?.internal ? SERVFAIL : NXDOMAIN;
   if (outcome.kind === 'upstream first') return { kind: 'respond', answer: outcome.answer };
   return outcome.kind === 'respond to short name' ? { ...outcome, checksLan: false } : outcome;
 }

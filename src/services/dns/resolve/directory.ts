@@ -257,6 +257,11 @@ const withRemembered = perList((keys: readonly OwnedNameKey[]) =>
   ]),
 );
 
+/** The Compose projects of a host's containers. */
+export const projectsIn: (containers: readonly NamedContainer[]) => readonly string[] = perList((list) => [
+  ...new Set(list.flatMap((container) => projectOf({ container }) ?? [])),
+]);
+
 const ownedNameIndex = perList((ownedNames: readonly OwnedNameKey[]) => new Set(ownedNames));
 
 const containerIndex = perList((containers: readonly NamedContainer[]) => {
@@ -264,7 +269,7 @@ const containerIndex = perList((containers: readonly NamedContainer[]) => {
   const byAddress = new Map<Ip, NamedContainer>();
   for (const container of containers) {
     for (const ip of container.addresses) byAddress.set(ip, container);
-    for (const name of container.names) {
+    for (const name of [...container.names, ...(container.aliases ?? [])]) {
       const same = byName.get(name);
       if (same === undefined) byName.set(name, [container]);
       else same.push(container);

@@ -10,12 +10,14 @@ export const DNS_PORT = 53;
 export const TYPE = { a: 1, soa: 6, ptr: 12, mx: 15, aaaa: 28, opt: 41 } as const;
 const RCODE = { noError: 0, serverFailure: 2, noSuchName: 3 } as const;
 const CLASS_IN = 1;
+/** The EDNS option of a DNS cookie, and its largest size (RFC 7873). */
+const COOKIE = { code: 10, bytesMax: 40 } as const;
 const HEADER_BYTES = 12;
 const LABEL_BYTES_MAX = 63;
 const NAME_BYTES_MAX = 255;
 /** The size of a response that every client accepts, and the most that we send to one that accepts more. */
 const RESPONSE_BYTES = { min: 512, max: 4_096 } as const;
-/** The EDNS record of our responses: no options, and a UDP payload size of 1232 bytes. */
+/** The EDNS record of our responses before its options, with a UDP payload size of 1232 bytes. */
 const OPT_RECORD: Buffer = Buffer.from([0, 0, TYPE.opt, 0x04, 0xd0, 0, 0, 0, 0, 0, 0]);
 /** A compression pointer to the name in the question, which directly follows the header. */
 const QUESTION_NAME: Buffer = Buffer.of(0xc0, HEADER_BYTES);
@@ -85,9 +87,9 @@ export type Answer =
  */
 export function writeAnswer(query: Buffer, question: Question, answer: Answer): Buffer {
   const { ednsBytes, end, type, name } = question;
-  const opt = ednsBytes === null ? [] : [OPT_RECORD];
+  const opt = ednsBytes === null ? [] : [optRecord(query, end)];
   const bytesMax = Math.min(Math.max(ednsBytes ?? 0, RESPONSE_BYTES.min), RESPONSE_BYTES.max);
-  let length = end + OPT_RECORD.length * opt.length;
+  let length = end + (opt[0]?.length ?? 0);
   const records: Buffer[] = [];
   for (const data of recordData(type, answer)) {
     const next = record(QUESTION_NAME, type, 'isStable' in answer ? STABLE_TTL_SECONDS : TTL_SECONDS, data);
@@ -104,6 +106,22 @@ export function writeAnswer(query: Buffer, question: Question, answer: Answer): 
   head.writeUInt16BE(authority.length, 8);
   head.writeUInt16BE(opt.length, 10);
   return Buffer.concat([head, ...records, ...authority, ...opt]);
+}
+
+/**
+ * Returns the cookie of the query's EDNS record, which begins at `start`. A client that has had a cookie from its resolver
+ * discards responses without one. No server part is invented, because the client would then expect one from its resolver.
+ */
+function optRecord(query: Buffer, start: number): Buffer {
+  const optionsAt = start + OPT_RECORD.length;
+  const options = query.subarray(optionsAt, optionsAt + query.readUInt16BE(optionsAt - 2));
+  for (let at = 0; at + 4 <= options.length; at += 4 + options.readUInt16BE(at + 2)) {
+    const option = options.subarray(at, at + 4 + options.readUInt16BE(at + 2));
+    const isWhole = option.length === 4 + option.readUInt16BE(2);
+    if (option.readUInt16BE(0) === COOKIE.code && isWhole && option.length <= 4 + COOKIE.bytesMax)
+      return Buffer.concat([OPT_RECORD.subarray(0, -1), Buffer.of(option.length), option]);
+  }
+  return OPT_RECORD;
 }
 
 function rcodeOf({ kind }: Answer): number {

@@ -2,7 +2,7 @@
  * What a name means to a container, given the networks that it is on; lookup.ts has the rules within one network. A name
  * belongs to a named network also while its container is stopped, so it never falls over to another network. Pure.
  */
-import { type Directory, serviceOf, type Target } from './directory.ts';
+import { type Directory, projectsIn, serviceOf, type Target } from './directory.ts';
 import {
   type Client,
   DOMAIN_SUFFIX,
@@ -29,9 +29,8 @@ export function resolveShort(scope: Scope, client: Client, asked: string): Meani
   return choose(scope.directory, client, name, shared, (network) => network.containersNamed(name));
 }
 
-/** What a short name means if any of `clients` may have sent the query: the targets that are right for all of them. */
-export function resolveShortForAll(scope: Scope, clients: readonly Client[], name: string): Meaning {
-  const [first = null, ...others] = clients.map((client) => resolveShort(scope, client, name));
+/** What a name means if any of several clients may have sent the query: the targets that are right for all of them. */
+export function rightForAll([first = null, ...others]: readonly Meaning[]): Meaning {
   if (others.length === 0) return first;
   const isAmong = (meaning: Meaning, { host, container }: Target): boolean =>
     meaning?.some((other) => other.host.nodeId === host.nodeId && other.container === container) ?? false;
@@ -43,12 +42,12 @@ export function resolveShortForAll(scope: Scope, clients: readonly Client[], nam
  * name is not ours if it would lead one of the host's `containers` away from its own project's service.
  */
 export function resolveShortForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
+  const forHost = resolveShort(scope, UNLISTED_CLIENT, name);
   const isRightFor = (client: Client): boolean =>
     client.project === null ||
     !scope.directory.shared.projectHas(client.project, name) ||
-    (resolveShortForAll(scope, [UNLISTED_CLIENT, { ...client, getsShortNames: true }], name) ?? []).length >
-      0;
-  return containers.every(isRightFor) ? orNull(resolveShort(scope, UNLISTED_CLIENT, name) ?? []) : null;
+    Boolean(rightForAll([forHost, resolveShort(scope, { ...client, getsShortNames: true }, name)])?.length);
+  return containers.every(isRightFor) ? orNull(forHost ?? []) : null;
 }
 
 /** What a name with a dot means to one container. A name in our domain is always ours. */
@@ -66,6 +65,20 @@ export function resolveQualified(directory: Directory, client: Client, name: str
 /** A program of the host is on the networks `accessible` for `NAME.NETWORK.tsflannel.internal`, and for no other name. */
 export function hostClientFor(directory: Directory, accessible: readonly string[], name: string): Client {
   return { ...UNLISTED_CLIENT, networks: networksMeant(directory, accessible, splitName(name)[1]) };
+}
+
+/** Whether a name in our domain lies above a name that a container sees. Denying it would deny those too (RFC 8020). */
+export function hasNamesBelow(directory: Directory, client: Client, name: string): boolean {
+  const onNamed = client.networks.flatMap((id) => directory.on(id).hosts);
+  const hosts = [...sharedPart(directory, client).hosts, ...onNamed.filter((host) => host.containers.length)];
+  const networks = directory.networks.filter(({ id }) => client.networks.includes(id));
+  const parents = [
+    ...hosts.flatMap(({ names }) => names),
+    ...hosts.flatMap(({ containers }) => projectsIn(containers)).flatMap((each) => [each, `${each}.project`]),
+    ...networks.flatMap((each) => [each.name, `${each.name}.network`]),
+  ];
+  const asked = `.${name}`.slice(0, -DOMAIN_SUFFIX.length);
+  return asked === '' || parents.some((parent) => `.${parent.toLowerCase()}`.endsWith(asked));
 }
 
 /** Whether a container can reach a target, and so may learn its name. */
@@ -88,6 +101,8 @@ export function isAmbiguous(scope: Scope, client: Client, name: string): boolean
 export function targetsOfTypedName(directory: Directory, typed: string): readonly Target[] {
   const lowerCase = typed.toLowerCase().replace(/\.$/, '');
   const name = isInDomain(lowerCase) ? lowerCase : `${lowerCase}${DOMAIN_SUFFIX}`;
+  const withAlias = directory.containersNamed(lowerCase);
+  if (lowerCase.includes('.') && withAlias.length > 0) return withAlias;
   const [label, rest] = splitName(name);
   const ids = directory.networks.map(({ id }) => id);
   const named = networksMeant(directory, ids, rest);
@@ -144,7 +159,7 @@ function isSame(a: Target, b: Target): boolean {
 }
 
 /** Leaves out hosts, and the names that a network only remembers. */
-function running(targets: readonly Target[]): readonly Target[] {
+export function running(targets: readonly Target[]): readonly Target[] {
   return targets.filter(({ container }) => container !== null && container.addresses.length > 0);
 }
 

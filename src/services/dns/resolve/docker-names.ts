@@ -1,0 +1,51 @@
+/**
+ * The names with a dot that Docker resolves within one host: network aliases such as `auth.example.org`, and NAME.NETWORK.
+ * They may be public too, so they count only for containers on that network, and only while their container runs. Pure.
+ */
+import { isShortId } from '../../../cluster/state/names.ts';
+import { NETWORK_NAME } from '../../../runtime/names.ts';
+import type { Directory } from './directory.ts';
+import { type Client, type Meaning, orNull, type Scope } from './lookup.ts';
+import { resolveQualified, resolveShort, running } from './network-lookup.ts';
+
+/** A network's id, which the shared one lacks, and the end of its NAME.NETWORK names. */
+type Suffix = { readonly id?: string; readonly suffix: string };
+
+/** What such a name means to one container. Among projects and networks, an alias follows the rules of short names. */
+export function resolveDockerName(scope: Scope, client: Client, name: string): Meaning {
+  const networks = dockerNetworks(scope.directory, [client]);
+  const byHost = resolveQualified(scope.directory, client, name);
+  const isNameAtHost = byHost?.every(({ container }) => container !== null);
+  if (networks.length === 0 || isNameAtHost) return null;
+  const find = (asked: string, isOnNetwork: boolean, ids: readonly string[]): Meaning =>
+    orNull(running(resolveShort(scope, { ...client, isOnNetwork, networks: ids }, asked) ?? []));
+  const qualified = networks
+    .filter(({ suffix }) => name.endsWith(suffix))
+    .map(({ id, suffix }) => find(name.slice(0, -suffix.length), !id, id ? [id] : []));
+  return find(name, client.hasDockerNames, client.networks) ?? qualified.find(Boolean) ?? null;
+}
+
+/** Whether a name may be one of these on the shared network. */
+export function isDockerName({ shared }: Directory, name: string): boolean {
+  return name.endsWith(`.${NETWORK_NAME}`) || shared.containersNamed(name).length > 0;
+}
+
+/** All such names on the networks of these clients. */
+export function listDockerNames(directory: Directory, clients: readonly Client[]): readonly string[] {
+  return dockerNetworks(directory, clients).flatMap(({ id, suffix }) =>
+    directory
+      .on(id)
+      .hosts.flatMap(({ containers }) => containers.filter(({ addresses }) => addresses.length > 0))
+      .flatMap(({ names, aliases = [] }) => [
+        ...aliases,
+        ...[...names.filter((name) => !isShortId(name)), ...aliases].map((name) => name + suffix),
+      ]),
+  );
+}
+
+/** The networks of these clients on which Docker resolves names. */
+function dockerNetworks({ networks }: Directory, clients: readonly Client[]): readonly Suffix[] {
+  const named = networks.filter(({ id }) => clients.some((client) => client.networks.includes(id)));
+  const shared = clients.some(({ hasDockerNames }) => hasDockerNames) ? [{ suffix: `.${NETWORK_NAME}` }] : [];
+  return [...named.map(({ id, name }) => ({ id, suffix: `.${name.toLowerCase()}` })), ...shared];
+}
