@@ -179,16 +179,8 @@ async function addServices(
   count: number,
   clientHost: Host,
 ): Promise<string> {
-  const network = engine?.networks.find(({ Name }) => Name === NAMED_NETWORK)?.Id ?? '';
-  const replicas = Array.from({ length: count }, (_, n) => ({
-    Id: `replica${n}`,
-    Names: [`/replica${n}`],
-    networks: [network],
-    address: server.address.replace(/\d+$/, `${n + 2}`),
-    Labels: { 'io.tsflannel.service': `service${n}` },
-  }));
-  if (engine !== null) engine.containers = [...engine.containers, ...replicas];
-  engine?.emit({ Type: 'container', Action: 'start' });
+  for (let n = 0; n < count; n++)
+    await engine?.runReplica(`service${n}`, NAMED_NETWORK, server.address.replace(/\d+$/, `${n + 2}`));
   return await eventually('all services are balanced', async () => {
     const table = await clientHost.run(['nft', 'list', 'table', 'ip', 'tsflannel-services']);
     const chains = [...table.matchAll(/chain tsf-to-(\S+) \{\s+dnat to (\S+)/g)];

@@ -8,7 +8,7 @@ import { afterAll, expect, test } from 'vitest';
 import { bridgeOf } from '../../src/cluster/state/named-network.ts';
 import { Agent } from '../lab/agent.ts';
 import { configFile, healthy } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { eventually, passes } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import type { Container, Lab } from '../lab/lab.ts';
 import { ping, reaches } from '../lab/probes.ts';
@@ -68,7 +68,7 @@ test('the cluster is healthy, and the relay carries IPv6', async () => {
   await reaches(c.host, (await e.status()).lease?.ipv6Subnet?.replace(/\/.*/, '') ?? '');
 });
 
-test('a named network carries full-size packets through the relay, and refuses larger ones', async () => {
+test('a named network carries full-size packets through the relay, also to a service, and refuses larger ones', async () => {
   const network = await vps.ask('networkCreate', { name: 'back', subnet: null, internal: false });
   const containerOn = async ({ host }: Agent): Promise<Container> => {
     const { slice, gateway } = network.hosts.find(({ node }) => node.name === host.name) ?? {};
@@ -84,6 +84,15 @@ test('a named network carries full-size packets through the relay, and refuses l
   const sized = (mtu: number) => ping(from, to.address, { size: mtu - 28, dontFragment: true });
   expect(await sized(RELAYED_MTU)).toMatchObject({ received: 1 });
   expect(await sized(RELAYED_MTU + 1)).toMatchObject({ received: 0 });
+  await engines[1]?.runReplica('backend', 'back', to.address);
+  const service = await eventually(
+    'the service',
+    async () => (await c.ask('names', { name: 'backend' }))[0]?.addresses[0],
+  );
+  await reaches(from, service);
+  expect(await ping(from, service, { size: RELAYED_MTU - 28, dontFragment: true })).toMatchObject({
+    received: 1,
+  });
 });
 
 test('a host that reboots without a quorum reaches the others again', async () => {

@@ -2,10 +2,12 @@
  * A Docker engine for unit tests: an HTTP server on a unix socket that answers from fields that the
  * test sets. It creates and removes networks, and runs no containers.
  */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { eventually } from '../lab/eventually.ts';
 
 export interface FakeNetwork {
   readonly Id: string;
@@ -67,6 +69,20 @@ export class FakeEngine implements AsyncDisposable {
 
   get isListening(): boolean {
     return this.#server.listening;
+  }
+
+  /** Starts a container with the label of a service, once the agent has created its network. */
+  async runReplica(service: string, network: string, address: string): Promise<void> {
+    const { Id } = await eventually(`the network ${network}`, () =>
+      this.networks.find(({ Name }) => Name === network),
+    );
+    const name = `${service}-${this.containers.length + 1}`;
+    const Labels = { 'io.tsflannel.service': service };
+    this.containers = [
+      ...this.containers,
+      { Id: name, Names: [`/${name}`], networks: [Id], address, Labels },
+    ];
+    this.emit({ Type: 'container', Action: 'start' });
   }
 
   emit(event: object): void {

@@ -11,6 +11,7 @@ import { reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { releaseUnderTest } from '../released/releases.ts';
+import { FakeEngine } from '../support/fake-engine.ts';
 import { commits, exchange } from './rolling.ts';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
@@ -21,6 +22,16 @@ let a: Agent;
 let b: Agent;
 let shopA: Container;
 let shopB: Container;
+let bridge: string;
+
+function container({ host }: Agent, address: string): Promise<Container> {
+  const gateway = address.replace(/\d+$/, '1');
+  return lab.container(`shop-${host.name}${address.at(-1)}`, host, {
+    bridge,
+    address: `${address}/16`,
+    gateway: `${gateway}/16`,
+  });
+}
 
 useLab(async (made) => {
   lab = made;
@@ -48,13 +59,8 @@ test('a host that 0.2.0 has left without rules heals when it is upgraded', async
   a.executable = executable();
   await a.agent();
   await healthy([a]);
-  const container = (agent: Agent, slot: number) =>
-    lab.container(`shop-${agent.host.name}`, agent.host, {
-      bridge: `tsfl-${id}`,
-      address: `10.6.${slot}.2/16`,
-      gateway: `10.6.${slot}.1/16`,
-    });
-  [shopB, shopA] = [await container(b, 1), await container(a, 2)];
+  bridge = `tsfl-${id}`;
+  [shopB, shopA] = [await container(b, '10.6.1.2'), await container(a, '10.6.2.2')];
   await reaches(shopA, shopB.address);
 });
 
@@ -71,4 +77,28 @@ test('a named network loses no packet when a host is upgraded and rolled back', 
     );
   }
   expect(await traffic.lost()).toBe(0);
+});
+
+test('a service waits for the last upgrade, while names keep resolving, and keeps its address through a recovery', async () => {
+  await using engine = await FakeEngine.start();
+  await a.stop();
+  a = new Agent(a.host, executable(), { DOCKER_HOST: `unix://${engine.socket}` });
+  await a.agent();
+  await engine.runReplica('backend', 'shop', shopA.address);
+  const addressOf = (agent: Agent, name: string): Promise<string> =>
+    eventually(name, async () => (await agent.ask('names', { name }))[0]?.addresses[0]);
+  expect((await a.reports('service-label-unusable')).text).toContain('older version');
+  expect(await addressOf(b, 'backend-1')).toBe(shopA.address);
+
+  await exchange(b, executable());
+  const service = await addressOf(b, 'backend');
+  await reaches(shopB, service);
+
+  await commits([a, b]);
+  for (const agent of [b, a]) await agent.stop();
+  await a.host.run(['nft', 'flush', 'ruleset']);
+  await a.json(['recover', '--force-new-cluster', '--yes']);
+  await a.agent();
+  expect(await addressOf(a, 'backend')).toBe(service);
+  await reaches(await container(a, '10.6.2.3'), service);
 });
