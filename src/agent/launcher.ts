@@ -6,8 +6,10 @@
 import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../cluster/dns-names.ts';
+import { shownAddress } from '../cluster/state/address-claims.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
+import { willBeExposed } from '../diagnose/peers/exposure.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, parseIp } from '../lib/net/ip.ts';
@@ -90,9 +92,12 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
     ...agent.problems.filter(({ code }) => code === 'disk-unwritable'),
     ...agent.dataPlane.failures,
   ];
+  const node = nodeStatus(agent);
+  const hosts = [node, ...(agent.dataPlane.snapshot?.peers ?? []).map(({ attributes }) => attributes)];
+  const addresses = hosts.map(({ publicIp }) => shownAddress(publicIp));
   return {
     clusterId: agent.membership.clusterId,
-    node: nodeStatus(agent),
+    node,
     lease: leaseStatus(agent),
     network,
     previousSubnets: FAMILIES.flatMap(
@@ -100,6 +105,7 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
     ),
     subnetFile: agent.options.subnetFile,
     ...(awaitsPromotion(agent) && { awaitsPromotionAt: agent.options.port }),
+    ...(willBeExposed(network, agent.watcher.link, addresses) && { isExposed: true }),
     ...(failures.length > 0 && { failures }),
   };
 }

@@ -112,6 +112,8 @@ export const hostView = openObject({
   tunnel: nullable(ruling),
   /** Whether that verdict is about incoming or outgoing packets. */
   tunnelDirection: optional(oneOf('in', 'out')),
+  /** True if the tunnel works to a host behind another NAT router than that of the examined peer. */
+  isReachedThroughNat: optional(boolean),
   /** The TCP port for which the firewall was evaluated; left out for a ping. */
   port: optional(tcpPort),
   /** Which interface of the host has the address `seenAt` of the query. */

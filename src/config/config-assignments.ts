@@ -1,6 +1,7 @@
 /** Applies the `KEY=VALUE` arguments of `config set` to a network configuration. Pure. */
 import { EXIT, TsflannelError, userError } from '../lib/errors.ts';
 import { type NetworkConfig, networkConfigFromJson } from './network-config.ts';
+import { SETTINGS } from './setting-levels.ts';
 
 export interface Assignment {
   /** The key, or a section and its key: `Backend.VNI`. */
@@ -17,10 +18,12 @@ const RANGES = ['', 'IPv6'].map((family) => ({
   sources: [`${family}Network`, `${family}SubnetLen`],
 }));
 
-/** Parses `KEY=VALUE`; undefined for any other text. Keys ignore letter case, as in a configuration file. */
+/** Parses `KEY=VALUE`; undefined for any other text. Keys ignore letter case, hyphens and underscores. */
 export function parseAssignment(word: string): Assignment | undefined {
-  const [, first, second, text = ''] = /^([a-z]\w{0,63})(?:\.([a-z]\w{0,63}))?=(.*)$/is.exec(word) ?? [];
-  if (first === undefined) return undefined;
+  const [, key, text = ''] = /^([a-z][\w-]{0,63}(?:\.[a-z][\w-]{0,63})?)=(.*)$/is.exec(word) ?? [];
+  if (key === undefined) return undefined;
+  const setting = SETTINGS.find((one) => isSameKey(one, key.replace(/[-_]/g, ''))) ?? key;
+  const [first = '', second] = setting.split('.');
   return { path: second === undefined ? [first] : [first, second], value: parseValue(first, text) };
 }
 
@@ -28,7 +31,7 @@ export function parseAssignment(word: string): Assignment | undefined {
 function parseValue(key: string, text: string): unknown {
   if (text === '') return undefined;
   try {
-    return JSON.parse(text);
+    return JSON.parse(/^(true|false)$/i.test(text) ? text.toLowerCase() : text);
   } catch {
     return isSameKey(key, 'AllowedSources') ? text.split(',').map((item) => item.trim()) : text;
   }
@@ -45,17 +48,36 @@ export function applyAssignments(current: object, assignments: readonly Assignme
       second === undefined ? value : withKey(sectionOf(json, first), second, value),
     );
   }
+  const { MTU: mtu, ...backend } = sectionOf(json, 'Backend');
+  // flannel's wireguard backend has WireGuard's options in `Backend`, and no VXLAN options. Both sets are kept.
+  const isWireguard = isSameKey(String(backend['Type']), 'wireguard');
+  if (isWireguard)
+    json = withKey(json, 'Backend', {
+      ...sectionOf(json, 'WireGuard'),
+      ...backend,
+      ...(mtu ? { MTU: mtu } : {}),
+    });
   const result = networkConfigFromJson(json);
   if (!result.ok) throw new TsflannelError(result.refusal);
   for (const { path, value } of assignments) {
     // Other ignored keys are left over from the old settings, such as the options of the previous backend.
     const quoted = path.map((key) => `"${key.toLowerCase()}" is ignored`);
     const warning = result.warnings.find((text) => quoted.some((key) => text.toLowerCase().includes(key)));
-    if (warning !== undefined) throw noEffect(warning);
+    if (warning !== undefined) throw noEffect(inSection(path, result.config) ?? warning);
     if (value !== undefined && /^ipv6/i.test(path[0]) && !result.config.EnableIPv6)
       throw noEffect(`${path[0]} has no effect without EnableIPv6=true.`);
   }
-  return result.config;
+  const { VNI = 1, Port = 0, MTU = 0 } = sectionOf({ ...current }, 'Backend');
+  const kept =
+    isWireguard && networkConfigFromJson({ ...result.config, Backend: { Type: 'host-gw', VNI, Port, MTU } });
+  return kept !== false && kept.ok ? kept.config : result.config;
+}
+
+/** The message for a key that was given without its section, such as `MTU`. */
+function inSection([key, second]: Assignment['path'], config: NetworkConfig): string | undefined {
+  const all = SETTINGS.filter((one) => second === undefined && isSameKey(one.split('.')[1] ?? '', key));
+  const meant = all.length > 1 && config.WireGuard === undefined ? all.slice(0, 1) : all;
+  return meant.length === 0 ? undefined : `There is no key "${key}": did you mean ${meant.join(' or ')}?`;
 }
 
 /** Drops subnet bounds that only hold their defaults if the keys that those defaults depend on are changed. */

@@ -4,7 +4,7 @@
  */
 import { isWireguardKey } from '../lib/net/wireguard-key.ts';
 import { FlannelFields, InputError } from './flannel-json.ts';
-import { MTU_MAX, PORT_MAX } from './limits.ts';
+import { MTU_MAX, PORT_MAX, WIREGUARD_PORT } from './limits.ts';
 
 export interface WireguardConfig {
   readonly ListenPort: number;
@@ -30,7 +30,6 @@ export interface EncryptionConfig {
 /** The address families of the network. Leases name the addresses of hosts in these families only. */
 type Families = Readonly<Record<WireguardConfig['Mode'], boolean>>;
 
-const PORT = 51_820;
 /** flannel's default WireGuard port in an IPv6-only network. */
 const FLANNEL_PORT_IPV6 = 51_821;
 const KEEPALIVE_SECONDS_MAX = 65_535;
@@ -99,7 +98,7 @@ function readOptions(
   if (presharedKey !== '' && !isWireguardKey(presharedKey))
     throw new InputError('PSK must be 32 bytes in base64', { fix: 'Generate a key with "wg genpsk"' });
   return {
-    ListenPort: between(options, 'ListenPort', PORT, 1, PORT_MAX),
+    ListenPort: between(options, 'ListenPort', WIREGUARD_PORT, 1, PORT_MAX),
     Mode: mode,
     MTU: between(options, 'MTU', 0, OUTER_MTU_MIN, MTU_MAX),
     PersistentKeepaliveInterval: between(options, 'PersistentKeepaliveInterval', 0, 0, KEEPALIVE_SECONDS_MAX),

@@ -37,6 +37,7 @@ export const IPV6_MTU_MIN = 1_280;
 export const TUNNEL_MTU_IPV6_MIN: number = IPV6_MTU_MIN + 70;
 /** The kernel's default UDP port for vxlan. */
 export const VXLAN_PORT = 8472;
+export const WIREGUARD_PORT = 51_820;
 
 /** The longest `--iptables-resync`: a day. */
 export const RESYNC_SECONDS_MAX = 86_400;

@@ -98,6 +98,7 @@ export interface NetworkOptions {
   readonly subnetMax?: string;
   readonly backend?: string;
   readonly encryption?: string;
+  readonly wireguardPort?: string;
 }
 
 /** The container network that `init` uses if neither a configuration file nor `--network` is given. */
@@ -139,9 +140,30 @@ function applyOptions(options: NetworkOptions, fileText: string | undefined): Ne
     if (options.encryption !== undefined) fields.set('Encryption', options.encryption);
     return fields;
   };
-  const result = attempt(read, options.backend, '"tsflannel init --help" shows the network options.');
+  const help = '"tsflannel init --help" shows the network options.';
+  const result = withWireguardPort(attempt(read, options.backend, help), options.wireguardPort, help);
   const refusal = result.ok ? newNetworkError(result.config) : null;
   return refusal === null ? result : { ok: false, refusal };
+}
+
+/** Sets the port last, because a file may have it in `WireGuard` or in `Backend`. */
+function withWireguardPort(
+  result: NetworkConfigResult,
+  port: string | undefined,
+  help: string,
+): NetworkConfigResult {
+  if (!result.ok || port === undefined) return result;
+  const { config, warnings } = result;
+  const read = (): FlannelFields => {
+    if (config.WireGuard === undefined)
+      throw new InputError('--wireguard-port needs encryption', { fix: 'Add "--encryption wireguard"' });
+    return configFields({
+      ...config,
+      WireGuard: { ...config.WireGuard, ListenPort: parseInteger(port) ?? port },
+    });
+  };
+  const changed = attempt(read, undefined, help);
+  return changed.ok ? { ...changed, warnings } : changed;
 }
 
 /** Address ranges that Linux does not give to a container or does not route. */

@@ -25,6 +25,9 @@ const SETTING_LEVELS: Readonly<Record<Setting, number>> = {
   AllowedSources: 7, AllowUnencrypted: 7, CrossProjectNames: 7, FastPath: 7, NetworkPool: 7,
 };
 
+/** All settings, such as `FastPath` and `Backend.MTU`. */
+export const SETTINGS: readonly string[] = Object.keys(SETTING_LEVELS);
+
 /** The setting of a configuration that needs the highest feature level, and that level. */
 export function newestSetting(config: NetworkConfig): { readonly key: string; readonly level: number } {
   const settings = flatSettings(config);

@@ -110,7 +110,7 @@ test('unencrypted traffic between public addresses gets one warning, which fails
   const [all, doctor] = await Promise.all([a.cli(['status', '--all']), a.doctor()]);
   expect([all.code, all.stdout.match(/public addresses/g)?.length]).toEqual([0, 1]);
   expect(doctor).toMatchObject({ exit: 0, problems: ['D06 unencrypted-traffic'] });
-  expect(fix).toContain('"AllowUnencrypted": true');
+  expect(fix).toContain('AllowUnencrypted=true');
   const { config } = (await a.ask('configGet', {})).data;
   await a.json(['config', 'set', configFile(a.host, { ...config, AllowUnencrypted: true })]);
   await until('the warning is gone', async () => !(await b.problemCodes()).includes('unencrypted-traffic'));

@@ -149,6 +149,35 @@ test('a blocked WireGuard port is reported, and traffic does not fall back to cl
   await pathsAre('wireguard', 'wireguard');
 });
 
+test('a device that has the port is named with a free one; if that is blocked, config set says so and can be undone', async () => {
+  await shell(`
+    ip -n b link add name wg0 up type wireguard
+    on b wg set wg0 listen-port 51900
+    on wire nft 'table inet provider { chain forward { type filter hook forward priority filter; udp dport 51821 drop; }; }'`);
+  const { error } = await json('a', 'config set WireGuard.ListenPort=51900');
+  expect(error.text).toContain('in use on b, by the WireGuard device wg0');
+  const printed = await shell(`on a ${/"(tsflannel config set .*?)"/.exec(error.fix)?.[1]}`);
+  expect(printed).toMatch(/between .*b and c[\s\S]*Open UDP port 51821/);
+  await shell(`
+    on a ${/"(tsflannel config rollback .*?)"/.exec(printed)?.[1]}
+    all_talk
+    ip -n b link delete wg0
+    on wire nft delete table inet provider`);
+});
+
+test('init names the device that has the port, and the printed option avoids it', async () => {
+  await shell(
+    'make_host e near 1; ip -n e link add name wg0 up type wireguard; on e wg set wg0 listen-port 51820',
+  );
+  const { error } = await json('e', 'init --encryption wireguard --detach');
+  expect(error).toMatchObject({ exitCode: 7, text: expect.stringContaining('WireGuard device wg0') });
+  await shell(
+    `on e tsflannel init --encryption wireguard --detach ${/"(--wireguard-port \d+)"/.exec(error.fix)?.[1]}`,
+  );
+  expect(await shell('on e wg show flannel-wg listen-port')).toBe('51821\n');
+  await shell('on e tsflannel down --purge --yes');
+});
+
 test.each([
   ['the device is deleted', 'ip link delete flannel-wg'],
   ['a peer is removed', 'wg set flannel-wg peer "$(on b wg show flannel-wg public-key)" remove'],

@@ -68,6 +68,8 @@ export interface Ready {
   readonly subnetFile: string;
   /** Set if this host is meant to vote and is still a learner: the port at which the voters must reach it. */
   readonly awaitsPromotionAt?: number;
+  /** Set if traffic to other hosts, present or future, crosses public addresses without encryption. */
+  readonly isExposed?: true;
   /** A disk that takes no writes, and the features whose firewall rules were refused. Left out if there are none. */
   readonly failures?: readonly Problem[];
 }

@@ -6,10 +6,11 @@
 import { createSocket } from 'node:dgram';
 import type { TunnelKind } from '../../api/path-kinds.ts';
 import { problem } from '../../api/problems/catalogue.ts';
-import type { WireguardObstacle } from '../../api/problems/kernel.ts';
+import type { PortUse, WireguardObstacle } from '../../api/problems/kernel.ts';
 import { keptForAnother } from '../../cluster/state/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
+import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
 import { type BackendConfig, type NetworkConfig, subnetRange } from '../../config/network-config.ts';
 import { flannelNetwork } from '../../dataplane/kernel/flannel.ts';
@@ -34,13 +35,16 @@ import { flannelDevices, requireNoFlanneld } from './flannel-takeover.ts';
 import type { HostResources } from './host-resources.ts';
 import type { TakenDevices } from './self-description.ts';
 
+/** How many ports are tried to suggest a free one. */
+const PORTS_TRIED = 32;
+
 /** For each kind of tunnel, a check that throws TsflannelError if this host cannot have it on a port. */
 const TUNNEL_CHECKS: Record<TunnelKind, ((kernel: NetlinkKernel, port: number) => Promise<void>) | null> = {
   // VXLAN devices are checked by `deviceConflict`, because they may be taken over from flannel.
   vxlan: null,
   async wireguard(kernel, port) {
-    const { obstacle } = await checkWireguard(kernel, port);
-    if (obstacle !== null) throw new TsflannelError(wireguardUnavailable(obstacle, 'this host', port));
+    const { obstacle, ...use } = await checkWireguard(kernel, port);
+    if (obstacle !== null) throw new TsflannelError(wireguardUnavailable(obstacle, 'this host', port, use));
   },
 };
 
@@ -199,7 +203,7 @@ function freeVni(links: readonly Link[]): number {
 }
 
 /** The result of `checkWireguard`. The host can have the WireGuard device if `obstacle` is null. */
-export interface WireguardCheck {
+export interface WireguardCheck extends PortUse {
   readonly obstacle: WireguardObstacle | null;
 }
 
@@ -208,9 +212,23 @@ export async function checkWireguard(kernel: NetlinkKernel, port: number): Promi
   const { links, wireguard } = await kernel.read();
   const holder = links.find(({ name }) => name === WIREGUARD_DEVICE);
   if (holder !== undefined && !isAdoptableWireguard(holder, wireguard)) return { obstacle: 'name-in-use' };
-  if (wireguard?.port !== port && ((await isPortInUse('udp4', port)) || (await isPortInUse('udp6', port))))
-    return { obstacle: 'port-in-use' };
+  if (wireguard?.port !== port && (await isTaken(port)))
+    return { obstacle: 'port-in-use', ...(await portUse(kernel, links, port)) };
   return { obstacle: (await kernel.supportsWireguard()) ? null : 'no-module' };
+}
+
+/** `ss` shows no program for the port of a WireGuard device, so the devices are asked. */
+async function portUse(kernel: NetlinkKernel, links: readonly Link[], port: number): Promise<PortUse> {
+  let freePort = port === WIREGUARD_PORT ? port + 1 : WIREGUARD_PORT;
+  while (freePort < WIREGUARD_PORT + PORTS_TRIED && (await isTaken(freePort))) freePort++;
+  for (const { name, kind } of links)
+    if (kind === 'wireguard' && (await kernel.readWireguard(name))?.port === port)
+      return { holder: name, freePort };
+  return { freePort };
+}
+
+async function isTaken(port: number): Promise<boolean> {
+  return (await isPortInUse('udp4', port)) || (await isPortInUse('udp6', port));
 }
 
 function isPortInUse(type: 'udp4' | 'udp6', port: number): Promise<boolean> {
@@ -222,7 +240,12 @@ function isPortInUse(type: 'udp4' | 'udp6', port: number): Promise<boolean> {
   });
 }
 
-export function wireguardUnavailable(obstacle: WireguardObstacle, hosts: string, port: number): UserError {
-  const { code, text, fix } = wireguardProblem(obstacle, hosts, port);
+export function wireguardUnavailable(
+  obstacle: WireguardObstacle,
+  hosts: string,
+  port: number,
+  use: PortUse,
+): UserError {
+  const { code, text, fix } = wireguardProblem(obstacle, hosts, port, use);
   return userError(code, EXIT.conflict, text, fix);
 }

@@ -9,6 +9,7 @@ import { randomUUID, X509Certificate } from 'node:crypto';
 import { readFile, rm } from 'node:fs/promises';
 import type { Endpoint } from '../../../raft/index.ts';
 import { EMPTY_STATE, type LevelStorage } from '../../../raft/index.ts';
+import { privateAddress } from '../../api/problems/nat-fault.ts';
 import {
   type JoinParameters,
   joinCluster,
@@ -31,6 +32,8 @@ import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { parseIp } from '../../lib/net/ip.ts';
+import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { JoinOptions } from '../control/local-api.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
@@ -173,7 +176,20 @@ async function askToJoin(
     return address && { ...address, isConfigured: (family === 4 ? publicIp : publicIpv6) !== null };
   };
   const host = { identity, name, port, own, role: options.role };
-  return await joinCluster({ token, contacts, requestId, accepts, ...host }, signal);
+  return await joinCluster(
+    { token, contacts, requestId, accepts, ...host, ...privateHint(options, contacts) },
+    signal,
+  );
+}
+
+function privateHint(
+  { log, showWarning }: JoinOptions,
+  contacts: readonly Endpoint[],
+): Pick<JoinParameters, 'hint'> {
+  const ips = contacts.map(({ host }) => parseIp(host));
+  if (ips[0] === undefined || !ips.every((ip) => ip !== undefined && isPrivate(ip))) return {};
+  const warn = showWarning ?? ((text: string) => log.warn('join-waiting', text));
+  return { hint: { text: privateAddress(ips[0]), warn } };
 }
 
 /**

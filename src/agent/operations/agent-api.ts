@@ -7,7 +7,7 @@
 import type { LocalRead, SavedState } from '../../api/answers.ts';
 import type { AgentApi, Call } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { type ClusterState, encodeState, memberByReplica } from '../../cluster/state/state.ts';
+import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { LogLevel } from '../../lib/log-level.ts';
@@ -135,15 +135,17 @@ function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
 function requireVoter(replica: Replica): void {
   const { configuration } = replica.raft;
   if (configuration.voters.includes(replica.id)) return;
-  const { state } = replica;
-  const names =
-    state === null ? [] : configuration.voters.flatMap((voter) => memberByReplica(state, voter)?.name ?? []);
+  const names = (voters: typeof configuration.voters): string =>
+    voters.map((voter) => replica.nameOf(voter)).join(' or ') || 'a voter';
+  const reached = configuration.voters.filter((voter) => replica.hears(voter));
   throw new TsflannelError(
     userError(
       'not-a-voter',
       EXIT.refused,
       'Only voters can change the cluster, and this host is a learner.',
-      `Run the command on ${names.join(' or ') || 'a voter'}.`,
+      reached.length > 0
+        ? `Run the command on ${names(reached)}.`
+        : `No voter is reachable from here; "tsflannel status" says why. Run the command on ${names(configuration.voters)} once that is up. If the voters are permanently lost, see "tsflannel recover --help".`,
     ),
   );
 }

@@ -26,7 +26,8 @@ export const CLUSTER_PROBLEMS = {
     title: 'Cluster has no leader',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['removed', 'newer-epoch', 'no-interface'],
+    explainedBy: ['removed', 'newer-epoch', 'no-interface', 'mtu-stall'],
+    peers: ({ missing }) => missing,
     examples: [{ voters: 3, missing: ['db-1', 'db-2'] as readonly string[] }],
     text: ({ voters, missing }) =>
       `No leader among ${plural(voters, 'voter')}${missing.length === 0 ? '' : `; missing: ${missing.join(', ')}`}.`,
@@ -37,7 +38,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Voter is unreachable',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['peer-down', 'tcp-blocked'],
+    explainedBy: ['peer-down', 'tcp-blocked', 'mtu-stall'],
     examples: [{ voters: 3, missing: ['db-1'] as readonly string[], areHostsUp: true as boolean }],
     peers: ({ missing }) => missing,
     text: ({ voters, missing }) =>

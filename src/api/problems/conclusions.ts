@@ -162,6 +162,7 @@ export function peerConclusion(fault: Exclude<PeerFault, { kind: 'unexamined' }>
     case 'tunnel-blocked':
     case 'direct-blocked':
     case 'public-port-closed':
+    case 'outgoing-udp-blocked':
       return cause('network-drops', text, fix);
     case 'no-relay':
       return cause('no-relay', text, fix);

@@ -19,7 +19,14 @@ export interface Rejection {
 export const WIREGUARD_OBSTACLES = ['no-module', 'port-in-use', 'name-in-use'] as const;
 export type WireguardObstacle = (typeof WIREGUARD_OBSTACLES)[number];
 
-export interface WireguardFacts {
+/** What a host knows of a port that is in use there. */
+export interface PortUse {
+  /** The WireGuard device that has the port. */
+  readonly holder?: string | undefined;
+  readonly freePort?: number | undefined;
+}
+
+export interface WireguardFacts extends PortUse {
   readonly obstacle: WireguardObstacle;
   /** The affected hosts, as in `this host`. */
   readonly hosts: string;
@@ -112,16 +119,16 @@ export const KERNEL_PROBLEMS = {
     examples: WIREGUARD_OBSTACLES.map(
       (obstacle): WireguardFacts => ({ obstacle, hosts: 'this host', device: 'flannel-wg', port: 51820 }),
     ),
-    text: ({ obstacle, hosts, device, port }) =>
+    text: ({ obstacle, hosts, device, port, holder }) =>
       ({
         'no-module': `The kernel of ${hosts} has no WireGuard, which an encrypted network needs.`,
-        'port-in-use': `UDP port ${port}, which WireGuard needs, is in use on ${hosts}.`,
+        'port-in-use': `UDP port ${port}, which WireGuard needs, is in use on ${hosts}${holder === undefined ? '' : `, by the WireGuard device ${holder}`}.`,
         'name-in-use': `The interface ${device} already exists on ${hosts}, and was not created by tsflannel.`,
       })[obstacle],
-    fix: ({ obstacle, device, port }) =>
+    fix: ({ obstacle, device, port, holder, freePort = port + 1 }) =>
       ({
         'no-module': 'Run "modprobe wireguard" there; if that fails, boot a kernel that has the module.',
-        'port-in-use': `Stop the program that "ss -ulpn sport = :${port}" shows there, or choose a port that is free on all hosts, with "WireGuard": {"ListenPort": PORT} in the network configuration.`,
+        'port-in-use': `${holder === undefined ? `"ss -ulpn sport = :${port}" or "docker ps --filter publish=${port}/udp" shows what uses it. ` : ''}Open UDP port ${freePort} and use that instead: add "--wireguard-port ${freePort}" to "tsflannel init", or in an existing cluster run "tsflannel config set Encryption=wireguard WireGuard.ListenPort=${freePort}" on a voter.`,
         'name-in-use': `Stop flanneld if it runs there, and run "ip link delete ${device}" if the interface remains.`,
       })[obstacle],
   }),

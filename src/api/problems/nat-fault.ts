@@ -19,6 +19,8 @@ interface Pair {
 export interface NatFaults {
   /** `host` is behind NAT, and does not reach `peer`, which is not. */
   'public-port-closed': Pair;
+  /** The same, but hosts behind other routers do reach `peer`. */
+  'outgoing-udp-blocked': Pair;
   /** Both hosts are behind NAT. */
   'no-relay': Pair & { readonly candidates: readonly RelayCandidate[] };
 }
@@ -32,6 +34,19 @@ export function publicPortClosed(fault: NatFaults['public-port-closed']): { text
     text: `Host ${host} is behind NAT, and its WireGuard packets do not reach UDP port ${port} of ${peer}, although both hosts are up.`,
     fix: `Allow UDP port ${port} from any address in the firewall and security group of ${peer}. Host ${host} needs no open port, but its network must allow outgoing UDP.${suspected(fault)}`,
   };
+}
+
+export function outgoingUdpBlocked(fault: NatFaults['outgoing-udp-blocked']): { text: string; fix: string } {
+  const { host, peer, port } = fault;
+  return {
+    text: `The network of ${host} seems to block outgoing UDP: its WireGuard packets do not reach port ${port} of ${peer}, which other hosts behind NAT reach.`,
+    fix: `Allow outgoing UDP to port ${port} in the router or firewall in front of ${host}. If that is allowed already, check that ${peer} accepts the port from any address.${suspected(fault)}`,
+  };
+}
+
+/** For an address to join. A cloud machine has only its private address on its interface. */
+export function privateAddress(address: string): string {
+  return `${address} is a private address. From another network, join with the public one (for a cloud machine, see the provider's console).`;
 }
 
 export function noRelay(fault: NatFaults['no-relay']): { text: string; fix: string } {

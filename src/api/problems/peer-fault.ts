@@ -4,8 +4,9 @@
  *
  * Texts name hosts and never say "this host", so that a fault which several hosts see has one text and is shown once.
  */
+import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
-import { type NatFaults, noRelay, publicPortClosed } from './nat-fault.ts';
+import { type NatFaults, noRelay, outgoingUdpBlocked, publicPortClosed } from './nat-fault.ts';
 
 export interface TunnelPort {
   /** The name of the protocol, such as `VXLAN`. */
@@ -104,6 +105,8 @@ export function describePeerFault(fault: PeerFault): Description {
       return tunnelBlocked(fault);
     case 'public-port-closed':
       return publicPortClosed(fault);
+    case 'outgoing-udp-blocked':
+      return outgoingUdpBlocked(fault);
     case 'no-relay':
       return noRelay(fault);
     case 'direct-blocked':
@@ -160,8 +163,7 @@ function wrongAddress({
   };
 }
 
-export const ENCRYPT_FOR_NAT =
-  'Run "tsflannel config set Encryption=wireguard" on a voter: hosts behind NAT then need no forwarded port.';
+export const ENCRYPT = `Open UDP port ${WIREGUARD_PORT} on the hosts with a public address, then run "tsflannel config set Encryption=wireguard" on a voter.`;
 
 function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
   const {
@@ -171,7 +173,9 @@ function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
     suspect,
   } = fault;
   const advice = [
-    ...(needsEncryption ? [`${ENCRYPT_FOR_NAT} Or, without encryption:`] : []),
+    ...(needsEncryption
+      ? [`${ENCRYPT} Hosts behind NAT then need no forwarded port. Or, without encryption:`]
+      : []),
     `Open UDP port ${port} in both directions in the firewalls and security groups between the hosts.`,
     ...nat.map(
       ({ host, local, announced }) =>

@@ -2,7 +2,7 @@
 
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
 import { define } from './definition.ts';
-import { describePeerFault, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
+import { describePeerFault, ENCRYPT, type MtuMismatch, mtuTooLarge, type PeerFault } from './peer-fault.ts';
 
 const VXLAN = { name: 'VXLAN', port: 8472 };
 const [ADDRESS, PRIVATE_ADDRESS] = [toIp('192.0.2.7'), toIp('10.0.0.7')];
@@ -31,6 +31,7 @@ const FAULTS: readonly PeerFault[] = [
   { kind: 'direct-blocked', ...PAIR },
   { kind: 'address-taken', host: 'db-1' },
   { kind: 'public-port-closed', host: 'home-1', peer: 'vps', port: 51_820, suspect: null },
+  { kind: 'outgoing-udp-blocked', host: 'home-1', peer: 'vps', port: 51_820, suspect: null },
   {
     kind: 'no-relay',
     host: 'home-1',
@@ -90,7 +91,7 @@ export const PEER_PROBLEMS = {
     title: "Learner's agent is not responding",
     severity: 'warning',
     check: 'D22',
-    explainedBy: ['peer-down', 'agent-down', 'tcp-blocked'],
+    explainedBy: ['peer-down', 'agent-down', 'tcp-blocked', 'mtu-stall'],
     examples: [{ name: 'db-1', isHostUp: true as boolean }],
     peers: ({ name }) => [name],
     text: ({ name, isHostUp }) =>
@@ -115,7 +116,17 @@ export const PEER_PROBLEMS = {
     title: 'Network drops jumbo frames',
     severity: 'warning',
     check: 'D07',
+    explainedBy: ['mtu-stall'],
     examples: [{ iface: 'eth0', linkMtu: 9000, pathMtu: 1500, to: 'db-1' }] as MtuMismatch[],
+    peers: ({ to }) => [to],
+    text: (facts) => mtuTooLarge(facts).text,
+    fix: (facts) => mtuTooLarge(facts).fix,
+  }),
+  'mtu-stall': define({
+    title: 'Network drops long packets between agents',
+    severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
+    check: 'D07',
+    examples: [{ iface: 'eth0', linkMtu: 1500, pathMtu: 1400, to: 'db-1', isVoter: true as boolean }],
     peers: ({ to }) => [to],
     text: (facts) => mtuTooLarge(facts).text,
     fix: (facts) => mtuTooLarge(facts).fix,
@@ -137,7 +148,6 @@ export const PEER_PROBLEMS = {
     check: 'D06',
     examples: [{}],
     text: () => 'Container traffic travels between public addresses without encryption.',
-    fix: () =>
-      'Set "Encryption": "wireguard" in the network configuration ("tsflannel config set"). If you trust that network, set "AllowUnencrypted": true instead.',
+    fix: () => `${ENCRYPT} If you trust that network, set AllowUnencrypted=true instead.`,
   }),
 };

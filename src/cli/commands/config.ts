@@ -24,6 +24,7 @@ import {
   reachablePeers,
 } from '../docker/disconnected-containers.ts';
 import { readInputFile } from '../input-file.ts';
+import { awaitPaths, lostPathsText, statusesBefore } from '../lost-paths.ts';
 import { type OptionSpec, YES } from '../options.ts';
 import { moment, table } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
@@ -48,7 +49,7 @@ const set: CommandSpec = {
   summary: 'change the configuration of all hosts, without a restart',
   options: [ACCEPT_DISRUPTION],
   examples: [
-    'tsflannel config set Encryption=wireguard',
+    'tsflannel config set Encryption=wireguard    open UDP port 51820 first',
     'tsflannel config set Backend.Type=vxlan Backend.VNI=2',
     'tsflannel config get > net.json    then edit the file',
     'tsflannel config set net.json',
@@ -83,14 +84,32 @@ async function assign(context: Context, assignments: readonly Assignment[]): Pro
     const { data } = await context.ask('configGet', {});
     const config = applyAssignments(data.config, assignments);
     try {
-      return await change(context, config, () =>
-        context.ask('configSet', { config, yes, expectedRevision: data.revision }),
+      const apply = (): Promise<ChangedConfig> =>
+        context.ask('configSet', { config, yes, expectedRevision: data.revision });
+      return await change(
+        context,
+        config,
+        apply,
+        staysEncrypted(assignments, config) ? [STAYS_ENCRYPTED] : [],
       );
     } catch (error) {
       const isOutdated = error instanceof TsflannelError && error.refusal.code === 'config-changed';
       if (!isOutdated || attempt === ASSIGN_ATTEMPTS_MAX) throw error;
     }
   }
+}
+
+const STAYS_ENCRYPTED =
+  'The network stays encrypted with WireGuard. To turn that off, run "tsflannel config set Encryption=none".';
+
+/** In flannel, another backend would end the encryption. */
+function staysEncrypted(assignments: readonly Assignment[], { Encryption }: NetworkConfig): boolean {
+  const given = new Map(assignments.map(({ path, value }) => [path.join('.'), String(value).toLowerCase()]));
+  return (
+    Encryption !== undefined &&
+    !given.has('Encryption') &&
+    (given.get('Backend.Type') ?? 'wireguard') !== 'wireguard'
+  );
 }
 
 const history: CommandSpec = {
@@ -158,14 +177,19 @@ async function change(
   context: Context,
   config: NetworkConfig | null,
   apply: () => Promise<ChangedConfig>,
+  notes: readonly string[] = [],
 ): Promise<void> {
   const affected = config === null ? [] : await disconnectedBy(context, config);
   await confirmDisconnect(context, affected);
+  const before = config === null || affected.length > 0 ? [] : await statusesBefore(context, config);
   const changed = await apply();
+  const lost = await awaitPaths(context, before);
+  const undo = `tsflannel config rollback ${changed.revision - 1}${context.flags.isOn(YES) ? ' --yes' : ''}`;
   const cutOff = changed.changes.length === 0 ? [] : affected;
   context.output.report({
-    document: { ...changed, cutOff },
-    text: [changedText(changed), ...disconnectNotice(cutOff)].join('\n'),
+    document: { ...changed, cutOff, ...(lost && { unreachable: lost }) },
+    text: [changedText(changed), ...notes, ...disconnectNotice(cutOff)].join('\n'),
+    ...(lost && { warning: lostPathsText(lost, undo) }),
   });
 }
 

@@ -4,6 +4,7 @@
  */
 
 import type { InitOptions, InitReady, StartOptions } from '../../agent/control/local-api.ts';
+import { privateAddress } from '../../api/problems/nat-fault.ts';
 import { formatCredentials } from '../../cluster/admission/init-credentials.ts';
 import { parseToken } from '../../cluster/admission/token.ts';
 import { CONFIG_BYTES_MAX, PEERS_MAX } from '../../config/limits.ts';
@@ -15,10 +16,12 @@ import {
 import { type Address, parseAddressList } from '../../config/user-input.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
+import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { errorInFile, readInputFile } from '../input-file.ts';
 import { type Flags, type OptionSpec, switchOption, textOption } from '../options.ts';
+import { closingWarning } from '../setup/closing-warning.ts';
 import { readCredentials } from '../setup/credentials.ts';
 import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
 import { joinLineFor } from '../setup/join-line.ts';
@@ -70,6 +73,7 @@ const NETWORK_OPTIONS: Readonly<Record<keyof NetworkOptions, OptionSpec<string>>
     'none|wireguard|sites',
     'encrypt all traffic, or only traffic between sites (default none)',
   ),
+  wireguardPort: textOption('wireguard-port', 'PORT', 'UDP port to open for encryption (default 51820)'),
 };
 
 export const init: CommandSpec = {
@@ -151,9 +155,13 @@ function initReport(context: Context, ready: InitReady, asked: NetworkConfig): R
     : '';
   const mode = context.flags.isOn(DOCKER) ? 'docker' : isDetached(context) ? 'detach' : 'foreground';
   const line = joinLineFor(joinCommand, mode);
+  // Whoever lists --peers knows at which addresses the hosts reach each other.
+  const ip = context.flags.get(PEERS)?.length ? null : node.publicIp;
+  const hint = ip !== null && isPrivate(ip) && joinCommand.includes(ip) ? `\n${privateAddress(ip)}\n` : '';
   return {
+    warning: closingWarning(ready),
     document: { clusterId, token, joinCommand, node, lease },
-    text: `${readyText(ready)}${note}\n\nTo add a host, run this on it:\n\n  ${line}\n`,
+    text: `${readyText(ready)}${note}\n\nTo add a host, run this on it:\n\n  ${line}\n${hint}`,
   };
 }
 

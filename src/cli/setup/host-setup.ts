@@ -11,7 +11,7 @@ import { hasNetworkAdmin } from '../../linux/capabilities.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_WAIT_MS, switchOption } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
-import { DETACH, readAgentFlags, readyText, type StartPlan, startAgent } from '../start/agent-start.ts';
+import { DETACH, readAgentFlags, readyReport, type StartPlan, startAgent } from '../start/agent-start.ts';
 import { isDetached } from '../start/detach.ts';
 import { agentPid } from '../start/run-directory.ts';
 import type { Report } from '../text/output.ts';
@@ -53,7 +53,7 @@ export async function setUpHost<R extends Ready>(context: Context, plan: SetupPl
   return await start<Ready>(context, {
     ...plan,
     launch: (launcher, options) => launcher.agent({ ...options, contacts: given.contacts ?? [] }),
-    report: (ready) => ({ document: repeatedDocument(given, ready), text: readyText(ready) }),
+    report: (ready) => ({ ...readyReport(ready), document: repeatedDocument(given, ready) }),
   });
 }
 
@@ -95,9 +95,11 @@ async function confirmSetup(context: Context, given: SetupArguments): Promise<Ex
     });
   const clusterId = status.cluster.id ?? '';
   await record(context, given, clusterId);
+  const found = status.problems.find(({ code }) => code === 'peer-down' || code === 'unencrypted-traffic');
   const report = {
     document: repeatedDocument(given, { ...status, clusterId }),
     text: `This host is already in cluster ${clusterId} with these settings.`,
+    warning: found && `Warning: ${found.text}\n${found.fix}`,
   };
   context.output.report(await conclude(context, report, isStopped, true));
   return EXIT.ok;
@@ -124,7 +126,7 @@ async function record(context: Context, given: SetupArguments, clusterId: string
 /** Sets up Docker if asked to, and completes the report. `started` is false if the agent was already running. */
 async function conclude(
   context: Context,
-  { document, text }: Report,
+  { document, text, warning }: Report,
   started: boolean,
   background: boolean,
 ): Promise<Report> {
@@ -144,5 +146,6 @@ async function conclude(
       flags.isOn(IF_NEEDED) && { changed: started || docker?.changed === true },
     ),
     text: paragraphs.join('\n\n'),
+    warning,
   };
 }

@@ -6,7 +6,6 @@
 import { stat } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import type { Ready, StartOptions } from '../../agent/control/local-api.ts';
-import { ENCRYPT_FOR_NAT } from '../../api/problems/peer-fault.ts';
 import type { AgentOptionName, RawAgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
 import { closestWord } from '../../config/user-input.ts';
@@ -22,6 +21,7 @@ import {
   switchOption,
   TOKEN_VARIABLE,
 } from '../options.ts';
+import { closingWarning } from '../setup/closing-warning.ts';
 import { both, fromNow, hostAddresses, orDash, pairs, shortId } from '../text/format.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
@@ -164,7 +164,7 @@ export async function readAgentFlags(flags: Flags): Promise<RawAgentOptions> {
 /** The report of `join` and `agent`. */
 export function readyReport(ready: Ready): Report {
   const { node, lease } = ready;
-  return { document: { node, lease }, text: readyText(ready) };
+  return { document: { node, lease }, text: readyText(ready), warning: closingWarning(ready) };
 }
 
 export function readyText(ready: Ready): string {
@@ -175,11 +175,9 @@ export function readyText(ready: Ready): string {
     ['interface', `${orDash(node.iface)}, address ${hostAddresses(node)}`],
     ['network', networkText(network)],
     ['backend', backendText(network)],
-    ...(node.behindNat ? natAdvice(network) : []),
   ];
   if (port !== undefined)
     rows.push(['role', `learner until the voters reach port ${port} here; see "tsflannel status"`]);
-  for (const { text, fix } of ready.failures ?? []) rows.push(['problem', `${text} ${fix}`]);
   if (lease === null) return pairs([...rows, ['lease', 'none; "tsflannel status" says why']]);
   const previous = previousSubnets.join(', ') || 'none';
   return pairs([
@@ -188,15 +186,6 @@ export function readyText(ready: Ready): string {
     ['expires', `${fromNow(lease.expiresAt)}, renews automatically`],
     ['written', subnetFile],
   ]);
-}
-
-/** What a host behind NAT needs in an unencrypted network. */
-function natAdvice({ Backend: backend, Encryption }: NetworkConfig): readonly [string, string][] {
-  if (Encryption !== undefined || backend.Type === 'alloc') return [];
-  if (backend.Type === 'host-gw' && backend.Fallback === 'none')
-    return [['NAT', `Without a tunnel, containers are not reachable through NAT. ${ENCRYPT_FOR_NAT}`]];
-  const port = `UDP port ${backend.Port}`;
-  return [['NAT', `Containers are reachable only if ${port} is forwarded to this host. ${ENCRYPT_FOR_NAT}`]];
 }
 
 function networkText(config: NetworkConfig): string {

@@ -10,7 +10,7 @@ import { mkdir, open } from 'node:fs/promises';
 import { refusal } from '../../api/protocol.ts';
 import { deadline, untilAborted } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import { accepts, anyObject, either, looseObject, oneOf, string } from '../../lib/strict-json.ts';
+import { accepts, anyObject, either, looseObject, oneOf, optional, string } from '../../lib/strict-json.ts';
 import type { Context } from '../context.ts';
 import { CREDENTIALS_VARIABLE, DEFAULT_WAIT_MS, DETACHED_VARIABLE, TOKEN_VARIABLE } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
@@ -38,7 +38,10 @@ type Message =
   | { readonly kind: 'failed'; readonly refusal: UserError };
 
 const messageParser = either<Message>(
-  looseObject({ kind: oneOf('ready'), report: looseObject({ document: anyObject, text: string }) }),
+  looseObject({
+    kind: oneOf('ready'),
+    report: looseObject({ document: anyObject, text: string, warning: optional(string) }),
+  }),
   looseObject({ kind: oneOf('failed'), refusal }),
 );
 

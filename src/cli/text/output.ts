@@ -28,6 +28,8 @@ export interface Sink {
 export interface Report {
   readonly document: unknown;
   readonly text: string;
+  /** The last paragraph of the text. It stays last when a later step adds to `text`. */
+  readonly warning?: string | undefined;
 }
 
 export interface OutputOptions {
@@ -82,8 +84,9 @@ export class Output {
     if (this.#writeError !== null) throw unwritable('the result', this.#writeError);
   }
 
-  #textLines({ text }: Report): string {
-    return forTerminal(ensureNewline(text), this.#hasColours);
+  #textLines({ text, warning }: Report): string {
+    const whole = warning === undefined ? text : `${text.trimEnd()}\n\n${warning}`;
+    return forTerminal(ensureNewline(whole), this.#hasColours);
   }
 
   #print(text: string): void {

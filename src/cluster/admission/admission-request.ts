@@ -77,9 +77,11 @@ interface Call<K extends RpcAnswer['kind']> extends Requester {
   readonly answer: K;
   /** The timeout per host in the first pass over the contacts; ATTEMPT_MS_MIN by default. */
   readonly attemptMs?: number;
+  /** What to tell the user if no contact responds, early through `warn` and in the final error. */
+  readonly hint?: { readonly text: string; readonly warn: (text: string) => void };
 }
 
-export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attemptMs'> {
+export interface JoinParameters extends Requester, Pick<Call<'joined'>, 'attemptMs' | 'hint'> {
   readonly requestId: string;
   readonly token: JoinToken;
   readonly name: string;
@@ -93,6 +95,7 @@ export const NO_ANSWER = 'no-answer';
 /** The code of the refusal for a host that does not belong to the cluster of the token. */
 export const WRONG_CLUSTER = 'wrong-cluster';
 const RETRY_MS = 200;
+const HINT_MS = 4_000;
 /**
  * The bounds of the timeout per host, which doubles with each pass over the contacts. So an unresponsive host does not
  * use up the time for the others, and a slow host gets enough time in the end.
@@ -210,7 +213,10 @@ type Attempt<K extends RpcAnswer['kind']> =
  * caused the last retry.
  */
 async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: AbortSignal): Promise<Done<K>> {
-  let last = nobodyListens(call.contacts);
+  const { hint } = call;
+  const silence = nobodyListens(call.contacts);
+  let last = hint ? { ...silence, fix: `${hint.text} ${silence.fix}` } : silence;
+  let hintAtMs = performance.now() + HINT_MS;
   for (let ms = call.attemptMs ?? ATTEMPT_MS_MIN; !signal.aborted; ms = Math.min(2 * ms, ATTEMPT_MS_MAX)) {
     for (const contact of call.contacts) {
       // The contact comes first; if it is not the leader, the addresses at which the leader may be are appended.
@@ -218,6 +224,7 @@ async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: Ab
       for (const endpoint of endpoints) {
         const attempt = await callHost(call, endpoint, ms, signal);
         if (attempt.kind === 'done') return attempt;
+        if (attempt.kind === 'probe' || attempt.refusal.code !== 'nobody-listens') hintAtMs = Infinity;
         if (attempt.kind === 'probe' && attempt.leader !== null && endpoint === contact) {
           const leader = { endpoint: attempt.leader, localAddress: attempt.leaderLocalAddress };
           endpoints.push(...knownEndpoints([leader], [call.own(4)?.local, call.own(6)?.local]));
@@ -228,6 +235,10 @@ async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: Ab
         if (refusal.code !== 'nobody-listens') last = refusal;
         else if (endpoint === endpoints[1]) last = hiddenLeader(contact, endpoint) ?? last;
       }
+    }
+    if (hint && performance.now() > hintAtMs && !signal.aborted) {
+      hint.warn(`${silence.text} ${hint.text}`);
+      hintAtMs = Infinity;
     }
     await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
   }

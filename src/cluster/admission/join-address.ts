@@ -1,4 +1,5 @@
 /** The leader's checks of the address with which a host wants to join, and the location that it records. Pure. */
+import { ENCRYPT } from '../../api/problems/peer-fault.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
@@ -69,7 +70,7 @@ function unreachableVoters(
   if (!voters.every(({ address }) => isPrivate(address))) return null;
   const isNeeded = isNeededAtLocalAddress(state, first.nodeId, first.address);
   if (voters.length === 1 && !isNeeded) return null;
-  const encrypt = isNeeded ? ['Run "tsflannel config set Encryption=wireguard" on a voter.'] : [];
+  const encrypt = isNeeded ? [ENCRYPT] : [];
   const restart = voters.length > 1 ? [announcePublicAddress(first.address)] : [];
   return userError(
     'private-voters',

@@ -69,7 +69,13 @@ export const HOST_QUERIES = {
   'wireguard-check': {
     allowed: 'voter',
     request: { port },
-    response: openObject({ obstacle: nullable(oneOf(...WIREGUARD_OBSTACLES)) }),
+    response: forTerminal(
+      openObject({
+        obstacle: nullable(oneOf(...WIREGUARD_OBSTACLES)),
+        holder: optional(string),
+        freePort: optional(port),
+      }),
+    ),
     timeoutMs: 5_000,
   },
   /** Which parts of a range the host uses, before a named network gets its addresses. */

@@ -103,6 +103,8 @@ export type InterfaceSelectionResult =
     }
   | { readonly ok: false; readonly refusal: UserError };
 
+const IPV6_ONLY = '{"EnableIPv4": false, "EnableIPv6": true, "IPv6Network": "fd00:5::/48"}';
+
 /** A matching interface. `ip` is the address by which it was found; null if the match singles out no address. */
 interface Match {
   readonly iface: string;
@@ -307,11 +309,14 @@ function byCluster(criteria: InterfaceCriteria, network: InterfaceFacts): Match 
     const iface = network.defaultIfaces[family];
     if (iface !== null) return { iface, ip: null };
   }
+  if (network.defaultIfaces[6] !== null)
+    return noInterface(
+      'The container network uses IPv4, but this host has a default route only for IPv6.',
+      `For an IPv6-only network, run "tsflannel init --config FILE" with this in FILE: ${IPV6_ONLY} If the other hosts reach this one by IPv4, select the interface with --iface.`,
+    );
   return noInterface(
     'This host has no default route, and none of the --peers addresses belongs to it.',
-    network.defaultIfaces[6] === null
-      ? NAME_ROUTE
-      : `${NAME_ROUTE} An IPv6-only network needs --config (docs/reference/configuration.md).`,
+    NAME_ROUTE,
   );
 }
 

@@ -3,7 +3,7 @@
  * each kind is one problem.
  */
 import { problem } from '../../api/problems/catalogue.ts';
-import type { WireguardObstacle } from '../../api/problems/kernel.ts';
+import type { PortUse, WireguardObstacle } from '../../api/problems/kernel.ts';
 import type { Problem } from '../../api/status.ts';
 import { isWireguard, type Route, WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import type { Op, OpFailure } from '../../linux/kernel.ts';
@@ -24,8 +24,13 @@ export function routeConflictProblems(routes: readonly Route[]): readonly Proble
 /**
  * The problem to show when the WireGuard device cannot be set up. `hosts` names the affected hosts, as in `this host`.
  */
-export function wireguardProblem(obstacle: WireguardObstacle, hosts: string, port: number): Problem {
-  return problem('wireguard-unavailable', { obstacle, hosts, port, device: WIREGUARD_DEVICE });
+export function wireguardProblem(
+  obstacle: WireguardObstacle,
+  hosts: string,
+  port: number,
+  use: PortUse = {},
+): Problem {
+  return problem('wireguard-unavailable', { ...use, obstacle, hosts, port, device: WIREGUARD_DEVICE });
 }
 
 function deviceConflict({ device, holder }: DeviceConflict): Problem {

@@ -24,6 +24,8 @@ export interface Tunnel {
   device(family: Family): string;
   /** The address family of the outer packets that carry packets of this family. */
   outerFamily(family: Family): Family;
+  /** The bytes that the tunnel adds to a packet of this family. */
+  overhead(family: Family): number;
   /** The longest packet that fits through the tunnel between links with these MTUs. */
   mtu(family: Family, ownMtu: number, peerMtu: number): number;
   /** Where the tunnel to a peer ends, or else what the peer's lease lacks, as a clause for users. */

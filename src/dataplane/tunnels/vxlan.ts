@@ -39,6 +39,7 @@ export function vxlanTunnel({
     isMandatory: false,
     device,
     outerFamily: (family) => family,
+    overhead: (family) => OVERHEAD_BYTES[family],
     mtu: (family, ownMtu, peerMtu) => vxlanMtu(backend, family, ownMtu, peerMtu),
     endpoint: (_, { vxlan, publicIp }) =>
       vxlan === null ? { missing: 'the peer has no VXLAN device' } : { via: publicIp },

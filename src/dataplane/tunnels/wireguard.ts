@@ -26,6 +26,7 @@ export function wireguardTunnel({ WireGuard: config, Encryption: encryption }: N
     isMandatory: encryption === 'wireguard',
     device: () => WIREGUARD_DEVICE,
     outerFamily: () => (config.Mode === 'ipv4' ? 4 : 6),
+    overhead: () => OVERHEAD_BYTES[config.Mode === 'ipv4' ? 4 : 6],
     mtu: (_, ownMtu, peerMtu) => wireguardMtu(config, ownMtu, peerMtu),
     endpoint(lease) {
       const peer = wireguardPeer(config, lease);

@@ -78,7 +78,7 @@ async function probeAgent(member: Target): Promise<Contact> {
   };
 }
 
-function connectTo({ ip, port }: Target): Promise<Contact['outcome']> {
+export function connectTo({ ip, port }: Pick<Target, 'ip' | 'port'>): Promise<Contact['outcome']> {
   return new Promise((resolve) => {
     const socket = connect({ host: ip, port });
     const end = (outcome: Contact['outcome']): void => {

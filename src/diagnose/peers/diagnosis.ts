@@ -139,7 +139,9 @@ function natFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   const suspect = suspectRule(here.host, evidence.here) ?? suspectRule(there.host, evidence.there);
   const pair = { host: inner.host, peer: outer.host, port: tunnel.port, suspect };
   const isPeerUp = evidence.there.view !== null;
-  if (!outer.behindNat) return isPeerUp ? { kind: 'public-port-closed', ...pair } : null;
+  const isOpen = (here.behindNat ? evidence.there : evidence.here).view?.isReachedThroughNat === true;
+  if (!outer.behindNat)
+    return isPeerUp ? { kind: isOpen ? 'outgoing-udp-blocked' : 'public-port-closed', ...pair } : null;
   // Without a relay there is often no way to ask the peer, and none is needed to tell that a relay is missing.
   const hasRelay = relays.some(({ state }) => state === 'up');
   return isPeerUp || !hasRelay ? { kind: 'no-relay', ...pair, candidates: relays } : null;

@@ -110,8 +110,8 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     };
   }
 
-  readWireguard(): Promise<ActualWireguard | null> {
-    return this.#wireguard.readIfPresent();
+  readWireguard(device?: string): Promise<ActualWireguard | null> {
+    return this.#wireguard.readIfPresent(device);
   }
 
   /** Whether the kernel has WireGuard. Loads its module. */

@@ -56,18 +56,18 @@ export class WireguardHandle {
     return (await this.#handle.change([{ type: GENL_ID_CTRL, flags: 0, write }])).size === 0;
   }
 
-  async read(): Promise<ActualWireguard> {
-    const op = `read the settings of ${WIREGUARD_DEVICE}`;
+  async read(device: string = WIREGUARD_DEVICE): Promise<ActualWireguard> {
+    const op = `read the settings of ${device}`;
     const type = await this.#familyId();
     if (type === null) throw new NetlinkError('ENODEV', op, NOT_LOADED);
-    const write = (writer: MessageWriter): void => writeHeader(writer, WG_CMD.getDevice);
+    const write = (writer: MessageWriter): void => writeHeader(writer, WG_CMD.getDevice, device);
     return joinParts(await this.#handle.list({ op, type, answer: type, write, decode: decodePart }));
   }
 
   /** Like `read`, but resolves to null if the device is missing or of another kind. */
-  async readIfPresent(): Promise<ActualWireguard | null> {
+  async readIfPresent(device?: string): Promise<ActualWireguard | null> {
     try {
-      return await this.read();
+      return await this.read(device);
     } catch (error) {
       if (error instanceof NetlinkError && ['ENODEV', 'EOPNOTSUPP'].includes(error.code)) return null;
       throw error;
@@ -110,9 +110,9 @@ export class WireguardHandle {
   }
 }
 
-function writeHeader(writer: MessageWriter, command: number): void {
+function writeHeader(writer: MessageWriter, command: number, device: string = WIREGUARD_DEVICE): void {
   writer.u8x4(command, VERSION, 0, 0);
-  writer.attributeText(WGDEVICE_A.ifname, WIREGUARD_DEVICE);
+  writer.attributeText(WGDEVICE_A.ifname, device);
 }
 
 function writeOp(writer: MessageWriter, op: WireguardOp): void {

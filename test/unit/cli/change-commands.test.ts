@@ -109,6 +109,20 @@ describe('config set', () => {
     expect((await run('config set /nonexistent')).code).toBe(2);
   });
 
+  test('says that another backend leaves the network encrypted, and how to change that', async () => {
+    const encrypted = { ...config, Encryption: 'wireguard' };
+    const { asked } = await agent({
+      configGet: async () => ({ data: { revision: 1, config: encrypted }, staleMs: 0 }),
+    });
+    const [, command = ''] =
+      /stays encrypted.*"tsflannel (.*)"/.exec(await text('config set Backend.Type=host-gw')) ?? [];
+    expect(await text(command)).not.toContain('stays encrypted');
+    expect(asked('configSet')).toEqual([
+      { config: expect.objectContaining({ Encryption: 'wireguard' }), yes: false, expectedRevision: 1 },
+      expect.objectContaining({ config }),
+    ]);
+  });
+
   test('exits 9 for a change that needs --yes', async () => {
     await agent({
       configSet: refusing('config-moves-leases', EXIT.unsafe, 'It would move host-b.', 'Use --yes.'),

@@ -2,7 +2,6 @@
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { InitReady, Launcher, Ready, Running } from '../../../src/agent/control/local-api.ts';
-import { readyText } from '../../../src/cli/start/agent-start.ts';
 import { EXIT } from '../../../src/lib/errors.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
@@ -61,6 +60,8 @@ written    /run/flannel/subnet.env
 To add a host, run this on it:
 
   tsflannel join tsf1.0123456789.digest.secret 192.168.19.120
+
+192.168.19.120 is a private address. From another network, join with the public one (for a cloud machine, see the provider's console).
 
 Next, create the Docker network on this host:
 
@@ -389,9 +390,26 @@ describe('an agent in the foreground', () => {
 });
 
 test.each([
-  ['vxlan', 'only if UDP port 8472 is forwarded'],
-  ['none', 'not reachable through NAT'],
-])('a host behind NAT is told what it needs without encryption, with the fallback %s', (fallback, advice) => {
+  ['vxlan', 'other sites unless UDP port 8472 is forwarded to it.'],
+  ['none', 'other sites.'],
+])('join behind NAT without encryption ends with the fix, with the fallback %s', async (fallback, advice) => {
   const network = configOf(`{"Network":"10.2.0.0/16","Backend":{"Type":"host-gw","Fallback":"${fallback}"}}`);
-  expect(readyText({ ...ready, network, node: { ...ready.node, behindNat: true } })).toContain(advice);
+  launcher.join.mockResolvedValue(running({ ...ready, network, node: { ...ready.node, behindNat: true } }));
+  const { code, stdout } = await run(['join', token, '192.0.2.1']);
+  expect([code, ...stdout.trimEnd().split('\n').slice(-2)]).toEqual([
+    0,
+    expect.stringContaining(advice),
+    expect.stringMatching(/port 51820 .*Encryption=wireguard/),
+  ]);
+});
+
+test('init takes the port of WireGuard from --wireguard-port, which needs encryption', async () => {
+  await run('init --encryption wireguard --wireguard-port 51821');
+  await run('init --backend wireguard --wireguard-port 51822');
+  expect(started('init').map(({ network }) => network.WireGuard?.ListenPort)).toEqual([51_821, 51_822]);
+  for (const options of ['--wireguard-port 51821', '--encryption sites --wireguard-port 70000'])
+    expect(await refusal(`init ${options}`)).toMatchObject({
+      exitCode: 2,
+      fix: expect.stringContaining('--wireguard-port'),
+    });
 });

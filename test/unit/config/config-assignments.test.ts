@@ -29,6 +29,23 @@ test('default subnet bounds follow a new network, and chosen ones stay', () => {
   expect(wider).toMatchObject({ SubnetMin: '10.5.9.0', SubnetMax: '10.7.255.0' });
 });
 
+test.each(['FastPath=True', 'fast-path=true', 'FAST_PATH=TRUE'])('accepts %s', (word) => {
+  expect(assign(base, word)).toEqual({ ...base, FastPath: true });
+});
+
+test("flannel's wireguard backend keeps the options of VXLAN and of WireGuard", () => {
+  const custom = assign(base, 'Backend.Port=4789');
+  const encrypted = assign(custom, 'Backend.Type=wireguard', 'Backend.ListenPort=51000');
+  expect(encrypted).toMatchObject({ ...custom, Encryption: 'wireguard', WireGuard: { ListenPort: 51_000 } });
+  expect(assign(encrypted, 'backend.type=WireGuard')).toEqual(encrypted);
+});
+
+test('a key without its section is corrected to the keys that have an effect', () => {
+  expect(() => assign(base, 'MTU=1400')).toThrow('did you mean Backend.MTU?');
+  expect(assign(base, 'Backend.MTU=1400').Backend).toMatchObject({ MTU: 1400 });
+  expect(() => assign(base, 'Encryption=sites', 'mtu=1400')).toThrow('Backend.MTU or WireGuard.MTU?');
+});
+
 test.each([
   ['Encrytion=wireguard', 'did you mean "Encryption"'],
   ['Backend.VIN=2', '"VIN" is ignored'],

@@ -5,6 +5,7 @@
 
 import { isDeepStrictEqual } from 'node:util';
 import { WIREGUARD_OBSTACLES } from '../../../api/problems/kernel.ts';
+import { ENCRYPT } from '../../../api/problems/peer-fault.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
@@ -37,8 +38,9 @@ export async function checkEncryptionChange(
   );
   for (const obstacle of WIREGUARD_OBSTACLES) {
     const unable = hosts.filter((_, place) => checks[place]?.response?.obstacle === obstacle);
-    if (unable.length > 0)
-      throw new TsflannelError(wireguardUnavailable(obstacle, namesOf(operation, unable), port));
+    const first = checks.find(({ response }) => response?.obstacle === obstacle)?.response;
+    if (first != null)
+      throw new TsflannelError(wireguardUnavailable(obstacle, namesOf(operation, unable), port, first));
   }
   const silent = hosts.filter((_, place) => checks[place]?.failure !== null);
   if (!yes) refuseSilent(operation, silent);
@@ -101,6 +103,6 @@ function noKey(): UserError {
     'no-wireguard-key',
     EXIT.failed,
     'This host has no WireGuard key to replace.',
-    'Hosts get their keys when you enable "Encryption" with "tsflannel config set".',
+    `Hosts get their keys when encryption is turned on. ${ENCRYPT}`,
   );
 }

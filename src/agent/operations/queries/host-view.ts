@@ -9,6 +9,7 @@ import { shownAddress } from '../../../cluster/state/address-claims.ts';
 import {
   type Lease,
   type LeaseSnapshot,
+  leaseKey,
   leaseSide,
   subnetOf,
   subnetsOf,
@@ -80,10 +81,17 @@ export async function viewOfThisHost(
 ): Promise<HostView | null> {
   const host = tracedHost(agent, snapshot, query, signal);
   if (host === null) return null;
-  return await tracePackets(host, query).catch((error: unknown) => {
+  const view = await tracePackets(host, query).catch((error: unknown) => {
     if (error instanceof KernelError) return null;
     throw error;
   });
+  const isReachedThroughNat = snapshot.peers.some(
+    (lease) =>
+      lease.attributes.behindNat &&
+      lease.attributes.publicIp !== host.tunnel?.peer &&
+      agent.dataPlane.paths.current.get(leaseKey(lease))?.state === 'wireguard',
+  );
+  return view && { ...view, ...(isReachedThroughNat && { isReachedThroughNat }) };
 }
 
 function tracedHost(

@@ -32,6 +32,7 @@ import { programVersion } from '../../../lib/version.ts';
 import { votingState } from '../cluster/voting.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from '../operation.ts';
 import { networkStatuses } from '../queries/network-queries.ts';
+import { mtuStalls } from './mtu-stalls.ts';
 
 /** The pause between two checks of the condition of `status --wait`. */
 const POLL_MS = 20;
@@ -49,11 +50,13 @@ export async function examinedStatus(agent: RunningAgent): Promise<Status> {
   const { detailed } = dataPlane.paths;
   const dead = (dataPlane.snapshot?.peers ?? []).flatMap((lease) => deadSubnet(agent, detailed, lease) ?? []);
   const signal = deadline(EXAMINATION_WAIT_MS);
-  const [voting] = await Promise.all([
+  const [voting, stalls] = await Promise.all([
     votingState(agent.replica),
+    mtuStalls(agent),
     ...dead.slice(0, EXAMINED_MAX).map((each) => outages.examine(each, signal)),
   ]);
-  return buildStatus({ ...agentState(agent), voting });
+  const state = agentState(agent);
+  return buildStatus({ ...state, voting, problems: [...state.problems, ...stalls] });
 }
 
 export function agentState(agent: RunningAgent): AgentState {

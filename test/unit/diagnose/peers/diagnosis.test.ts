@@ -127,6 +127,12 @@ function withRelay(state: RelayCandidate['state'], evidence = clean): Outage {
 test.each<[string, Outage, string, string]>([
   ['a closed security group', oneHome, 'public-port-closed', 'security group of b'],
   [
+    'a public host that other homes reach',
+    onPeer({ isReachedThroughNat: true }, B, oneHome),
+    'outgoing-udp-blocked',
+    'in front of a',
+  ],
+  [
     "a closed port in the public host's firewall",
     onPeer({ tunnel: drops }, B, oneHome),
     'tunnel-rule',
