@@ -15,6 +15,7 @@ import { ENGINES, pathOf, startEngine } from '../support/docker-engine.ts';
 
 const NGINX = '/var/cache/tsflannel-nginx/bookworm/usr/sbin/nginx';
 const SERVER = fileURLToPath(new URL('../../dist/test/support/dns-server.js', import.meta.url));
+const DNS_CLIENT = fileURLToPath(new URL('../../dist/test/support/dns-client.js', import.meta.url));
 const RESOLVER = '10.99.1.1';
 const ROUNDS = 20;
 const PROGRAM = '/usr/local/lib/node_modules/tsflannel';
@@ -126,19 +127,25 @@ END
     expect(await root.unitProperty('NFileDescriptorStore')).toBe('5');
   });
 
-  test('a waiting query finds a container that has started while no agent ran', async () => {
+  test('a waiting query finds a container that has started while no agent ran, although Docker is slow', async () => {
+    const signalDocker = (name: string) =>
+      root.shell(`systemctl kill --kill-who=main --signal=${name} docker`);
+    const alive = (verb: string) => root.host.run(['nft', `${verb} set ip tsflannel-names tsf-alive`]);
     let late: Program | undefined;
+    let resumed: Promise<unknown> | undefined;
     await root.betweenAgents(KILL, async () => {
-      const lookup =
-        'echo asking; exec /bin/busybox nslookup -type=a -retry=1 -timeout=60 late.tsflannel.internal.';
-      late = root.start([
-        ...'docker run --rm --name late --network tsflannel tools /bin/busybox sh -c'.split(' '),
-        lookup,
-      ]);
+      await root.shell('docker run -d --name late --network tsflannel tools /bin/busybox sleep inf');
+      await signalDocker('STOP');
+      await alive('flush');
+      late = root.host.start([process.execPath, DNS_CLIENT, RESOLVER, 'late.tsflannel.internal', '1', '0']);
       await late.line(/asking/);
+      resumed = until("the next agent's heartbeat", async () =>
+        (await alive('list')).includes('elements'),
+      ).then(() => signalDocker('CONT'));
     });
-    await late?.exited;
-    expect(late?.stdout).toMatch(/Address: 10\.5\./);
+    await resumed;
+    expect(await late?.line(/answers/)).toContain('"10.5.');
+    await root.shell('docker rm --force late');
   });
 
   test('the programs that the agent starts inherit no stored descriptor', async () => {
