@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # The long tests in pieces of about an hour or less. A piece that has passed is not run again for the same commit, so after
-# an interruption or a failure the same command continues. `test/long.sh soak docker` runs these pieces alone, in any case.
+# an interruption or a failure the same command continues. `test/long.sh soak docker` runs these pieces alone, in any case,
+# and `test/long.sh --list` prints their names.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -39,6 +40,7 @@ pieces+=("scenarios $(rest test/scenarios)" "upgrade $(rest test/upgrade)" "othe
 pieces+=("fast-path $(echo test/scenarios/{address-change,agent-death,allowed-sources,checksum-offload,foreign,ipv6,leave-down,mixed-mtu,path-proofs,paths,renumbering}.test.ts test/docker/{flush,isolation}.test.ts)")
 for part in {1..10}; do pieces+=("simulator-$part --project sim test/sim/raft.test.ts"); done
 
+if [ "${1:-}" = --list ]; then printf '%s\n' "${pieces[@]%% *}"; exit; fi
 for name; do
   printf '%s\n' "${pieces[@]}" | grep -q "^$name " || { echo "There is no piece \"$name\". Pieces: ${pieces[*]%% *}" >&2; exit 2; }
 done
