@@ -109,7 +109,7 @@ export default defineConfig({
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
         exclude: longOnly('scenarios', ...RARE_SCENARIOS),
       }),
-      project('linearizability', 600_000, THEN),
+      project('linearizability', 600_000, { ...THEN, exclude: longOnly('linearizability', 'disks') }),
       project('ui', 60_000, THEN),
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),

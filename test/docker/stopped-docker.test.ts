@@ -73,15 +73,16 @@ END
     await start();
   });
 
-  test('is detected after a restart, also with live-restore, and stays down after being killed', async () => {
-    await root.shell(`mkdir -p /etc/docker; echo '{"live-restore": true}' >/etc/docker/daemon.json`);
-    await start('systemctl restart docker');
-    await root.shell('docker run -itd --name lasting box sh; systemctl stop docker');
-    await expectStopped();
-    await start();
-    expect(await root.shell('docker ps --format "{{.Names}}"')).toBe('lasting\n');
-    await root.shell('docker rm --force lasting; systemctl kill --signal KILL --kill-who main docker');
-    await expectStopped();
-    await start();
-  });
+  if (LONG)
+    test('is detected after a restart, also with live-restore, and stays down after being killed', async () => {
+      await root.shell(`mkdir -p /etc/docker; echo '{"live-restore": true}' >/etc/docker/daemon.json`);
+      await start('systemctl restart docker');
+      await root.shell('docker run -itd --name lasting box sh; systemctl stop docker');
+      await expectStopped();
+      await start();
+      expect(await root.shell('docker ps --format "{{.Names}}"')).toBe('lasting\n');
+      await root.shell('docker rm --force lasting; systemctl kill --signal KILL --kill-who main docker');
+      await expectStopped();
+      await start();
+    });
 });

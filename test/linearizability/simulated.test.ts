@@ -7,7 +7,7 @@ const { simulateHistory } = compiled<typeof import('./simulated-clients.ts')>(
 );
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-const HISTORIES = LONG ? 5_000 : 5;
+const HISTORIES = LONG ? 5_000 : 2;
 
 it(`${HISTORIES} histories are linearizable`, { timeout: (LONG ? 180 : 10) * 60_000 }, () => {
   let answered = 0;

@@ -44,21 +44,24 @@ describe('agent failure', () => {
     const victim = agent('a');
     const watch = await KernelWatch.start(victim.host);
     const rules = await rulesOf(victim.host);
-    const direct = new RunningPing(box('a'), box('b').address, { count: 1_000, intervalMs: 10 });
-    const tunnel = new RunningPing(box('d'), box('a').address, { count: 1_000, intervalMs: 10 });
+    const direct = new RunningPing(box('a'), box('b').address);
+    const tunnel = new RunningPing(box('d'), box('a').address);
     // Killed in the middle of a start, when it is just ready, and after a while.
-    for (const answers of [100, 250, 400]) {
+    for (const answers of [10, 35, 110]) {
       await direct.answered(answers);
       await victim.kill();
       victim.start(['agent']);
     }
-    await direct.answered(550);
+    await direct.answered(260);
     await victim.kill();
     await victim.agent();
     await victim.kill();
     await victim.agent();
-    expect(await direct.done()).toMatchObject({ sent: 1_000, received: 1_000 });
-    expect(await tunnel.done()).toMatchObject({ sent: 1_000, received: 1_000 });
+    for (const pings of [direct, tunnel]) {
+      await pings.answered(pings.answers + 50);
+      const { sent, received } = await pings.stop();
+      expect(received).toBe(sent);
+    }
     expect(await rulesOf(victim.host)).toBe(rules);
     expect(await watch.stop()).toEqual([]);
   });

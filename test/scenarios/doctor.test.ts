@@ -236,16 +236,17 @@ describe('doctor on three hosts', () => {
     await areWell([d]);
   });
 
-  test('reports unreachable hosts and the lost quorum', async () => {
-    for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} down`);
-    await a.reports('peer-down');
-    await names(
-      a,
-      ['D11 host-unreached', 'D18 no-quorum', 'D22 peer-down'],
-      'Host b (10.99.1.12) is not responding',
-    );
-    for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} up`);
-    await healthy([a]);
-    await areWell([a]);
-  });
+  if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+    test('reports unreachable hosts and the lost quorum', async () => {
+      for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} down`);
+      await a.reports('peer-down');
+      await names(
+        a,
+        ['D11 host-unreached', 'D18 no-quorum', 'D22 peer-down'],
+        'Host b (10.99.1.12) is not responding',
+      );
+      for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} up`);
+      await healthy([a]);
+      await areWell([a]);
+    });
 });

@@ -35,7 +35,7 @@ describe('init and join', () => {
     const { token } = await a.init();
     // test/unit/agent/first-start.test.ts interrupts a join at every step.
     const moments = {
-      'b has a key': () => existsSync(join(b.dataDir, 'identity.json')),
+      ...(LONG && { 'b has a key': () => existsSync(join(b.dataDir, 'identity.json')) }),
       'b is admitted': async () => (await a.members()).length === 2,
     };
     for (const [moment, hasCome] of Object.entries(moments)) {

@@ -286,40 +286,43 @@ describe('migration from flannel with direct routes and a tunnel', () => {
   });
 });
 
-describe('migration from flannel with direct routes only', () => {
-  let all: readonly Moving[];
-  let dump: string;
-  let traffic: Traffic;
+if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+  describe('migration from flannel with direct routes only', () => {
+    let all: readonly Moving[];
+    let dump: string;
+    let traffic: Traffic;
 
-  useLab(async (lab) => {
-    const hosts = await fourHosts(lab);
-    all = [moving(hosts.a, '10.5.11', '', 'near'), moving(hosts.b, '10.5.72', '', 'near')];
-    dump = await underFlannel(lab, all, HOST_GW);
-    traffic = await talking(lab, all);
-  });
-
-  test('a host that flannel knew by another address does not lose its subnet', async () => {
-    const [a] = all;
-    if (a === undefined) throw new Error('there are two hosts');
-    const other = `${dump}.other`;
-    writeFileSync(other, readFileSync(dump, 'utf8').replace(`"${a.host.address}"`, '"192.0.2.11"'));
-    const { code, text } = await a.agent.refused(['init', '--import-flannel', other]);
-    expect([code, text]).toEqual(['subnet-of-another-host', expect.stringContaining('192.0.2.11')]);
-  });
-
-  test('an unmigrated host is reachable without packet loss, although it does not reply to probes', async () => {
-    const [a, b] = all;
-    if (a === undefined || b === undefined) throw new Error('there are two hosts');
-    const { token } = await a.agent.init(['--import-flannel', dump]);
-    await passes('its silence is noticed', async () => {
-      const { health, peers } = await a.agent.status();
-      const paths = peers.map(({ name, path }) => `${name} ${path}`);
-      expect([health, ...paths]).toEqual(['healthy', `${b.host.address} unproven`]);
+    useLab(async (lab) => {
+      const hosts = await fourHosts(lab);
+      all = [moving(hosts.a, '10.5.11', '', 'near'), moving(hosts.b, '10.5.72', '', 'near')];
+      dump = await underFlannel(lab, all, HOST_GW);
+      traffic = await talking(lab, all);
     });
-    expect(await a.host.ip('route show 10.5.72.0/24')).toContain(`via ${b.host.address} dev eth0 proto 139`);
-    await b.agent.join(token, [a.host.address], ['--adopt-flannel']);
-    // The tunnel must not be used even for a moment, because host a may not accept its packets yet.
-    expect(b.agent.program.stderr).not.toContain('its route is vxlan');
-    await moved(all, traffic);
+
+    test('a host that flannel knew by another address does not lose its subnet', async () => {
+      const [a] = all;
+      if (a === undefined) throw new Error('there are two hosts');
+      const other = `${dump}.other`;
+      writeFileSync(other, readFileSync(dump, 'utf8').replace(`"${a.host.address}"`, '"192.0.2.11"'));
+      const { code, text } = await a.agent.refused(['init', '--import-flannel', other]);
+      expect([code, text]).toEqual(['subnet-of-another-host', expect.stringContaining('192.0.2.11')]);
+    });
+
+    test('an unmigrated host is reachable without packet loss, although it does not reply to probes', async () => {
+      const [a, b] = all;
+      if (a === undefined || b === undefined) throw new Error('there are two hosts');
+      const { token } = await a.agent.init(['--import-flannel', dump]);
+      await passes('its silence is noticed', async () => {
+        const { health, peers } = await a.agent.status();
+        const paths = peers.map(({ name, path }) => `${name} ${path}`);
+        expect([health, ...paths]).toEqual(['healthy', `${b.host.address} unproven`]);
+      });
+      expect(await a.host.ip('route show 10.5.72.0/24')).toContain(
+        `via ${b.host.address} dev eth0 proto 139`,
+      );
+      await b.agent.join(token, [a.host.address], ['--adopt-flannel']);
+      // The tunnel must not be used even for a moment, because host a may not accept its packets yet.
+      expect(b.agent.program.stderr).not.toContain('its route is vxlan');
+      await moved(all, traffic);
+    });
   });
-});

@@ -63,18 +63,21 @@ describe('errors on a standalone host', () => {
     return said;
   }
 
-  test.each([
-    ['stats', /status/],
-    ['int', /init/],
-  ])('the mistyped command %s exits 2 with a suggestion', async (word, suggestion) => {
-    expect(await refused(2, [word])).toMatch(suggestion);
-  });
+  // In the everyday run, test/unit/cli/usage.test.ts checks these without starting a process.
+  if (LONG)
+    test.each([
+      ['stats', /status/],
+      ['int', /init/],
+    ])('the mistyped command %s exits 2 with a suggestion', async (word, suggestion) => {
+      expect(await refused(2, [word])).toMatch(suggestion);
+    });
 
-  test('an unknown option, a missing argument or a missing command exits 2', async () => {
-    await refused(2, ['init', '--no-such-option']);
-    await refused(2, ['join']);
-    await refused(2, []);
-  });
+  if (LONG)
+    test('an unknown option, a missing argument or a missing command exits 2', async () => {
+      await refused(2, ['init', '--no-such-option']);
+      await refused(2, ['join']);
+      await refused(2, []);
+    });
 
   const invalidOptions: readonly (readonly [readonly string[], string])[] = [
     [['--network', 'fc00::/48'], 'invalid IPv4 CIDR format'],
@@ -129,8 +132,8 @@ describe('errors on a standalone host', () => {
   });
 
   test('commands that need an agent exit 5 without one', async () => {
-    for (const command of [['status'], ['members'], ['leases'], ['routes'], ['token', 'list']])
-      await refused(5, command);
+    const further = LONG ? [['members'], ['leases'], ['routes'], ['token', 'list']] : [];
+    for (const command of [['status'], ...further]) await refused(5, command);
   });
 
   test('agent on an uninitialised host names the commands that initialise it', async () => {

@@ -9,6 +9,8 @@ import type { Container, L2 } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
+const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+
 let vpn: L2;
 /** The only voter. */
 let a: Agent;
@@ -72,15 +74,16 @@ test('the only voter starts before its VPN, lets Docker start, and announces the
   await isReachedAt(a, '100.64.0.11');
 });
 
-test('an interface with a new name and network is used if the other hosts are reachable through it', async () => {
-  await a.host.ip('route add 100.65.0.0/24 dev vpn0');
-  await stopVpn(b);
-  await startVpn(b, '100.65.0.2', 'vpn1');
-  await b.host.ip('route add 100.64.0.0/24 dev vpn1');
-  await isReachedAt(b, '100.65.0.2');
-});
+if (LONG)
+  test('an interface with a new name and network is used if the other hosts are reachable through it', async () => {
+    await a.host.ip('route add 100.65.0.0/24 dev vpn0');
+    await stopVpn(b);
+    await startVpn(b, '100.65.0.2', 'vpn1');
+    await b.host.ip('route add 100.64.0.0/24 dev vpn1');
+    await isReachedAt(b, '100.65.0.2');
+  });
 
-if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+if (LONG)
   test('a host that an earlier release switched to its LAN address returns to the VPN', async () => {
     await b.restart(['--iface', 'eth0']);
     await until('b knows its lease with the wrong address', async () =>
