@@ -39,6 +39,14 @@ vi.mock('../../../src/services/dns/name-service.ts', () => ({
     async close(): Promise<void> {}
   },
 }));
+vi.mock('../../../src/services/addresses/balancer.ts', () => ({
+  Balancer: class {
+    problems = [];
+    wake(): void {}
+    async flush(): Promise<void> {}
+    async [Symbol.asyncDispose](): Promise<void> {}
+  },
+}));
 vi.stubEnv('DOCKER_HOST', 'unix:///nonexistent/docker.sock');
 
 const log = Object.assign(
