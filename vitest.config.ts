@@ -28,6 +28,8 @@ const INTEGRATION = [
   'test/unit/raft/transport/{hostile,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
   'test/released/{surface,log}.test.ts',
 ];
+/** The same, but they replace a module. */
+const INTEGRATION_MOCKING = ['test/unit/agent/{first-start,membership/membership}.test.ts'];
 
 /** The unit tests that replace a module, and so need a process each. */
 const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: true, encoding: 'utf8' })
@@ -78,8 +80,18 @@ export default defineConfig({
     },
     projects: [
       // Layers with long files start first, so that short files keep the cores busy until the end.
-      project('unit-mocking', UNIT_TIMEOUT_MS, { ...FIRST, include: MOCKING, isolate: true }),
+      project('integration-mocking', UNIT_TIMEOUT_MS, {
+        ...FIRST,
+        include: INTEGRATION_MOCKING,
+        isolate: true,
+      }),
       project('integration', UNIT_TIMEOUT_MS, { ...FIRST, include: INTEGRATION }),
+      project('unit-mocking', UNIT_TIMEOUT_MS, {
+        ...FIRST,
+        include: MOCKING,
+        exclude: INTEGRATION_MOCKING,
+        isolate: true,
+      }),
       project('unit', UNIT_TIMEOUT_MS, {
         ...FIRST,
         include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/rulesets/golden.test.ts'],
