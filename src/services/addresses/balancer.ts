@@ -29,10 +29,10 @@ import { activeReplicas } from './services.ts';
 
 export interface BalancerOptions {
   readonly tables: Pick<NftTables, 'claim'>;
-  readonly replica: () => Pick<Replica, 'state' | 'readBarrier'> | null;
+  readonly replica: () => Pick<Replica, 'readBarrier'> | null;
   readonly engine: Pick<EngineWatcher, 'state' | 'isCurrent' | 'failure'>;
   readonly dataPlane: Pick<DataPlane, 'snapshot' | 'networks' | 'peersIn'>;
-  readonly names: Pick<NameService, 'services' | 'containers'>;
+  readonly names: Pick<NameService, 'services' | 'containers' | 'knowsCluster'>;
   readonly log: Log;
 }
 
@@ -117,8 +117,8 @@ export class Balancer implements AsyncDisposable {
 
   /** The table of an earlier agent is more recent than what this one knows before it has read the log and Docker. */
   async #isInformed(signal: AbortSignal): Promise<boolean> {
-    const { replica, engine } = this.#options;
-    if (replica()?.state == null) return false;
+    const { replica, engine, names } = this.#options;
+    if (!names.knowsCluster) return false;
     if (this.#hasWritten || this.#networks().length === 0) return true;
     if (!this.#hasCaughtUp)
       await replica()

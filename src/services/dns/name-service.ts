@@ -173,6 +173,11 @@ export class NameService implements AsyncDisposable {
     return this.#scope;
   }
 
+  /** False while no state of the cluster has been read, as with a damaged database. */
+  get knowsCluster(): boolean {
+    return this.#state !== null;
+  }
+
   get services(): readonly Service[] {
     return this.#services;
   }
