@@ -170,3 +170,27 @@ test('merged ranges contain exactly the addresses of the ranges, in the fewest p
   expect(mergeCidrs(blocks.slice(1))).toEqual(['10.9.0.0/16', '10.10.0.0/15', '10.12.0.0/14']);
   expect(commonPrefix([toCidr('10.9.0.0/16'), toCidr('10.10.0.0/16')])).toBe('10.8.0.0/14');
 });
+
+test('a conflict that appears after the bridge is reported, and the network keeps its routes', async () => {
+  const kernel = new FakeKernel();
+  const plane = start(kernel);
+  plane.setSnapshot(leasesWith([shop]));
+  await until(() => isRouted(kernel));
+  const bridges = kernel.links.slice(-1).map((link) => ({ ...link, name: 'tsfl-0123456789', index: 99 }));
+  kernel.links = [...kernel.links, ...bridges];
+  kernel.addAddress('eth0', toIp('10.6.9.9'), 24);
+  kernel.emit({ kind: 'address', iface: 'eth0' });
+  await until(() => plane.problems.some(({ code }) => code === 'named-network-conflict'));
+  await plane.resync();
+  expect([states(plane), isRouted(kernel)]).toEqual([['isolated'], true]);
+});
+
+test.each([
+  [true, ['10.6.0.1/32']],
+  [false, []],
+])('only an internal network has a route for its DNS address; internal: %s', async (internal, wanted) => {
+  const kernel = new FakeKernel();
+  start(kernel).setSnapshot(leasesWith([{ ...shop, internal }]));
+  await until(() => isRouted(kernel));
+  expect(kernel.routes.filter(({ iface }) => iface === 'lo').map(({ dst }) => dst)).toEqual(wanted);
+});
