@@ -4,7 +4,7 @@
 set -euo pipefail
 [ $# = 1 ] || { echo "usage: test/guest/build-kernel.sh DIR" >&2; exit 2; }
 . "$(dirname "$0")/../../deploy/prepare.sh"
-options=$(grep -v '^#' test/guest/kernel.config | xargs printf 'CONFIG_%s=y\n' | sort)
+options=$({ grep -v '^#' test/guest/kernel.config | xargs printf 'CONFIG_%s=y\n'; echo CONFIG_KERNEL_STACK_ORDER=4; } | sort)
 [ "$options" != "$(cat "$1/options" 2>/dev/null)" ] || exit 0
 
 need_tools gcc:gcc make:make flex:flex bison:bison bc:bc xz:xz-utils
@@ -14,6 +14,8 @@ trap 'rm -rf "$work"' EXIT
 releases=bookworm need_unpacked "$work" linux-source-6.1
 say "a User-Mode Linux kernel in $1"
 tar -C "$work" -xf "$work/bookworm/usr/src/linux-source-6.1.tar.xz"
+# A processor with AMX has more registers than this kernel has room for, so no process would start. They also need larger stacks.
+sed -i 's/HOST_FP_SIZE, 2696/HOST_FP_SIZE, 11008/' "$work/linux-source-6.1/arch/x86/um/user-offsets.c"
 echo "$options" >"$work/options"
 build=(make --silent -C "$work/linux-source-6.1" ARCH=um)
 "${build[@]}" allnoconfig KCONFIG_ALLCONFIG="$work/options"
