@@ -13,6 +13,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
+import { TABLE_NAMES } from '../../src/linux/firewall/nft-description.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
 
@@ -192,4 +193,11 @@ describe('npm-prepare.sh', () => {
       expect.stringContaining('"npm pack URL"'),
     ]);
   });
+});
+
+test('a purge of the Debian package deletes every table, also after the program is gone', () => {
+  const script = readFileSync(join(deploy, 'debian/postrm'), 'utf8');
+  const suffixes = /for table in '' (.*?); do/.exec(script)?.[1]?.split(' ') ?? [];
+  const deleted = ['', '-networks', ...suffixes].map((suffix) => `tsflannel${suffix}`);
+  expect(deleted.sort()).toEqual(TABLE_NAMES.toSorted());
 });
