@@ -39,8 +39,18 @@ const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: tru
 
 /** Scenarios for the long run. Each varies one that runs daily; docs/internals/testing.md says which. */
 const RARE_SCENARIOS = [
-  ...['beside-k3s', 'clones', 'cluster-time', 'dial-out-hosts', 'fast-path-differential', 'hostile-traffic'],
-  ...['nat-sites', 'renumbering', 'udp-blocked', 'wide-network'],
+  'beside-k3s',
+  'causes',
+  'clones',
+  'cluster-time',
+  'dial-out-hosts',
+  'exhaustion',
+  'fast-path-differential',
+  'hostile-traffic',
+  'nat-sites',
+  'renumbering',
+  'udp-blocked',
+  'wide-network',
 ];
 
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
@@ -110,12 +120,15 @@ export default defineConfig({
             ...(release === LEVEL_6_RELEASE ? ['test/upgrade/level-6.test.ts'] : []),
             ...(release === LEVEL_7_RELEASE ? ['test/upgrade/level-7.test.ts'] : []),
           ],
-          exclude: [FIRST_RELEASE, LEVEL_6_RELEASE].includes(release) ? longOnly('upgrade', 'upgrade') : [],
+          exclude: [FIRST_RELEASE, LEVEL_6_RELEASE].includes(release) ? longOnly('upgrade', '*') : [],
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
-      project('docker', 180_000, { ...THEN, exclude: longOnly('docker', 'flush', 'podman', 'restarts') }),
+      project('docker', 180_000, {
+        ...THEN,
+        exclude: longOnly('docker', 'compose', 'flush', 'podman', 'restarts', 'stopped-docker'),
+      }),
       project('scenarios', 180_000, {
         ...THEN,
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],

@@ -1,7 +1,6 @@
 /**
  * Real Docker Compose projects on two hosts, whose web services connect to their `db` without a pause. Host b has dnsmasq as
- * its caching resolver. The everyday run has Docker 28 with that resolver on loopback; the long run has all engines, a resolver
- * on the router, and agents without eBPF.
+ * its caching resolver. Runs with all engines, with that resolver or one on the router, and with and without eBPF.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -40,9 +39,6 @@ const variants = ENGINES.flatMap((engine) =>
   ['127.0.0.1', ROUTER].flatMap((resolver) =>
     [true, false].map((ebpf) => ({ engine, version: engine.version, resolver, ebpf })),
   ),
-).filter(
-  ({ engine, resolver, ebpf }) =>
-    process.env['TSFLANNEL_TEST_LONG'] === '1' || (engine.release === 'sid' && resolver !== ROUTER && ebpf),
 );
 
 describe.each(variants)(

@@ -8,9 +8,7 @@ import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { ENGINES, startEngine } from '../support/docker-engine.ts';
 
-const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-
-describe.each(LONG ? ENGINES : ENGINES.slice(0, 1))('Docker $version', (which) => {
+describe.each(ENGINES)('Docker $version', (which) => {
   let lab: Lab;
   useLab(async (made) => {
     lab = made;

@@ -9,8 +9,6 @@ import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES, pathOf } from '../support/docker-engine.ts';
 
-const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
-
 let root: DebianRoot;
 /** Follows the agent's log. */
 let journal: Program;
@@ -38,7 +36,7 @@ async function expectStopped(): Promise<void> {
   expect(await root.shell(state)).toMatch(/^(inactive\ndead|failed\nfailed)\n\nactive\nlistening\n$/);
 }
 
-describe.each(LONG ? ENGINES : ENGINES.slice(-1))('Docker $version', (engine) => {
+describe.each(ENGINES)('Docker $version', (engine) => {
   beforeAll(async () => {
     await root.shell(`
       systemctl stop docker.socket docker
@@ -73,16 +71,15 @@ END
     await start();
   });
 
-  if (LONG)
-    test('is detected after a restart, also with live-restore, and stays down after being killed', async () => {
-      await root.shell(`mkdir -p /etc/docker; echo '{"live-restore": true}' >/etc/docker/daemon.json`);
-      await start('systemctl restart docker');
-      await root.shell('docker run -itd --name lasting box sh; systemctl stop docker');
-      await expectStopped();
-      await start();
-      expect(await root.shell('docker ps --format "{{.Names}}"')).toBe('lasting\n');
-      await root.shell('docker rm --force lasting; systemctl kill --signal KILL --kill-who main docker');
-      await expectStopped();
-      await start();
-    });
+  test('is detected after a restart, also with live-restore, and stays down after being killed', async () => {
+    await root.shell(`mkdir -p /etc/docker; echo '{"live-restore": true}' >/etc/docker/daemon.json`);
+    await start('systemctl restart docker');
+    await root.shell('docker run -itd --name lasting box sh; systemctl stop docker');
+    await expectStopped();
+    await start();
+    expect(await root.shell('docker ps --format "{{.Names}}"')).toBe('lasting\n');
+    await root.shell('docker rm --force lasting; systemctl kill --signal KILL --kill-who main docker');
+    await expectStopped();
+    await start();
+  });
 });
