@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
 import type { UiQueries, UiServer } from '../../src/ui/server.ts';
 import { startBrowser } from './browser.ts';
-import { applicationsOf, connection, container, sampleShops } from './sample-applications.ts';
+import { applicationsOf, connection, container, sampleShops, serviceEntry } from './sample-applications.ts';
 import { sampleNetwork } from './sample-network.ts';
 import { serveSample } from './sample-server.ts';
 
@@ -73,6 +73,25 @@ describe('the web UI', () => {
     expect(await page.title()).toMatch(/^! /);
     await page.getByRole('link', { name: 'Why? telemetry/grafana → shop/db:5432' }).click();
     await page.getByText(/^Host 0 cannot reach 10\.6\.2\.\d+:5432 from 10\.6\.0\./).waitFor();
+  });
+
+  test('finds a service by its address, and shows which replicas get new connections', async () => {
+    const apis = [0, 1].map((host) => container('blog', 'api', host, { replicaOf: 'backend' }));
+    const services = [serviceEntry('backend', apis, 1)];
+    await using _server = await open(
+      { applications: async () => ({ ...applicationsOf([web, ...apis]), services }) },
+      '#/applications?q=10.6.255.2',
+    );
+    expect(await page.locator('.application td:first-child').allTextContents()).toEqual([
+      'apibackend at 10.6.255.2',
+    ]);
+    await page.locator('.application .name').click();
+    const details = page.locator('aside section', { hasText: 'Service address backend.production' });
+    await details.getByText('10.6.255.2').waitFor();
+    expect(await details.locator('tbody tr').allTextContents()).toEqual([
+      'blog-api-1host-ayes',
+      'blog-api-1host-bno',
+    ]);
   });
 
   test('opens a host by its URL, runs doctor there, and shows NAT and relays', async () => {

@@ -1,5 +1,6 @@
 /** Applications of any size for the web UI, on the hosts of sample-network.ts. */
 import type { Applications, Connection, ConnectionEnd, Container } from '../../src/api/applications.ts';
+import type { ServiceEntry } from '../../src/api/networks.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { hostRef } from './sample-network.ts';
 
@@ -61,6 +62,14 @@ export function connection(
     count: 4,
     ageSeconds,
   };
+}
+
+/** A service address. The first `active` containers get new connections. */
+export function serviceEntry(name: string, containers: readonly Container[], active: number): ServiceEntry {
+  const replicas = containers.flatMap(({ node, name, networks }, at) =>
+    (networks[0]?.addresses ?? []).map((address) => ({ node, name, address, active: at < active })),
+  );
+  return { name, network: 'production', address: toIp('10.6.255.2'), project: null, replicas };
 }
 
 export function applicationsOf(

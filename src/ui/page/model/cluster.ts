@@ -12,7 +12,7 @@ export interface Cluster extends Omit<Applications, 'services' | 'connections'> 
 }
 
 export function describeCluster({ connections, ...document }: Applications): Cluster {
-  const applications = groupApplications(document.containers);
+  const applications = groupApplications(document.containers, document.services ?? []);
   const services = applications.flatMap((each) => each.services);
   const serviceOf = new Map(
     services.flatMap((service) => service.containers.map((each) => [containerKey(each), service] as const)),

@@ -3,6 +3,7 @@
  * without a project are a service each, in an application named after their network. Pure.
  */
 import type { Container } from '../../../api/applications.ts';
+import type { ServiceEntry } from '../../../api/networks.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Condition, groupCondition } from './health.ts';
 import { compareNames, distinct } from './words.ts';
@@ -14,6 +15,8 @@ export interface Service {
   readonly app: Pick<Application, 'key' | 'name'>;
   readonly containers: readonly Container[];
   readonly condition: Condition;
+  /** The service addresses of which its containers are replicas, running or not. */
+  readonly addresses: readonly ServiceEntry[];
 }
 
 export interface Application {
@@ -43,18 +46,21 @@ export function networksOf(containers: readonly Container[]): readonly string[] 
 }
 
 /** The applications by name, projects first. */
-export function groupApplications(containers: readonly Container[]): readonly Application[] {
+export function groupApplications(
+  containers: readonly Container[],
+  entries: readonly ServiceEntry[],
+): readonly Application[] {
   const projects = [...groupBy(containers, ({ project }) => project)].flatMap(([project, members]) => {
     if (project === null) return [];
     const parts = deployments(members);
     return parts.map((part) => {
       const name = parts.length === 1 ? project : `${project} (${networksOf(part).join(', ')})`;
-      return application(name, name, part);
+      return application(name, name, part, entries);
     });
   });
   const loose = containers.filter(({ project }) => project === null);
   const others = [...groupBy(loose, (each) => networksOf([each])[0] ?? 'no network')].map(
-    ([network, members]) => application(`network:${network}`, `Containers on ${network}`, members),
+    ([network, members]) => application(`network:${network}`, `Containers on ${network}`, members, entries),
   );
   return [projects, others].flatMap((some) => some.sort((a, b) => compareNames(a.name, b.name)));
 }
@@ -77,7 +83,12 @@ function deployments(containers: readonly Container[]): readonly (readonly Conta
   return [...groupBy(containers, ({ networks }) => rootOf(networks[0]?.name ?? fallback)).values()];
 }
 
-function application(key: string, name: string, members: readonly Container[]): Application {
+function application(
+  key: string,
+  name: string,
+  members: readonly Container[],
+  entries: readonly ServiceEntry[],
+): Application {
   const services = [...groupBy(members, (each) => each.service ?? each.name)].map(
     ([service, containers]) => ({
       key: `${key}/${service}`,
@@ -85,10 +96,17 @@ function application(key: string, name: string, members: readonly Container[]): 
       app: { key, name },
       containers: containers.toSorted((a, b) => compareNames(containerKey(a), containerKey(b))),
       condition: groupCondition(containers),
+      addresses: entries.filter((entry) => containers.some((each) => isReplica(each, entry))),
     }),
   );
   services.sort((a, b) => compareNames(a.name, b.name));
   return { key, name, isProject: members[0]?.project !== null, networks: networksOf(members), services };
+}
+
+/** The last known containers of an unreachable host lack `replicaOf`, and stopped ones have no address. */
+function isReplica({ replicaOf, networks }: Container, { name, network, replicas }: ServiceEntry): boolean {
+  const own = networks.find((each) => each.name === network)?.addresses;
+  return own !== undefined && (replicaOf === name || replicas.some(({ address }) => own.includes(address)));
 }
 
 /** The applications on `network` ('' for any), each with only the services that `text` finds. */
@@ -108,12 +126,13 @@ export function filterApplications(
     .filter(({ services }) => services.length > 0);
 }
 
-function searchText({ name, app, containers, condition }: Service): string {
+function searchText({ name, app, containers, condition, addresses }: Service): string {
   const details = containers.flatMap(({ name, node, image, networks }) => [
     name,
     node.name,
     image,
     ...networks.flatMap((network) => [network.name, ...network.addresses]),
   ]);
-  return [name, app.name, condition.text, ...details].join(' ').toLowerCase();
+  const balanced = addresses.flatMap((entry) => [entry.name, entry.address]);
+  return [name, app.name, condition.text, ...balanced, ...details].join(' ').toLowerCase();
 }

@@ -179,7 +179,10 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
   return table(services.length > 50 ? worstFirst : services, ({ key }) => key, [
     {
       title: 'Service',
-      cell: ({ key, name }) => h('a', { class: 'name', href: detailsUrl(route, 'service', key) }, name),
+      cell: ({ key, name, addresses }) => [
+        h('a', { class: 'name', href: detailsUrl(route, 'service', key) }, name),
+        addresses.map((entry) => h('div', { class: 'quiet' }, `${entry.name} at ${entry.address}`)),
+      ],
     },
     {
       title: 'Health',

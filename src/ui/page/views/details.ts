@@ -117,7 +117,7 @@ function containerDetails(screen: Screen, container: Container): Content {
 
 function serviceDetails(
   { route, cluster }: Screen,
-  { key, app, containers, condition: state }: Service,
+  { key, app, containers, addresses, condition: state }: Service,
 ): Content {
   const flowTable = (title: string, own: 'client' | 'server', other: 'client' | 'server'): Content => {
     const flows = cluster.flows.filter((flow) => flow[own].key === key);
@@ -150,6 +150,18 @@ function serviceDetails(
         { title: 'Address', cell: ({ networks }) => networks[0]?.addresses[0] ?? null },
       ]),
     ),
+    addresses.map(({ name, network, address, replicas }) =>
+      section(
+        `Service address ${name}.${network}`,
+        facts({ Address: address, Replicas: replicas.length }),
+        replicas.length > 0 &&
+          table(replicas, (each) => each.address, [
+            { title: 'Replica', cell: (each) => each.name },
+            { title: 'Host', cell: ({ node }) => hostLink(route, node.name) },
+            { title: 'New connections', cell: ({ active }) => (active ? 'yes' : 'no') },
+          ]),
+      ),
+    ),
     flowTable('Talks to', 'client', 'server'),
     flowTable('Used by', 'server', 'client'),
   ];
@@ -168,6 +180,7 @@ function flowDetails(screen: Screen, flow: Flow): Content {
       State: condition(flowCondition(flow)),
       Client: party(client),
       Server: party(server),
+      'Through service': distinct(connections.flatMap(({ service }) => service ?? [])).join(', '),
       'Published as': distinct(connections.flatMap(({ publishedPort }) => publishedPort ?? [])).join(', '),
       [flow.outcome === 'dropped' ? 'Packets' : isFailing(flow) ? 'Attempts' : 'Connections']: total,
       'Last attempt': isFailing(flow) && `${Math.round(ageSeconds)} s ago`,
