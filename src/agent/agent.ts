@@ -35,6 +35,7 @@ import { containerNetwork, engineFailure, engineProblems } from '../runtime/prob
 import { Balancer } from '../services/addresses/balancer.ts';
 import { containerNetworks } from '../services/announce/container-networks.ts';
 import { NameService } from '../services/dns/name-service.ts';
+import { ContainerReader } from './applications/container-reader.ts';
 import type { Observer } from './applications/observer.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
@@ -79,6 +80,7 @@ export class Agent implements RunningAgent {
   readonly networks: DockerNetworks;
   readonly outages: Outages = new Outages(this);
   readonly engine: EngineWatcher;
+  readonly containers: ContainerReader = new ContainerReader(this);
   readonly observer: OnDemand<Observer>;
   readonly respond: RunningAgent['respond'];
   membership: Membership;
@@ -186,6 +188,7 @@ export class Agent implements RunningAgent {
       log,
       onChange: () => {
         dataPlane.setEngine(engine.state);
+        this.containers.update();
         this.names?.wake();
         this.networks.wake();
         this.#managedNetwork.wake();

@@ -2,14 +2,19 @@
  * The applications of the cluster: the containers of all hosts and the connections between them. `ps`, `connections` and the
  * web UI show this document. Each type is derived from the parser that reads it.
  */
+import { NAMES_PER_CONTAINER_MAX, PORTS_PER_CONTAINER_MAX } from '../config/limits.ts';
+import { printable } from '../lib/printable.ts';
 import {
   array,
   boolean,
+  integer,
   ip,
+  list,
   looseObject,
   nullable,
   number,
   oneOf,
+  openObject,
   optional,
   type Parsed,
   string,
@@ -32,49 +37,57 @@ export type Protocol = (typeof PROTOCOLS)[number];
 export const OUTCOMES = ['unresolved', 'dropped', 'no-reply', 'refused', 'established'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
-const containerNetwork = looseObject({
-  name: string,
+export const NETWORKS_PER_CONTAINER_MAX = 32;
+export const ADDRESSES_PER_NETWORK_MAX = 4;
+
+/** A name from another host, which may be faulty. */
+export const reportedName = (value: unknown): string => printable(string(value).slice(0, 255));
+const port = integer(0, 65_535);
+
+const containerNetwork = openObject({
+  name: reportedName,
   /** `shared`: the cluster's default network. `named`: from `network create`. `local`: it exists on this host only. */
   kind: oneOf('shared', 'named', 'local'),
   /** None while the container is stopped. */
-  addresses: array(ip),
+  addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
   /** The container's names in the cluster's DNS on this network. */
-  names: array(string),
+  names: list(reportedName, NAMES_PER_CONTAINER_MAX),
 });
 export type ContainerNetwork = Parsed<typeof containerNetwork>;
 
-const publishedPort = looseObject({ protocol: string, port: number, hostPort: number });
+const publishedPort = openObject({ protocol: reportedName, port, hostPort: port });
 export type PublishedPort = Parsed<typeof publishedPort>;
 
-/** A container is identified by its host and its name. */
-const container = looseObject({
-  node: nodeRef,
-  name: string,
+/** What a host reports of one container. Optional fields are left out where they do not apply. */
+export const containerFields = {
+  name: reportedName,
   /** The short id; null if it is not known. */
-  id: nullable(string),
+  id: nullable(reportedName),
   /** Null if it is not known, as on a learner for the containers of other hosts. */
-  image: nullable(string),
-  project: nullable(string),
-  service: nullable(string),
+  image: nullable(reportedName),
+  project: nullable(reportedName),
+  service: nullable(reportedName),
   state: oneOf(...CONTAINER_STATES),
   /** Null without a health check. */
   health: nullable(oneOf(...CONTAINER_HEALTHS)),
   /** The exit code of a container that has ended; otherwise null. */
-  exitCode: nullable(number),
-  /** When it last ended (ISO 8601), also if it runs again. This and the next three are left out where they do not apply. */
-  endedAt: optional(string),
+  exitCode: nullable(integer(Number.MIN_SAFE_INTEGER)),
+  /** When it last ended (ISO 8601), also if it runs again. */
+  endedAt: optional(reportedName),
   /** How often its restart policy has started it again. */
-  restarts: optional(number),
+  restarts: optional(integer(0)),
   outOfMemory: optional(boolean),
-  /** The addresses that it had before it stopped. */
-  lastAddresses: optional(array(ip)),
+  /** The addresses on the cluster's networks that it has lost. */
+  lastAddresses: optional(list(ip, NETWORKS_PER_CONTAINER_MAX * ADDRESSES_PER_NETWORK_MAX)),
+  removed: optional(boolean),
   /** The service of which it is a replica while it runs. */
-  replicaOf: optional(string),
-  networks: array(containerNetwork),
-  ports: array(publishedPort),
-  /** True if its host gave no current list, so that this is the last known state. */
-  stale: boolean,
-});
+  replicaOf: optional(reportedName),
+  networks: list(containerNetwork, NETWORKS_PER_CONTAINER_MAX),
+  ports: list(publishedPort, PORTS_PER_CONTAINER_MAX),
+};
+
+/** A container is identified by its host and its name. `stale`: its host gave no current list, so this is the last known state. */
+const container = looseObject({ node: nodeRef, ...containerFields, stale: boolean });
 export type Container = Parsed<typeof container>;
 
 const connectionEnd = looseObject({

@@ -12,7 +12,6 @@ import {
   array,
   boolean,
   cidr,
-  ip,
   looseObject,
   nullable,
   number,
@@ -25,7 +24,7 @@ import { applications } from './applications.ts';
 import { reportedCheck } from './checks.ts';
 import { hostAccess, networkDetails, networkEntry } from './networks.ts';
 import { status, WAIT_TARGETS } from './status.ts';
-import { tcpPort } from './why.ts';
+import { tcpPort, whyFields } from './why.ts';
 
 export const PROTOCOL_VERSION = 1;
 export const MAX_REQUEST_BYTES = 1 << 20;
@@ -58,15 +57,9 @@ export const METHODS = {
     params: looseObject({ name: nullable(string), withUnreachable: optional(boolean) }),
     answer: array(answers.nameEntry),
   },
-  why: {
-    params: looseObject({ ip, from: nullable(ip), port: optional(tcpPort) }),
-    answer: answers.whyAnswer,
-  },
+  why: { params: looseObject(whyFields), answer: answers.whyAnswer },
   /** Runs `why` on the host `node`. Only a voter may name another host. */
-  hostWhy: {
-    params: looseObject({ node: string, ip, from: nullable(ip), port: optional(tcpPort) }),
-    answer: answers.whyAnswer,
-  },
+  hostWhy: { params: looseObject({ node: string, ...whyFields }), answer: answers.whyAnswer },
   /** Runs the checks of `doctor` on the host `node`, and repairs nothing. Only a voter may name another host. */
   hostChecks: { params: looseObject({ node: string }), answer: array(reportedCheck) },
   /** The containers of all hosts, and on request their connections. Made to be polled once a second. */

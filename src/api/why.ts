@@ -38,6 +38,8 @@ export interface PacketQuery {
 
 export const tcpPort = integer(1, 65_535);
 
+export const whyFields = { ip, from: nullable(ip), port: optional(tcpPort) };
+
 const ASCII_CHARS_MAX = 400;
 const ascii = text(new RegExp(`^[\\x20-\\x7e]{0,${ASCII_CHARS_MAX}}$`));
 /** Names of hosts and interfaces: any text without control characters, which a terminal would obey. */

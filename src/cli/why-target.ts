@@ -1,6 +1,11 @@
-/** The argument of `why`: an address, a container name or a host name, each with an optional TCP port. */
+/** Runs `why` for an address or name with an optional TCP port, and adds what the state of the container explains. */
 import type { WhyAnswer } from '../api/answers.ts';
+import type { Container } from '../api/applications.ts';
+import { addressesOf } from '../api/connections.ts';
+import { containerFault } from '../api/problems/container-conclusions.ts';
+import type { Conclusion } from '../api/why.ts';
 import { PORT_MAX } from '../config/limits.ts';
+import { ContainerIndex } from '../diagnose/connections/container-index.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
@@ -11,24 +16,64 @@ import { usageError } from './usage-errors.ts';
 /** `NAME`, `NAME:PORT` or `[IPv6]:PORT`. A DNS name has at most 253 characters and a final dot. */
 const TARGET = /^(?:\[([\da-f:.]{1,64})\]|([\w.-]{1,254}))(?::(\d{1,5}))?$/i;
 
-interface Target {
-  readonly ip: Ip;
-  readonly port?: number;
-}
+/** The conclusions about an address that the state of its container explains better. */
+const SYMPTOMS = /^(nobody-|container-silent|port-|unknown)/;
 
-/** Asks the agent about a target, as the user wrote it. `node` is the host to test from. Throws TsflannelError. */
+/** Without facts if the target has no address to examine. */
+export type WhyReport = Omit<WhyAnswer, 'facts'> & { readonly facts: WhyAnswer['facts'] | null };
+
+/** Examines a target as the user wrote it. `node` is the host to test from. Throws TsflannelError. */
 export async function askWhy(
   context: Context,
   text: string,
   from: Ip | null,
   node?: string,
-): Promise<WhyAnswer> {
-  const target = await resolveTarget(context, text, from);
-  if (node !== undefined) return await context.ask('hostWhy', { ...target, from, node });
-  const answer = await context.ask('why', { ...target, from });
-  if (target.port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
+): Promise<WhyReport> {
+  const { name, port } = parseTarget(text);
+  // Without the list of containers, the network can still be examined.
+  const listed = await context.ask('applications', { withConnections: false }).catch(() => null);
+  const index = new ContainerIndex(listed ?? { hosts: [], containers: [] });
+  const [client] = from === null ? [] : index.find(from);
+  const [server] = index.find(name, client);
+  const literal = parseIp(name);
+  // Another network may have a running container of the same name.
+  const isStopped = client && server && addressesOf(server).length === 0;
+  const addresses = literal ? [literal] : isStopped ? [] : await lookUp(context, name);
+  const ip = addresses.find((each) => from === null || ipFamily(each) === ipFamily(from)) ?? addresses[0];
+  if (ip === undefined) return { facts: null, conclusion: withoutAddress(index, name, client) };
+  const params = { ip, from, ...(port && { port }) };
+  const answer = await (node ? context.ask('hostWhy', { ...params, node }) : context.ask('why', params));
+  if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
     throw new TsflannelError(agentTooOld());
-  return answer;
+  return { ...answer, conclusion: withContainerState(index, answer, client) };
+}
+
+/** Throws TsflannelError unless a container has had the name. */
+function withoutAddress(index: ContainerIndex, name: string, client?: Container): Conclusion {
+  const [server] = index.find(name, client);
+  if (server?.replicaOf === name) return index.noReplica(name, client);
+  const fault = server && index.faultOf(server, client);
+  if (fault) return fault;
+  const fix = 'List them with "tsflannel names" and "tsflannel leases".';
+  throw usageError(`No container or host is named "${name}".`, fix);
+}
+
+/** A fault of the container replaces its symptom. A paused one even accepts connections. Other faults are mentioned. */
+function withContainerState(
+  index: ContainerIndex,
+  { facts, conclusion, service }: WhyAnswer,
+  client?: Container,
+): Conclusion {
+  if (service && conclusion.code === 'no-replica') return index.noReplica(service.name, client);
+  const [server] = index.find(facts.ip);
+  const fault = server && containerFault(server);
+  if (!fault) return conclusion;
+  const isSymptom =
+    conclusion.kind === 'works' ? fault.code === 'container-paused' : SYMPTOMS.test(conclusion.code);
+  if (isSymptom && fault.code !== 'container-unhealthy') return fault;
+  return server.state === 'running'
+    ? { ...conclusion, text: `${conclusion.text} ${fault.text}` }
+    : conclusion;
 }
 
 function agentTooOld(): UserError {
@@ -36,10 +81,10 @@ function agentTooOld(): UserError {
   return userError('not-understood', EXIT.failed, text, 'Restart the agent, or leave out the port.');
 }
 
-/** A name resolves in the family of `from`, if that is given. Throws TsflannelError; names need a running agent. */
-async function resolveTarget(context: Context, text: string, from: Ip | null): Promise<Target> {
+/** `name` is an address, or a name in lower case. Throws TsflannelError. */
+function parseTarget(text: string): { readonly name: string; readonly port?: number } {
   const bare = parseIp(text);
-  if (bare !== undefined) return { ip: bare };
+  if (bare !== undefined) return { name: bare };
   const [, bracketed, name = bracketed, digits] = TARGET.exec(text) ?? [];
   const port = digits === undefined ? undefined : Number(digits);
   if (name === undefined || (port !== undefined && (port < 1 || port > PORT_MAX)))
@@ -50,18 +95,11 @@ async function resolveTarget(context: Context, text: string, from: Ip | null): P
   const literal = parseIp(name);
   if (literal === undefined && (bracketed !== undefined || /^[\d.]+$/.test(name)))
     throw usageError(`"${name}" is not a valid IP address.`, 'Example: "tsflannel why 10.5.42.7".');
-  const addresses = literal === undefined ? await addressesOf(context, name) : [literal];
-  const ip = addresses.find((each) => from === null || ipFamily(each) === ipFamily(from)) ?? addresses[0];
-  if (ip === undefined)
-    throw usageError(
-      `No container or host is named "${name}".`,
-      'List them with "tsflannel names" and "tsflannel leases".',
-    );
-  return { ip, ...(port && { port }) };
+  return { name: literal ?? name.toLowerCase().replace(/\.$/, ''), ...(port && { port }) };
 }
 
 /** The addresses of the container with this name, or else the first address of each subnet of the host. */
-async function addressesOf(context: Context, name: string): Promise<readonly Ip[]> {
+async function lookUp(context: Context, name: string): Promise<readonly Ip[]> {
   const entries = await context.ask('names', { name, withUnreachable: true });
   requireOneOwner(name, entries);
   const [entry] = entries;

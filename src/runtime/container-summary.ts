@@ -1,8 +1,8 @@
 /** The facts about a container that only `tsflannel ps` shows. One that cannot be read is left out, and harms nothing. Pure. */
 
-import { CONTAINER_HEALTHS, type PublishedPort } from '../api/applications.ts';
+import { CONTAINER_HEALTHS, type Container, type PublishedPort } from '../api/applications.ts';
 import { PORTS_PER_CONTAINER_MAX } from '../config/limits.ts';
-import { array, Fields, integer, type Parser, unlessMalformed } from '../lib/strict-json.ts';
+import { array, boolean, Fields, integer, type Parser, unlessMalformed } from '../lib/strict-json.ts';
 import { optional, section, word } from './engine-fields.ts';
 
 export interface ContainerSummary {
@@ -10,6 +10,7 @@ export interface ContainerSummary {
   readonly health: (typeof CONTAINER_HEALTHS)[number] | null;
   readonly exitCode: number | null;
   readonly isRestarting: boolean;
+  readonly ending?: Pick<Container, 'endedAt' | 'restarts' | 'outOfMemory'>;
   /** In the order of the host's ports. */
   readonly ports: readonly PublishedPort[];
 }
@@ -38,8 +39,14 @@ export function inspectedSummary(listed: ContainerSummary, value: unknown): Cont
   const state = section(new Fields(value), 'State');
   const status = lenient(state, 'Status', word);
   const hasEnded = status === 'exited' || status === 'restarting';
+  // A container that has never ended has the year 1.
+  const endedMs = Date.parse(lenient(state, 'FinishedAt', word) ?? '');
+  const restarts = lenient(new Fields(value), 'RestartCount', integer(0));
+  const outOfMemory = hasEnded && lenient(state, 'OOMKilled', boolean);
+  const ending = { ...(restarts && { restarts }), ...(outOfMemory && { outOfMemory }) };
   return {
     ...listed,
+    ...(endedMs > 0 && { ending: { ...ending, endedAt: new Date(endedMs).toISOString() } }),
     health: healthOf(lenient(section(state, 'Health'), 'Status', word)),
     exitCode: hasEnded ? (lenient(state, 'ExitCode', integer(-(2 ** 31))) ?? null) : null,
     isRestarting: status === 'restarting',

@@ -96,7 +96,9 @@ export class ContainerTracker {
     readonly containers: readonly ListedContainer[];
     readonly networks: readonly EngineNetwork[];
   }): Promise<readonly UnreadableObject[]> {
-    const wanted = worthInspecting(list.containers, list.networks);
+    // A container that has stopped since keeps its names, and tells how it has ended.
+    const known = this.#containers.flatMap(({ id, details }) => (details === null ? [] : id));
+    const wanted = new Set([...worthInspecting(list.containers, list.networks), ...known]);
     const containers: EngineContainer[] = [];
     const unreadable: UnreadableObject[] = [];
     for (const id of this.#inspections.keys()) if (!wanted.has(id)) this.#inspections.delete(id);

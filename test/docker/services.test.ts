@@ -51,6 +51,24 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     return `${conclusion.code}: ${conclusion.text}`;
   }
 
+  /** Waits until `why` on host b, for the proxy, and `connections` on host a both give this cause for the proxy's `attempt`. */
+  async function isDiagnosed(target: string, cause: RegExp, attempt: () => Promise<unknown>): Promise<void> {
+    await passes(`connections says ${cause}`, async () => {
+      await attempt();
+      const { connections } = await host('a').agent.ask('applications', { withConnections: true });
+      const causes = connections.flatMap(({ cause }) => (cause ? `${cause.code}: ${cause.text}` : []));
+      expect(causes).toContainEqual(expect.stringMatching(cause));
+    });
+    await passes(`why says ${cause}`, async () =>
+      expect(await why('b', `${target} --from ${proxy.address} --host a`)).toMatch(cause),
+    );
+  }
+
+  const lookUp = (names: string) => (): Promise<string> =>
+    host('a').shell(
+      `docker exec -e RES_OPTIONS='timeout:1 attempts:1' shop-proxy-1 getent ahostsv4 ${names} || true`,
+    );
+
   async function responses(from: Namespace, count: number): Promise<readonly (readonly string[])[]> {
     const all = [];
     while (all.length < count) all.push(await request(from, address, 3000));
@@ -98,7 +116,9 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     await passes('a reset', async () =>
       expect(await request(proxy.namespace, address, 3000)).toEqual(['ECONNREFUSED']),
     );
-    expect(await why('a', 'backend:3000')).toMatch(/^no-replica: Service backend/);
+    await passes('why names the container', async () =>
+      expect(await why('a', 'backend:3000')).toMatch(/^no-replica: .* shop-api-1 on b is not running/),
+    );
     expect(await host('a').agent.refused(['ping', 'backend'])).toMatchObject({ code: 'no-replica' });
   });
 
@@ -134,6 +154,45 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
         .map(({ service, server, publishedPort }) => [service, server.node?.name, publishedPort]);
       expect(lines).toEqual(HOSTS.map((on) => ['backend', on, null]));
     });
+  });
+
+  test('why and connections name a wrong port, and a paused, killed or removed container', async () => {
+    const { engine, shell } = host('c');
+    const db = await engine.runContainer('db', ['--network', 'shop']);
+    await isDiagnosed('db:81', /^port-closed: .* on c .* port 81/, () =>
+      request(proxy.namespace, db.address, 81),
+    );
+    await shell('docker pause db');
+    await passes('it is paused', async () =>
+      expect(await why('a', 'db')).toBe('container-paused: db on c is paused.'),
+    );
+    await shell('docker kill db');
+    const killed = /^container-stopped: db on c exited with code 137 \d+ \w+ ago/;
+    await isDiagnosed('db:80', killed, lookUp('db'));
+    expect(await why('a', `${db.address}:80`)).toMatch(killed);
+    await shell('docker rm db');
+    await isDiagnosed('db:80', /^container-removed: db on c/, lookUp('db'));
+    expect(await host('a').shell('tsflannel ps')).not.toMatch(/^db /m);
+  });
+
+  test('why and connections name a crash loop and a container on another network, but no external name', async () => {
+    const { engine, shell } = host('c');
+    await shell('docker run -d --name loop --network shop --restart always busybox sh -c "exit 3"');
+    await isDiagnosed(
+      'loop:80',
+      /^container-restarting: loop on c is in a crash loop, .* code 3/,
+      lookUp('loop'),
+    );
+    await shell('docker rm -f loop');
+    await host('a').shell('tsflannel network create blog --timeout 60s');
+    await engine.runContainer('astray', ['--network', 'blog']);
+    const apart = /^networks-isolated: .* on network shop and .* on network blog/;
+    await isDiagnosed('astray:80', apart, lookUp('astray astray.example.org printer'));
+    const { connections } = await host('a').agent.ask('applications', { withConnections: true });
+    expect(['db', 'loop', 'astray']).toEqual(
+      expect.arrayContaining(connections.flatMap(({ lookup }) => lookup ?? [])),
+    );
+    await shell('docker rm -f astray');
   });
 
   test('other networks and the host cannot use the address, until the host has access', async () => {
@@ -227,6 +286,10 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     // A connection that has chosen the lost replica is given to another.
     expect(new Set((await responses(proxy.namespace, 20)).map(([name]) => name))).toEqual(new Set('a'));
     expect(await table('a')).not.toContain(replica);
+    if (LONG)
+      await isDiagnosed(`${replica}:3000`, /^peer-silent: .*\bc\b/, () =>
+        request(proxy.namespace, replica, 3000, 1_000),
+      );
     await host('a').agent.restart();
     await host('a').shell('nft delete table ip tsflannel-services');
     expect(await eventually('the table', () => table('a'))).not.toContain(replica);

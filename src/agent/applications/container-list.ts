@@ -1,10 +1,11 @@
 /** Describes a host's containers for `tsflannel ps`: from its runtime, or from the DNS names that it has announced. Pure. */
-import type { ContainerNetwork } from '../../api/applications.ts';
 import {
   ADDRESSES_PER_NETWORK_MAX,
-  type HostContainer,
+  type ContainerNetwork,
   NETWORKS_PER_CONTAINER_MAX,
-} from '../../cluster/queries/reports.ts';
+} from '../../api/applications.ts';
+import { addressesOf } from '../../api/connections.ts';
+import { type HostContainer, REMOVED_MAX } from '../../cluster/queries/reports.ts';
 import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
 import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
@@ -37,7 +38,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   const ofCluster = new Set(networks.filter(isOfCluster).flatMap(({ id, name }) => [id, name]));
   const local = new Map(localContainers(containers, networks, subnets, named).map((one) => [one.id, one]));
   const described = containers.map(({ id, name, labels, state, endpoints, summary }): HostContainer => {
-    const { attachments = [], isPublished = false } = local.get(id) ?? {};
+    const { attachments = [], isPublished = false, service: replicaOf } = local.get(id) ?? {};
     const { project, service } = composeOf(labels);
     const clusterNetworks = attachments.map(({ network, addresses, names }) => ({
       ...networkOf(network, named),
@@ -58,6 +59,8 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       state: state === 'stopped' && summary?.isRestarting ? 'restarting' : state,
       health: state === 'running' ? (summary?.health ?? null) : null,
       exitCode: state === 'stopped' ? (summary?.exitCode ?? null) : null,
+      ...summary?.ending,
+      ...(replicaOf && { replicaOf }),
       networks: [...clusterNetworks, ...localNetworks].slice(0, NETWORKS_PER_CONTAINER_MAX),
       ports: summary?.ports ?? [],
     };
@@ -65,11 +68,34 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   return described.sort((a, b) => Number(a.state === 'stopped') - Number(b.state === 'stopped'));
 }
 
-/** What a learner may know: the containers on the cluster's networks, without images, ports and local networks. */
+/** Adds what the runtime has forgotten since the list `before`: the addresses that containers have lost, and removed containers. */
+export function withHistory(
+  present: readonly HostContainer[],
+  before: readonly HostContainer[],
+): readonly HostContainer[] {
+  const former = new Map(before.map((one) => [one.name, one]));
+  const withLost = (one: HostContainer): HostContainer => {
+    const last = former.get(one.name) ?? one;
+    const [has, had] = [addressesOf(one), addressesOf(last)];
+    const lost = [...(last.lastAddresses ?? []), ...had].filter((ip) => !has.includes(ip));
+    return lost.length > 0 && has.every((ip) => had.includes(ip)) ? { ...one, lastAddresses: lost } : one;
+  };
+  const names = new Set(present.map(({ name }) => name));
+  const removed = before
+    .filter((one) => !names.has(one.name) && (one.lastAddresses ?? addressesOf(one)).length > 0)
+    .map((one): HostContainer => {
+      const networks = one.networks.map((network) => ({ ...network, addresses: [] }));
+      const endedAt = (one.state === 'stopped' && one.endedAt) || new Date().toISOString();
+      return { ...one, state: 'stopped', health: null, networks, endedAt, removed: true };
+    });
+  return [...present, ...removed.slice(0, REMOVED_MAX)].map(withLost);
+}
+
+/** What a learner may know: the containers on the cluster's networks, without images, ports, local networks and history. */
 export function forLearners(containers: readonly HostContainer[]): readonly HostContainer[] {
-  return containers.flatMap((container) => {
+  return containers.flatMap(({ endedAt, restarts, outOfMemory, removed, ...container }) => {
     const networks = container.networks.filter(({ kind }) => kind !== 'local');
-    return networks.length === 0 ? [] : { ...container, image: null, ports: [], networks };
+    return removed || networks.length === 0 ? [] : { ...container, image: null, ports: [], networks };
   });
 }
 

@@ -10,7 +10,7 @@ import {
 import { subnetsOf } from '../../cluster/state/lease.ts';
 import { containerNetworks } from '../../services/announce/container-networks.ts';
 import type { RunningAgent } from '../operations/operation.ts';
-import { describeContainers, forLearners } from './container-list.ts';
+import { describeContainers, forLearners, withHistory } from './container-list.ts';
 
 /** A member that this host has not heard from for this long is reported as lost. */
 const LOST_MS = 1_000;
@@ -25,7 +25,8 @@ export class ContainerReader {
   readonly #agent: RunningAgent;
   /** The values that the listings were made from. Each is replaced when it changes. */
   #inputs: readonly unknown[] = [];
-  #listings: Readonly<Record<'voter' | 'learner', Listing>> = { voter: listing([]), learner: listing([]) };
+  #all: readonly HostContainer[] = [];
+  #listings: Partial<Record<'voter' | 'learner', Listing>> = {};
 
   constructor(agent: RunningAgent) {
     this.#agent = agent;
@@ -34,7 +35,8 @@ export class ContainerReader {
   /** The report for a member in this role, who already has the version `known`. */
   report(role: 'voter' | 'learner', known: string | null): ContainerReport {
     const { engine, replica } = this.#agent;
-    this.#update();
+    this.update();
+    this.#listings[role] ??= listing(role === 'voter' ? this.#all : forLearners(this.#all));
     const { version, containers, truncated } = this.#listings[role];
     const lost = (replica?.peers() ?? []).flatMap(({ replica: peer, lastHeardMs }) =>
       lastHeardMs !== null && lastHeardMs > LOST_MS ? { replica: peer, agoMs: Math.round(lastHeardMs) } : [],
@@ -43,7 +45,8 @@ export class ContainerReader {
     const reason = role === 'voter' ? `: ${engine.failure}` : '';
     return {
       version,
-      containers: version === known ? null : containers,
+      containers: version === known ? null : containers.filter(({ removed }) => !removed),
+      removed: version === known ? [] : containers.filter(({ removed }) => removed),
       isKnown: engine.state !== null,
       truncated,
       warnings: engine.failure === null ? [] : [`Cannot read ${engine.runtime.name}${reason}.`],
@@ -51,7 +54,8 @@ export class ContainerReader {
     };
   }
 
-  #update(): void {
+  /** To be called at every change of the containers, so that their history is complete. */
+  update(): void {
     const { engine, dataPlane, options } = this.#agent;
     const { snapshot } = dataPlane;
     const inputs = [engine.containers, engine.state, snapshot];
@@ -64,12 +68,17 @@ export class ContainerReader {
       named: containerNetworks(snapshot).named,
       hasDns: options.names && dataPlane.namedSubnets.length > 0,
     });
-    this.#listings = { voter: listing(all), learner: listing(forLearners(all)) };
+    this.#all = withHistory(all, this.#all);
+    this.#listings = {};
   }
 }
 
 function listing(all: readonly HostContainer[]): Listing {
   const containers = withinBytes(all.slice(0, CONTAINERS_MAX), CONTAINER_BYTES_MAX);
   const version = createHash('sha256').update(JSON.stringify(containers)).digest('base64url').slice(0, 22);
-  return { version, containers, truncated: containers.length < all.length };
+  return {
+    version,
+    containers,
+    truncated: all[containers.length]?.removed !== true && containers.length < all.length,
+  };
 }

@@ -1,8 +1,10 @@
 /** Puts the reports of all hosts together into the document of `ps` and `connections`, within its size limit. Pure. */
-import type { ApplicationHost, Applications, Container } from '../../api/applications.ts';
+import type { ApplicationHost, Applications, Connection, Container } from '../../api/applications.ts';
+import { addressesOf, isFailing } from '../../api/connections.ts';
 import { type Flow, mostImportant } from '../../api/flow.ts';
-import { type HostContainer, withinBytes } from '../../cluster/queries/reports.ts';
+import { type FlowReport, type HostContainer, withinBytes } from '../../cluster/queries/reports.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
+import { ContainerIndex } from '../../diagnose/connections/container-index.ts';
 import { type Directory, inListOrder, mergeFlows } from '../../diagnose/connections/merge.ts';
 
 export const CONNECTIONS_MAX = 10_000;
@@ -15,12 +17,13 @@ export interface SurveyedHost {
   readonly containers: readonly HostContainer[];
   readonly stale: boolean;
   readonly flows: readonly Flow[];
+  readonly lookups: NonNullable<FlowReport['lookups']>;
 }
 
 export interface SurveyResult {
   readonly hosts: readonly SurveyedHost[];
   readonly restricted: boolean;
-  readonly directory: Directory;
+  readonly directory: Omit<Directory, 'containerAt'>;
 }
 
 export function applicationsDocument({ hosts, restricted, directory }: SurveyResult): Applications {
@@ -32,17 +35,45 @@ export function applicationsDocument({ hosts, restricted, directory }: SurveyRes
     .sort((a, b) => a.turn - b.turn)
     .map(({ container }) => container);
   const containers = withinBytes(all, LIST_BYTES_MAX);
-  const merged = mergeFlows(new Map(hosts.map(({ nodeId, flows }) => [nodeId, flows])), directory);
-  const connections = withinBytes(inListOrder(mostImportant(merged, CONNECTIONS_MAX)), LIST_BYTES_MAX);
+  const index = new ContainerIndex({ hosts: hosts.map(({ host }) => host), containers });
+  const containerAt: Directory['containerAt'] = (nodeId, ip) => index.on(nodeId, ip)?.name ?? null;
+  const merged = [
+    ...hosts.flatMap((host) => failedLookups(host, index)),
+    ...mergeFlows(new Map(hosts.map(({ nodeId, flows }) => [nodeId, flows])), { ...directory, containerAt }),
+  ];
+  const explained = mostImportant(merged, CONNECTIONS_MAX).map((one) => {
+    const cause = isFailing(one) && index.explain(one);
+    return cause ? { ...one, cause } : one;
+  });
+  const connections = withinBytes(inListOrder(explained), LIST_BYTES_MAX);
   const isCut = containers.length < all.length || connections.length < merged.length;
   return {
     hosts: hosts.map(({ host }) => host).sort((a, b) => compareNames(a.name, b.name)),
-    containers: containers.toSorted(byProjectAndName),
+    containers: containers.filter(({ removed }) => !removed).sort(byProjectAndName),
+    removed: containers.filter(({ removed }) => removed),
     services: [...directory.services.values()],
     connections,
     truncated: isCut || hosts.some(({ host }) => host.truncated),
     restricted,
   };
+}
+
+function failedLookups(
+  { host: { id, name: host }, lookups }: SurveyedHost,
+  index: ContainerIndex,
+): readonly Connection[] {
+  return lookups.map(({ container, name, ...attempts }) => {
+    const client = index.on(id, container);
+    const [server] = index.find(name, client);
+    const [address = null] = client ? addressesOf(client) : [];
+    return {
+      client: { kind: 'container', node: { id, name: host }, name: container, address },
+      server: { kind: 'container', node: server?.node ?? null, name: server?.name ?? name, address: null },
+      ...({ protocol: 'udp', port: null, publishedPort: null, outcome: 'unresolved' } as const),
+      ...attempts,
+      lookup: name,
+    };
+  });
 }
 
 function byProjectAndName(a: Container, b: Container): number {

@@ -49,8 +49,13 @@ export class FlowReader implements Disposable {
   /** A report with at most `flowsMax` flows. */
   async report(flowsMax: number): Promise<FlowReport> {
     const { flows, truncated, ...notes } = await this.#newest();
+    const lookups = (this.#agent.names?.failedLookups ?? []).map(({ client, name, count, lastMs }) => {
+      const ageSeconds = Math.floor((performance.now() - lastMs) / 1_000);
+      return { container: client.name, name, count, ageSeconds };
+    });
     return {
       ...notes,
+      lookups,
       flows: mostImportant(flows, flowsMax),
       truncated: truncated || flows.length > flowsMax,
     };

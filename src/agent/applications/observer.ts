@@ -5,12 +5,11 @@ import type { Replica } from '../../cluster/replica.ts';
 import { OnDemand } from '../../lib/on-demand.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { rateLimit } from '../operations/queries/rate-limit.ts';
-import { ContainerReader } from './container-reader.ts';
 import { FlowReader } from './flow-reader.ts';
 import { ApplicationSurvey } from './survey.ts';
 
 export class Observer implements Disposable {
-  readonly #containers: ContainerReader;
+  readonly #containers: RunningAgent['containers'];
   /** These two end on their own. Other requests would keep them, and their old results would pass for recent ones. */
   readonly #flows: OnDemand<FlowReader>;
   readonly #survey: OnDemand<ApplicationSurvey>;
@@ -19,7 +18,7 @@ export class Observer implements Disposable {
   readonly #running = new Map<boolean, Promise<Applications>>();
 
   constructor(agent: RunningAgent, idleMs: number) {
-    this.#containers = new ContainerReader(agent);
+    this.#containers = agent.containers;
     this.#flows = new OnDemand(async () => new FlowReader(agent), idleMs);
     this.#survey = new OnDemand(async () => new ApplicationSurvey(agent), idleMs);
   }

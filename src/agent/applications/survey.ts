@@ -12,7 +12,6 @@ import type { Replica } from '../../cluster/replica.ts';
 import type { Member } from '../../cluster/state/member.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import { AddressBook } from '../../diagnose/connections/address-book.ts';
-import type { Ip } from '../../lib/net/ip.ts';
 import { localState, nodeRef, type RunningAgent } from '../operations/operation.ts';
 import { queryAll, queryHost } from '../operations/queries/query-host.ts';
 import { listServices } from '../operations/reports/services.ts';
@@ -22,8 +21,6 @@ import { HostPoll } from './host-poll.ts';
 
 /** The flows that all hosts together may report, which bounds the time to merge them. */
 const CLUSTER_FLOWS_MAX = 25_000;
-/** The most addresses of one host for which the container's name is remembered. */
-const ADDRESSES_MAX = 8_192;
 
 /** What is known of one host. */
 class Host {
@@ -33,16 +30,8 @@ class Host {
   list: readonly HostContainer[] | null = null;
   /** Whether the host has sent a longer list than it may. */
   isCut = false;
-  /** The last container at each address. Connections outlast a container, and clients keep trying its address. */
-  readonly names = new Map<Ip, string>();
   /** Unix time in ms. */
   lastSeenMs: number | null = null;
-
-  remember(containers: readonly HostContainer[]): void {
-    if (this.names.size > ADDRESSES_MAX) this.names.clear();
-    for (const { name, networks } of containers)
-      for (const ip of networks.flatMap(({ addresses }) => addresses)) this.names.set(ip, name);
-  }
 }
 
 export class ApplicationSurvey implements Disposable {
@@ -77,7 +66,6 @@ export class ApplicationSurvey implements Disposable {
       directory: {
         book: new AddressBook(this.#agent.dataPlane.snapshot),
         nodeOf: (nodeId) => nodeRef(replica, nodeId),
-        containerAt: (nodeId, ip) => this.#hosts.get(nodeId)?.names.get(ip) ?? null,
         services: new Map(listServices(this.#agent).map((service) => [service.address, service])),
       },
     });
@@ -104,9 +92,8 @@ export class ApplicationSurvey implements Disposable {
       host.lastSeenMs = Date.now();
       if (!report.isKnown) return { ...report, containers: null, version: '' };
       if (report.containers !== null) {
-        host.list = withinBytes(report.containers, CONTAINER_BYTES_MAX);
+        host.list = withinBytes([...report.containers, ...(report.removed ?? [])], CONTAINER_BYTES_MAX);
         host.isCut = host.list.length < report.containers.length;
-        host.remember(host.list);
       }
       return { ...report, containers: null, truncated: report.truncated || host.isCut };
     });
@@ -127,7 +114,6 @@ export class ApplicationSurvey implements Disposable {
     const current = state === 'ok' ? report : null;
     const networks = this.#agent.dataPlane.snapshot?.networks?.list ?? [];
     const containers = host.list ?? announcedContainers(replica.state?.names.get(nodeId) ?? [], networks);
-    if (host.list === null) host.remember(containers);
     if (state === 'unreachable') host.lastSeenMs ??= this.#lastHeard(replica, member);
     const asksFlows = withFlows && state === 'ok';
     const flows = asksFlows && host.flows.failure === null ? host.flows.report : null;
@@ -154,6 +140,7 @@ export class ApplicationSurvey implements Disposable {
       containers,
       stale,
       flows: flows?.flows ?? [],
+      lookups: flows?.lookups ?? [],
     };
   }
 

@@ -10,6 +10,7 @@ import type { PathsToPeer } from '../../api/why.ts';
 import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
 import type { Membership } from '../../cluster/cluster-file.ts';
 import type { HostQuery } from '../../cluster/queries/registry.ts';
+import type { ContainerReport } from '../../cluster/queries/reports.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
 import { awaitedAddress } from '../../cluster/state/flannel-host.ts';
@@ -51,6 +52,7 @@ export interface RunningAgent {
     diagnose(dead: DeadSubnet): PeerFault;
   };
   readonly engine: EngineWatcher;
+  readonly containers: { report(role: 'voter' | 'learner', known: string | null): ContainerReport };
   /** Lists containers and connections. It exists only while somebody looks; see applications/observer.ts. */
   readonly observer: OnDemand<
     Disposable & {

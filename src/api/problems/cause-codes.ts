@@ -29,6 +29,11 @@ export const CAUSE_CODES = {
   'no-route-there': 'the other host has no route for the replies',
   'nobody-here': 'no container on this host has the address',
   'nobody-there': 'no container on the other host has it',
+  'container-stopped': 'the container has exited, has run out of memory, or was never started',
+  'container-restarting': 'the container is in a crash loop',
+  'container-removed': 'the container was removed',
+  'container-paused': 'the container is paused',
+  'container-unhealthy': 'the container fails its health check; `why` only adds that to another conclusion',
   'container-silent': 'the container exists, but does not reply to pings from its own host',
   'port-closed': 'the container refuses the connection',
   'port-filtered':

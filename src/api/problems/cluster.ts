@@ -246,7 +246,7 @@ function clockSkewText(skew: ClockSkew): string {
   }
 }
 
-function duration(ms: number): string {
+export function duration(ms: number): string {
   const seconds = Math.round(Math.abs(ms) / 1_000);
   if (seconds < 120) return `${seconds} s`;
   const hours = Math.round(seconds / 3_600);

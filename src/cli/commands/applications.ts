@@ -7,6 +7,7 @@ import type { Context } from '../context.ts';
 import { switchOption } from '../options.ts';
 import {
   bridgeNote,
+  causeNotes,
   connectionTable,
   containerCount,
   containerTable,
@@ -77,7 +78,7 @@ async function listContainers(context: Context, name: string | undefined): Promi
   const containers = name === undefined ? all.containers : selectContainers(all.containers, name);
   const services = selectServices(all, name);
   const isFound = name === undefined || containers.length + services.length > 0 || hasHost(all, name);
-  const { connections: _, ...document } = { ...all, containers, services };
+  const { connections: _, removed: _removed, ...document } = { ...all, containers, services };
   const hasContainers = containers.length > 0;
   const tables = [
     ...(hasContainers ? [containerTable(containers, context.output.paint)] : []),
@@ -94,15 +95,19 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const all = await context.ask('applications', { withConnections: true });
   const selected = name === undefined ? all.connections : selectConnections(all, name);
   const shown = selected ?? [];
-  const { containers: _, ...document } = { ...all, connections: shown };
+  const { containers: _, removed: _removed, ...document } = { ...all, connections: shown };
   const none = selected === null ? notFound(name) : 'No connections.';
   const text = layOut(context, shown.length === 0 ? none : connectionTable(shown, context.output.paint), [
+    ...causeNotes(shown),
     ...hostNotes(all),
     ...bridgeNote(all, name === undefined ? all.containers : selectContainers(all.containers, name)),
     ...learnerNote(all),
     ...whyHint(shown, all.restricted),
   ]);
-  const steady = { ...document, connections: shown.map((one) => ({ ...one, count: 0, ageSeconds: 0 })) };
+  const steady = {
+    ...document,
+    connections: shown.map((one) => ({ ...one, count: 0, ageSeconds: 0, cause: one.cause?.code })),
+  };
   return { document, text, steady, isFound: selected !== null };
 }
 

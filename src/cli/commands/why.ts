@@ -1,5 +1,4 @@
 /** `why`: finds out why an address can or cannot be reached, and prints one conclusion and what was observed. */
-import type { WhyAnswer } from '../../api/answers.ts';
 import { pathStateText } from '../../api/path-kinds.ts';
 import { NO_VIEW } from '../../api/problems/conclusions.ts';
 import { relayedBy, relayInUse } from '../../api/relayed.ts';
@@ -18,7 +17,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import { type OptionSpec, textOption } from '../options.ts';
 import { named, orDash, type Paint, pairs, wrap } from '../text/format.ts';
 import { serviceTables } from '../text/service-text.ts';
-import { askWhy } from '../why-target.ts';
+import { askWhy, type WhyReport } from '../why-target.ts';
 
 const FROM: OptionSpec<Ip> = {
   name: 'from',
@@ -48,7 +47,7 @@ export const why: CommandSpec = {
   },
 };
 
-function whyText({ facts, conclusion, name = null, service }: WhyAnswer, paint: Paint): string {
+function whyText({ facts, conclusion, name = null, service }: WhyReport, paint: Paint): string {
   const { kind, text, fix } = conclusion;
   const [label, painted] = {
     works: ['works:', paint.good] as const,
@@ -58,7 +57,7 @@ function whyText({ facts, conclusion, name = null, service }: WhyAnswer, paint: 
   const sentence = wrap(`${label} ${text}`).slice(label.length);
   const advice = fix === '' ? [] : [wrap(fix)];
   const verdict = [`${painted(label)}${sentence}`, ...advice].join('\n');
-  const observed = facts.ip === service?.address ? [] : [pairs(rows(facts, name))];
+  const observed = facts === null || facts.ip === service?.address ? [] : [pairs(rows(facts, name))];
   return [verdict, ...serviceTables(service && [service]), ...observed].join('\n\n');
 }
 

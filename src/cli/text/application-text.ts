@@ -11,12 +11,12 @@ import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../api/bridge-traffic.ts'
 import { endName, isFailing } from '../../api/connections.ts';
 import type { ServiceEntry } from '../../api/networks.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { ipFamily } from '../../lib/net/ip.ts';
 import { type Column, fittedTable } from './fitted-table.ts';
 import { count, duration, fromNow, type Paint, wrap } from './format.ts';
 
 /** A note names this many hosts, and counts the others. */
 const NAMED_HOSTS_MAX = 5;
+const CAUSES_MAX = 10;
 
 /** The containers with this name, id, service, project, host, network, DNS name or address. */
 export function selectContainers(containers: readonly Container[], text: string): readonly Container[] {
@@ -53,7 +53,8 @@ export function selectConnections(all: Applications, text: string): readonly Con
     [name, node?.name, address].some((each) => each?.toLowerCase() === wanted) ||
     (kind === 'container' && keys.has(`${node?.id} ${name}`));
   const selected = connections.filter(
-    ({ client, server, service }) => isWanted(client) || isWanted(server) || service === wanted,
+    ({ client, server, service, lookup }) =>
+      isWanted(client) || isWanted(server) || (service ?? lookup) === wanted,
   );
   const isKnown = keys.size > 0 || hasHost(all, text) || selectServices(all, text).length > 0;
   return isKnown || selected.length > 0 ? selected : null;
@@ -144,7 +145,8 @@ const LAST_ATTEMPT: Column<Connection> = {
   shrinks: 'extra',
 };
 
-function serverLines({ server, service }: Connection): readonly string[] {
+function serverLines({ server, service, lookup }: Connection): readonly string[] {
+  if (lookup !== undefined) return [lookup];
   if (service === undefined) return [endText(server)];
   return [`service ${service}`, ...(server.node === null ? [] : [`  ${endText(server)}`])];
 }
@@ -154,10 +156,17 @@ function endText(end: ConnectionEnd): string {
   return end.node === null ? endName(end) : `${endName(end)}@${end.node.name}`;
 }
 
-function portText({ protocol, port, publishedPort }: Connection): string {
+function portText({ protocol, port, publishedPort, lookup }: Connection): string {
+  if (lookup !== undefined) return 'DNS';
   return port === null
     ? protocol
     : `${publishedPort === null ? '' : `${publishedPort}->`}${port}/${protocol}`;
+}
+
+/** The causes of the first failures, each once. */
+export function causeNotes(connections: readonly Connection[]): readonly string[] {
+  const texts = new Set(connections.flatMap(({ cause }) => cause?.text ?? []));
+  return [...texts].slice(0, CAUSES_MAX).map((text) => wrap(text));
 }
 
 /** The command that explains the first failure between containers; none if there is no such failure. */
@@ -169,10 +178,10 @@ export function whyHint(connections: readonly Connection[], restricted: boolean)
       one.server.kind === 'container' &&
       !one.publishedPort,
   );
-  if (!failed?.client.node || !failed.server.address) return [];
+  const to = failed?.lookup ?? failed?.server.address;
+  if (!failed?.client.node || !failed.client.address || !to) return [];
   const { client, server, protocol, port } = failed;
-  const address = ipFamily(failed.server.address) === 6 ? `[${server.address}]` : server.address;
-  const target = protocol === 'tcp' ? `${address}:${port}` : server.address;
+  const target = protocol === 'tcp' ? `${to.includes(':') ? `[${to}]` : to}:${port}` : to;
   // The id is shorter than a long name, and safe to paste into a shell.
   const { name, id } = failed.client.node;
   const host = /^[\w.-]{1,16}$/.test(name) ? name : id.slice(0, 8);

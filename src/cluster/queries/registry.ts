@@ -7,7 +7,7 @@ import { whyAnswer } from '../../api/answers.ts';
 import { reportedCheck } from '../../api/checks.ts';
 import { WIREGUARD_OBSTACLES } from '../../api/problems/kernel.ts';
 import { status } from '../../api/status.ts';
-import { hostView } from '../../api/why.ts';
+import { hostView, whyFields } from '../../api/why.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { withoutControls } from '../../lib/printable.ts';
 import {
@@ -105,12 +105,7 @@ export const HOST_QUERIES = {
   /** The `max` most important flows in the host's conntrack table. */
   flows: { allowed: 'voter', request: { max: integer(0) }, response: flowReport, timeoutMs: 3_000 },
   /** Runs `why` on the host, which may connect to a port. */
-  why: {
-    allowed: 'voter',
-    request: { ip, from: nullable(ip), port: optional(port) },
-    response: forTerminal(whyAnswer),
-    timeoutMs: 14_000,
-  },
+  why: { allowed: 'voter', request: whyFields, response: forTerminal(whyAnswer), timeoutMs: 14_000 },
   /** Runs the checks of `doctor` on the host. */
   checks: {
     allowed: 'voter',

@@ -1,9 +1,9 @@
 /** What one host reports to another about its containers, flows and networks. A host may be faulty, so every field is bounded. Pure. */
 
-import { CONTAINER_HEALTHS, CONTAINER_STATES } from '../../api/applications.ts';
+import { containerFields, reportedName as name } from '../../api/applications.ts';
 import { flow } from '../../api/flow.ts';
 import { LOCAL_NETWORK_STATES } from '../../api/networks.ts';
-import { LEASES_MAX, NAMES_PER_CONTAINER_MAX, PORTS_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import { LEASES_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
 import {
   boolean,
@@ -17,46 +17,28 @@ import {
   optional,
   type Parsed,
   string,
+  text,
 } from '../../lib/strict-json.ts';
 import { replicaId } from '../state/member.ts';
+import { LABEL } from '../state/names.ts';
 
 /** The most containers and flows of one host. */
 export const CONTAINERS_MAX = 2_000;
 export const FLOWS_MAX = 2_000;
 /** The size limit of one host's containers, as JSON. */
 export const CONTAINER_BYTES_MAX: number = 1 << 20;
-export const NETWORKS_PER_CONTAINER_MAX = 32;
-export const ADDRESSES_PER_NETWORK_MAX = 4;
+/** How many removed containers, and how many failed lookups, a host remembers. */
+export const REMOVED_MAX = 128;
+export const LOOKUPS_MAX = 128;
 /** The most containers of one named network, running ones first. A Linux bridge has at most 1,024 ports. */
 export const NETWORK_CONTAINERS_MAX = 1_024;
 /** The most ranges that one host reports: one for each /16 of the largest pool, and for each wider range in it. */
 export const RANGES_MAX = 512;
 
-const name = (value: unknown): string => printable(string(value).slice(0, 255));
 const sentence = (value: unknown): string => printable(string(value).slice(0, 1_024));
 const warnings = list(sentence, 4);
-const port = integer(0, 65_535);
 
-const hostContainer = openObject({
-  name,
-  id: nullable(name),
-  image: nullable(name),
-  project: nullable(name),
-  service: nullable(name),
-  state: oneOf(...CONTAINER_STATES),
-  health: nullable(oneOf(...CONTAINER_HEALTHS)),
-  exitCode: nullable(integer(Number.MIN_SAFE_INTEGER)),
-  networks: list(
-    openObject({
-      name,
-      kind: oneOf('shared', 'named', 'local'),
-      addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
-      names: list(name, NAMES_PER_CONTAINER_MAX),
-    }),
-    NETWORKS_PER_CONTAINER_MAX,
-  ),
-  ports: list(openObject({ protocol: name, port, hostPort: port }), PORTS_PER_CONTAINER_MAX),
-});
+const hostContainer = openObject(containerFields);
 export type HostContainer = Parsed<typeof hostContainer>;
 
 export const containerReport = openObject({
@@ -64,6 +46,8 @@ export const containerReport = openObject({
   version: name,
   /** Null if the request has named this version. */
   containers: nullable(list(hostContainer, CONTAINERS_MAX)),
+  /** Sent with `containers`. A list of its own, because older versions would show these as present. */
+  removed: optional(list(hostContainer, REMOVED_MAX)),
   /** False if the container runtime cannot be read, so that the empty list says nothing. */
   isKnown: boolean,
   truncated: boolean,
@@ -75,6 +59,13 @@ export type ContainerReport = Parsed<typeof containerReport>;
 
 export const flowReport = openObject({
   flows: list(flow, FLOWS_MAX),
+  /** The names of the cluster for which containers have got no address. */
+  lookups: optional(
+    list(
+      openObject({ container: name, name: text(LABEL), count: integer(0), ageSeconds: integer(0) }),
+      LOOKUPS_MAX,
+    ),
+  ),
   truncated: boolean,
   warnings,
   hidesBridgeTraffic: boolean,

@@ -47,7 +47,7 @@ import { withForeignNetworks } from './senders/foreign-networks.ts';
 import { LanNames } from './upstream/lan-names.ts';
 import { isLoopback, type ResolverSettings, readResolverSettings } from './upstream/resolver-settings.ts';
 import { type Resolver, Upstream } from './upstream/upstream.ts';
-import { Usage } from './usage.ts';
+import { type FailedLookup, Usage } from './usage.ts';
 
 export interface NameServiceOptions {
   readonly nodeId: NodeId;
@@ -185,6 +185,10 @@ export class NameService implements AsyncDisposable {
   /** This host's containers; none before Docker has been read. */
   get containers(): readonly LocalContainer[] {
     return this.#containers ?? [];
+  }
+
+  get failedLookups(): readonly FailedLookup[] {
+    return this.#usage.failures.values();
   }
 
   /** How many DNS queries were answered here and how many passed on, since the start. */

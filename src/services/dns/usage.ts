@@ -1,6 +1,10 @@
 /** What recent queries have shown about the cluster's names. The kernel's table and `status` follow from it. */
+import { FAILURE_SECONDS } from '../../api/applications.ts';
+import { LOOKUPS_MAX } from '../../cluster/queries/reports.ts';
 import { ExpiringMap } from '../../lib/expiring-map.ts';
-import { foreignProject, type Scope } from './resolve/lookup.ts';
+import type { LocalContainer } from '../announce/local-containers.ts';
+import type { Directory } from './resolve/directory.ts';
+import { foreignProject, isInDomain, type Scope, splitName } from './resolve/lookup.ts';
 import { isAmbiguous } from './resolve/network-lookup.ts';
 import type { ShortNameResponse } from './resolve/outcome.ts';
 
@@ -14,6 +18,14 @@ export interface Crossing {
   readonly project: string;
   /** False if it got no address. */
   readonly wasAnswered: boolean;
+}
+
+/** A name for which a container keeps getting no address. */
+export interface FailedLookup {
+  readonly client: LocalContainer;
+  readonly name: string;
+  readonly count: number;
+  readonly lastMs: number;
 }
 
 export class Usage {
@@ -30,6 +42,23 @@ export class Usage {
     10 * MINUTE_MS,
     NAMES_MAX,
   );
+  /** By container and name. */
+  readonly failures: ExpiringMap<string, FailedLookup> = new ExpiringMap(
+    FAILURE_SECONDS * 1_000,
+    LOOKUPS_MAX,
+  );
+
+  /** Records that a container got no address, but only for a name that a container of the cluster has or had. */
+  noteFailure(directory: Directory, client: LocalContainer, asked: string): void {
+    const [name] = splitName(asked);
+    if (name !== asked && !isInDomain(asked)) return;
+    const parts = [directory, ...client.networks.map((id) => directory.on(id))];
+    const isKnown = parts.some((part) => part.containersNamed(name).length > 0);
+    if (!isKnown && !directory.shared.projectHas(client.project ?? '', name)) return;
+    const key = `${client.name} ${name}`;
+    const count = (this.failures.get(key)?.count ?? 0) + 1;
+    this.failures.set(key, { client, name, count, lastMs: performance.now() });
+  }
 
   /** Records whether a container's short name was ambiguous, or another project's. */
   noteShortName(scope: Scope, name: string, { client, targets }: ShortNameResponse): void {

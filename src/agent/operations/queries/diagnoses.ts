@@ -47,11 +47,8 @@ export function checksResponder({ dataDir, runDir }: Directories): () => Promise
   };
 }
 
-export function hostWhy(
-  operation: Operation,
-  { node, ip, from, port }: Params<'hostWhy'>,
-): Promise<WhyAnswer> {
-  return diagnose(operation, node, { method: 'why', ip, from, ...(port && { port }) });
+export function hostWhy(operation: Operation, { node, ...params }: Params<'hostWhy'>): Promise<WhyAnswer> {
+  return diagnose(operation, node, { ...params, method: 'why' });
 }
 
 export async function hostChecks(operation: Operation, node: string): Promise<readonly ReportedCheck[]> {

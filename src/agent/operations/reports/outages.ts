@@ -92,12 +92,7 @@ export class Outages {
 }
 
 function pathEnd(host: string, lease: Lease | null, family: Family): PathEnd {
-  const {
-    publicIp = null,
-    publicIpv6 = null,
-    interfaceIp = null,
-    behindNat = false,
-  } = lease?.attributes ?? {};
+  const { publicIp = null, publicIpv6 = null, interfaceIp, behindNat = false } = lease?.attributes ?? {};
   return family === 4
     ? { host, announced: publicIp, local: interfaceIp ?? publicIp, behindNat }
     : { host, announced: publicIpv6, local: publicIpv6, behindNat };

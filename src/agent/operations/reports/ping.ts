@@ -9,16 +9,17 @@ import { relayInUse } from '../../../api/relayed.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
 import { matchMember } from '../../../cluster/state/member-match.ts';
-import { gatewayOf, sliceOf } from '../../../cluster/state/named-network.ts';
+import { gatewayOf } from '../../../cluster/state/named-network.ts';
 import { networkAt } from '../../../diagnose/why/named-networks.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
-import { type Cidr, cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
+import { cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { pingOnce } from '../../../linux/icmp/ping.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { addressesOf } from '../../../services/dns/resolve/directory.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
+import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
 import { pathOf } from './why.ts';
 import { hostAccessCommand } from './why-named-network.ts';
@@ -70,20 +71,14 @@ interface Destination {
  * first address of its lease), or the name of a container or service.
  */
 function destination(agent: RunningAgent, target: string): Destination {
-  const { own = null, peers = [], networks } = agent.dataPlane.snapshot ?? {};
+  const { snapshot, networks } = agent.dataPlane;
+  const { own = null, peers = [] } = snapshot ?? {};
   const leases = own === null ? peers : [own, ...peers];
   const ip = replicaBehind(agent, parseIp(target) ?? containerAddress(agent, target));
-  const slicesOf = (lease: Lease): readonly Cidr[] => {
-    const slot = networks?.slots.find(({ nodeId }) => nodeId === lease.nodeId)?.slot;
-    return slot === undefined
-      ? []
-      : (networks?.list ?? []).flatMap(({ range }) => sliceOf(range, slot) ?? []);
-  };
-  const holder = leases.find(
-    (each) =>
-      ip !== undefined && [...subnetsOf(each), ...slicesOf(each)].some((subnet) => cidrContains(subnet, ip)),
-  );
-  if (ip !== undefined && holder !== undefined) return { own, ip, lease: holder };
+  const ownParts = [...(own ? subnetsOf(own) : []), ...networks.list.flatMap(({ slice }) => slice ?? [])];
+  const holder =
+    ip && snapshot && (ownParts.some((part) => cidrContains(part, ip)) ? own : holderOf(snapshot, ip));
+  if (holder) return { own, ip, lease: holder };
   const match = matchMember(
     leases
       .filter(({ state }) => state !== 'draining')

@@ -6,54 +6,17 @@
 import { CAUSES, works } from '../../../api/problems/conclusions.ts';
 import { NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
-import type { Conclusion, Owner, WhyObservations } from '../../../api/why.ts';
-import { hasHostAccess, type NamedNetwork, sliceOf } from '../../../cluster/state/named-network.ts';
+import type { Conclusion, WhyObservations } from '../../../api/why.ts';
+import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/named-network.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
-import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { deadline } from '../../../lib/deadline.ts';
-import { type Cidr, cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
-import { type Ip, ipAdd } from '../../../lib/net/ip.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
 import { probeAsContainer } from '../../../linux/container-probe.ts';
-import { pingOnce } from '../../../linux/icmp/ping.ts';
-import { nextProbePort } from '../../../linux/probe-ports.ts';
-import { probePort } from '../../../linux/tcp-probe.ts';
-import { nodeRef, type RunningAgent } from '../operation.ts';
-import { peerLeaseOf, type Snapshot } from '../queries/host-view.ts';
+import type { RunningAgent } from '../operation.ts';
 
 export const PING_MS = 1_000;
 /** Covers the SYN that the kernel repeats after one second. */
 export const CONNECT_MS = 2_000;
-
-interface Finding {
-  readonly observed: Partial<WhyObservations>;
-  readonly conclusion: Conclusion;
-}
-
-/** The host whose slice of the network contains the address. */
-export function sliceOwner(
-  { replica }: RunningAgent,
-  snapshot: Snapshot,
-  { network, slice }: NetworkOnHost,
-  ip: Ip,
-): Owner {
-  if (slice !== null && cidrContains(slice, ip)) return { kind: 'own', subnet: slice, state: 'active' };
-  for (const { side, slot } of holdersOf(snapshot)) {
-    const subnet = sliceOf(network.range, slot);
-    const lease = subnet !== null && cidrContains(subnet, ip) && peerLeaseOf(snapshot, cidrBase(side.subnet));
-    if (!lease) continue;
-    const { nodeId: id, state } = lease;
-    return {
-      kind: 'peer',
-      id,
-      name: nodeRef(replica, id).name,
-      publicIp: side.publicIp,
-      subnet,
-      state,
-      reserved: false,
-    };
-  }
-  return { kind: 'none', reservedFor: null };
-}
 
 /** The command that gives this host access to a network; null if it has access. */
 export function hostAccessCommand(
@@ -88,32 +51,16 @@ export function forHost(
     : NETWORK_DOUBTS.noResponse(ip);
 }
 
-/** Examines an address in this host's slice. */
-export async function examineLocal(
-  host: string,
-  network: string,
-  slice: Cidr,
-  { ip, port }: Params<'why'>,
-  signal: AbortSignal,
-): Promise<Finding> {
-  const source = ipAdd(cidrBase(slice), 1);
-  const reply = await pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal });
-  const rttMs = reply.kind === 'answered' ? reply.rttMs : null;
-  const ping = reply.kind === 'unable' ? null : { answered: rttMs !== null, rttMs };
-  const noReply = NETWORK_DOUBTS.noReply(host, ip, network);
+/** The conclusion about an address in this host's slice. */
+export function concludeInSlice({ host, ip, ping, port }: WhyObservations, network: string): Conclusion {
   const where = `${ip} is on network ${network} on this host`;
-  if (port === undefined)
-    return {
-      observed: { ping },
-      conclusion: ping?.answered ? works('local', `${where}, and replies to pings.`) : noReply,
-    };
-  const state = await probePort({ to: ip, port, sourcePort: nextProbePort() }, deadline(CONNECT_MS, signal));
-  const conclusions = {
-    open: works('local', `${where}, and accepts connections to TCP port ${port}.`),
-    closed: CAUSES.portClosed(host, ip, port),
-    filtered: ping?.answered ? CAUSES.portFiltered(host, ip, port) : noReply,
-  };
-  return { observed: { ping, port: { number: port, state } }, conclusion: conclusions[state] };
+  if (port?.state === 'open')
+    return works('local', `${where}, and accepts connections to TCP port ${port.number}.`);
+  if (port?.state === 'closed') return CAUSES.portClosed(host, ip, port.number);
+  if (!ping?.answered) return NETWORK_DOUBTS.noReply(host, ip, network);
+  return port
+    ? CAUSES.portFiltered(host, ip, port.number)
+    : works('local', `${where}, and replies to pings.`);
 }
 
 /** Probes a container on another host, from the address `from` of this host's slice. Null if that is not possible. */

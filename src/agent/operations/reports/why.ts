@@ -11,15 +11,17 @@ import type { Replica } from '../../../cluster/replica.ts';
 import { shownAddress } from '../../../cluster/state/address-claims.ts';
 import { awaitedAddress } from '../../../cluster/state/flannel-host.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
+import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
 import { networkFamilies, subnetRange } from '../../../config/network-config.ts';
+import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { isCutOff } from '../../../diagnose/peers/diagnosis.ts';
 import { conclude } from '../../../diagnose/why/conclusion.ts';
 import { networkAt, separation } from '../../../diagnose/why/named-networks.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
-import { type Cidr, cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
-import { type Family, type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
+import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
+import { type Family, type Ip, ipAdd, ipFamily, maskIp } from '../../../lib/net/ip.ts';
 import { pingOnce } from '../../../linux/icmp/ping.ts';
 import { nextProbePort } from '../../../linux/probe-ports.ts';
 import { probePort } from '../../../linux/tcp-probe.ts';
@@ -27,7 +29,7 @@ import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
 import { pathsToPeer } from './status.ts';
-import { CONNECT_MS, examineLocal, forHost, PING_MS, probeRemote, sliceOwner } from './why-named-network.ts';
+import { CONNECT_MS, concludeInSlice, forHost, PING_MS, probeRemote } from './why-named-network.ts';
 
 /** One run of `why` for an address in a subnet that some host holds. */
 interface Inquiry extends Params<'why'> {
@@ -38,6 +40,8 @@ interface Inquiry extends Params<'why'> {
   readonly isNamed: boolean;
   readonly signal: AbortSignal;
 }
+
+type Probe = Pick<Inquiry, 'ip' | 'port' | 'signal'>;
 
 /** How many replicas of a service are examined. A host serves five such requests at once. */
 const REPLICAS_MAX = 4;
@@ -73,22 +77,14 @@ async function examine(agent: RunningAgent, params: Params<'why'>, signal: Abort
     throw new TsflannelError(sourceNotLocal(from, local));
   const owner = target ? sliceOwner(agent, snapshot, target, ip) : ownerOf(agent, snapshot, ip);
   const name = agent.names?.scope.directory.fullNameOf(ip) ?? null;
-  const nothing = {
-    ip,
-    from,
-    host: agent.options.name,
-    owner,
-    path: null,
-    here: null,
-    there: null,
-    ping: null,
-  };
+  const host = agent.options.name;
+  const nothing = { ip, from, host, owner, path: null, here: null, there: null, ping: null };
   const apart = separation(networks, { ...nothing, isInDefault: owner.kind !== 'outside' });
   if (apart !== null) return { facts: nothing, conclusion: apart, name };
   const network = target?.network.name;
   if (network !== undefined && owner.kind === 'own') {
-    const { observed, conclusion } = await examineLocal(nothing.host, network, owner.subnet, params, signal);
-    return { facts: { ...nothing, ...observed }, conclusion, name };
+    const facts = { ...nothing, ...(await probeAsHost(gatewayOf(owner.subnet), { ...params, signal })) };
+    return { facts, conclusion: concludeInSlice(facts, network), name };
   }
   if (network !== undefined && owner.kind !== 'peer')
     return { facts: nothing, conclusion: NETWORK_CAUSES.noSlice(ip, network), name };
@@ -111,16 +107,7 @@ async function examine(agent: RunningAgent, params: Params<'why'>, signal: Abort
   ]);
   const facts = { ...nothing, path: paths, ...observed };
   if (network !== undefined && observed === null)
-    return {
-      facts,
-      conclusion: NETWORK_DOUBTS.untested(
-        ip,
-        params.port,
-        network,
-        nodeRef(agent.replica, lease.nodeId).name,
-      ),
-      name,
-    };
+    return { facts, conclusion: NETWORK_DOUBTS.untested(ip, params.port, network, owner.name), name };
   const conclusion = conclude(facts, dead && agent.outages.diagnose(dead));
   return {
     facts,
@@ -142,23 +129,22 @@ async function observeRemote(inquiry: Inquiry, peer: Lease): Promise<Partial<Why
   const { own, from, isNamed, signal } = inquiry;
   const [views, probed] = await Promise.all([
     viewsOfBoth(inquiry, peer),
-    isNamed ? probeRemote(from ?? cidrBase(own), inquiry, signal) : probeAsHost(inquiry),
+    isNamed ? probeRemote(from ?? cidrBase(own), inquiry, signal) : probeAsHost(cidrBase(own), inquiry),
   ]);
   return probed && { ...views, ...probed };
 }
 
-async function probeAsHost(inquiry: Inquiry): Promise<Pick<WhyObservations, 'ping' | 'port'>> {
-  const source = cidrBase(inquiry.own);
-  const { ip, signal } = inquiry;
+async function probeAsHost(source: Ip, probe: Probe): Promise<Pick<WhyObservations, 'ping' | 'port'>> {
+  const { ip, signal } = probe;
   const [ping, tried] = await Promise.all([
     pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal }),
-    tryPort(inquiry, source),
+    tryPort(probe, source),
   ]);
   const rttMs = ping.kind === 'answered' ? ping.rttMs : null;
   return { ...tried, ping: ping.kind === 'unable' ? null : { answered: rttMs !== null, rttMs } };
 }
 
-async function tryPort({ ip, port, signal }: Inquiry, source?: Ip): Promise<Pick<WhyObservations, 'port'>> {
+async function tryPort({ ip, port, signal }: Probe, source?: Ip): Promise<Pick<WhyObservations, 'port'>> {
   if (port === undefined) return {};
   const probe = { to: ip, port, sourcePort: nextProbePort(), ...(source && { source }) };
   const state = await probePort(probe, deadline(CONNECT_MS, signal));
@@ -204,6 +190,15 @@ function ownerOf({ replica }: RunningAgent, { config, own, peers }: Snapshot, ip
   const [, holder] =
     [...(replica?.state?.reservations ?? [])].find(([subnet]) => cidrContains(subnet, ip)) ?? [];
   return { kind: 'none', reservedFor: holder === undefined ? null : nodeRef(replica, holder).name };
+}
+
+/** The host whose slice of a named network contains the address. */
+function sliceOwner({ replica }: RunningAgent, snapshot: Snapshot, on: NetworkOnHost, ip: Ip): Owner {
+  const length = sliceLength(on.network.range);
+  const subnet = cidrOf(maskIp(ip, length), length);
+  if (subnet === on.slice) return { kind: 'own', subnet, state: 'active' };
+  const lease = holderOf(snapshot, ip);
+  return lease ? peerOwner(replica, lease, subnet, 4) : { kind: 'none', reservedFor: null };
 }
 
 function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: Family): Owner {

@@ -47,6 +47,13 @@ export const PASS_ON: Outcome = { kind: 'pass on' };
 export const NXDOMAIN: Outcome = { kind: 'respond', answer: { kind: 'no such name' } };
 export const SERVFAIL: Outcome = { kind: 'respond', answer: { kind: 'failure' } };
 
+/** Whether this outcome ends a query without an address. */
+export function isFailure(outcome: Outcome): boolean {
+  if (outcome.kind === 'relay') return !saysNameExists(outcome.response);
+  if (outcome.kind === 'upstream first' || !('answer' in outcome)) return outcome.kind === 'drop';
+  return outcome.answer.kind === 'no such name' || outcome.answer.kind === 'failure';
+}
+
 /** `response` is null if none came in time. */
 export function afterUpstream(
   asked: Outcome,

@@ -7,8 +7,8 @@ import type { Upstream } from '../upstream/upstream.ts';
 import type { Usage } from '../usage.ts';
 import { bestKnownSender, decide, type Facts } from './decide.ts';
 import { isInDomain } from './lookup.ts';
-import { type Answer, type Question, readQuestion, writeAnswer } from './message.ts';
-import { afterUpstream, type Outcome } from './outcome.ts';
+import { type Answer, type Question, readQuestion, TYPE, writeAnswer } from './message.ts';
+import { afterUpstream, isFailure, type Outcome } from './outcome.ts';
 
 export interface ResponderOptions {
   readonly scope: () => Facts['scope'];
@@ -82,6 +82,9 @@ export class Responder {
   #carryOut(outcome: Outcome, request: Request): void {
     const { query, question } = request;
     const name = question?.name ?? '';
+    const [client] = request.sender.kind === 'container' ? request.sender.clients : [];
+    if (client && 'id' in client && question?.type === TYPE.a && isFailure(outcome))
+      this.#options.usage.noteFailure(this.#options.scope().directory, client, name);
     switch (outcome.kind) {
       case 'wait':
         if (!this.#held.get(query)) this.#held.set(query, query);

@@ -1,6 +1,7 @@
 /** How an agent collects the containers of 50 hosts, of which some are dead, old, busy or lying. Time is simulated. */
 
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { ContainerReader } from '../../../../src/agent/applications/container-reader.ts';
 import { Observer } from '../../../../src/agent/applications/observer.ts';
 import type { RunningAgent } from '../../../../src/agent/operations/operation.ts';
 import type { Applications } from '../../../../src/api/applications.ts';
@@ -63,7 +64,7 @@ function cluster() {
     nodeId: nodeIdOf(1),
     respond: async () => observer.containers('voter', null),
   } as unknown as RunningAgent;
-  const observer: Observer = new Observer(agent, 10_000);
+  const observer: Observer = new Observer({ ...agent, containers: new ContainerReader(agent) }, 10_000);
   /** Looks after a second's pause, and tells how much simulated time that took. */
   const look = async (): Promise<Applications & { tookMs: number }> => {
     await vi.advanceTimersByTimeAsync(1_000);

@@ -243,6 +243,9 @@ test('the catalogue lists every cause, and no other', () => {
     NETWORK_CAUSES.internal('10.6.0.2', 'shop', '10.5.2.2'),
     NETWORK_CAUSES.unavailable('a', 'shop'),
     NETWORK_CAUSES.noReplica('backend'),
+    ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy'].map((state) => ({
+      code: `container-${state}`,
+    })),
   ].map(({ code }) => code);
   expect(Object.keys(CAUSE_CODES).toSorted()).toEqual(
     [...new Set([...faults.map(([, code]) => code), ...outages.map(([code]) => code), ...ofNetworks])].sort(),

@@ -1,0 +1,28 @@
+/** The conclusions of `why` and `connections` that follow from the state of a container. Pure. */
+import type { Container } from '../applications.ts';
+import type { Conclusion } from '../why.ts';
+import type { CauseCode } from './cause-codes.ts';
+import { duration } from './cluster.ts';
+import { cause } from './conclusions.ts';
+
+/** A container with repeated restarts is in a crash loop for this long after an exit. Docker waits up to a minute to restart it. */
+const SETTLED_MS = 90_000;
+
+/** What is wrong with a container; null if nothing is, or if its state is not known. */
+export function containerFault(container: Container): Conclusion | null {
+  const { name, node, state, health, exitCode, endedAt, restarts, outOfMemory } = container;
+  const fault = (code: CauseCode, what: string, command = 'logs'): Conclusion =>
+    cause(code, `${name} on ${node.name} ${what}.`, `Run "docker ${command} ${name}" on ${node.name}.`);
+  const agoMs = endedAt === undefined ? Number.POSITIVE_INFINITY : Date.now() - Date.parse(endedAt);
+  const ago = Number.isFinite(agoMs) ? ` ${duration(agoMs)} ago` : '';
+  const exit = exitCode === null ? 'stopped' : `exited with code ${exitCode}`;
+  const end = `${outOfMemory ? `ran out of memory and ${exit}` : exit}${ago}`;
+  if (container.stale) return null;
+  if (container.removed)
+    return { ...fault('container-removed', `${end}, and was removed`), fix: 'Create it again.' };
+  if (state === 'paused') return fault('container-paused', 'is paused', 'unpause');
+  if (state === 'restarting' || (exitCode === null && (restarts ?? 0) > 1 && agoMs < SETTLED_MS))
+    return fault('container-restarting', `is in a crash loop, and last ${end}`);
+  if (state === 'stopped') return fault('container-stopped', exitCode === null ? 'is not running' : end);
+  return health === 'unhealthy' ? fault('container-unhealthy', 'fails its health check') : null;
+}

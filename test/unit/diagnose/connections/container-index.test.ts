@@ -1,0 +1,84 @@
+/** What is said about a container that is not running, in the cases that a lab cannot reach cheaply. */
+import { expect, test } from 'vitest';
+import { forLearners, withHistory } from '../../../../src/agent/applications/container-list.ts';
+import type { ApplicationHost, Container } from '../../../../src/api/applications.ts';
+import { containerFault } from '../../../../src/api/problems/container-conclusions.ts';
+import { REMOVED_MAX } from '../../../../src/cluster/queries/reports.ts';
+import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { inspectedSummary, listedSummary } from '../../../../src/runtime/container-summary.ts';
+
+const node = { id: 'b', name: 'host-b' };
+const ago = (seconds: number): string => new Date(Date.now() - seconds * 1_000).toISOString();
+
+function on(network: string, ...addresses: readonly string[]): Container['networks'][number] {
+  return { name: network, kind: 'named', addresses: addresses.map(toIp), names: ['db'] };
+}
+
+function db(changes: Partial<Container> = {}): Container {
+  const unknown = { id: null, image: null, project: null, service: null, health: null, exitCode: null };
+  const networks = [on('shop', '10.6.2.2')];
+  return { ...unknown, node, name: 'db-1', state: 'running', networks, ports: [], stale: false, ...changes };
+}
+
+const stopped = db({ state: 'stopped', exitCode: 137, endedAt: ago(240), networks: [on('shop')] });
+
+test.for([
+  [stopped, 'db-1 on host-b exited with code 137 4 min ago.'],
+  [{ ...stopped, outOfMemory: true }, 'db-1 on host-b ran out of memory and exited with code 137 4 min ago.'],
+  [db({ restarts: 5, endedAt: ago(0) }), expect.stringContaining('is in a crash loop')],
+  // The runtime's event about an exit comes before its exit code.
+  [db({ state: 'stopped', restarts: 5, endedAt: ago(60) }), expect.stringContaining('is in a crash loop')],
+  [db({ restarts: 5, endedAt: ago(240) }), undefined],
+  [db({ health: 'unhealthy' }), 'db-1 on host-b fails its health check.'],
+  [{ ...stopped, stale: true }, undefined],
+] as const)('container state %# is described as %j', ([container, text]) => {
+  expect(containerFault(container)?.text).toEqual(text);
+});
+
+test("Docker's inspection tells that a container ran out of memory, but not while it still runs", () => {
+  const ending = (Status: string, FinishedAt: string): unknown =>
+    inspectedSummary(listedSummary({}), { RestartCount: 2, State: { Status, FinishedAt, OOMKilled: true } })
+      .ending;
+  const endedAt = '2026-01-02T03:04:05.123Z';
+  expect(ending('exited', '2026-01-02T03:04:05.123456789Z')).toEqual({
+    endedAt,
+    restarts: 2,
+    outOfMemory: true,
+  });
+  expect(ending('running', endedAt)).toEqual({ endedAt, restarts: 2 });
+  expect(ending('running', '0001-01-01T00:00:00Z')).toBeUndefined();
+});
+
+test('a container keeps the addresses of networks that it left one by one, until it gets a new one', () => {
+  const both = [db({ networks: [on('shop', '10.6.2.2'), on('blog', '10.7.2.2')] })];
+  const ended = withHistory([stopped], withHistory([db()], both));
+  expect(ended[0]?.lastAddresses).toEqual(['10.7.2.2', '10.6.2.2']);
+  expect(withHistory([], ended)).toMatchObject([{ ...ended[0], removed: true }]);
+  expect(withHistory([db()], ended)).toEqual([db()]);
+});
+
+test('a host remembers a bounded number of removed containers', () => {
+  const many = Array.from({ length: 1_000 }, (_, at) => db({ name: `job-${at}` }));
+  expect(withHistory([], many)).toHaveLength(REMOVED_MAX);
+});
+
+test('a learner is told neither of removed containers, nor when and why one has ended', () => {
+  const all = withHistory([{ ...stopped, outOfMemory: true, restarts: 3 }], [db({ name: 'gone' })]);
+  const { endedAt: _, ...allowed } = stopped;
+  expect(forLearners(all)).toEqual([allowed]);
+});
+
+test("a name means the stopped container of the client's network, and not a running one of another", () => {
+  const other = db({ name: 'db-2', networks: [on('blog', '10.7.2.2')] });
+  const index = new ContainerIndex({ hosts: [], containers: [other, stopped] });
+  expect(index.find('db', db({ name: 'web' }))[0]).toBe(stopped);
+  expect(index.find('db.shop.tsflannel.internal')).toEqual([stopped]);
+  expect(index.find('db.example.org')).toEqual([]);
+});
+
+test('a container on an unreachable host is explained by its host', () => {
+  const hosts = [{ ...node, state: 'unreachable' } as ApplicationHost];
+  const fault = new ContainerIndex({ hosts, containers: [] }).faultOf(db({ stale: true }));
+  expect(fault).toMatchObject({ code: 'peer-silent', text: 'db-1 is on host-b, which is not responding.' });
+});
