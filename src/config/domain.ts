@@ -11,3 +11,6 @@ export function dnsAddressOf(range: Cidr): Ip {
 export const DOMAIN = 'tsflannel.internal';
 /** The label whose value names the service of which a container is a replica. */
 export const SERVICE_LABEL = 'io.tsflannel.service';
+
+/** With the value `per-host`, this label says that a Compose service is meant to have its own volumes on several hosts. */
+export const VOLUME_LABEL = 'io.tsflannel.volumes';

@@ -49,6 +49,8 @@ export interface ContainerDetails {
   readonly pid: number;
   /** Such as `53/udp`. */
   readonly exposedPorts: readonly string[];
+  /** The named volumes of the driver `local` that it can write to. */
+  readonly volumes: readonly string[];
   /** The values of `--dns-option`. */
   readonly dnsOptions: readonly string[];
   /** The number of the signal with which `docker stop` begins, and how long it then waits. */
@@ -99,6 +101,7 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
       isHealthy: health !== 'starting' && health !== 'unhealthy',
       pid: optional(state, 'Pid', integer(0)) ?? 0,
       exposedPorts: Object.keys(optional(config, 'ExposedPorts', object) ?? {}),
+      volumes: optional(fields, 'Mounts', array(localVolume))?.flat() ?? [],
       dnsOptions: optional(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
       stop: {
         signal: signalNumber(optional(config, 'StopSignal', stopSignal) || 'SIGTERM'),
@@ -113,6 +116,13 @@ export function signalNumber(signal: string): number {
   const name = `SIG${signal.toUpperCase().replace(/^SIG/, '')}`;
   if (name.startsWith('SIGRTMIN')) return SIGRTMIN + Number(name.slice('SIGRTMIN'.length));
   return Number(signal) || (Object.entries(constants.signals).find(([known]) => known === name)?.[1] ?? 0);
+}
+
+/** Nothing for any other mount. The name of an anonymous volume is 64 hexadecimal digits. */
+function localVolume(value: unknown): readonly string[] {
+  const { Name, Driver, RW } = object(value);
+  const isNamed = typeof Name === 'string' && !/^[0-9a-f]{64}$/.test(Name);
+  return isNamed && Driver === 'local' && RW === true ? [word(Name)] : [];
 }
 
 /** Podman 4 gives a number. */

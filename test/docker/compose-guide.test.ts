@@ -78,6 +78,21 @@ describe.each(variants)(
       },
     );
 
+    test('up and run start no second db, status warns of one, and down removes it', async () => {
+      const { agent, engine, shell } = host('a');
+      const warning = async (): Promise<string | undefined> =>
+        (await agent.status()).problems.find(({ code }) => code === 'service-data-split')?.text;
+      expect(await engine.docker(['ps', '--all', '--quiet', '--filter', 'name=-db-'])).toBe('');
+      expect(await warning()).toBeUndefined();
+      const data = 'STAGE=production COMPOSE_PROFILES=data docker compose';
+      await shell(`${data} up -d`);
+      expect(await eventually('the warning', warning)).toContain('db of project production (also on c)');
+      await shell(`${data} down --timeout 0`);
+      await until('the warning is gone', async () => (await warning()) === undefined);
+      const reached = await eventually('the first db', () => inside('production-web-1', 'nc db 5432'));
+      expect(reached).toBe('production database\n');
+    });
+
     test('the host and containers elsewhere get no name of either, and the proxy gets no guess', async () => {
       await host('a').engine.docker(['network', 'create', 'private']);
       await host('a').engine.runContainer('outside', ['--network', 'private']);

@@ -31,8 +31,12 @@ export async function followComposeGuide(
   resolver: string,
 ): Promise<Named<GuideHost>> {
   const guide = readFileSync(join(ROOT, 'docs/guides/compose.md'), 'utf8');
-  writeFileSync(join(lab.directory, 'compose.yaml'), /```yaml\n(.*?)```/s.exec(guide)?.[1] ?? '');
-  const host = await composeHosts(lab, which, resolver);
+  const host = await composeHosts(lab, which, resolver, true);
+  for (const name of ['a', 'b', 'c'])
+    writeFileSync(
+      join(host(name).agent.host.directory, 'compose.yaml'),
+      /```yaml\n(.*?)```/s.exec(guide)?.[1] ?? '',
+    );
   for (const [, on = '', line = '', shown = ''] of guide.matchAll(
     /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm,
   )) {
@@ -43,11 +47,12 @@ export async function followComposeGuide(
   return host;
 }
 
-/** The three hosts, without an application. Their shells start in the lab's directory. */
+/** The three hosts, without an application. Their shells start in the lab's directory, or each in its host's. */
 export async function composeHosts(
   lab: Lab,
   which: DebianEngine | undefined,
   resolver: string,
+  hasOwnDirectory = false,
 ): Promise<Named<GuideHost>> {
   const [near, far] = await Promise.all([lab.l2('near'), lab.l2('far')]);
   const router = await lab.router('router', [
@@ -64,7 +69,8 @@ export async function composeHosts(
   for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
   const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);
   const started = agents.map(async (agent, place) => {
-    const guideHost = await withEngine(agent, place === 0 ? which : ENGINES[place - 1], lab.directory);
+    const { directory } = hasOwnDirectory ? agent.host : lab;
+    const guideHost = await withEngine(agent, place === 0 ? which : ENGINES[place - 1], directory);
     return [agent.host.name, guideHost] as const;
   });
   return byName(await Promise.all(started));

@@ -1,6 +1,6 @@
-/** Problems of service addresses. */
+/** Problems of services and their addresses. */
 
-import { SERVICE_LABEL } from '../../config/domain.ts';
+import { SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
 import { define, list } from './definition.ts';
 
@@ -48,6 +48,16 @@ export const SERVICE_PROBLEMS = {
     text: ({ cause, containers }) =>
       `The label ${SERVICE_LABEL} of ${list(containers)} cannot work: ${LABEL_CAUSES[cause].reason}.`,
     fix: ({ cause, label }) => LABEL_CAUSES[cause].fix(label),
+  }),
+  'service-data-split': define({
+    title: 'Service with a volume runs on several hosts',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ services: ['db of project shop (also on host-b)'] as readonly string[] }],
+    text: ({ services }) =>
+      `These Compose services write to a volume on this host, so clients get different data from each host: ${list(services)}.`,
+    fix: () =>
+      `Stop the copy that was started by mistake, as "compose run" does without --no-deps, and keep its volume until you have checked it for new data. If each host should have its own data, add the label ${VOLUME_LABEL}=per-host.`,
   }),
   'services-not-balanced': define({
     title: 'Service addresses are not updated',

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { bridgeOf } from '../../cluster/state/named-network.ts';
 import { ADDRESSES_MAX, DOTTED, isShortId, LABEL, type NamedContainer } from '../../cluster/state/names.ts';
 import type { ServiceId } from '../../cluster/state/service-addresses.ts';
-import { SERVICE_LABEL } from '../../config/domain.ts';
+import { SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
@@ -51,6 +51,8 @@ export interface LocalContainer extends Client {
   readonly serviceLabel: string | null;
   /** The service of which it is a replica on its named networks; null unless that label can work. */
   readonly service: string | null;
+  /** Its Compose service, if it writes to a named volume of this host, and no label says that each host should have its own. */
+  readonly statefulService: string | null;
   readonly isHealthy: boolean;
   readonly isPublished: boolean;
   /** Its first process; 0 if that is unknown. */
@@ -140,6 +142,7 @@ export function localContainers(
       projectNames: toLabels([...claimed, ...dependencies]).filter((each) => isOwnable(project, each)),
       serviceLabel,
       service: replicaOf,
+      statefulService: details?.volumes.length && labels[VOLUME_LABEL] !== 'per-host' ? service : null,
       isHealthy: state === 'running' && (details?.isHealthy ?? true) && !(replicaOf && container.isStopping),
       isPublished,
       pid: details?.pid ?? 0,

@@ -8,7 +8,7 @@ import { shortList, TsflannelError } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { LocalContainer } from '../announce/local-containers.ts';
-import type { Directory } from './resolve/directory.ts';
+import { type Directory, projectOf } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
 import { isVisible, resolveShort } from './resolve/network-lookup.ts';
 import type { Shadow } from './upstream/lan-names.ts';
@@ -29,6 +29,7 @@ export function namingProblems(scope: Scope, containers: readonly LocalContainer
     ...ambiguousNames(holders),
     ...hostLikeProjects(directory, holders),
     ...omittedNames(containers),
+    ...splitServices(scope.directory, containers),
   ];
 }
 
@@ -124,6 +125,23 @@ function omittedNames(containers: readonly LocalContainer[]): readonly Problem[]
     ),
     ...(attachments.length > CONTAINER_NAMES_MAX ? [tooMany] : []),
   ];
+}
+
+/** The Compose services with data on this host that also run on another. The other host's names tell, so it is not queried. */
+function splitServices(directory: Directory, containers: readonly LocalContainer[]): readonly Problem[] {
+  const others = directory.hosts.filter(({ isOwn, isReachable }) => !isOwn && isReachable);
+  const services = containers.flatMap(({ isRunning, statefulService: service, project, attachments }) => {
+    if (!isRunning || service === null) return [];
+    const hosts = directory
+      .containersNamed(service.toLowerCase(), others)
+      .filter((twin) => projectOf(twin) === project)
+      .filter(({ container }) => attachments.some(({ network }) => network === container?.network))
+      .flatMap(({ host }) => host.names[0] ?? []);
+    return hosts.length === 0
+      ? []
+      : `${service} of project ${project} (also on ${shortList([...new Set(hosts)], SHOWN)})`;
+  });
+  return problemIf([...new Set(services)], (services) => problem('service-data-split', { services }));
 }
 
 export function crossingProblems(crossings: readonly Crossing[]): readonly Problem[] {

@@ -63,6 +63,7 @@ export function locals(...samples: readonly Sample[]): readonly LocalContainer[]
         isHealthy: true,
         pid: 0,
         exposedPorts: [],
+        volumes: [],
         dnsOptions: [],
         stop: { signal: 15, timeoutMs: 10_000 },
         ...sample.details,
