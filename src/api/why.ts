@@ -38,7 +38,13 @@ export interface PacketQuery {
 
 export const tcpPort = integer(1, 65_535);
 
-export const whyFields = { ip, from: nullable(ip), port: optional(tcpPort) };
+/** The request. With `name`, the address that the container at `from` gets for that name replaces `ip`. Older agents ignore it. */
+export const whyFields = {
+  ip,
+  from: nullable(ip),
+  port: optional(tcpPort),
+  name: optional(text(/^[\w.-]{1,253}$/)),
+};
 
 const ASCII_CHARS_MAX = 400;
 const ascii = text(new RegExp(`^[\\x20-\\x7e]{0,${ASCII_CHARS_MAX}}$`));

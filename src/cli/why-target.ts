@@ -5,7 +5,7 @@ import { addressesOf } from '../api/connections.ts';
 import { containerFault } from '../api/problems/container-conclusions.ts';
 import type { Conclusion } from '../api/why.ts';
 import { PORT_MAX } from '../config/limits.ts';
-import { ContainerIndex } from '../diagnose/connections/container-index.ts';
+import { ContainerIndex, commonNetwork } from '../diagnose/connections/container-index.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
@@ -22,30 +22,47 @@ const SYMPTOMS = /^(nobody-|container-silent|port-|unknown)/;
 /** Without facts if the target has no address to examine. */
 export type WhyReport = Omit<WhyAnswer, 'facts'> & { readonly facts: WhyAnswer['facts'] | null };
 
-/** Examines a target as the user wrote it. `node` is the host to test from. Throws TsflannelError. */
+/**
+ * Examines a target as the user wrote it. `source` is the address or name of the sending container, and `node` the host to test
+ * from. Throws TsflannelError.
+ */
 export async function askWhy(
   context: Context,
   text: string,
-  from: Ip | null,
+  source: string | null,
   node?: string,
 ): Promise<WhyReport> {
   const { name, port } = parseTarget(text);
   // Without the list of containers, the network can still be examined.
   const listed = await context.ask('applications', { withConnections: false }).catch(() => null);
   const index = new ContainerIndex(listed ?? { hosts: [], containers: [] });
-  const [client] = from === null ? [] : index.find(from);
+  const [literal, fromIp] = [parseIp(name), parseIp(source ?? '')];
+  const [client] = source === null ? [] : fromIp ? index.find(fromIp) : [senderNamed(index, source, node)];
   const [server] = index.find(name, client);
-  const literal = parseIp(name);
-  // Another network may have a running container of the same name.
-  const isStopped = client && server && addressesOf(server).length === 0;
-  const addresses = literal ? [literal] : isStopped ? [] : await lookUp(context, name);
+  const [from = null] = fromIp ? [fromIp] : client ? addressesFor(client, server) : [];
+  // The sender's host resolves a container's name, and may arrive at another address than this one.
+  const isJudged = !literal && client !== undefined && server !== undefined;
+  const addresses = isJudged
+    ? addressesFor(server, client)
+    : literal
+      ? [literal]
+      : await lookUp(context, name);
   const ip = addresses.find((each) => from === null || ipFamily(each) === ipFamily(from)) ?? addresses[0];
   if (ip === undefined) return { facts: null, conclusion: withoutAddress(index, name, client) };
-  const params = { ip, from, ...(port && { port }) };
-  const answer = await (node ? context.ask('hostWhy', { ...params, node }) : context.ask('why', params));
+  const params = { ip, from, ...(port && { port }), ...(isJudged && { name }) };
+  const host = fromIp ? node : (client?.node.id ?? node);
+  const answer = await (host
+    ? context.ask('hostWhy', { ...params, node: host })
+    : context.ask('why', params));
   if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
     throw new TsflannelError(agentTooOld());
   return { ...answer, conclusion: withContainerState(index, answer, client) };
+}
+
+/** The addresses of a container on the network that it shares with the other one, or else on all. */
+function addressesFor(container: Container, other?: Container): readonly Ip[] {
+  const network = other && commonNetwork(container, other);
+  return network && network.kind !== 'local' ? network.addresses : addressesOf(container);
 }
 
 /** Throws TsflannelError unless a container has had the name. */
@@ -56,6 +73,21 @@ function withoutAddress(index: ContainerIndex, name: string, client?: Container)
   if (fault) return fault;
   const fix = 'List them with "tsflannel names" and "tsflannel leases".';
   throw usageError(`No container or host is named "${name}".`, fix);
+}
+
+/** The running container of this name; of several replicas, one on the host `node`. Throws TsflannelError. */
+function senderNamed(index: ContainerIndex, name: string, node?: string): Container {
+  const all = index.find(name);
+  const running = all.filter((one) => addressesOf(one).length > 0);
+  requireOneOwner(name, running);
+  const sender =
+    running.find((one) => one.node.name === node) ?? running.find(({ stale }) => !stale) ?? running[0];
+  if (sender !== undefined) return sender;
+  const fault = all[0] && index.faultOf(all[0]);
+  throw usageError(
+    `--from: No running container on the cluster's networks is named "${name}". ${fault?.text ?? ''}`.trim(),
+    'List the containers with "tsflannel ps".',
+  );
 }
 
 /** A fault of the container replaces its symptom. A paused one even accepts connections. Other faults are mentioned. */

@@ -60,7 +60,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       expect(causes).toContainEqual(expect.stringMatching(cause));
     });
     await passes(`why says ${cause}`, async () =>
-      expect(await why('b', `${target} --from ${proxy.address} --host a`)).toMatch(cause),
+      expect(await why('b', `${target} --from proxy`)).toMatch(cause),
     );
   }
 
@@ -116,8 +116,8 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     await passes('a reset', async () =>
       expect(await request(proxy.namespace, address, 3000)).toEqual(['ECONNREFUSED']),
     );
-    await passes('why names the container', async () =>
-      expect(await why('a', 'backend:3000')).toMatch(/^no-replica: .* shop-api-1 on b is not running/),
+    await isDiagnosed('backend:3000', /^no-replica: .* shop-api-1 on b is not running/, () =>
+      request(proxy.namespace, address, 3000),
     );
     expect(await host('a').agent.refused(['ping', 'backend'])).toMatchObject({ code: 'no-replica' });
   });
@@ -192,6 +192,8 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     expect(['db', 'loop', 'astray']).toEqual(
       expect.arrayContaining(connections.flatMap(({ lookup }) => lookup ?? [])),
     );
+    expect(await why('a', 'shop-api-1.c:3000 --from proxy')).toMatch(/^works/);
+    expect(await why('a', 'shop-api-1.c.:3000 --from unrelated')).toMatch(/^works/);
     await shell('docker rm -f astray');
   });
 

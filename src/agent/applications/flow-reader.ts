@@ -6,7 +6,7 @@ import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { type Flow, mostImportant } from '../../api/flow.ts';
 import { FLOWS_MAX, type FlowReport } from '../../cluster/queries/reports.ts';
 import { subnetsOf } from '../../cluster/state/lease.ts';
-import { readDrops } from '../../dataplane/firewall/drivers/read-drops.ts';
+import { readDrops, readUnserved } from '../../dataplane/firewall/drivers/read-drops.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../diagnose/connections/address-book.ts';
 import { FlowTable, type HostAddresses } from '../../diagnose/connections/flow-table.ts';
@@ -15,6 +15,7 @@ import { KernelError } from '../../linux/kernel.ts';
 import { scanConntrack, UnrepliedEnds } from '../../linux/netlink/conntrack-table.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
 import type { RunningAgent } from '../operations/operation.ts';
+import { resolveAs } from '../operations/reports/resolve-as.ts';
 
 /** The most conntrack entries in one read, and the most deleted ones between two reads. */
 export const ENTRIES_MAX = 500_000;
@@ -49,10 +50,12 @@ export class FlowReader implements Disposable {
   /** A report with at most `flowsMax` flows. */
   async report(flowsMax: number): Promise<FlowReport> {
     const { flows, truncated, ...notes } = await this.#newest();
-    const lookups = (this.#agent.names?.failedLookups ?? []).map(({ client, name, count, lastMs }) => {
-      const ageSeconds = Math.floor((performance.now() - lastMs) / 1_000);
-      return { container: client.name, name, count, ageSeconds };
-    });
+    const lookups = (this.#agent.names?.failedLookups ?? [])
+      .filter(({ client, name }) => resolveAs(this.#agent, client, name).length === 0)
+      .map(({ client, name, count, lastMs }) => {
+        const ageSeconds = Math.floor((performance.now() - lastMs) / 1_000);
+        return { container: client.name, name, count, ageSeconds };
+      });
     return {
       ...notes,
       lookups,
@@ -94,6 +97,7 @@ export class FlowReader implements Disposable {
       const { drops, isComplete } = readDrops();
       for (const drop of drops) flows.addDrop(drop);
       const hasAllRefusals = signal.aborted || this.#addRefused(flows);
+      for (const attempt of readUnserved()) flows.addDrop(attempt, 'refused');
       const hasAllEntries = await scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
       const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
       return { ...report, hidesBridgeTraffic: await hidesBridgeTraffic(this.#agent) };

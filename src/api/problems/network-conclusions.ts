@@ -32,6 +32,12 @@ export const NETWORK_CAUSES = {
       `Service ${service} has no running container, so connections to it are refused.`,
       `Start a container with the label io.tsflannel.service=${service}.`,
     ),
+  unresolved: (client: string, name: string, ip: string): Conclusion =>
+    cause(
+      'name-unresolved',
+      `${client} can reach ${ip}, but cannot resolve the name ${name}.`,
+      `Use the full name that "tsflannel names ${name} --json" shows, or check "tsflannel status".`,
+    ),
   noSlice: (ip: string, network: string): Conclusion =>
     cause(
       'no-lease',

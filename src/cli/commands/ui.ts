@@ -3,7 +3,7 @@
 import { hostname } from 'node:os';
 import { shownProblems } from '../../api/problems/explain.ts';
 import { type Address, parseAddress } from '../../config/user-input.ts';
-import { parseIp, toIp } from '../../lib/net/ip.ts';
+import { toIp } from '../../lib/net/ip.ts';
 import { findNames, networkView } from '../../ui/network-view.ts';
 import type { UiQueries } from '../../ui/server.ts';
 import { withoutWaitingForSilent } from '../../ui/silent-hosts.ts';
@@ -87,7 +87,7 @@ function queries(context: Context): UiQueries {
     },
     names: async (text) => findNames(await context.ask('names', { name: null }), text),
     why: async (target, host, from) =>
-      (await askWhy(context, target.trim(), parseIp(from) ?? null, host || undefined)).conclusion,
+      (await askWhy(context, target.trim(), from || null, host || undefined)).conclusion,
     checks: async (node) =>
       node === ''
         ? (await examineHost(context)).results

@@ -12,19 +12,19 @@ import type {
   WhyObservations,
 } from '../../api/why.ts';
 import { EXIT } from '../../lib/errors.ts';
-import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { parseIp } from '../../lib/net/ip.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { type OptionSpec, textOption } from '../options.ts';
 import { named, orDash, type Paint, pairs, wrap } from '../text/format.ts';
 import { serviceTables } from '../text/service-text.ts';
 import { askWhy, type WhyReport } from '../why-target.ts';
 
-const FROM: OptionSpec<Ip> = {
+const FROM: OptionSpec<string> = {
   name: 'from',
-  hint: 'IP',
-  help: 'address of the sending container on this host (default: any)',
-  expected: 'an IP address',
-  parse: parseIp,
+  hint: 'CONTAINER',
+  help: 'the sender: its name on any host, or its address on this one (default: any)',
+  expected: 'the name or IP address of a container',
+  parse: (text) => parseIp(text) ?? /^(?![\d.]+\.\d*$)[\w.-]{1,254}$/.exec(text)?.[0],
 };
 
 const HOST = textOption('host', 'NODE', 'test from that host instead of this one; needs a voter');
@@ -37,7 +37,7 @@ export const why: CommandSpec = {
     'tsflannel why 10.5.42.7',
     'tsflannel why web                           a container or host, by name',
     'tsflannel why db:5432                       a TCP port',
-    'tsflannel why 10.5.42.7 --from 10.5.23.2    from that container',
+    'tsflannel why db:5432 --from api            from that container',
     'tsflannel why db:5432 --host host-b         from another host',
   ],
   async run(context, [text = '']) {

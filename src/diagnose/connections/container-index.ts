@@ -82,7 +82,7 @@ export class ContainerIndex {
 }
 
 /** The first network of `one` on which `other` is too. */
-function commonNetwork(one: Container, other: Container): ContainerNetwork | undefined {
+export function commonNetwork(one: Container, other: Container): ContainerNetwork | undefined {
   const isShared = ({ name, kind }: ContainerNetwork): boolean =>
     (kind !== 'local' || one.node.id === other.node.id) &&
     other.networks.some((each) => each.name === name && each.kind === kind);

@@ -89,11 +89,14 @@ export class FlowTable {
     if (entry.tcpState === TCP_STATE.close) this.#addTracked(entry, 'tcp', 'refused', 0);
   }
 
-  addDrop({ src, dst, protocol: number, port, packets: count, ageSeconds }: Drop): void {
+  addDrop(
+    { src, dst, protocol: number, port, packets: count, ageSeconds }: Drop,
+    outcome: Outcome = 'dropped',
+  ): void {
     const protocol = PROTOCOL_NAMES.get(number);
     if (protocol === undefined) return;
     const attempt = { protocol, port: protocol === 'icmp' ? null : port, published: null, count, ageSeconds };
-    this.#add(this.#end(src), this.#end(dst), { ...attempt, outcome: 'dropped' });
+    this.#add(this.#end(src), this.#end(dst), { ...attempt, outcome });
   }
 
   /** Adds a flow of an earlier table. */

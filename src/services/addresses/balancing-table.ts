@@ -5,6 +5,7 @@
  * Afterwards the packet is one between two containers of the network, and takes their usual path.
  */
 import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
+import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/drop-record.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
@@ -68,6 +69,7 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       'ipv4_addr . ipv4_addr',
       local.map((ip) => `${ip} . ${ip}`),
     ),
+    portRecord(UNSERVED_SET).set,
     recentClients('tsf-refused', '10s'),
     recentClients('tsf-retrying', RETRY_TIME),
   ];
@@ -75,7 +77,11 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
     ...served.map((service) => regularChain(chainOf(service.address), [choice(service)])),
     // The kernel limits the rate of ICMP errors, but not of resets.
     regularChain('tsf-refuse', ['meta l4proto tcp reject with tcp reset', 'reject']),
-    regularChain('tsf-balance', ['ip daddr vmap @tsf-services', 'goto tsf-refuse']),
+    regularChain('tsf-balance', [
+      'ip daddr vmap @tsf-services',
+      portRecord(UNSERVED_SET).rule,
+      'goto tsf-refuse',
+    ]),
     natChain('tsf-prerouting', 'prerouting', DNAT_PRIORITY, [
       'ip daddr != @tsf-pools accept',
       ...networks.map(({ bridge, pool }) => `iifname ${nftName(bridge)} ip daddr ${pool} goto tsf-balance`),

@@ -27,6 +27,7 @@ import { nextProbePort } from '../../../linux/probe-ports.ts';
 import { probePort } from '../../../linux/tcp-probe.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import { resolveAs } from './resolve-as.ts';
 import { listServices } from './services.ts';
 import { pathsToPeer } from './status.ts';
 import { CONNECT_MS, concludeInSlice, forHost, PING_MS, probeRemote } from './why-named-network.ts';
@@ -46,8 +47,23 @@ type Probe = Pick<Inquiry, 'ip' | 'port' | 'signal'>;
 /** How many replicas of a service are examined. A host serves five such requests at once. */
 const REPLICAS_MAX = 4;
 
-/** For a service, examines the replicas that get connections, and reports on the first that fails. */
 export async function why(
+  agent: RunningAgent,
+  params: Params<'why'>,
+  signal: AbortSignal,
+): Promise<WhyAnswer> {
+  const { name, from } = params;
+  const client = agent.names?.containers.find(({ addresses }) => from !== null && addresses.includes(from));
+  if (name === undefined || client === undefined) return await examineService(agent, params, signal);
+  const resolved = resolveAs(agent, client, name).filter((ip) => ipFamily(ip) === ipFamily(params.ip));
+  const ip = resolved.find((each) => each === params.ip) ?? resolved[0] ?? params.ip;
+  const answer = await examineService(agent, { ...params, ip }, signal);
+  if (resolved.length > 0 || answer.conclusion.kind !== 'works') return answer;
+  return { ...answer, conclusion: NETWORK_CAUSES.unresolved(client.name, name, ip) };
+}
+
+/** For a service, examines the replicas that get connections, and reports on the first that fails. */
+async function examineService(
   agent: RunningAgent,
   params: Params<'why'>,
   signal: AbortSignal,

@@ -3,7 +3,7 @@ import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
 import { IP_PROTOCOL } from '../../../linux/netlink/conntrack.ts';
 import { readExpiringElements } from '../../../linux/netlink/nftables.ts';
 import { ISOLATION_TABLE } from '../rules/bridge-filter.ts';
-import { DROP_MINUTES, DROP_SETS, DROPS_MAX } from '../rules/drop-record.ts';
+import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/drop-record.ts';
 
 export interface Drop {
   readonly src: Ip;
@@ -21,10 +21,17 @@ const KEY_AT = { src: 0, dst: 4, protocol: 8, port: 12 } as const;
 
 /** No drops on a host without named networks. Throws a NetlinkError. */
 export function readDrops(): { readonly drops: readonly Drop[]; readonly isComplete: boolean } {
-  const sets = Object.values(DROP_SETS).map(
-    (set) => readExpiringElements({ family: 'ip', table: ISOLATION_TABLE, set }) ?? [],
-  );
-  const drops = sets.flat().map(({ key, packets, expiresMs }) => ({
+  const sets = Object.values(DROP_SETS).map((set) => readRecord(ISOLATION_TABLE, set));
+  return { drops: sets.flat(), isComplete: sets.every((set) => set.length < DROPS_MAX) };
+}
+
+/** The packets that were refused because their service has no replica. Throws a NetlinkError. */
+export function readUnserved(): readonly Drop[] {
+  return readRecord('tsflannel-services', UNSERVED_SET);
+}
+
+function readRecord(table: string, set: string): readonly Drop[] {
+  return (readExpiringElements({ family: 'ip', table, set }) ?? []).map(({ key, packets, expiresMs }) => ({
     src: ipFromBytes(key, KEY_AT.src, KEY_AT.dst),
     dst: ipFromBytes(key, KEY_AT.dst, KEY_AT.protocol),
     protocol: key[KEY_AT.protocol] ?? IP_PROTOCOL.icmp,
@@ -32,5 +39,4 @@ export function readDrops(): { readonly drops: readonly Drop[]; readonly isCompl
     packets,
     ageSeconds: Math.max(0, Math.floor(DROP_MINUTES * 60 - expiresMs / 1_000)),
   }));
-  return { drops, isComplete: sets.every((set) => set.length < DROPS_MAX) };
 }

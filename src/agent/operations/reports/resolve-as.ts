@@ -1,0 +1,40 @@
+/** Finds out what a container of this host would get for a DNS name, without sending a query. */
+import type { Ip } from '../../../lib/net/ip.ts';
+import { containerNetworks } from '../../../services/announce/container-networks.ts';
+import type { LocalContainer } from '../../../services/announce/local-containers.ts';
+import { decide } from '../../../services/dns/resolve/decide.ts';
+import { TYPE } from '../../../services/dns/resolve/message.ts';
+import type { RunningAgent } from '../operation.ts';
+
+/** The addresses from Docker or the cluster; none if the name would go to the upstream resolver. */
+export function resolveAs(
+  { names, dataPlane }: RunningAgent,
+  client: LocalContainer,
+  name: string,
+): readonly Ip[] {
+  const [from] = client.addresses;
+  if (names === null || from === undefined) return [];
+  const { scope, containers } = names;
+  const isKnownToDocker = (network?: string): boolean =>
+    network === undefined ? client.hasDockerNames : client.networks.includes(network);
+  const neighbours = containers
+    .flatMap(({ attachments }) => attachments)
+    .flatMap((each) => (each.names.includes(name) && isKnownToDocker(each.network) ? each.addresses : []));
+  if (neighbours.length > 0) return neighbours;
+  const outcome = decide(
+    { origin: 'container', from, to: from },
+    { name, type: TYPE.a, end: 0, ednsBytes: null },
+    {
+      scope,
+      containers,
+      networks: containerNetworks(dataPlane.snapshot),
+      sender: { kind: 'container', clients: [client] },
+      isDockerStuck: false,
+      isForwarded: false,
+      isUnknownUpstream: false,
+      awaitsAddress: () => false,
+      random: () => 0,
+    },
+  );
+  return 'answer' in outcome && outcome.answer.kind === 'addresses' ? outcome.answer.addresses : [];
+}
