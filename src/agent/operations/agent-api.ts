@@ -25,7 +25,7 @@ import {
   updateNetwork,
 } from './networks/networks.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
-import { hostChecks, hostWhy } from './queries/diagnoses.ts';
+import { hostChecks, whyOnHost } from './queries/diagnoses.ts';
 import { hostStatus } from './queries/host-status.ts';
 import { listNames } from './reports/names.ts';
 import { ping } from './reports/ping.ts';
@@ -61,7 +61,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     routes: () => listRoutes(agent),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
-    hostWhy: async (params, call) => hostWhy(asMember(call), params),
+    hostWhy: async (params, call) => whyOnHost(asMember(call), params),
     hostChecks: async ({ node }, call) => hostChecks(asMember(call), node),
     applications: async ({ withConnections }) =>
       (await agent.observer.get()).applications(requireReplica(), withConnections),

@@ -28,7 +28,7 @@ import { LEASE_BRIDGES } from '../../../runtime/names.ts';
 import { rangesInUse } from '../../membership/host-conflicts.ts';
 import { change, newestState, nodeRef, type Operation, wallClock } from '../operation.ts';
 import { checkEncryptionChange } from './encryption.ts';
-import { checkConfigRules, refusedFeatures } from './refused-rules.ts';
+import { checkConfigRules, refusedRuleProblems } from './refused-rules.ts';
 
 /**
  * Sets the network configuration. With `yes` the user accepts that hosts get other subnets, and that unreachable hosts
@@ -93,7 +93,7 @@ async function install(
   const moving = movedBy(config, state);
   if (moving.length > 0 && !yes) throw new TsflannelError(movesLeases(state, moving));
   await checkEncryptionChange(operation, state, config, yes);
-  const refused = refusedFeatures(agent);
+  const refused = refusedRuleProblems(agent);
   const { revision } = await change(
     operation,
     { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },

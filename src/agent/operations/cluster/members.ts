@@ -25,7 +25,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/er
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { change, localState, newestState, type Operation } from '../operation.ts';
 import { quorumError } from '../teardown/leave.ts';
-import { blockedLearners } from './voting.ts';
+import { learnersWithClosedPorts } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
   const { leader, progress, last } = replica.raft;
@@ -68,7 +68,7 @@ export async function changeRole(operation: Operation, node: string, role: Membe
   const { state, member } = await findMember(operation, node);
   const { voters } = replica.raft.configuration;
   const wantsVoter = role === 'voter';
-  const blocked = await blockedLearners(replica, state, member);
+  const blocked = await learnersWithClosedPorts(replica, state, member);
   const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked });
   if (prospect.kind === 'refused') throw new TsflannelError(prospect.refusal);
   const command = { kind: 'member-role', nodeId: member.nodeId, wantsVoter } as const;

@@ -30,7 +30,7 @@ export function checkNetworkRules(name: string, hosts: readonly NetworkHost[]): 
 }
 
 /** The features of this host whose rules are refused now. */
-export function refusedFeatures({ dataPlane, names }: RunningAgent): readonly Problem[] {
+export function refusedRuleProblems({ dataPlane, names }: RunningAgent): readonly Problem[] {
   // Encryption turns the fast path off by design.
   const expected = dataPlane.snapshot?.config.Encryption === undefined ? null : 'fast-path-unavailable';
   const warnings = [...dataPlane.problems, ...(names?.problems ?? [])].filter(
@@ -58,7 +58,7 @@ export async function checkConfigRules(
   await untilAborted(apply(), signal);
   // The tool's message follows the colon. It may differ for the same cause, as in a line number.
   const featureOf = ({ text }: Problem): string | undefined => text.split(': ')[0];
-  const added = refusedFeatures(agent).find((one) => !before.map(featureOf).includes(featureOf(one)));
+  const added = refusedRuleProblems(agent).find((one) => !before.map(featureOf).includes(featureOf(one)));
   if (added === undefined) return;
   throw refused(
     `The configuration was changed to revision ${revision}, but this host cannot apply it. ${added.text}`,

@@ -46,7 +46,7 @@ export async function votingState(replica: Replica | null): Promise<VotingState 
  * The learners that the voters cannot connect to, each with the names of those voters. Those that matter most when
  * `target` changes its role are checked now; for the others, the leader's last result counts.
  */
-export async function blockedLearners(
+export async function learnersWithClosedPorts(
   replica: Replica,
   { members }: ClusterState,
   target: Member,

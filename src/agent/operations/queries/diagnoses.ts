@@ -1,4 +1,4 @@
-/** Runs `why` and the checks of `doctor` on any host, and responds to such queries. */
+/** Has another host run `why` or the checks of `doctor`, and runs them here when another host requests it. */
 import type { WhyAnswer } from '../../../api/answers.ts';
 import type { ReportedCheck } from '../../../api/checks.ts';
 import type { Params } from '../../../api/protocol.ts';
@@ -47,7 +47,7 @@ export function checksResponder({ dataDir, runDir }: Directories): () => Promise
   };
 }
 
-export function hostWhy(operation: Operation, { node, ...params }: Params<'hostWhy'>): Promise<WhyAnswer> {
+export function whyOnHost(operation: Operation, { node, ...params }: Params<'hostWhy'>): Promise<WhyAnswer> {
   return diagnose(operation, node, { ...params, method: 'why' });
 }
 

@@ -31,17 +31,17 @@ import { queryHost } from './query-host.ts';
 import { firstHop, mayPassOn, passOn } from './query-route.ts';
 import { rateLimit } from './rate-limit.ts';
 
-export type Snapshot = LeaseSnapshot<NetworkConfig>;
+export type HostLeases = LeaseSnapshot<NetworkConfig>;
 
 /**
  * The lease snapshot for tracing packets between two addresses, with `own` set to the lease of this host that contains
  * one of them. If no lease does, a draining lease is preferred, because the containers of a host that moves to another
  * subnet are still on the old one.
  */
-export function snapshotFor(
+export function leasesForPacket(
   { dataPlane: { snapshot } }: RunningAgent,
   ...ends: readonly [Ip, Ip]
-): Snapshot | null {
+): HostLeases | null {
   if (snapshot === null || snapshot.own === null) return snapshot;
   const { own, draining = [] } = snapshot;
   const held = [...draining.filter((lease) => subnetOf(lease, ipFamily(ends[0])) !== null), own];
@@ -50,24 +50,24 @@ export function snapshotFor(
 }
 
 /** The lease of the peer whose subnet contains the address. */
-export function peerLeaseOf({ peers }: Snapshot, ip: Ip): Lease | undefined {
+export function peerLeaseOf({ peers }: HostLeases, ip: Ip): Lease | undefined {
   return peers.find((lease) => subnetsOf(lease).some((subnet) => cidrContains(subnet, ip)));
 }
 
 /** The lease of the peer that has the address in its subnet, or in its slice of a named network. */
-export function holderOf(snapshot: Snapshot, ip: Ip): Lease | undefined {
+export function holderOf(snapshot: HostLeases, ip: Ip): Lease | undefined {
   if (!isInNamedNetwork(snapshot, ip)) return peerLeaseOf(snapshot, ip);
   const { nodeId } = new AddressBook(snapshot).locate(ip);
   const leases = snapshot.peers.filter((lease) => lease.nodeId === nodeId);
   return leases.find(({ state }) => state !== 'draining') ?? leases[0];
 }
 
-function isInNamedNetwork({ networks }: Snapshot, ip: Ip): boolean {
+function isInNamedNetwork({ networks }: HostLeases, ip: Ip): boolean {
   return networks?.list.some(({ range }) => cidrContains(range, ip)) === true;
 }
 
 /** This host's part of the network in which the address lies. */
-function ownPart({ dataPlane }: RunningAgent, { own }: Snapshot, ip: Ip): Cidr | null {
+function ownPart({ dataPlane }: RunningAgent, { own }: HostLeases, ip: Ip): Cidr | null {
   const named = networkAt(dataPlane.networks.list, ip);
   return named === undefined ? own && subnetOf(own, ipFamily(ip)) : named.slice;
 }
@@ -75,7 +75,7 @@ function ownPart({ dataPlane }: RunningAgent, { own }: Snapshot, ip: Ip): Cidr |
 /** How this host treats the packets; null if it has no lease or the kernel cannot be queried. */
 export async function viewOfThisHost(
   agent: RunningAgent,
-  snapshot: Snapshot,
+  snapshot: HostLeases,
   query: PacketQuery,
   signal: AbortSignal,
 ): Promise<HostView | null> {
@@ -96,7 +96,7 @@ export async function viewOfThisHost(
 
 function tracedHost(
   agent: RunningAgent,
-  snapshot: Snapshot,
+  snapshot: HostLeases,
   { src, dst }: PacketQuery,
   signal: AbortSignal,
 ): TracedHost | null {
@@ -153,7 +153,7 @@ export function packetViewer(agent: RunningAgent): (request: QueryOf<'host-view'
   return async (request) => {
     const { method: _, version: __, way, ...query } = request;
     admit();
-    const snapshot = snapshotFor(agent, query.src, query.dst);
+    const snapshot = leasesForPacket(agent, query.src, query.dst);
     if (snapshot === null) throw new TsflannelError(notInvolved());
     if (!isWithPeer(agent, snapshot, query.src, query.dst))
       return await forwardToHolder(agent, snapshot, request);
@@ -172,7 +172,7 @@ export function packetViewer(agent: RunningAgent): (request: QueryOf<'host-view'
 /** Forwards a `host-view` request to the learner whose lease contains the destination address. */
 async function forwardToHolder(
   { replica }: RunningAgent,
-  snapshot: Snapshot,
+  snapshot: HostLeases,
   request: QueryOf<'host-view'>,
 ): Promise<object> {
   const holder = peerLeaseOf(snapshot, request.dst);
@@ -183,7 +183,7 @@ async function forwardToHolder(
 }
 
 /** Whether one of the addresses is in this host's part of a network, and the other in a peer's part of the same. */
-function isWithPeer(agent: RunningAgent, snapshot: Snapshot, src: Ip, dst: Ip): boolean {
+function isWithPeer(agent: RunningAgent, snapshot: HostLeases, src: Ip, dst: Ip): boolean {
   const subnet = ownPart(agent, snapshot, src);
   if (subnet === null || subnet !== ownPart(agent, snapshot, dst)) return false;
   const [other, ...more] = [src, dst].filter((ip) => !cidrContains(subnet, ip));

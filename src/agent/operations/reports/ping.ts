@@ -21,7 +21,7 @@ import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
-import { pathOf } from './why.ts';
+import { pathsToSubnet } from './why.ts';
 import { hostAccessCommand } from './why-named-network.ts';
 
 const WAIT_MS = 1_000;
@@ -45,7 +45,7 @@ export async function ping(
   const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
   const to = subnetOf(lease, family);
-  const path = lease === own || to === null ? null : pathOf(agent, to);
+  const path = lease === own || to === null ? null : pathsToSubnet(agent, to);
   const relay = path && relayInUse(path);
   return {
     ip,

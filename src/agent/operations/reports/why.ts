@@ -26,7 +26,13 @@ import { pingOnce } from '../../../linux/icmp/ping.ts';
 import { nextProbePort } from '../../../linux/probe-ports.ts';
 import { probePort } from '../../../linux/tcp-probe.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
-import { holderOf, type Snapshot, snapshotFor, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import {
+  type HostLeases,
+  holderOf,
+  leasesForPacket,
+  viewOfPeer,
+  viewOfThisHost,
+} from '../queries/host-view.ts';
 import { resolveAs } from './resolve-as.ts';
 import { listServices } from './services.ts';
 import { pathsToPeer } from './status.ts';
@@ -35,7 +41,7 @@ import { CONNECT_MS, concludeInSlice, forHost, PING_MS, probeRemote } from './wh
 /** One run of `why` for an address in a subnet that some host holds. */
 interface Inquiry extends Params<'why'> {
   readonly agent: RunningAgent;
-  readonly snapshot: Snapshot;
+  readonly snapshot: HostLeases;
   /** This host's subnet in the family of the address, or its slice of the address's named network. */
   readonly own: Cidr;
   readonly isNamed: boolean;
@@ -83,7 +89,7 @@ async function examineService(
 
 async function examine(agent: RunningAgent, params: Params<'why'>, signal: AbortSignal): Promise<WhyAnswer> {
   const { ip, from } = params;
-  const snapshot = snapshotFor(agent, ip, from ?? ip);
+  const snapshot = leasesForPacket(agent, ip, from ?? ip);
   if (snapshot === null) throw new TsflannelError(noNetwork());
   const own = snapshot.own && subnetOf(snapshot.own, ipFamily(ip));
   const networks = agent.dataPlane.networks.list;
@@ -115,7 +121,7 @@ async function examine(agent: RunningAgent, params: Params<'why'>, signal: Abort
   }
   // A slice takes the path of its holder's subnet.
   const subnet = (network === undefined ? null : lease.subnet) ?? owner.subnet;
-  const paths = pathOf(agent, subnet);
+  const paths = pathsToSubnet(agent, subnet);
   const dead = paths !== null && isCutOff(paths) ? { lease, subnet, paths } : null;
   const [observed] = await Promise.all([
     observeRemote(inquiry, lease),
@@ -189,7 +195,7 @@ async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObser
   };
 }
 
-function ownerOf({ replica }: RunningAgent, { config, own, peers }: Snapshot, ip: Ip): Owner {
+function ownerOf({ replica }: RunningAgent, { config, own, peers }: HostLeases, ip: Ip): Owner {
   const networks = networkFamilies(config).flatMap((family) => subnetRange(config, family)?.network ?? []);
   const holds = (lease: Lease): Cidr | undefined =>
     subnetsOf(lease).find((subnet) => cidrContains(subnet, ip));
@@ -209,7 +215,7 @@ function ownerOf({ replica }: RunningAgent, { config, own, peers }: Snapshot, ip
 }
 
 /** The host whose slice of a named network contains the address. */
-function sliceOwner({ replica }: RunningAgent, snapshot: Snapshot, on: NetworkOnHost, ip: Ip): Owner {
+function sliceOwner({ replica }: RunningAgent, snapshot: HostLeases, on: NetworkOnHost, ip: Ip): Owner {
   const length = sliceLength(on.network.range);
   const subnet = cidrOf(maskIp(ip, length), length);
   if (subnet === on.slice) return { kind: 'own', subnet, state: 'active' };
@@ -225,7 +231,7 @@ function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: 
   return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, ...nat, subnet, state, reserved };
 }
 
-export function pathOf({ dataPlane, replica }: RunningAgent, subnet: Cidr): PathsToPeer | null {
+export function pathsToSubnet({ dataPlane, replica }: RunningAgent, subnet: Cidr): PathsToPeer | null {
   const path = dataPlane.paths.detailed.get(subnet);
   const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
   return path === undefined || lease === undefined ? null : pathsToPeer({ dataPlane, replica }, lease, path);

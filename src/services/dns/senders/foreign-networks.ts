@@ -1,5 +1,5 @@
 /**
- * Containers on networks that are not the cluster's, where the runtime's DNS server listens on each bridge, as Podman's does.
+ * Lets DNS serve containers that are also on a foreign network, where the runtime's DNS server listens on each bridge (Podman).
  * A container on several networks sends its queries through any of them, in an order that changes with each start. So the
  * agent takes queries from all its addresses. It then sees them before the runtime does, and has to respond for the
  * container's neighbours as the runtime would. Pure.

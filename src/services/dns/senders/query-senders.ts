@@ -1,7 +1,7 @@
 /**
  * Tells which container sent a query that Docker's embedded DNS server has forwarded from the host's namespace, where
  * the source address no longer shows it. It attaches sender-program.ts to the root cgroup and reads its records.
- * The descriptor store keeps it recording between two agents. The next one inherits the maps and replaces the program.
+ * The descriptor store keeps it recording between two agents. The next agent inherits the maps and replaces the program.
  */
 import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, release } from 'node:os';
@@ -12,12 +12,12 @@ import * as ebpf from '../../../linux/syscalls/ebpf.ts';
 import { ContainerCgroups } from './container-cgroups.ts';
 import {
   COUNTER,
-  COUNTERS,
   KEY,
   keyOf,
   LAYOUT,
   lineageOf,
   PERIOD_BITS,
+  QUOTA_COUNTERS,
   RECORD,
   SENDERS_MAX,
   senderProgram,
@@ -98,7 +98,7 @@ export class QuerySenders implements Disposable {
   #attach(mount: string): readonly ebpf.BpfMap[] {
     const entries = TABLE_RECORDS + RECORDS_PER_PROCESSOR * availableParallelism();
     const table = { type: 'lruHash', keyBytes: KEY.bytes, valueBytes: RECORD.bytes, entries } as const;
-    const array = { type: 'array', keyBytes: 4, valueBytes: COUNTER.bytes, entries: COUNTERS } as const;
+    const array = { type: 'array', keyBytes: 4, valueBytes: COUNTER.bytes, entries: QUOTA_COUNTERS } as const;
     const withinQuota = this.#map({ ...table, name: 'tsfl_dns' });
     const overQuota = this.#map({ ...table, name: 'tsfl_dns_busy' });
     const counters = this.#map({ ...array, name: 'tsfl_dns_counts' });

@@ -46,7 +46,7 @@ export const KEY = { id: 0, type: 8, nameHash: 16, period: 24, slot: 32, bytes: 
 export const RECORD = { sentAt: 0, cgroup: 8, ancestors: 16, bytes: 16 + 8 * CGROUP_LEVELS } as const;
 export const COUNTER = { window: 0, queries: 4, bytes: 8 } as const;
 /** Cgroups whose ids are equal modulo this prime share a quota. */
-export const COUNTERS = 4093;
+export const QUOTA_COUNTERS = 4093;
 
 const SKB = { protocol: 16, interfaceIndex: 40 };
 const IP = { headerWords: 0, protocol: 9, destination: 16 };
@@ -153,7 +153,7 @@ function describeSender(): Code {
 function chooseTable({ withinQuota, overQuota, counters }: SenderMaps): Code {
   return [
     setToMap('r9', overQuota),
-    [set('r0', 'r8'), compute('r0', '%=', COUNTERS), store(SCRATCH, 'u32', 'r0')],
+    [set('r0', 'r8'), compute('r0', '%=', QUOTA_COUNTERS), store(SCRATCH, 'u32', 'r0')],
     [setToMap('r1', counters), setToAddress('r2', SCRATCH), call('map_lookup_elem')],
     jumpIf('r0', '==', 0, 'table chosen'),
     [load('r1', 'u32', ['r0', COUNTER.window]), jumpIf('r1', '==', 'r7', 'count')],
