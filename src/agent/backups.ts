@@ -139,7 +139,7 @@ export class Backups implements AsyncDisposable {
 }
 
 /**
- * A text that changes whenever a new backup is worthwhile. It covers members, leases, networks and configuration,
+ * A text that changes whenever a new backup is worthwhile. It covers members, leases, networks, services and configuration,
  * but no timestamps.
  */
 function fingerprintOf({
@@ -149,6 +149,7 @@ function fingerprintOf({
   leases,
   reservations,
   networks,
+  serviceAddresses,
 }: ClusterState): string {
   return JSON.stringify([
     epoch,
@@ -157,5 +158,6 @@ function fingerprintOf({
     [...leases.values()].map((lease) => [lease.nodeId, lease.state, ...subnetsOf(lease)]),
     [...reservations],
     networks,
+    serviceAddresses.map(({ network, name, address }) => [network, name, address]),
   ]);
 }

@@ -46,7 +46,7 @@ export async function awaitPaths(context: Context, before: readonly Status[]): P
     const isLast = waitedMs >= Math.min(WAIT_MS, context.timeoutMs(WAIT_MS));
     const now = await readStatuses(context);
     const pairs = unprovenPairs(before, now, isLast || waitedMs > OUTDATED_MS);
-    if (pairs.length === 0) break;
+    if (pairs.length === 0 && (now.length > 0 || isLast)) break;
     if (isLast) return { pairs, causes: newErrors(before, now) };
     if (waitedMs < OUTDATED_MS || hasRemarked) continue;
     context.output.remark('Waiting for the hosts to reach each other again.');

@@ -22,6 +22,10 @@ const LABEL_CAUSES = {
     reason: 'the label io.tsflannel.dns keeps the container from other hosts',
     fix: () => 'Remove one of the two labels.',
   },
+  'dns-off': {
+    reason: 'DNS is turned off, so this host does not announce its containers',
+    fix: () => 'Run "tsflannel config set Names=true", and start the agent without --names=false.',
+  },
   'no-address': {
     reason: `no service address is left (253 in a /16, 13 in a /24, ${SERVICES_MAX} in a cluster)`,
     fix: () =>

@@ -2,7 +2,6 @@
  * Keeps the kernel's side of service addresses up to date: the table of balancing-table.ts, the bridge ports of local replicas,
  * and the conntrack entries that lead to a withdrawn replica. All of it stays in the kernel when the agent stops.
  */
-import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Replica } from '../../cluster/replica.ts';
@@ -10,6 +9,7 @@ import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/named-network.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import { servicePool } from '../../cluster/state/service-addresses.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
@@ -51,19 +51,28 @@ export class Balancer implements AsyncDisposable {
   readonly #claim: TableClaim;
   readonly #writer: Worker;
   readonly #cleaner: Worker;
+  /** A read of the conntrack table takes long on a busy host. */
+  readonly #cleaning = new CpuBudget({ share: 0.1, burstMs: 200 });
+  #isWriting = false;
   #hasCaughtUp = false;
   #hasWritten = false;
   /** By service address, as the kernel has them. */
   #destinations: ReadonlyMap<Ip, Destinations> = new Map();
-  #hairpinned: readonly number[] = [];
+  /** The replicas whose ports are in hairpin mode, each as its process and addresses. */
+  #hairpinned: ReadonlySet<string> = new Set();
 
   constructor(options: BalancerOptions) {
     const onError = (error: unknown): void => options.log.warn('services-not-balanced', textOf(error));
     this.#options = options;
     // Connections that began while the table was missing have conntrack entries without NAT.
-    this.#claim = options.tables.claim('tsflannel-services', ['ip'], () => this.#cleaner.wake());
+    this.#claim = options.tables.claim('tsflannel-services', ['ip'], () => {
+      if (!this.#isWriting) this.#clean();
+    });
     this.#writer = new Worker({ run: (signal) => this.#write(signal), onError });
-    this.#cleaner = new Worker({ run: (signal) => this.#releaseFlows(signal), onError });
+    this.#cleaner = new Worker({
+      run: (signal) => this.#cleaning.charge(() => this.#releaseFlows(signal)),
+      onError,
+    });
     options.dataPlane.networks.onChange(() => this.wake());
     this.wake();
   }
@@ -105,13 +114,16 @@ export class Balancer implements AsyncDisposable {
           reachable: service.replicas.filter(({ host }) => host.isReachable).flatMap(addressesOf),
         })),
     }));
-    await setOrThrow(this.#claim, balancingTables(balanced));
+    this.#isWriting = true;
+    await setOrThrow(this.#claim, balancingTables(balanced)).finally(() => {
+      this.#isWriting = false;
+    });
     this.#hasWritten = true;
     const before = this.#destinations;
     this.#destinations = new Map(
       balanced.flatMap(({ services }) => services.map((each) => [each.address, each])),
     );
-    if (!isDeepStrictEqual(before, this.#destinations)) this.#cleaner.wake();
+    if ([...this.#destinations].some(([address, now]) => mayStrand(before.get(address), now))) this.#clean();
     await this.#enableHairpin();
   }
 
@@ -141,12 +153,15 @@ export class Balancer implements AsyncDisposable {
 
   /** With br_netfilter, a connection from a replica to itself has to leave the bridge by the port at which it came in. */
   async #enableHairpin(): Promise<void> {
-    const pids = this.#options.names.containers.flatMap(({ service, pid }) =>
-      service !== null && pid > 0 ? pid : [],
-    );
-    const added = pids.filter((pid) => !this.#hairpinned.includes(pid));
+    const replicas = this.#options.names.containers.filter(({ service, pid }) => service !== null && pid > 0);
+    const pids = new Map(replicas.map(({ pid, addresses }) => [`${pid} ${addresses}`, pid]));
+    const added = [...pids].flatMap(([key, pid]) => (this.#hairpinned.has(key) ? [] : pid));
     if (added.length > 0) await enableHairpin(BRIDGE_PREFIX, added);
-    this.#hairpinned = pids;
+    this.#hairpinned = new Set(pids.keys());
+  }
+
+  #clean(): void {
+    this.#cleaner.wake(this.#cleaning.waitMs);
   }
 
   /** Deletes the conntrack entries that tie a client to a withdrawn replica, so that its next packet chooses again. */
@@ -160,4 +175,12 @@ export class Balancer implements AsyncDisposable {
     };
     if (this.#destinations.size > 0) await deleteConntrackEntries(isStranded, signal);
   }
+}
+
+/** Whether a change may leave conntrack entries that lead nowhere. `before` is undefined for an address that is new to this agent. */
+function mayStrand(before: Destinations | undefined, now: Destinations): boolean {
+  if (before === undefined) return true;
+  return (['active', 'reachable'] as const).some((kind) =>
+    before[kind].some((ip) => !now[kind].includes(ip)),
+  );
 }

@@ -16,6 +16,7 @@ export interface ServiceFacts {
   readonly networks: readonly NetworkWithSlice[];
   /** Whether the cluster's feature level allows no services. */
   readonly isWithheld: boolean;
+  readonly hasDns: boolean;
 }
 
 export function labelProblems(
@@ -43,6 +44,7 @@ function causeOf(
 ): Cause | null {
   const networks = facts.networks.filter(({ id }) => attachments.some(({ network }) => network === id));
   if (!LABEL.test(name) || isShortId(name)) return 'invalid-name';
+  if (!facts.hasDns && facts.networks.length > 0) return 'dns-off';
   if (networks.length === 0) return 'no-named-network';
   if (!isPublished) return 'hidden';
   if (service === null) return 'name-taken';

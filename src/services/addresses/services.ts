@@ -39,12 +39,12 @@ export function servicesOf(
  * to which no path has worked since the agent started.
  */
 export function activeReplicas({ replicas }: Service, unverified: ReadonlySet<NodeId>): readonly Target[] {
-  const drawback = ({ host, container }: Target): number =>
-    [
-      host.isAgentGone || unverified.has(host.nodeId),
-      container?.healthy === false,
-      !host.isReachable,
-    ].lastIndexOf(true);
+  const drawback = ({ host, container }: Target): number => {
+    const isUnverified = unverified.has(host.nodeId);
+    // A host that was lost before this agent started never had a path that could go down.
+    const isLost = !host.isReachable || (isUnverified && host.isAgentGone);
+    return [isUnverified || host.isAgentGone, container?.healthy === false, isLost].lastIndexOf(true);
+  };
   const least = replicas.reduce(
     (rank, replica) => Math.min(rank, drawback(replica)),
     Number.POSITIVE_INFINITY,

@@ -107,7 +107,7 @@ export function localContainers(
     const names = toLabels([name, ...aliases.filter((alias) => alias !== shortId), ...implied]);
     const shared = {
       names,
-      aliases: named.flatMap((endpoint) => dottedAliases(endpoint.aliases, shortId, details?.hostname)),
+      aliases: named.flatMap((endpoint) => dottedAliases(endpoint.aliases, container)),
       addresses: attached.flatMap(({ addresses }) => addresses.filter(isInSubnets)).sort(compareIp),
     };
     const attachments = [
@@ -169,9 +169,10 @@ export function localServices(containers: readonly LocalContainer[]): readonly S
 function attachmentTo(
   network: NetworkWithSlice,
   { addresses, aliases }: EngineEndpoint,
-  { id, name, details, endpoints }: EngineContainer,
+  container: EngineContainer,
   service: string | null,
 ): Attachment {
+  const { id, name, details, endpoints } = container;
   const shortId = id.slice(0, SHORT_ID_LENGTH);
   // Compose makes the service an alias on its own networks. A network that was connected later does not get it.
   const isAlias = endpoints.some((endpoint) => endpoint.aliases.includes(service ?? ''));
@@ -180,14 +181,21 @@ function attachmentTo(
     network: network.id,
     addresses: addresses.filter((ip) => cidrContains(network.slice, ip)),
     names: toLabels([name, ...chosen, details?.hostname ?? '', shortId]),
-    aliases: dottedAliases(aliases, shortId, details?.hostname),
+    aliases: dottedAliases(aliases, container),
   };
 }
 
-/** Docker before 26 adds the short id and `--hostname` to the aliases. Such a host name is often a public one. */
-function dottedAliases(aliases: readonly string[], shortId: string, hostname?: string): readonly string[] {
-  const implied = aliases.includes(shortId) ? hostname : undefined;
-  const chosen = aliases.filter((alias) => alias !== implied).map((alias) => alias.toLowerCase());
+/**
+ * The aliases with a dot that a user has chosen. Compose adds the names of the container and its service to the aliases, and
+ * Docker before 26 the short id and `--hostname`. Those are often named after a public site, which they must not hide.
+ */
+function dottedAliases(
+  aliases: readonly string[],
+  { id, name, labels, details }: EngineContainer,
+): readonly string[] {
+  const hostname = aliases.includes(id.slice(0, SHORT_ID_LENGTH)) ? details?.hostname : undefined;
+  const implied = [hostname, name, labels[`${COMPOSE}.service`]];
+  const chosen = aliases.filter((alias) => !implied.includes(alias)).map((alias) => alias.toLowerCase());
   return [...new Set(chosen)].filter((alias) => DOTTED.test(alias) && !isInDomain(alias));
 }
 

@@ -207,21 +207,23 @@ export class NameService implements AsyncDisposable {
       ) &&
       (this.#forwardsRemotely() || this.#settings.resolvers.some(isLoopback));
     const { error: unknownSenders } = this.#attribution;
+    const hasDns = this.#options.subnets().length > 0;
     this.#namingProblems ??= problems.namingProblems(this.#scope, containers);
     return [
       ...(unavailable === null ? [] : [problems.unavailable(unavailable)]),
       ...(unshared === null ? [] : [problems.notShared(unshared)]),
-      ...(this.#options.subnets().length === 0
+      ...labelProblems(containers, {
+        services: this.#services,
+        networks: this.#networks.named,
+        isWithheld: this.#announcer.withholdsDetails,
+        hasDns,
+      }),
+      ...(!hasDns
         ? []
         : [
             ...(this.#announcer.withholdsDetails ? [problems.DETAILS_NOT_SHARED] : []),
             ...(unknownSenders !== null && needsSenders ? [problems.sendersUnknown(unknownSenders)] : []),
             ...this.#namingProblems,
-            ...labelProblems(containers, {
-              services: this.#services,
-              networks: this.#networks.named,
-              isWithheld: this.#announcer.withholdsDetails,
-            }),
             ...problems.crossingProblems(
               this.#usage.crossings.values().filter((each) => running.has(each.container)),
             ),

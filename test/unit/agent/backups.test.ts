@@ -134,18 +134,30 @@ function fail(): never {
   throw new Error('no subnet');
 }
 
-test('a new named network is backed up, at the latest when the agent stops', async () => {
-  const { backups } = start();
-  await backups.take();
-  const first = state.state.index;
-  state.expect('network-created', {
-    kind: 'network-create',
-    id: '0000000001',
-    name: 'shop',
-    range: toCidr('10.6.0.0/16'),
-    internal: false,
-  });
-  changed();
-  await backups[Symbol.asyncDispose]();
-  expect(saved()).toEqual([first, state.state.index]);
-});
+test.each(['named network', 'service'])(
+  'a new %s is backed up, at the latest when the agent stops',
+  async (what) => {
+    const { backups } = start();
+    let first = 0;
+    const backUp = async (): Promise<void> => {
+      await backups.take();
+      first = state.state.index;
+    };
+    if (what !== 'service') await backUp();
+    state.expect('network-created', {
+      kind: 'network-create',
+      id: '0000000001',
+      name: 'shop',
+      range: toCidr('10.6.0.0/16'),
+      internal: false,
+    });
+    if (what === 'service') {
+      await backUp();
+      const services = [{ network: '0000000001', name: 'backend' }];
+      state.expect('addresses-assigned', { kind: 'assign-addresses', nodeId: node(1), services });
+    }
+    changed();
+    await backups[Symbol.asyncDispose]();
+    expect(saved()).toEqual([first, state.state.index]);
+  },
+);

@@ -68,13 +68,14 @@ test('a replica with a drawback gets connections only while no better one exists
     host(5, [replica('agentless', '10.6.5.2')], { isAgentGone: true }),
     host(3, [replica('unhealthy', '10.6.3.2', { healthy: false })]),
     host(4, [replica('unreachable', '10.6.4.2')], { isReachable: false }),
+    host(6, [replica('lost', '10.6.6.2')], { isAgentGone: true }),
   ];
-  const active = [0, 1, 3, 4, 5].map((first) =>
+  const active = [0, 1, 3, 4, 6].map((first) =>
     servicesOf(ADDRESSES, hosts.slice(first))
-      .flatMap((service) => activeReplicas(service, new Set([node(2)])))
+      .flatMap((service) => activeReplicas(service, new Set([node(2), node(6)])))
       .map(({ container }) => container?.names[0]),
   );
-  expect(active).toEqual([['good'], ['unverified', 'agentless'], ['unhealthy'], ['unreachable'], []]);
+  expect(active).toEqual([['good'], ['unverified', 'agentless'], ['unhealthy'], ['unreachable', 'lost'], []]);
 });
 
 describe('the name of a service', () => {
@@ -136,8 +137,13 @@ describe('the label', () => {
     const network = { id: 'id', name: 'shop', subnets: [], device: bridgeOf({ id: SHOP }) };
     return localContainers([container], [network as unknown as EngineNetwork], [], NETWORKS);
   }
-  const reported = (containers: ReturnType<typeof local>, addresses = ADDRESSES, isWithheld = false) =>
-    labelProblems(containers, { services: servicesOf(addresses, []), networks: NETWORKS, isWithheld })
+  const reported = (
+    containers: ReturnType<typeof local>,
+    addresses = ADDRESSES,
+    isWithheld = false,
+    hasDns = true,
+  ) =>
+    labelProblems(containers, { services: servicesOf(addresses, []), networks: NETWORKS, isWithheld, hasDns })
       .map(({ text }) => text)
       .join();
 
@@ -169,10 +175,11 @@ describe('the label', () => {
     ]);
   });
 
-  test('is reported while no address is left, or older hosts keep it from getting one', () => {
+  test('is reported while no address is left, older hosts keep it from getting one, or DNS is off', () => {
     const full = Array.from({ length: 13 }, (_, n) => assigned(SHOP, `s${n}`, `10.6.0.${n + 2}`));
     expect(reported(local('new'), full)).toContain('no service address is left');
     expect(reported(local('new'), full.slice(1))).toBe('');
     expect(reported(local('new'), [], true)).toContain('older version');
+    expect(reported(local('backend'), ADDRESSES, false, false)).toContain('DNS is turned off');
   });
 });

@@ -45,6 +45,11 @@ describe('the DNS names of a container', () => {
   test.each<[string, Partial<Sample>, readonly string[] | undefined]>([
     ['include an alias with a dot', { aliases: ['Auth.example.org'] }, ['auth.example.org']],
     [
+      'omit the names that Compose adds',
+      { name: 'example.org', service: 'shop.app', aliases: ['example.org', 'shop.app'] },
+      undefined,
+    ],
+    [
       'omit invalid aliases and those in our domain',
       { aliases: ['a..b', 'a.', `${'x'.repeat(64)}.org`, `${'x.'.repeat(127)}x`, 'a.tsflannel.internal'] },
       undefined,

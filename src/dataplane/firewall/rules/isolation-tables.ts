@@ -201,6 +201,8 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
       : []),
     ...bridged.routed,
     `ip saddr != ${all} ip daddr != ${all} iifname != ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} accept`,
+    // The DNS address of an internal network is routed to `lo`, where packets other than queries would circle.
+    ...(internal.length > 0 ? ['oif "lo" drop'] : []),
     ...(named.clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
     ...same.map(({ rule }) => `${rule} ${MARK_AND_ACCEPT}`),
     // With br_netfilter, frames that stay on their bridge come here too: multicast, and those for a gateway container.
