@@ -20,7 +20,7 @@ import {
   type NamedHost,
   serviceHost,
 } from '../../../src/services/dns/resolve/directory.ts';
-import { UNLISTED_CLIENT } from '../../../src/services/dns/resolve/lookup.ts';
+import { UNLISTED_CONTAINER } from '../../../src/services/dns/resolve/lookup.ts';
 import { resolveQualified, resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { node } from '../cluster/state/samples.ts';
 import { named } from './samples.ts';
@@ -86,7 +86,7 @@ describe('the name of a service', () => {
     project: string | null = null,
   ) {
     const directory = new Directory([...hosts, serviceHost(servicesOf(ADDRESSES, hosts))], NETWORKS);
-    const client = { ...UNLISTED_CLIENT, isOnNetwork: networks.length === 0, networks, project };
+    const client = { ...UNLISTED_CONTAINER, isOnNetwork: networks.length === 0, networks, project };
     const scope = { directory, isLocal: () => false, allowsCrossProject: true };
     const targets = name.includes('.')
       ? resolveQualified(directory, client, name)

@@ -7,7 +7,7 @@ import {
   resolveDotted,
   resolveInDomain,
   targetsToOffer,
-  UNLISTED_CLIENT,
+  UNLISTED_CONTAINER,
 } from '../../../src/services/dns/resolve/lookup.ts';
 import { resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { host, named } from './samples.ts';
@@ -54,7 +54,7 @@ test('a reverse lookup returns the fully qualified name of the container or host
 });
 
 test('a link alias resolves to the linked container, not to another container of that name', () => {
-  const client = { ...UNLISTED_CLIENT, links: new Map([['web', 'a']]) };
+  const client = { ...UNLISTED_CONTAINER, links: new Map([['web', 'a']]) };
   expect(addresses(resolveShort(scopeOf(directory), client, 'web'))).toEqual(['10.2.1.3']);
 });
 
@@ -79,7 +79,7 @@ describe('before hosts announce Compose projects', () => {
     names: names.split(' '),
     addresses: [toIp(address)],
   });
-  const staging = { ...UNLISTED_CLIENT, project: 'staging' };
+  const staging = { ...UNLISTED_CONTAINER, project: 'staging' };
   const resolve = (...containers: NamedContainer[]) => {
     const own = host('a', [], { isOwn: true, ownedNames: ['db.staging'] });
     return addresses(resolveShort(scopeOf(new Directory([own, host('b', containers)])), staging, 'db'));
@@ -94,7 +94,7 @@ describe('before hosts announce Compose projects', () => {
     const replicas = new Directory([
       host('b', [old('east-db-1 db', '10.2.2.2'), old('west-db-1 db', '10.2.2.3')]),
     ]);
-    expect(addresses(resolveShort(scopeOf(replicas), UNLISTED_CLIENT, 'db'))).toEqual([
+    expect(addresses(resolveShort(scopeOf(replicas), UNLISTED_CONTAINER, 'db'))).toEqual([
       '10.2.2.2',
       '10.2.2.3',
     ]);

@@ -12,7 +12,7 @@ import type { Meaning, Scope } from '../../../src/services/dns/resolve/lookup.ts
 import {
   resolveShort,
   resolveShortForHost,
-  rightForAll,
+  targetsCommonToAll,
 } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { host, locals } from './samples.ts';
 
@@ -152,7 +152,9 @@ test('a DNS query from an unknown sender gets only addresses that every local co
       const { scope, senders } = simulate(generated);
       const [first, ...others] = senders.map((sender) => expected(generated, sender.generated) ?? []);
       const harmless = (first ?? []).filter((address) => others.every((each) => each.includes(address)));
-      const got = rightForAll(senders.map(({ client }) => resolveShort(scope, client, generated.asked)));
+      const got = targetsCommonToAll(
+        senders.map(({ client }) => resolveShort(scope, client, generated.asked)),
+      );
       expect(sorted(got) ?? []).toEqual(harmless.toSorted());
     }),
     RUNS,

@@ -16,7 +16,7 @@ import {
   type Scope,
   splitName,
   targetsToOffer,
-  UNLISTED_CLIENT,
+  UNLISTED_CONTAINER,
 } from './lookup.ts';
 import { type Answer, type Question, reverseAddress, TYPE } from './message.ts';
 import {
@@ -26,7 +26,7 @@ import {
   resolveQualified,
   resolveShort,
   resolveShortForHost,
-  rightForAll,
+  targetsCommonToAll,
 } from './network-lookup.ts';
 import {
   DROP,
@@ -105,7 +105,7 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
   const [client] = sender.kind === 'container' ? sender.clients : [];
   const addresses = client !== undefined && 'id' in client ? neighbourAddresses(client, name) : [];
   if (addresses.length > 0) return { kind: 'respond', answer: { kind: 'addresses', addresses } };
-  const targets = rightForAll(sender.clients.map((each) => resolveShort(scope, each, name)));
+  const targets = targetsCommonToAll(sender.clients.map((each) => resolveShort(scope, each, name)));
   if (targets === null || type === TYPE.ptr) return PASS_ON;
   if (sender.kind === 'unknown') return upstreamFirst(targets, facts, 'silence');
   const checksLan = targets.some(({ container }) => container !== null);
@@ -116,11 +116,11 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
 function nameInDomain(name: string, facts: Facts): Outcome {
   const { directory } = facts.scope;
   const accessible = facts.networks.named.flatMap(({ id, hasHostAccess }) => (hasHostAccess ? id : []));
-  const host = facts.sender.kind === 'host' ? hostClientFor(directory, accessible, name) : UNLISTED_CLIENT;
+  const host = facts.sender.kind === 'host' ? hostClientFor(directory, accessible, name) : UNLISTED_CONTAINER;
   const meaningFor = (client: Client): Meaning =>
-    resolveQualified(directory, client === UNLISTED_CLIENT ? host : client, name);
+    resolveQualified(directory, client === UNLISTED_CONTAINER ? host : client, name);
   const clients =
-    'clients' in facts.sender ? facts.sender.clients : [{ ...UNLISTED_CLIENT, networks: accessible }];
+    'clients' in facts.sender ? facts.sender.clients : [{ ...UNLISTED_CONTAINER, networks: accessible }];
   const respond = (targets: Meaning): Outcome =>
     !targets?.length && clients.some((client) => hasNamesBelow(directory, client, name))
       ? { kind: 'respond', answer: { kind: 'addresses', addresses: [] } }
@@ -145,7 +145,7 @@ function reverseName(owner: Target, facts: Facts): Outcome {
 function dockerName({ name, type }: Question, facts: Facts): Outcome | null {
   const { scope, sender } = facts;
   if (!('clients' in sender) || (type !== TYPE.a && type !== TYPE.aaaa)) return null;
-  const targets = rightForAll(sender.clients.map((each) => resolveDockerName(scope, each, name)));
+  const targets = targetsCommonToAll(sender.clients.map((each) => resolveDockerName(scope, each, name)));
   if (targets === null || wouldBeCached(facts)) return null;
   if (sender.kind === 'unknown') return upstreamFirst(targets, facts, 'denial');
   return { kind: 'respond', answer: answerWith(targets, facts) };
@@ -191,7 +191,7 @@ function forAnySender(
   const ifSame = (meanings: readonly Meaning[]): Outcome =>
     new Set(meanings.map(keyOf)).size > 1 ? disputed : agreed(meanings[0] ?? null);
   if (sender.kind === 'container') return ifSame(sender.clients.map(meaningFor));
-  const forHost = meaningFor(UNLISTED_CLIENT);
+  const forHost = meaningFor(UNLISTED_CONTAINER);
   if (sender.kind === 'host') {
     const wouldBeMisled = (client: Client): boolean =>
       isOnNamed(client) && !['', keyOf(forHost)].includes(keyOf(meaningFor(client)));

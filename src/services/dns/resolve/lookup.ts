@@ -27,7 +27,7 @@ export interface Client {
 }
 
 /** A container in this host's subnet that the runtime does not know, such as one of a CNI plugin. */
-export const UNLISTED_CLIENT: Client = {
+export const UNLISTED_CONTAINER: Client = {
   project: null,
   isOnNetwork: true,
   networks: [],

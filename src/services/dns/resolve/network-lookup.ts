@@ -14,7 +14,7 @@ import {
   resolveShortOnShared,
   type Scope,
   splitName,
-  UNLISTED_CLIENT,
+  UNLISTED_CONTAINER,
 } from './lookup.ts';
 
 /** What a short name means to one container. */
@@ -30,7 +30,7 @@ export function resolveShort(scope: Scope, client: Client, asked: string): Meani
 }
 
 /** What a name means if any of several clients may have sent the query: the targets that are right for all of them. */
-export function rightForAll([first = null, ...others]: readonly Meaning[]): Meaning {
+export function targetsCommonToAll([first = null, ...others]: readonly Meaning[]): Meaning {
   if (others.length === 0) return first;
   const isAmong = (meaning: Meaning, { host, container }: Target): boolean =>
     meaning?.some((other) => other.host.nodeId === host.nodeId && other.container === container) ?? false;
@@ -42,11 +42,13 @@ export function rightForAll([first = null, ...others]: readonly Meaning[]): Mean
  * name is not ours if it would lead one of the host's `containers` away from its own project's service.
  */
 export function resolveShortForHost(scope: Scope, containers: readonly Client[], name: string): Meaning {
-  const forHost = resolveShort(scope, UNLISTED_CLIENT, name);
+  const forHost = resolveShort(scope, UNLISTED_CONTAINER, name);
   const isRightFor = (client: Client): boolean =>
     client.project === null ||
     !scope.directory.shared.projectHas(client.project, name) ||
-    Boolean(rightForAll([forHost, resolveShort(scope, { ...client, getsShortNames: true }, name)])?.length);
+    Boolean(
+      targetsCommonToAll([forHost, resolveShort(scope, { ...client, getsShortNames: true }, name)])?.length,
+    );
   return containers.every(isRightFor) ? orNull(forHost ?? []) : null;
 }
 
@@ -64,7 +66,7 @@ export function resolveQualified(directory: Directory, client: Client, name: str
 
 /** A program of the host is on the networks `accessible` for `NAME.NETWORK.tsflannel.internal`, and for no other name. */
 export function hostClientFor(directory: Directory, accessible: readonly string[], name: string): Client {
-  return { ...UNLISTED_CLIENT, networks: networksMeant(directory, accessible, splitName(name)[1]) };
+  return { ...UNLISTED_CONTAINER, networks: networksMeant(directory, accessible, splitName(name)[1]) };
 }
 
 /** Whether a name in our domain lies above a name that a container sees. Denying it would deny those too (RFC 8020). */

@@ -55,7 +55,7 @@ export function isFailure(outcome: Outcome): boolean {
 }
 
 /** `response` is null if none came in time. */
-export function afterUpstream(
+export function outcomeAfterUpstream(
   asked: Outcome,
   question: Question | null,
   response: Buffer | null,

@@ -8,7 +8,7 @@ import type { Usage } from '../usage.ts';
 import { bestKnownSender, decide, type Facts } from './decide.ts';
 import { isInDomain } from './lookup.ts';
 import { type Answer, type Question, readQuestion, TYPE, writeAnswer } from './message.ts';
-import { afterUpstream, isFailure, type Outcome } from './outcome.ts';
+import { isFailure, type Outcome, outcomeAfterUpstream } from './outcome.ts';
 
 export interface ResponderOptions {
   readonly scope: () => Facts['scope'];
@@ -123,7 +123,7 @@ export class Responder {
     if (resolvers.length === 0) this.#underWay.delete(keyOf(question));
     if (response === 'busy') return; // the query was not sent, and the client retries
     const { directory } = this.#options.scope();
-    this.#carryOut(afterUpstream(asked, question, response, { sender, directory }), request);
+    this.#carryOut(outcomeAfterUpstream(asked, question, response, { sender, directory }), request);
   }
 
   #answer({ query, question }: Request, answer: Answer): void {

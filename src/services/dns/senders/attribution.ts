@@ -8,7 +8,7 @@ import type { Ip } from '../../../lib/net/ip.ts';
 import { type NetworkWithSlice, networkAt } from '../../announce/container-networks.ts';
 import type { LocalContainer } from '../../announce/local-containers.ts';
 import type { Query } from '../intercept/interceptor.ts';
-import { type Client, UNLISTED_CLIENT } from '../resolve/lookup.ts';
+import { type Client, UNLISTED_CONTAINER } from '../resolve/lookup.ts';
 import { QuerySenders } from './query-senders.ts';
 
 export type Sender =
@@ -38,7 +38,7 @@ const RETRIES_MS = 10_000;
 /** How long it is remembered that a container does not listen on port 53. */
 const NO_SERVER_MS = 2_000;
 const CONTAINERS_MAX = 4_096;
-const OUTSIDE_CLIENT: Client = { ...UNLISTED_CLIENT, isOnNetwork: false, getsShortNames: false };
+const OUTSIDE_CLIENT: Client = { ...UNLISTED_CONTAINER, isOnNetwork: false, getsShortNames: false };
 
 export class Attribution implements Disposable {
   readonly #options: AttributionOptions;
@@ -160,8 +160,8 @@ export class Attribution implements Disposable {
 /** What its address tells of a container that Docker has not described. */
 export function unlistedClient(networks: readonly NetworkWithSlice[], address: Ip): Client {
   const network = networkAt(networks, address);
-  if (network === undefined) return UNLISTED_CLIENT;
-  return { ...UNLISTED_CLIENT, isOnNetwork: false, networks: [network.id], isInternal: network.internal };
+  if (network === undefined) return UNLISTED_CONTAINER;
+  return { ...UNLISTED_CONTAINER, isOnNetwork: false, networks: [network.id], isInternal: network.internal };
 }
 
 /** Whether a container has a UDP socket on port 53 that others can reach. Not every image declares that port. */
