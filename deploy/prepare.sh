@@ -72,6 +72,15 @@ need_debian_compose() { releases=trixie need_unpacked /var/cache/tsflannel-compo
 
 need_debian_nginx() { releases=bookworm need_unpacked /var/cache/tsflannel-nginx nginx; }
 
+need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
+
+# Debian has no Traefik, so it comes from conda-forge. TSFLANNEL_TEST_TRAEFIK may name another build.
+need_traefik() {
+  [ -x "${TSFLANNEL_TEST_TRAEFIK:-/var/cache/tsflannel-traefik/bin/traefik}" ] && return
+  command -v micromamba >/dev/null || fail "Install micromamba, or set TSFLANNEL_TEST_TRAEFIK to a Traefik program." || return
+  micromamba create --yes --prefix /var/cache/tsflannel-traefik --channel conda-forge traefik >&2
+}
+
 # Podman 4.3 and 5.4, with the libraries that a machine without Podman, or of the older release, lacks.
 need_debian_podman() {
   local common=(podman netavark aardvark-dns conmon crun golang-github-containers-common libyajl2)

@@ -18,6 +18,7 @@ unpacking=$!
 need_debian_engines || true # the tests that start a missing one fail, the others run
 need_debian_compose || true
 need_debian_nginx || true
+need_prometheus || true
 wait "$unpacking"
 wait "$building"
 say "vitest run $*"

@@ -14,10 +14,11 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name podman.test.ts ! -name restarts.test.ts | sort | xargs)"
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name traefik.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'restarts --project docker test/docker/restarts.test.ts'
+  'traefik --project docker test/docker/traefik.test.ts'
   'packages --project packages'
   'operations --project scenarios test/scenarios/operations.test.ts'
   'first-contact --project scenarios test/scenarios/first-contact.test.ts'
@@ -65,6 +66,8 @@ for piece in "${pieces[@]}"; do
   # The test says what is missing if this fails.
   if [ "$name" = podman ]; then (. deploy/prepare.sh && need_debian_podman) || true; fi
   if [ "$name" = restarts ]; then (. deploy/prepare.sh && need_debian_nginx) || true; fi
+  if [ "$name" = docker ]; then (. deploy/prepare.sh && need_prometheus) || true; fi
+  if [ "$name" = traefik ]; then (. deploy/prepare.sh && need_traefik) || true; fi
   vitest=(node_modules/.bin/vitest)
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi
   if [ "$name" = fast-path ]; then export TSFLANNEL_TEST_FAST_PATH=1; else unset TSFLANNEL_TEST_FAST_PATH; fi

@@ -15,6 +15,7 @@ import { LeaseHolder } from '../cluster/lease-holder.ts';
 import { keepVoterAddresses } from '../cluster/member-addresses.ts';
 import { Replica } from '../cluster/replica.ts';
 import type { LeaseSnapshot } from '../cluster/state/lease.ts';
+import { sharesLabels } from '../cluster/state/named-network.ts';
 import type { NodeId } from '../cluster/state/node-id.ts';
 import { type ClusterState, view } from '../cluster/state/state.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
@@ -41,6 +42,7 @@ import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { keepClock } from './clock-keeper.ts';
 import { serveControl } from './control/server.ts';
+import type { Discovery } from './discovery.ts';
 import { DiskFault } from './disk-fault.ts';
 import { DiskRecovery, readStoredState } from './disk-recovery.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
@@ -101,11 +103,11 @@ export class Agent implements RunningAgent {
   readonly #copyCheck: CopyCheck;
   readonly #diskRecovery: DiskRecovery;
   #damagedDatabase: DamagedDatabase | null = null;
-  /** The state for DNS while the disk keeps the replica from running. */
-  #lastState: ClusterState | null = null;
+  lastState: ClusterState | null = null;
   #holder: LeaseHolder | null = null;
   #sightings: Sightings | null = null;
   #epochWatch: EpochWatch | null = null;
+  #discovery: Discovery | null = null;
   #hasNames = false;
   #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
@@ -264,6 +266,7 @@ export class Agent implements RunningAgent {
       this.#managedNetwork.problem,
       ...(this.names?.problems ?? []),
       ...(this.balancer?.problems ?? []),
+      ...(this.#discovery?.problems ?? []),
     ].flatMap((problem) => (problem == null ? [] : inTermsOf(runtime, problem)));
   }
 
@@ -293,14 +296,12 @@ export class Agent implements RunningAgent {
       this.#cleanup.add(health);
     }
     if (member.replica instanceof DiskFault)
-      this.#lastState = await readStoredState(this.#resources.start, this.membership).catch(
-        (err: unknown) => {
-          this.log.warn('names-unavailable', 'Cannot read the DNS names of other hosts from the database.', {
-            err,
-          });
-          return null;
-        },
-      );
+      this.lastState = await readStoredState(this.#resources.start, this.membership).catch((err: unknown) => {
+        this.log.warn('names-unavailable', 'Cannot read the DNS names of other hosts from the database.', {
+          err,
+        });
+        return null;
+      });
     const cached = await this.#cache.read();
     if (cached !== null) this.#setLeases(cached);
     this.#resources.onDiskFault = (fault) => this.#diskRecovery.begin(fault);
@@ -323,7 +324,7 @@ export class Agent implements RunningAgent {
   async #detach(): Promise<void> {
     const { replica } = this;
     if (replica === null) return;
-    this.#lastState = replica.state;
+    this.lastState = replica.state;
     this.replica = this.backups = this.#holder = this.#sightings = this.#epochWatch = null;
     this.#damagedDatabase = null;
     this.#followInterface();
@@ -376,6 +377,7 @@ export class Agent implements RunningAgent {
   /** Passes the leases of the replicated state on to the data plane, and to the disk for a start without a quorum. */
   #followLog({ state }: Replica): void {
     this.names?.follow();
+    void this.#discovery?.follow();
     // After a start without a quorum, the cache may be newer than the part of the log that is known to be committed.
     if (state === null || state.index <= (this.dataPlane.snapshot?.index ?? -1)) return;
     const snapshot = view(state, this.nodeId);
@@ -410,13 +412,16 @@ export class Agent implements RunningAgent {
       nodeId,
       log,
       replica: () => this.replica,
-      lastState: this.#lastState,
+      lastState: this.lastState,
       engine: this.engine,
       tables: this.#resources.tables,
       downPeers: () => dataPlane.downPeers,
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
       networks: () => containerNetworks(dataPlane.snapshot),
-      onChange: () => this.balancer?.wake(),
+      onChange: () => {
+        this.balancer?.wake();
+        void this.#followDiscovery();
+      },
     });
     const { engine } = this;
     this.balancer = this.#cleanup.add(
@@ -429,11 +434,22 @@ export class Agent implements RunningAgent {
         log,
       }),
     );
-    void names.flush().then(() => {
+    void names.flush().then(async () => {
+      await this.#followDiscovery();
       this.#hasNames = true;
       this.#checkReady();
     });
     return this.#cleanup.add(names);
+  }
+
+  /** Loads the code for discovery when the first network shares labels. */
+  async #followDiscovery(): Promise<void> {
+    if (this.#discovery === null && this.dataPlane.snapshot?.networks?.list.some(sharesLabels)) {
+      const { Discovery } = await import('./discovery.ts');
+      if (this.#stopping === null)
+        this.#discovery ??= this.#cleanup.add(new Discovery(this, this.#resources.start.runDir));
+    }
+    await this.#discovery?.follow();
   }
 
   /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */

@@ -17,7 +17,13 @@ import {
 
 const networkFields = { id: string, name: string, subnet: cidr, internal: boolean };
 
-export const hostAccess = optional(either<'all' | readonly string[]>(oneOf('all'), array(string)));
+/** What `network update` can change. Older agents leave these out. */
+export const networkOptions = {
+  /** The names of the hosts with host access, or `all`. */
+  hostAccess: optional(either<'all' | readonly string[]>(oneOf('all'), array(string))),
+  /** The prefixes of the shared labels. */
+  shareLabels: optional(array(string)),
+};
 
 /** A named network as the cluster records it. */
 export const networkEntry = looseObject({
@@ -85,8 +91,7 @@ export type NetworkHost = Parsed<typeof networkHost>;
 /** A network with its state on every host. */
 export const networkDetails = looseObject({
   ...networkFields,
-  /** The names of the hosts with host access, or `all`. Older agents leave it out. */
-  hostAccess,
+  ...networkOptions,
   hosts: array(networkHost),
   services: optional(array(serviceEntry)),
   /** What a user should know about this network, one sentence or two each. */

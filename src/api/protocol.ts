@@ -22,7 +22,7 @@ import {
 import * as answers from './answers.ts';
 import { applications } from './applications.ts';
 import { reportedCheck } from './checks.ts';
-import { hostAccess, networkDetails, networkEntry } from './networks.ts';
+import { networkDetails, networkEntry, networkOptions } from './networks.ts';
 import { status, WAIT_TARGETS } from './status.ts';
 import { tcpPort, whyFields } from './why.ts';
 
@@ -88,11 +88,11 @@ export const METHODS = {
   },
   /** A null `subnet` takes a free range from the pool. Responds when the responding hosts have the network. */
   networkCreate: {
-    params: looseObject({ name: string, subnet: nullable(cidr), internal: boolean, hostAccess }),
+    params: looseObject({ name: string, subnet: nullable(cidr), internal: boolean, ...networkOptions }),
     answer: networkDetails,
   },
   /** Changes the options that are given. Responds when the responding hosts have applied them. */
-  networkUpdate: { params: looseObject({ network: string, hostAccess }), answer: networkDetails },
+  networkUpdate: { params: looseObject({ network: string, ...networkOptions }), answer: networkDetails },
   networkList: { params: none, answer: localRead(array(networkEntry)) },
   /** `network` is a name, an id, or the start of an id. */
   networkInspect: { params: looseObject({ network: string }), answer: networkDetails },

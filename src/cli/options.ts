@@ -17,6 +17,8 @@ export interface OptionHelp {
   readonly hint: string | null;
   /** For a switch that also takes `=VALUE`: that value as the help shows it. */
   readonly valueHint?: string;
+  /** For an option with a value: whether `--no-NAME` exists, which gives the value `false`. */
+  readonly negatable?: boolean;
   readonly help: string;
   /** Whether the option may be given several times. */
   readonly repeatable?: boolean;

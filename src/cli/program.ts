@@ -241,13 +241,13 @@ function addCommand(parent: Command, spec: CommandSpec, dispatch: Dispatch): voi
 }
 
 function addOptions(command: Command, options: readonly OptionHelp[]): void {
-  for (const { name, short, hint, valueHint, help, repeatable } of options) {
+  for (const { name, short, hint, valueHint, help, repeatable, negatable } of options) {
     const long = (hint ?? valueHint) === undefined ? `--${name}` : `--${name} <${hint ?? valueHint}>`;
     const option = new Option(short === undefined ? long : `-${short}, ${long}`, help);
     if (valueHint !== undefined) option.flags = `--${name}[=${valueHint}]`;
     if (repeatable === true)
       option.argParser((text: string, before: readonly string[] | undefined) => [...(before ?? []), text]);
     command.addOption(option);
-    if (hint === null) command.addOption(new Option(`--no-${name}`).hideHelp());
+    if (hint === null || negatable) command.addOption(new Option(`--no-${name}`).hideHelp());
   }
 }

@@ -3,7 +3,6 @@
 import { newestSetting } from '../config/setting-levels.ts';
 import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
 import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from './state/command.ts';
-import { hasOptions } from './state/named-network.ts';
 
 const NAMED_MAX = 10;
 
@@ -18,7 +17,8 @@ export interface LevelObstacle {
 export function requestedFeature(proposal: Proposal): string | null {
   switch (proposal.kind) {
     case 'network-create':
-      return hasOptions(proposal) ? '"--host-access"' : '"network create"';
+      if (proposal.shareLabels) return '"--share-labels"';
+      return proposal.hostAccess ? '"--host-access"' : '"network create"';
     case 'network-update':
       return '"network update"';
     case 'acquire':

@@ -107,6 +107,12 @@ export const OWNED_NAMES_MAX = 2_048;
 export const SERVICES_MAX = 2_048;
 /** How long a service without a container keeps its address at least. Programs may have resolved its name only once. */
 export const SERVICE_REUSE_MS = 24 * 3_600_000;
+/** The maximum size of shared labels and ports as JSON: of one container, of one host, and of the cluster. */
+export const CONTAINER_LABELS_BYTES_MAX = 32 << 10;
+export const HOST_LABELS_BYTES_MAX = 512 << 10;
+export const LABELS_BYTES_MAX = 3 << 20;
+/** The maximum number of prefixes that `--share-labels` can list. */
+export const LABEL_PREFIXES_MAX = 16;
 /** The maximum number of named networks. Each is a bridge on every host, and a route to every peer. */
 export const NETWORKS_MAX = 128;
 /** The maximum number of hosts that `--host-access` can list. */

@@ -129,7 +129,7 @@ export class Fields {
   }
 }
 
-function fieldsOf(value: unknown): [string, unknown][] {
+export function fieldsOf(value: unknown): [string, unknown][] {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw new DecodeError('not an object');
   return Object.entries(value);
@@ -222,6 +222,11 @@ export function list<T>(parse: Parser<T>, lengthMax: number): Parser<readonly T[
 /** A parser for a list of any length. For documents whose length is bounded as a whole. */
 export function array<T>(parse: Parser<T>): Parser<readonly T[]> {
   return list(parse, Number.POSITIVE_INFINITY);
+}
+
+/** An object whose fields are all strings. */
+export function stringMap(value: unknown): Readonly<Record<string, string>> {
+  return Object.fromEntries(fieldsOf(value).map(([key, field]) => [key, string(field)]));
 }
 
 export function optional<T>(parse: Parser<T>): Parser<T | undefined> {

@@ -5,7 +5,7 @@
 
 import * as libc from './syscalls/libc.ts';
 
-const AF_UNIX = 1;
+export const AF_UNIX = 1;
 const SOCK_DGRAM_CLOEXEC = 2 | 0o2000000;
 const MSG_NOSIGNAL = 0x4000;
 /** The size of sun_path in sockaddr_un. */
@@ -35,8 +35,8 @@ export function notifySystemd(message: string, socketName: string | undefined, p
 }
 
 /** A sockaddr_un. `@name` stands for an abstract name, which begins with a zero byte and has none at its end. */
-function unixAddress(name: string): Buffer {
+export function unixAddress(name: string): Buffer {
   const path = name.startsWith('@') ? Buffer.from(`\0${name.slice(1)}`) : Buffer.from(`${name}\0`);
-  if (path.length > PATH_BYTES_MAX) throw new Error(`NOTIFY_SOCKET is too long: ${name}`);
+  if (path.length > PATH_BYTES_MAX) throw new Error(`The socket path is too long: ${name}`);
   return Buffer.concat([Buffer.from(new Uint16Array([AF_UNIX]).buffer), path]);
 }

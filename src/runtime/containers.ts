@@ -2,7 +2,7 @@
 
 import { constants } from 'node:os';
 import { type Ip, parseIp } from '../lib/net/ip.ts';
-import { array, Fields, integer, number } from '../lib/strict-json.ts';
+import { array, Fields, integer, number, stringMap, unlessMalformed } from '../lib/strict-json.ts';
 import { type ContainerSummary, inspectedSummary, listedSummary } from './container-summary.ts';
 import { dictionary, ID, object, optional, section, word } from './engine-fields.ts';
 
@@ -51,6 +51,8 @@ export interface ContainerDetails {
   readonly exposedPorts: readonly string[];
   /** The named volumes of the driver `local` that it can write to. */
   readonly volumes: readonly string[];
+  /** All labels, for `--share-labels`; left out if they are too large to keep. They may hold secrets. */
+  readonly labels?: Readonly<Record<string, string>>;
   /** The values of `--dns-option`. */
   readonly dnsOptions: readonly string[];
   /** The number of the signal with which `docker stop` begins, and how long it then waits. */
@@ -62,6 +64,7 @@ export const COMPOSE_PROJECT = 'com.docker.compose.project';
 const STOP_SECONDS = 10;
 const STOP_SECONDS_MAX = 86_400;
 const SIGRTMIN = 34;
+const LABELS_CHARACTERS_MAX = 256 << 10;
 
 /** Parses an entry of /containers/json. Throws DecodeError. */
 export function parseContainer(value: unknown): ListedContainer {
@@ -90,6 +93,7 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
   const fields = new Fields(value);
   const [state, config] = [section(fields, 'State'), section(fields, 'Config')];
   const health = optional(section(state, 'Health'), 'Status', word);
+  const labels = unlessMalformed(() => optional(config, 'Labels', stringMap) ?? {});
   const timeout = optional(config, 'StopTimeout', number) ?? STOP_SECONDS;
   return {
     ...listed,
@@ -102,6 +106,7 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
       pid: optional(state, 'Pid', integer(0)) ?? 0,
       exposedPorts: Object.keys(optional(config, 'ExposedPorts', object) ?? {}),
       volumes: optional(fields, 'Mounts', array(localVolume))?.flat() ?? [],
+      ...(labels && JSON.stringify(labels).length <= LABELS_CHARACTERS_MAX && { labels }),
       dnsOptions: optional(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
       stop: {
         signal: signalNumber(optional(config, 'StopSignal', stopSignal) || 'SIGTERM'),

@@ -1,7 +1,7 @@
 /** Parsers for the kinds of fields that all of Docker's documents share. Each throws DecodeError. */
 
 import { printable } from '../lib/printable.ts';
-import { DecodeError, Fields, type Parser, string, text } from '../lib/strict-json.ts';
+import { Fields, fieldsOf, type Parser, string, text } from '../lib/strict-json.ts';
 
 /** Longer names are shortened. No valid DNS name is that long. */
 const NAME_LENGTH_MAX = 255;
@@ -32,14 +32,12 @@ export function section(fields: Fields, key: string): Fields {
 }
 
 export function object(value: unknown): Readonly<Record<string, unknown>> {
-  if (typeof value !== 'object' || value === null || Array.isArray(value))
-    throw new DecodeError('not an object');
-  return Object.fromEntries(Object.entries(value));
+  return Object.fromEntries(fieldsOf(value));
 }
 
 /** Reads options or labels. Their texts are compared and never shown, so any character is allowed. */
 export function dictionary(value: unknown): Readonly<Record<string, string>> {
   const isKept = (entry: [string, unknown]): entry is [string, string] =>
     KEPT_KEY.test(entry[0]) && typeof entry[1] === 'string' && entry[1].length <= KEPT_VALUE_LENGTH_MAX;
-  return Object.fromEntries(Object.entries(object(value)).filter(isKept));
+  return Object.fromEntries(fieldsOf(value).filter(isKept));
 }

@@ -7,6 +7,7 @@ import { parseArgs } from 'node:util';
 import { measureAgents } from './agents.ts';
 import { budgetTable } from './budgets.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
+import { measureDiscovery } from './discovery.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
 import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
@@ -50,6 +51,7 @@ const dataPlane = isAsked('dataplane')
   : {};
 const packets = isAsked('packets') ? await measurePackets(packetsPlan(values), progress) : [];
 const names = isAsked('names') ? { names: await measureNames(progress) } : {};
+const discovery = isAsked('discovery') ? { discovery: await measureDiscovery() } : {};
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
@@ -67,6 +69,7 @@ const figures = {
   ...dataPlane,
   ...(packets.length > 0 && { packets }),
   ...names,
+  ...discovery,
   ...fleet,
   ...profiles,
 };

@@ -10,6 +10,7 @@ import { bind, isBlocked } from '../lab/firewall/sockets.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { discover, runPrometheus, runWebServer } from '../support/discovery.ts';
 import { type DockerContainer, ENGINES } from '../support/docker-engine.ts';
 import { refuses, writeTools } from '../support/firewall-tools.ts';
 import { Load, request, writeShop } from '../support/shop.ts';
@@ -325,6 +326,37 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       expect(await problems('a')).toMatch(/not on this host/),
     );
     await reaches('a c');
+  });
+
+  test('with shared labels, Prometheus scrapes containers on two other hosts, and "docker ps" lists them', async () => {
+    const a = host('a');
+    await a.shell('tsflannel network update shop --share-labels prometheus.,other --timeout 60s');
+    const labels = ['prometheus.scrape=true', 'other.key=1', 'private.key=secret'];
+    await Promise.all([
+      ...['b', 'c'].map((on) => runWebServer(host(on), `web-${on}`, labels)),
+      runWebServer(a, 'hidden', [...labels, 'io.tsflannel.dns=false']),
+      runWebServer(a, 'large', [...labels, `other.large=${'x'.repeat(40_000)}`]),
+    ]);
+    const query = await runPrometheus(a);
+    await passes('both are scraped', async () =>
+      expect((await query('served')).match(/"by":"."/g)?.sort()).toEqual(['"by":"b"', '"by":"c"']),
+    );
+    const listed = (): Promise<string> =>
+      discover(a, `ps --filter label=prometheus.scrape --format '{{.Names}} {{.Ports}}' | sort`);
+    expect(await listed()).toBe('web-b 8080/tcp\nweb-c 8080/tcp\n');
+    expect((await a.agent.reports('labels-not-shared')).text).toContain('large');
+    expect(await discover(a, 'inspect web-b')).toSatisfy(
+      (json: string) => /other\.key/.test(json) && !/secret/.test(json),
+    );
+    await expect(discover(a, 'stop web-b')).rejects.toThrow(/read-only/);
+    await a.shell('tsflannel network update shop --no-share-labels --timeout 60s');
+    await passes('the socket is gone', () => expect(discover(a, 'ps')).rejects.toThrow());
+    await a.shell('tsflannel network update shop --share-labels prometheus --timeout 60s');
+    await passes('they are listed again', async () =>
+      expect(await listed()).toMatch(/^large.*web-b.*web-c/s),
+    );
+    await a.shell('docker exec prometheus busybox test -S /discovery/docker.sock');
+    expect(await discover(a, 'inspect web-b')).not.toContain('other.key');
   });
 
   test('removing the network removes the table and the route', async () => {

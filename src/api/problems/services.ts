@@ -1,4 +1,4 @@
-/** Problems of services and their addresses. */
+/** Problems of service addresses, and of discovery for proxies. */
 
 import { SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
@@ -62,6 +62,22 @@ export const SERVICE_PROBLEMS = {
       `These Compose services write to a volume on this host, so clients get different data from each host: ${list(services)}.`,
     fix: () =>
       `Stop the copy that was started by mistake, as "compose run" does without --no-deps, and keep its volume until you have checked it for new data. If each host should have its own data, add the label ${VOLUME_LABEL}=per-host.`,
+  }),
+  'labels-not-shared': define({
+    title: 'Containers are hidden from proxies',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ containers: ['shop-api-1'] as readonly string[] }],
+    text: ({ containers }) => `The labels of ${list(containers)} exceed the limits for shared labels.`,
+    fix: () => 'Shorten them: a container may share 32 KiB, a host 512 KiB, and the cluster 3 MiB.',
+  }),
+  'discovery-unavailable': define({
+    title: 'Discovery socket is missing',
+    severity: 'error',
+    check: 'D24',
+    examples: [{ reason: "EPERM: operation not permitted, chown '/run/tsflannel/docker/shop'" }],
+    text: ({ reason }) => `Proxies on this host cannot discover containers: ${reason}`,
+    fix: () => 'Make root the owner of that directory, or choose a shorter --run-dir; the agent tries again.',
   }),
   'services-not-balanced': define({
     title: 'Service addresses are not updated',

@@ -1,8 +1,8 @@
 /** `network ...`: creates, updates, lists, inspects and removes named networks. Arguments and aliases follow `docker network`. */
 
 import type { NetworkDetails, NetworkEntry, NetworkHost } from '../../api/networks.ts';
-import { networkNameError } from '../../cluster/state/named-network.ts';
-import { NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN } from '../../config/limits.ts';
+import { labelPrefixes, networkNameError } from '../../cluster/state/named-network.ts';
+import { LABEL_PREFIXES_MAX, NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN } from '../../config/limits.ts';
 import { containerRangeText, parseContainerRange } from '../../config/network-pool.ts';
 import {
   EXIT,
@@ -13,6 +13,7 @@ import {
   userError,
 } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import { unlessMalformed } from '../../lib/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { type OptionSpec, parseBoolean, switchOption, YES } from '../options.ts';
@@ -42,6 +43,18 @@ const HOST_ACCESS: OptionSpec<'all' | readonly string[]> = {
     return hosts.every((host) => /^\S{1,255}$/.test(host)) ? hosts : undefined;
   },
 };
+const SHARE_LABELS: OptionSpec<readonly string[]> = {
+  name: 'share-labels',
+  hint: 'PREFIX,...',
+  negatable: true,
+  help: 'let proxies on all hosts discover the containers and these labels; --no-share-labels ends that',
+  expected: `a list of up to ${LABEL_PREFIXES_MAX} first components of labels, such as traefik,prometheus`,
+  parse(text) {
+    if (parseBoolean(text) === false) return [];
+    const prefixes = text.split(',').map((prefix) => prefix.trim().toLowerCase().replace(/\.$/, ''));
+    return unlessMalformed(() => labelPrefixes([...new Set(prefixes)]));
+  },
+};
 const QUIET = { ...switchOption('quiet', 'print only the ids'), short: 'q' };
 const FORCE = { ...switchOption('force', 'do not fail if a network does not exist'), short: 'f' };
 const NAMED_MAX = 10;
@@ -49,7 +62,7 @@ const NAMED_MAX = 10;
 const create: CommandSpec = {
   usage: 'create <name>',
   summary: 'create an isolated network that spans all hosts',
-  options: [SUBNET, INTERNAL, HOST_ACCESS],
+  options: [SUBNET, INTERNAL, HOST_ACCESS, SHARE_LABELS],
   examples: [
     'tsflannel network create shop',
     'tsflannel network create --internal --subnet 10.200.0.0/20 backend',
@@ -59,9 +72,9 @@ const create: CommandSpec = {
     const invalid = networkNameError(name);
     if (invalid !== null) throw new TsflannelError(invalid);
     const params = { name, subnet: flags.get(SUBNET) ?? null, internal: flags.isOn(INTERNAL) };
-    const hostAccess = flags.get(HOST_ACCESS);
-    const created = await context.ask('networkCreate', { ...params, ...(hostAccess && { hostAccess }) });
-    if (hostAccess?.length && created.hostAccess === undefined) throw withoutHostAccess(name);
+    const options = optionsOf(context);
+    const created = await context.ask('networkCreate', { ...params, ...options });
+    checkOptions(options, created);
     const ready = created.hosts.filter(({ state }) => state === 'ready').length;
     output.report({
       document: created,
@@ -73,29 +86,40 @@ const create: CommandSpec = {
   },
 };
 
-/** An agent that still runs an older version ignores the option. */
-function withoutHostAccess(name: string): TsflannelError {
-  const text = `Network ${name} was created without host access, because the running agent is older than this program.`;
-  const fix = `Restart the agent, then run "tsflannel network update ${name}" with --host-access.`;
-  return new TsflannelError(userError('feature-level', EXIT.usage, text, fix));
+type NetworkOptions = Pick<NetworkDetails, 'hostAccess' | 'shareLabels'>;
+
+function optionsOf({ flags }: Context): NetworkOptions {
+  const [hostAccess, shareLabels] = [flags.get(HOST_ACCESS), flags.get(SHARE_LABELS)];
+  return { ...(hostAccess && { hostAccess }), ...(shareLabels && { shareLabels }) };
+}
+
+/** An agent that still runs an older version ignores an option. */
+function checkOptions({ hostAccess, shareLabels }: NetworkOptions, { name, ...got }: NetworkDetails): void {
+  if (!(hostAccess?.length && !got.hostAccess) && !(shareLabels?.length && !got.shareLabels)) return;
+  const text = `Network ${name} lacks an option, because the running agent is older than this program.`;
+  const fix = `Restart the agent, then run "tsflannel network update ${name}" with the same options.`;
+  throw new TsflannelError(userError('feature-level', EXIT.usage, text, fix));
 }
 
 const update: CommandSpec = {
   usage: 'update <network>',
-  summary: 'change which hosts have access to a network',
-  options: [HOST_ACCESS],
+  summary: 'change the host access or the shared labels of a network',
+  options: [HOST_ACCESS, SHARE_LABELS],
   examples: [
     'tsflannel network update shop --host-access=backup-1',
     'tsflannel network update shop --no-host-access',
+    'tsflannel network update shop --share-labels traefik,prometheus',
   ],
   async run(context, [network = '']) {
-    const hostAccess = context.flags.get(HOST_ACCESS);
-    if (hostAccess === undefined)
-      throw usageError('Nothing to update: give --host-access or --no-host-access.');
-    const updated = await context.ask('networkUpdate', { network, hostAccess });
-    const text = `Updated network ${updated.name}. Host access: ${hostAccessText(updated)}.`;
+    const options = optionsOf(context);
+    if (Object.keys(options).length === 0)
+      throw usageError('Nothing to update: give --host-access, --share-labels, or one of them with "--no-".');
+    const updated = await context.ask('networkUpdate', { network, ...options });
+    checkOptions(options, updated);
+    const labels = updated.shareLabels?.length ? ` Shared labels: ${updated.shareLabels.join(', ')}.` : '';
+    const text = `Updated network ${updated.name}. Host access: ${hostAccessText(updated)}.${labels}`;
     context.output.report({ document: updated, text });
-    // Host access needs no Docker.
+    // These options need no Docker.
     const hosts = updated.hosts.filter(
       ({ state, rulesRefused }) => rulesRefused || state === 'unreachable' || state === 'pending',
     );
@@ -154,6 +178,7 @@ function detailsText(details: NetworkDetails): string {
       ['subnet', subnet],
       ['internal', internal ? 'yes' : 'no'],
       ['host access', hostAccessText(details)],
+      ['shared labels', details.shareLabels?.join(', ') || 'none'],
     ]),
     table(['HOST', 'SLICE', 'GATEWAY', 'STATE', 'CONTAINERS'], rows),
     ...serviceTables(details.services),

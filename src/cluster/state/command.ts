@@ -39,6 +39,7 @@ import { hasOptions, NETWORK_OPTIONS, NETWORK_SPEC, namedNetwork, networkId } fr
 import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
 import { nodeId } from './node-id.ts';
 import { serviceIds } from './service-addresses.ts';
+import { labelGroups } from './shared-labels.ts';
 import { token, tokenGrant, tokenId } from './token.ts';
 
 /**
@@ -123,6 +124,8 @@ const COMMANDS = {
   'set-ca': CA_RECORD,
   /** Records changes in the names of a host's containers. */
   'set-names': { nodeId, ...NAMES_DIFFERENCE },
+  /** Replaces all that a host shares about its containers on networks with `--share-labels`. */
+  'set-labels': { nodeId, groups: labelGroups },
   /** Gives each of these services an address, unless it has one or none is left. */
   'assign-addresses': { nodeId, services: serviceIds },
   'network-create': { ...NETWORK_SPEC, ...NETWORK_OPTIONS },
@@ -161,6 +164,7 @@ const RESULTS = {
   'level-raised': { featureLevel: integer(1) },
   'ca-set': {},
   'names-set': {},
+  'labels-set': {},
   'addresses-assigned': {},
   'network-created': { network: namedNetwork },
   'network-updated': { network: namedNetwork },
@@ -191,7 +195,7 @@ export class UnknownCommandError extends Error {
 /**
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT,
- * 8 services and network options; 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
+ * 8 services, shared labels and network options; 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): number {
   switch (command.kind) {
@@ -210,6 +214,7 @@ export function commandVersion(command: Proposal): number {
       return 7;
     case 'network-update':
     case 'assign-addresses':
+    case 'set-labels':
       return 8;
     case 'set-names':
       return levelOfNames(command);

@@ -50,6 +50,7 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
     networks: [],
     slots: new Map(),
     serviceAddresses: [],
+    labels: new Map(),
     answers: [],
     ca: { certificates: caCertificates, holders: [first.replicaId] },
   };
@@ -103,6 +104,7 @@ export function newEpoch(
     // The other hosts report their container names when they have joined.
     names: withHost(new Map(), member.nodeId, state.names.get(member.nodeId) ?? []),
     services: withHost(new Map(), member.nodeId, state.services.get(member.nodeId) ?? []),
+    labels: withHost(new Map(), member.nodeId, state.labels.get(member.nodeId) ?? []),
     ca: { certificates: caCertificates, holders: [replicaId] },
   };
   return { state: next, member };
@@ -201,6 +203,7 @@ export function removeMember(
     members,
     names: withHost(state.names, nodeId, []),
     services: withHost(state.services, nodeId, []),
+    labels: withHost(state.labels, nodeId, []),
   };
   const held = leasesHeldBy(state, nodeId);
   if (keepsLease)

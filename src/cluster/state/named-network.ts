@@ -5,6 +5,7 @@
  */
 import {
   HOST_ACCESS_HOSTS_MAX,
+  LABEL_PREFIXES_MAX,
   LEASES_MAX,
   NETWORK_LENGTH_MAX,
   NETWORK_LENGTH_MIN,
@@ -77,10 +78,15 @@ export const NETWORK_SPEC = {
   internal: boolean,
 };
 
+/** Each is the first component of a label's key, in lower case. */
+export const labelPrefixes = list(text(/^[a-z0-9][a-z0-9_-]{0,62}$/), LABEL_PREFIXES_MAX);
+
 /** What `network update` can change. A network has only the options that were ever set, and each needs feature level 8. */
 export const NETWORK_OPTIONS = {
   /** The hosts whose programs reach the network's containers on all hosts. Empty after access was switched off. */
   hostAccess: optional(either<'all' | readonly NodeId[]>(oneOf('all'), list(nodeId, HOST_ACCESS_HOSTS_MAX))),
+  /** The prefixes of the labels that proxies on all hosts can read. Empty after sharing was switched off. */
+  shareLabels: optional(labelPrefixes),
 };
 export type NamedNetworkOptions = ObjectOf<typeof NETWORK_OPTIONS>;
 
@@ -103,6 +109,10 @@ export function isRemoved({ removingOn }: NamedNetwork): boolean {
 /** Whether the programs of this host reach the network's containers on other hosts. */
 export function hasHostAccess({ hostAccess }: NamedNetworkOptions, host: NodeId): boolean {
   return hostAccess === 'all' || hostAccess?.includes(host) === true;
+}
+
+export function sharesLabels(network: NamedNetwork): boolean {
+  return !isRemoved(network) && (network.shareLabels ?? []).length > 0;
 }
 
 export function hasOptions(network: NamedNetworkOptions): boolean {

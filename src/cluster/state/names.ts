@@ -161,8 +161,8 @@ export function exceedsLimits(names: ByHost<NamedContainer>, services: ByHost<Ow
 /** Cache of the JSON size of each list. Lists are replaced and never changed, so each is measured once. */
 const sizes = new WeakMap<readonly unknown[], number>();
 
-function sizeOf(list: readonly unknown[]): number {
-  const size = sizes.get(list) ?? canonicalJson(list).length;
+export function sizeOf(list: readonly unknown[]): number {
+  const size = sizes.get(list) ?? Buffer.byteLength(canonicalJson(list));
   sizes.set(list, size);
   return size;
 }

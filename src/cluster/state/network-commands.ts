@@ -1,4 +1,5 @@
 /** Applies the commands about named networks, and keeps the slots of the hosts in step with their leases. Pure. */
+import { isDeepStrictEqual } from 'node:util';
 import { NETWORKS_MAX } from '../../config/limits.ts';
 import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
@@ -6,7 +7,9 @@ import { type Cidr, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import type { CommandOf } from './command.ts';
 import { subnetsOf } from './lease.ts';
 import { hostCapacity, isRemoved, type NamedNetwork } from './named-network.ts';
+import { sizeOf, withHost } from './names.ts';
 import type { NodeId } from './node-id.ts';
+import { allowedGroups, roomFor } from './shared-labels.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 export function createNetwork(state: ClusterState, command: CommandOf<'network-create'>): Outcome {
@@ -205,4 +208,19 @@ export function overlapWithNetworks({ networks }: ClusterState, config: NetworkC
     `The container network ${shared} overlaps ${other.range}, the range of network ${other.name}.`,
     `Choose another "Network", or remove that network with "tsflannel network rm ${other.name}".`,
   );
+}
+
+export function setLabels(state: ClusterState, { nodeId, groups: all }: CommandOf<'set-labels'>): Outcome {
+  const groups = state.members.has(nodeId) ? allowedGroups(state, nodeId, all) : [];
+  if (groups.length > 0 && sizeOf(groups) > roomFor(state.labels, nodeId))
+    return userError('too-many-labels', EXIT.conflict, 'Shared label limit reached.', 'Share fewer labels.');
+  const labels = withHost(state.labels, nodeId, groups);
+  return { state: { ...state, labels }, result: { kind: 'labels-set' } };
+}
+
+/** Removes the labels whose prefix, network or slice a command has removed. */
+export function pruneLabels(before: ClusterState, state: ClusterState): ClusterState {
+  if (isDeepStrictEqual([before.networks, before.slots], [state.networks, state.slots])) return state;
+  const labels = [...state.labels].map(([id, groups]) => [id, allowedGroups(state, id, groups)] as const);
+  return { ...state, labels: new Map(labels.filter(([, groups]) => groups.length > 0)) };
 }

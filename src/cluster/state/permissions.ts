@@ -23,6 +23,7 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'release':
     case 'member-update':
     case 'set-names':
+    case 'set-labels':
     case 'assign-addresses':
     case 'network-confirm-removal':
     case 'member-remove':

@@ -65,10 +65,8 @@ export function transition(
   const outcome = handle(state, { ...command, time });
   if ('code' in outcome) return { state, result: { kind: 'refused', refusal: outcome } };
   const by = command.kind === 'set-config' ? (command.by ?? null) : null;
-  return {
-    state: recordHistory(before, updateServices(before, networks.updateSlots(before, outcome.state)), by),
-    result: outcome.result,
-  };
+  const after = networks.pruneLabels(before, networks.updateSlots(before, outcome.state));
+  return { state: recordHistory(before, updateServices(before, after), by), result: outcome.result };
 }
 
 function handle(state: ClusterState, command: Command): Outcome {
@@ -111,6 +109,8 @@ function handle(state: ClusterState, command: Command): Outcome {
       return members.setCa(state, command);
     case 'set-names':
       return members.setNames(state, command);
+    case 'set-labels':
+      return networks.setLabels(state, command);
     case 'assign-addresses':
       return {
         state: { ...state, serviceAddresses: assignAddresses(state, command.services) },

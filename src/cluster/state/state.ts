@@ -32,6 +32,7 @@ import {
   type Parsed,
   type Parser,
   parseJsonBytes,
+  record,
 } from '../../lib/strict-json.ts';
 import { caRecord } from './ca.ts';
 import { type CommandResult, clusterId, epoch, featureLevel, requestId, revision } from './command.ts';
@@ -42,6 +43,7 @@ import { type HostSlot, hostSlot, type NetworksView, namedNetworks } from './nam
 import { namedContainers, ownedNameKeys } from './names.ts';
 import { type NodeId, nodeId } from './node-id.ts';
 import { serviceAddresses } from './service-addresses.ts';
+import { labelGroups } from './shared-labels.ts';
 import { token } from './token.ts';
 
 /** The result of a `join`, `rejoin` or `acquire`, remembered in case the request is repeated. */
@@ -88,22 +90,17 @@ const STATE = {
   history,
   ca: caRecord,
   /** The container names that each host has reported. */
-  names: optional(
-    mapOf(object({ nodeId, containers: namedContainers }), MEMBERS_MAX, (one) => [
-      one.nodeId,
-      one.containers,
-    ]),
-  ),
+  names: byHost('containers', namedContainers),
   /** The names that each host knows to belong to Compose projects. Empty below feature level 7. */
-  services: optional(
-    mapOf(object({ nodeId, keys: ownedNameKeys }), MEMBERS_MAX, (one) => [one.nodeId, one.keys]),
-  ),
+  services: byHost('keys', ownedNameKeys),
   /** The named networks, the oldest first. No two ranges overlap. Empty below feature level 7. */
   networks: optional(namedNetworks),
   /** The slot of each host that holds a lease. Empty while there are no named networks. */
   slots: optional(mapOf(hostSlot, LEASES_MAX, (one) => [one.nodeId, one.slot])),
   /** The addresses of services, the oldest first. Empty below feature level 8. */
   serviceAddresses: optional(serviceAddresses),
+  /** What each host shares on networks with `--share-labels`. Empty below feature level 8. */
+  labels: byHost('groups', labelGroups),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;
 
@@ -114,6 +111,12 @@ function mapOf<T, K, V>(
   entry: (item: T) => readonly [K, V],
 ): Parser<ReadonlyMap<K, V>> {
   return (value) => new Map(list(parse, sizeMax)(value).map(entry));
+}
+
+/** A parser for a map by host, whose values a snapshot holds in the field `key`. */
+function byHost<V>(key: string, parse: Parser<V>): Parser<ReadonlyMap<NodeId, V> | undefined> {
+  const entry = record((fields) => [fields.get('nodeId', nodeId), fields.get(key, parse)] as const);
+  return optional(mapOf(entry, MEMBERS_MAX, (one) => one));
 }
 
 /** What applying a command gives: the next state and the result, or a refusal, which leaves the state as it was. */
@@ -301,6 +304,7 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
     networks: stored.networks ?? [],
     slots: stored.slots ?? new Map(),
     serviceAddresses: stored.serviceAddresses ?? [],
+    labels: stored.labels ?? new Map(),
   };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
@@ -310,7 +314,8 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
  * Converts the state to plain JSON values. Maps become lists in insertion order, which the log determines. So a command
  * that iterates over a map gives the same result on a replica that started from a snapshot.
  */
-function plain({ names, services, networks, slots, serviceAddresses, ...state }: ClusterState): object {
+function plain(whole: ClusterState): object {
+  const { names, services, networks, slots, serviceAddresses, labels, ...state } = whole;
   return {
     ...state,
     // Empty fields of later feature levels are left out, because members that do not support them yet read this snapshot, too.
@@ -318,6 +323,7 @@ function plain({ names, services, networks, slots, serviceAddresses, ...state }:
     ...(services.size > 0 && { services: [...services].map(([id, keys]) => ({ nodeId: id, keys })) }),
     ...(networks.length > 0 && { networks, slots: slotList(slots) }),
     ...(serviceAddresses.length > 0 && { serviceAddresses }),
+    ...(labels.size > 0 && { labels: [...labels].map(([id, groups]) => ({ nodeId: id, groups })) }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],
     leases: [...state.leases.values()],

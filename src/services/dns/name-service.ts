@@ -191,6 +191,11 @@ export class NameService implements AsyncDisposable {
     return this.#usage.failures.values();
   }
 
+  /** Whether this host is known to have no containers. */
+  get hasNoContainers(): boolean {
+    return this.#containers?.length === 0;
+  }
+
   /** How many DNS queries were answered here and how many passed on, since the start. */
   get questions(): Responder['counters'] {
     return this.#responder.counters;

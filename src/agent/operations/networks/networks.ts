@@ -70,7 +70,7 @@ export async function inspectNetwork(operation: Operation, reference: string): P
  */
 export async function createNetwork(
   operation: Operation,
-  { name, subnet, internal, hostAccess }: Params<'networkCreate'>,
+  { name, subnet, internal, ...wanted }: Params<'networkCreate'>,
 ): Promise<NetworkDetails> {
   refuse(networkNameError(name));
   if (subnet !== null && !isNetworkRange(subnet))
@@ -84,7 +84,7 @@ export async function createNetwork(
     );
   let state = await newestState(operation);
   refuse(creationError(state, name));
-  const options = optionsOf(state, hostAccess);
+  const options = optionsOf(state, wanted);
   const occupied = await queryRangesInUse(operation, state, subnet ?? poolOf(state.config));
   const id = randomBytes(5).toString('hex');
   for (;;) {
@@ -113,7 +113,7 @@ export async function updateNetwork(
   const before = await newestState(operation);
   const found = findNetwork(before, params.network);
   if (isRemoved(found)) throw new TsflannelError(noSuchNetwork(params.network));
-  const options = optionsOf(before, params.hostAccess, found);
+  const options = optionsOf(before, params, found);
   const update = { kind: 'network-update', id: found.id, ...options } as const;
   const network = hasOptions(options) ? (await change(operation, update, 'network-updated')).network : found;
   const state = await newestState(operation);
@@ -124,11 +124,12 @@ export async function updateNetwork(
 /** The options for the log. Switching off what was never on is left out, so that it raises no feature level. */
 function optionsOf(
   state: ClusterState,
-  hostAccess: NetworkDetails['hostAccess'],
+  { hostAccess, shareLabels }: Omit<Params<'networkUpdate'>, 'network'>,
   before?: NamedNetwork,
 ): NamedNetworkOptions {
-  if (hostAccess === undefined || (hostAccess.length === 0 && before?.hostAccess === undefined)) return {};
-  if (hostAccess === 'all') return { hostAccess };
+  const labels = shareLabels && (shareLabels.length > 0 || before?.shareLabels) ? { shareLabels } : {};
+  if (!hostAccess || (hostAccess.length === 0 && before?.hostAccess === undefined)) return labels;
+  if (hostAccess === 'all') return { ...labels, hostAccess };
   if (hostAccess.length > HOST_ACCESS_HOSTS_MAX) {
     const text = `Host access can be limited to at most ${HOST_ACCESS_HOSTS_MAX} hosts.`;
     refuse(userError('usage', EXIT.usage, text, 'Use --host-access without a list for all hosts.'));
@@ -138,7 +139,7 @@ function optionsOf(
     if (!found.ok) throw new TsflannelError(found.refusal);
     return found.member.nodeId;
   });
-  return { hostAccess: [...new Set(hosts)].sort() };
+  return { ...labels, hostAccess: [...new Set(hosts)].sort() };
 }
 
 function chooseRange(state: ClusterState, occupied: readonly RangeInUse[]): Cidr {
@@ -280,6 +281,7 @@ function detailsOf(
   return {
     ...summaryOf(network),
     hostAccess: hostAccess === 'all' ? 'all' : hostAccess.map((host) => nodeRef(replica, host).name).sort(),
+    shareLabels: network.shareLabels ?? [],
     hosts,
     services: listServices(agent).filter((service) => service.network === network.name),
     notices: isRemoved(network) ? [] : notices.filter((text) => text !== false),

@@ -98,6 +98,26 @@ describe('--host-access', () => {
 
   test('create fails if an older agent has ignored the option', async () => {
     await host.agent({ networkCreate: () => details({ network: 'shop' }) });
-    expect((await host.refusal('network create shop --host-access')).text).toContain('without host access');
+    for (const option of ['--host-access', '--share-labels traefik'])
+      expect((await host.refusal(`network create shop ${option}`)).text).toContain('agent is older');
+  });
+});
+
+describe('--share-labels', () => {
+  test.each([
+    ['--share-labels Traefik.,caddy,traefik shop', ['traefik', 'caddy']],
+    ['shop --no-share-labels', []],
+  ])('network update %s', async (words, shareLabels) => {
+    const networkUpdate = vi.fn(async (params: { network: string }) => ({
+      ...(await details(params)),
+      shareLabels,
+    }));
+    await host.agent({ networkUpdate });
+    await host.text(`network update ${words}`);
+    expect(networkUpdate.mock.calls[0]?.[0]).toEqual({ network: 'shop', shareLabels });
+  });
+
+  test.each(['', '=', ' traefik.http', ' a,,b'])('the value "%s" is a usage error', async (value) => {
+    expect(await host.refusal(`network update shop --share-labels${value}`)).toMatchObject({ exitCode: 2 });
   });
 });

@@ -10,6 +10,7 @@ const FOR_ITSELF = [
   'update-attributes',
   'release',
   'set-names',
+  'set-labels',
   'assign-addresses',
   'network-confirm-removal',
   'member-update',

@@ -238,6 +238,7 @@ it('the state machine keeps its invariants for any command sequence, also after 
     'ca-set',
     'config-set',
     'joined',
+    'labels-set',
     'level-raised',
     'marked-absent',
     'member-removed',

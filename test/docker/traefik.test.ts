@@ -1,0 +1,94 @@
+/** Real Traefik on host a routes by labels to replicas on the hosts b and c. It runs only in the long run. */
+import { createHash } from 'node:crypto';
+import { rmSync } from 'node:fs';
+import { text } from 'node:stream/consumers';
+import { setTimeout as delay } from 'node:timers/promises';
+import { describe, expect, test } from 'vitest';
+import type { Named } from '../lab/cluster.ts';
+import { passes } from '../lab/eventually.ts';
+import { open } from '../lab/firewall/sockets.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { runTraefik, runWebServer } from '../support/discovery.ts';
+import { type DockerContainer, ENGINES, startEngine } from '../support/docker-engine.ts';
+
+const LABELS = [
+  'traefik.enable=true',
+  'traefik.http.routers.web.rule=Host(`shop.example`)',
+  'traefik.http.routers.web.middlewares=auth',
+  'traefik.http.services.web.loadbalancer.server.port=8080',
+  `traefik.http.middlewares.auth.basicauth.users=ann:{SHA}${createHash('sha1').update('pw').digest('base64')}`,
+];
+
+describe('Traefik with shared labels', () => {
+  const engine = ENGINES.find(({ release }) => release === 'sid');
+  let host: Named<GuideHost>;
+  let traefik: DockerContainer;
+
+  useLab(async (lab) => {
+    host = await composeHosts(lab, engine, ROUTER);
+    await host('a').shell('tsflannel network create shop --share-labels traefik --timeout 60s');
+  });
+
+  /** The host of the replica that responds, or else the status. */
+  async function get(user = 'ann:pw'): Promise<string> {
+    const socket = open(traefik.namespace, '127.0.0.1', 8000);
+    socket.write(`GET /metrics HTTP/1.0\r\nHost: shop.example\r\nAuthorization: Basic ${btoa(user)}\r\n\r\n`);
+    const response = await text(socket);
+    return /by="(\w)"/.exec(response)?.[1] ?? response.split(' ')[1] ?? '';
+  }
+
+  function reaches(hosts: string): Promise<void> {
+    return passes(`requests reach ${hosts}`, async () => {
+      const reached = new Set<string>();
+      for (let count = 0; count < 8; count++) reached.add(await get());
+      expect([...reached].sort().join(' ')).toBe(hosts);
+    });
+  }
+
+  test('it routes to both hosts, behind the middleware', async () => {
+    traefik = await runTraefik(host('a'));
+    await Promise.all(['b', 'c'].map((on) => runWebServer(host(on), 'web', LABELS)));
+    await reaches('b c');
+    expect(await get('ann:wrong')).toBe('401');
+  });
+
+  test('it follows a rolling recreate', async () => {
+    for (const [on, other] of ['bc', 'cb']) {
+      await host(on ?? '').shell('docker rm -f web');
+      await reaches(other ?? '');
+      await runWebServer(host(on ?? ''), 'web', LABELS);
+      await reaches('b c');
+    }
+  });
+
+  test('it loses no route while agents restart, and sees changes afterwards', async () => {
+    const results = new Set<string>();
+    const done = new AbortController();
+    const load = (async () => {
+      while (!done.signal.aborted) results.add(await delay(10).then(() => get()));
+    })();
+    for (const on of ['a', 'b', 'a']) await host(on).agent.restart();
+    await runWebServer(host('a'), 'web', LABELS);
+    await reaches('a b c').finally(() => done.abort());
+    await load;
+    expect([...results].filter((each) => !/^[abc]$/.test(each))).toEqual([]);
+  });
+
+  test('it has its routes after a reboot of its host, also without a quorum', async () => {
+    const { agent, engine: before } = host('a');
+    await Promise.all(['b', 'c'].map((on) => host(on).agent.stop()));
+    await agent.kill();
+    process.kill(before.pid, 'SIGTERM');
+    await passes('Docker has ended', async () => expect(() => process.kill(before.pid, 0)).toThrow());
+    rmSync(agent.runDir, { recursive: true });
+    await agent.agent();
+    const after = await startEngine(agent.host.netns, agent.host.directory, [], engine);
+    await passes('Traefik runs', async () => {
+      traefik = await after.container('traefik');
+      expect(traefik.pid).toBeGreaterThan(0);
+    });
+    await reaches('b c');
+    await after.stop();
+  });
+});
