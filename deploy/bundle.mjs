@@ -39,7 +39,9 @@ const { metafile } = await build({
   sourcesContent: false,
   metafile: true,
 });
-writeFileSync('dist/src/program.licences.txt', licences(Object.keys(metafile.inputs)));
+// The web UI is bundled by `npm run page`. Its dagre has graphlib built in.
+const PAGE_PACKAGES = ['node_modules/@dagrejs/dagre', 'node_modules/@dagrejs/graphlib'];
+writeFileSync('dist/src/program.licences.txt', licences([...Object.keys(metafile.inputs), ...PAGE_PACKAGES]));
 await build({ ...COMMON, entryPoints: ['src/loader.ts'], outfile: EXECUTABLE, format: 'esm', target: 'node12.20' });
 chmodSync(EXECUTABLE, 0o755);
 

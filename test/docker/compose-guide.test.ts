@@ -229,12 +229,17 @@ describe.each(variants)(
         expect(await page.locator('.why .note').textContent()).toMatch(/production.*staging/);
       });
 
-      test('a stopped container appears as stopped', async () => {
+      test('a stopped container appears as stopped, and as the cause of failed lookups', async () => {
         await application('staging').locator('.node.good', { hasText: 'db' }).waitFor();
         await host('b').engine.docker(['kill', 'staging-db-1']);
         await application('staging')
           .getByRole('row', { name: /^db stopped/ })
           .waitFor();
+        // The container `staging` of an earlier test keeps connecting to db.
+        await page
+          .locator('.failure', { hasText: 'name does not resolve' })
+          .getByText('staging-db-1 on b exited with code 137')
+          .waitFor({ state: 'attached' });
       });
 
       test('another host opens with its paths, and runs why for a name', async () => {

@@ -6,7 +6,7 @@ import { describeCluster } from '../../src/ui/page/model/cluster.ts';
 import { whyQuery } from '../../src/ui/page/model/flows.ts';
 import { unexplainedFailures } from '../../src/ui/page/model/impact.ts';
 import { serviceGraph } from '../../src/ui/page/model/service-graph.ts';
-import { applicationsOf, connection, container } from './sample-applications.ts';
+import { applicationsOf, connection, container, serviceEntry } from './sample-applications.ts';
 import { sampleNetwork } from './sample-network.ts';
 
 const [web, db] = [container('shop', 'web', 0), container('shop', 'db', 1)];
@@ -54,6 +54,23 @@ test("why for a published port runs on the server's host, because the cluster do
     { host: web.node.id, from: attempt.client.address },
     { host: db.node.id, from: '' },
   ]);
+});
+
+test('a removed container stays while its name is looked up, and why examines that name', () => {
+  const lookup = { ...connection(web, db, 0, 'unresolved'), port: null, lookup: 'db' };
+  const cluster = (...connections: (typeof lookup)[]) =>
+    describeCluster({ ...applicationsOf([web], connections), removed: [db] });
+  expect(cluster().services.map(({ name }) => name)).toEqual(['web']);
+  expect(cluster(lookup).flows).toMatchObject([{ port: 'DNS', server: { key: 'shop/db' } }]);
+  expect(cluster(lookup).flows.map(whyQuery)).toMatchObject([{ q: 'db', from: lookup.client.address }]);
+});
+
+test('a connection to a service address without replicas leads to its stopped containers', () => {
+  const entry = serviceEntry('backend', [], 0);
+  const api = container('shop', 'api', 1, { state: 'stopped', replicaOf: 'backend' });
+  const server = { kind: 'container', node: null, name: entry.name, address: entry.address } as const;
+  const document = applicationsOf([web, api], [{ ...connection(web, api, 80, 'refused'), server }]);
+  expect(describeCluster({ ...document, services: [entry] }).flows[0]?.server.key).toBe('shop/api');
 });
 
 test('a map of too many services is cut, but keeps the failing connection', () => {

@@ -2,11 +2,14 @@
 import { get } from 'node:http';
 import type { Browser, Page, Request } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { problem } from '../../src/api/problems/catalogue.ts';
 import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
+import { findFaults } from '../../src/ui/faults.ts';
 import type { UiQueries, UiServer } from '../../src/ui/server.ts';
 import { startBrowser } from './browser.ts';
 import { applicationsOf, connection, container, sampleShops, serviceEntry } from './sample-applications.ts';
 import { sampleNetwork } from './sample-network.ts';
+import { samplePlatform } from './sample-platform.ts';
 import { serveSample } from './sample-server.ts';
 
 let browser: Browser;
@@ -34,7 +37,7 @@ const troubled = (hosts: number, size = {}): Partial<UiQueries> => {
 const [web, db] = [container('blog', 'web', 1), container('blog', 'db', 2)];
 
 describe('the web UI', () => {
-  test('starts empty, and keeps focus, typed text, selection and places when containers appear', async () => {
+  test('starts empty, and keeps focus, typed text and selection when containers appear', async () => {
     let applications = applicationsOf([]);
     await using _server = await open({ applications: async () => applications });
     expect(await page.locator('main h2').allTextContents()).toEqual(['No containers yet']);
@@ -44,12 +47,10 @@ describe('the web UI', () => {
     await page.getByLabel('Name or address').fill('db:54');
     await page.locator('aside h2').evaluate((title) => getSelection()?.selectAllChildren(title));
     await page.getByRole('button', { name: 'Run why' }).focus();
-    const place = await page.getByTitle('blog/db', { exact: true }).boundingBox();
 
     const cache = container('blog', 'cache', 0);
     applications = applicationsOf([cache, web, db], [connection(web, cache, 6379)]);
     await page.locator('.port', { hasText: '6379' }).waitFor();
-    expect(await page.getByTitle('blog/db', { exact: true }).boundingBox()).toEqual(place);
     expect(await page.evaluate(() => `${getSelection()}`)).toBe('blog-web-1');
     await page.keyboard.press('Enter');
     await page.getByText(`Host 1 cannot reach db:54 from ${web.networks[0]?.addresses[0]}.`).waitFor();
@@ -73,6 +74,41 @@ describe('the web UI', () => {
     expect(await page.title()).toMatch(/^! /);
     await page.getByRole('link', { name: 'Why? telemetry/grafana → shop/db:5432' }).click();
     await page.getByText(/^Host 0 cannot reach 10\.6\.2\.\d+:5432 from 10\.6\.0\./).waitFor();
+  });
+
+  test('names a killed database once and before a warning, draws no solid line to a dead host, and moves no box', async () => {
+    const problems = [problem('names-ndots', { places: ['ndots:5 of container web'] })];
+    const view = { ...sampleNetwork({ hosts: 3 }), faults: findFaults([{ name: 'host-a', problems }]) };
+    let applications = samplePlatform('healthy');
+    await using _server = await open({ view: async () => view, applications: async () => applications });
+    const places = () =>
+      page.locator('.placed').evaluateAll((all) => all.map((each) => each.getAttribute('style')));
+    const before = await places();
+    expect(before).toHaveLength(16);
+
+    applications = samplePlatform('killed db');
+    await page.locator('.node.bad', { hasText: 'db' }).waitFor();
+    expect(await page.locator('.alert h2').allTextContents()).toEqual([
+      '3 failing connections',
+      'ndots prevents short names',
+    ]);
+    expect(await page.locator('.failure .cause').allTextContents()).toEqual([
+      'shop-db-1 on host-b exited with code 137.',
+    ]);
+    expect(
+      await page
+        .getByRole('row', { name: /^backup/ })
+        .locator('td:last-child a')
+        .allTextContents(),
+    ).toEqual(['db:5432']);
+    expect(await places()).toEqual(before);
+
+    applications = samplePlatform('dead host');
+    await page.locator('.node.gone').first().waitFor();
+    const solid = await page.locator('.flow.good title').allTextContents();
+    expect(solid.join()).toContain('→ shop/etcd-1');
+    expect(solid.join()).not.toMatch(/→ shop\/(db|\w+-2)/);
+    expect(await places()).toEqual(before);
   });
 
   test('finds a service by its address, and shows which replicas get new connections', async () => {

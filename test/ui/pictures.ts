@@ -6,6 +6,7 @@ import type { Applications } from '../../src/api/applications.ts';
 import { startBrowser } from './browser.ts';
 import { applicationsOf, connection, container, sampleShops } from './sample-applications.ts';
 import { type SampleOptions, sampleNetwork } from './sample-network.ts';
+import { samplePlatform } from './sample-platform.ts';
 import { serveSample } from './sample-server.ts';
 
 interface Scene {
@@ -33,6 +34,9 @@ const SCENES: Readonly<Record<string, Scene>> = {
   healthy,
   troubled,
   large,
+  platform: { network: { hosts: 3 }, applications: samplePlatform('healthy') },
+  'killed-db': { network: { hosts: 3 }, applications: samplePlatform('killed db') },
+  'dead-host': { network: { hosts: 3, isTroubled: true }, applications: samplePlatform('dead host') },
   container: { ...healthy, route: '#/applications?container=host-b/shop-web-1' },
   why: { ...troubled, route: '#/applications?flow=telemetry/grafana+shop/db+5432+dropped' },
   nat: { ...shops({ hosts: 5, hasNat: true }), route: '#/hosts' },
@@ -54,7 +58,7 @@ async function take(scene: Scene, colorScheme: 'light' | 'dark', width: number, 
   await page.goto(`${server.url}${scene.route ?? ''}`);
   await page.locator('.card').first().waitFor();
   if (scene.route?.includes('?')) await page.locator('aside :is(.note, td:text("ms"))').first().waitFor();
-  await page.screenshot({ path });
+  await page.screenshot({ path, fullPage: process.argv.includes('all') });
 }
 
 if (process.argv.includes('all'))

@@ -2,9 +2,9 @@
 import type { Connection, ConnectionEnd, Outcome } from '../../../api/applications.ts';
 import { endName, isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/group-by.ts';
-import type { Condition } from './health.ts';
+import { type Condition, rank } from './health.ts';
 import { containerKey, type Service } from './services.ts';
-import { compareNames } from './words.ts';
+import { compareNames, distinct } from './words.ts';
 
 /** An end of a flow: a service, a host, the external addresses, or an address that no known container has. */
 export interface Party {
@@ -20,34 +20,57 @@ export interface Flow extends Pick<Connection, 'protocol' | 'outcome'> {
   readonly client: Party;
   readonly server: Party;
   readonly port: string;
+  /** True if each connection has an end that is stopped or out of contact. Conntrack lists those long after. */
+  readonly isCut: boolean;
   readonly connections: readonly [Connection, ...Connection[]];
 }
 
 export const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
   established: 'established',
   refused: 'refused',
-  unresolved: 'no address',
+  unresolved: 'name does not resolve',
   'no-reply': 'no reply',
   dropped: 'dropped between networks',
 };
 
-export function flowCondition(flow: Pick<Connection, 'protocol' | 'outcome'>): Condition {
+export function flowCondition(flow: Flow): Condition {
+  if (flow.isCut && !isFailing(flow)) return { tone: 'stale', text: 'established earlier' };
   const tone = isFailing(flow) ? 'bad' : flow.outcome === 'established' ? 'good' : 'warn';
   return { tone, text: OUTCOME_WORDS[flow.outcome] };
 }
 
-/** `serviceOf` has the service of each container key. The order does not depend on that of the connections. */
+export function worstFirst(flows: readonly Flow[]): readonly Flow[] {
+  return flows.toSorted((a, b) => rank(flowCondition(a).tone) - rank(flowCondition(b).tone));
+}
+
+/** `db:5432,9187` for the flows to one server; only the name if they are failed lookups. */
+export function targetText(name: string, flows: readonly Flow[]): string {
+  const ports = distinct(flows.flatMap(({ outcome, port }) => (outcome === 'unresolved' ? [] : port)));
+  return ports.length === 0 ? name : `${name}:${ports.join(',')}`;
+}
+
+/** Why a flow fails, if the state of its server tells. */
+export function causeOf({ connections }: Flow): Connection['cause'] {
+  return connections.find(({ cause }) => cause !== undefined)?.cause;
+}
+
+/** `serviceOf` has the service of each container key and service address. The order does not depend on that of the connections. */
 export function groupFlows(
   connections: readonly Connection[],
   serviceOf: ReadonlyMap<string, Service>,
 ): readonly Flow[] {
   const partyOf = (end: ConnectionEnd, side: 'client' | 'server'): Party => {
     const { kind } = end;
-    const service = serviceOf.get(endKey(end));
+    const service = serviceOf.get(endKey(end) || (end.address ?? ''));
     if (service !== undefined) return { key: service.key, name: service.name, kind, service };
     const name = kind === 'external' ? 'External' : endName(end);
     // As a client and as a server such a party is two nodes, so that a map reads from left to right.
     return { key: `${kind}-${side}:${name}`, name, kind, service: null };
+  };
+  const isGone = (end: ConnectionEnd): boolean => {
+    const key = endKey(end);
+    const container = serviceOf.get(key)?.containers.find((each) => containerKey(each) === key);
+    return container !== undefined && (container.stale || container.state === 'stopped');
   };
   const described = connections.map((connection) => {
     const [client, server] = [partyOf(connection.client, 'client'), partyOf(connection.server, 'server')];
@@ -64,7 +87,12 @@ export function groupFlows(
   });
   return [...groupBy(described, ({ key }) => key).values()]
     .map(([{ connection, ...flow }, ...more]): Flow => {
-      return { ...flow, connections: [connection, ...more.map((each) => each.connection)] };
+      const connections = [connection, ...more.map((each) => each.connection)] as const;
+      return {
+        ...flow,
+        connections,
+        isCut: connections.every(({ client, server }) => isGone(client) || isGone(server)),
+      };
     })
     .sort((a, b) => compareNames(a.key, b.key));
 }
@@ -74,8 +102,9 @@ export function endKey({ kind, node, name }: ConnectionEnd): string {
   return kind === 'container' && node !== null && name !== null ? containerKey({ node, name }) : '';
 }
 
-/** `5432`, `53/udp` or `icmp`. */
-export function portText({ protocol, port }: Pick<Connection, 'protocol' | 'port'>): string {
+/** `5432`, `53/udp`, `icmp`, or `DNS` for a failed lookup. */
+export function portText({ protocol, port, outcome }: Connection): string {
+  if (outcome === 'unresolved') return 'DNS';
   if (port === null) return protocol;
   return protocol === 'tcp' ? `${port}` : `${port}/${protocol}`;
 }
@@ -91,7 +120,7 @@ export function fullName({ name, service }: Pick<Party, 'name' | 'service'>): st
  * by the cluster, from outside or to a published port, is examined on the server's host instead.
  */
 export function whyQuery(flow: Flow): { q: string; host: string; from: string } {
-  const { client, server, protocol, port, publishedPort } = flow.connections.reduce((latest, each) =>
+  const { client, server, protocol, port, publishedPort, lookup } = flow.connections.reduce((latest, each) =>
     (each.ageSeconds ?? 0) < (latest.ageSeconds ?? 0) ? each : latest,
   );
   const address = server.address ?? '';
@@ -101,7 +130,7 @@ export function whyQuery(flow: Flow): { q: string; host: string; from: string } 
     .flatMap(({ networks }) => networks.flatMap(({ kind, addresses }) => (kind === 'local' ? [] : addresses)))
     .find((each) => origin !== null && each === client.address);
   return {
-    q: protocol === 'tcp' ? withPort : address,
+    q: lookup ?? (protocol === 'tcp' ? withPort : address),
     host: (origin ?? server.node)?.id ?? '',
     from: from ?? '',
   };

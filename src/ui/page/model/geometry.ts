@@ -1,89 +1,64 @@
-/** Turns the cells of a layout into pixels, and routes the lines between nodes around other nodes. Pure. */
-import type { Cell } from './layout.ts';
+/** The sizes on a map, and the curves of its lines. Pure. */
 
 export interface Point {
   readonly x: number;
   readonly y: number;
 }
 
-export const NODE_HEIGHT = 72;
-const ROW_GAP = 26;
-/** The room above the first and below the last row, for lines that pass there. */
-const MARGIN = ROW_GAP / 2 + 2;
-/** How far the label of a port, with the arrowhead before it, sticks out to the left of its node. */
-const PORT_WIDTH = 50;
-/** The room in which a line that leads back turns. */
-const TURN = 24;
-const PORT_PITCH = 22;
-export const NODE_WIDTH = { min: 124, max: 168 };
-const COLUMN_GAP = { min: 96, max: 140 };
-
-export interface Grid {
-  readonly width: number;
-  readonly height: number;
-  readonly nodeWidth: number;
-  /** The top left corner of the node in a cell. */
-  corner(cell: Cell): Point;
-  /** The SVG path from a node to the label of a port, which is `offset` below the middle of its node. */
-  line(from: Cell, to: Cell, offset: number): string;
+/** The top left corner of a box, and the lower edge of the stack that it is in. */
+export interface Place extends Point {
+  readonly stackEnd: number;
 }
 
-/** How far below the middle of a node the label of its port number `place` is. */
+/** One end of a line. `offset` is how far below the middle of the box its port is; null without one. */
+export interface End extends Place {
+  readonly offset: number | null;
+}
+
+export const NODE_HEIGHT = 72;
+export const NODE_WIDTH = 160;
+/** How far the label of a port, with the arrowhead before it, sticks out to the left of its box. */
+export const PORT_WIDTH = 50;
+const PORT_PITCH = 22;
+/** The room in which a line turns, and its distance from a box that it passes. */
+const [TURN, CLEARANCE] = [22, 10];
+
+/** How far below the middle of a box the label of its port number `place` is. */
 export function portOffset(place: number, ports: number): number {
   return (place - (ports - 1) / 2) * PORT_PITCH;
 }
 
-/** A grid that fills `available` pixels if it can. `hasLeftPorts`: a node of the first column has ports. */
-export function gridOf(cells: readonly Cell[], available: number, hasLeftPorts: boolean): Grid {
-  const columns = Math.max(0, ...cells.map(({ column }) => column)) + 1;
-  const rows = Math.max(0, ...cells.map(({ row }) => row)) + 1;
-  const side = hasLeftPorts ? PORT_WIDTH + TURN : 2;
-  const room = available - side - TURN;
-  const nodeWidth = clamp((room - (columns - 1) * COLUMN_GAP.min) / columns, NODE_WIDTH);
-  const gap = clamp((room - columns * nodeWidth) / Math.max(1, columns - 1), COLUMN_GAP);
-  const corner = ({ column, row }: Cell): Point => ({
-    x: side + column * (nodeWidth + gap),
-    y: MARGIN + row * (NODE_HEIGHT + ROW_GAP),
+/** The SVG path from a client through the lanes to a port of a server. Peers are joined at their common port. */
+export function linePath(from: End, to: End, lanes: readonly Point[]): string {
+  const portOf = ({ x, y, offset }: End): Point => ({
+    x: x - PORT_WIDTH,
+    y: y + NODE_HEIGHT / 2 + (offset ?? 0),
   });
-  const taken = new Set(cells.map(({ column, row }) => `${column} ${row}`));
-  const middle = (row: number): number => corner({ column: 0, row }).y + NODE_HEIGHT / 2;
-  const left = (column: number): number => corner({ column, row: 0 }).x - PORT_WIDTH;
-  const right = (column: number): number => corner({ column, row: 0 }).x + nodeWidth;
-
-  /** The height at which a line passes the columns between two nodes: a row that is free there, or a gap between rows. */
-  const lane = (from: Cell, to: Cell): number => {
-    const between = Array.from({ length: to.column - from.column - 1 }, (_, at) => from.column + 1 + at);
-    const free = [from.row, to.row].find((row) => between.every((column) => !taken.has(`${column} ${row}`)));
-    return free === undefined ? middle(from.row + (to.row < from.row ? -0.5 : 0.5)) : middle(free);
-  };
-  const line = (from: Cell, to: Cell, offset: number): string => {
-    const start = { x: right(from.column), y: middle(from.row) };
-    const end = { x: left(to.column), y: middle(to.row) + offset };
-    const begin = `M${start.x} ${start.y}`;
-    if (to.column <= from.column) {
-      const y = middle(from.row + (to.row > from.row ? 0.5 : -0.5));
-      return `${begin}${turn(start, y, TURN)}H${end.x}${turn({ x: end.x, y }, end.y, -TURN)}`;
-    }
-    if (to.column === from.column + 1) return `${begin}${curve(start, end)}`;
-    const y = lane(from, to);
-    const [enter, leave] = [left(from.column + 1), right(to.column - 1)];
-    return `${begin}${curve(start, { x: enter, y })}H${leave}${curve({ x: leave, y }, end)}`;
-  };
-  const height = 2 * MARGIN + rows * (NODE_HEIGHT + ROW_GAP) - ROW_GAP;
-  return { width: right(columns - 1) + TURN, height, nodeWidth, corner, line };
+  const end = portOf(to);
+  const corner = { x: from.x, y: from.y + NODE_HEIGHT - CLEARANCE / 2 };
+  if (to.x === from.x) {
+    const start = from.offset === null || from.y === to.y ? corner : portOf(from);
+    return `M${start.x} ${start.y}H${end.x}${turn(start.y, end)}`;
+  }
+  const reach = (Math.sign(to.x - from.x) * (PORT_WIDTH + NODE_WIDTH)) / 2;
+  const passes = lanes.flatMap(({ x, y }) => [x - reach, x + reach].map((each) => ({ x: each, y })));
+  if (to.x > from.x)
+    return through([{ x: from.x + NODE_WIDTH, y: from.y + NODE_HEIGHT / 2 }, ...passes, end]);
+  // A line that leads back passes below its server.
+  const below = { x: to.x + NODE_WIDTH, y: to.stackEnd + CLEARANCE };
+  return `${through([corner, { ...corner, x: from.x - PORT_WIDTH }, ...passes, below])}H${end.x}${turn(below.y, end)}`;
 }
 
-/** A curve that starts and ends horizontally. */
-function curve(from: Point, to: Point): string {
-  const x = (from.x + to.x) / 2;
-  return `C${x} ${from.y} ${x} ${to.y} ${to.x} ${to.y}`;
+/** A curve that is horizontal at each of the points. */
+function through(points: readonly Point[]): string {
+  const steps = points.map(({ x, y }, at) => {
+    const last = points[at - 1];
+    return last ? `C${(last.x + x) / 2} ${last.y} ${(last.x + x) / 2} ${y} ${x} ${y}` : `M${x} ${y}`;
+  });
+  return steps.join('');
 }
 
-/** A U-turn to the height `y`, which bulges to the right by `reach`. */
-function turn({ x, y: from }: Point, y: number, reach: number): string {
-  return `C${x + reach} ${from} ${x + reach} ${y} ${x} ${y}`;
-}
-
-function clamp(value: number, { min, max }: { readonly min: number; readonly max: number }): number {
-  return Math.floor(Math.min(max, Math.max(min, value)));
+/** A U-turn on the left, from the height `from` to a point. */
+function turn(from: number, { x, y }: Point): string {
+  return `C${x - TURN} ${from} ${x - TURN} ${y} ${x} ${y}`;
 }

@@ -12,10 +12,14 @@ export interface Condition {
   readonly text: string;
 }
 
-export function containerCondition({ stale, state, health, exitCode }: Container): Condition {
+export function containerCondition(container: Container): Condition {
+  const { stale, state, health, exitCode, removed, outOfMemory } = container;
   if (stale) return { tone: 'stale', text: 'out of contact' };
-  if (state === 'stopped') return { tone: exitCode ? 'warn' : 'off', text: state };
-  if (state !== 'running') return { tone: state === 'paused' ? 'warn' : 'bad', text: state };
+  if (removed) return { tone: 'off', text: 'removed' };
+  if (state === 'restarting') return { tone: 'bad', text: 'crash loop' };
+  if (state === 'stopped')
+    return { tone: exitCode ? 'warn' : 'off', text: outOfMemory ? 'out of memory' : state };
+  if (state === 'paused') return { tone: 'warn', text: state };
   if (health === 'unhealthy') return { tone: 'bad', text: health };
   return health === 'starting' ? { tone: 'warn', text: health } : { tone: 'good', text: 'running' };
 }

@@ -1,153 +1,87 @@
 /**
- * Places the nodes of a map on a grid, clients to the left of their servers. A layout is computed from the one before,
- * so that the map does not jump: a node moves only if a new link needs it further right, and a link that has ended
- * still counts. Pure.
+ * Places the boxes of a map with dagre, clients to the left of their servers. Links that have ended still count, so boxes
+ * move only for a link that was never seen before. Pure.
  */
+import { type EdgeLabel, Graph, type GraphLabel, layout, type NodeLabel } from '@dagrejs/dagre';
 import { groupBy } from '../../../lib/group-by.ts';
+import { NODE_HEIGHT, NODE_WIDTH, type Place, PORT_WIDTH, type Point } from './geometry.ts';
+import { compareNames } from './words.ts';
 
 export interface Link {
   readonly from: string;
   readonly to: string;
 }
 
-export interface Cell {
-  readonly column: number;
-  readonly row: number;
-}
-
 export interface Layout {
+  readonly width: number;
+  readonly height: number;
   /** The nodes that have or had a link. */
-  readonly cells: ReadonlyMap<string, Cell>;
-  /** The links that decide the columns: all that were seen, except those that closed a cycle. */
-  readonly order: readonly Link[];
+  readonly places: ReadonlyMap<string, Place>;
+  /** By `linkKey`. `lanes` are the middles of the gaps through which a link passes other columns. */
+  readonly links: ReadonlyMap<string, Link & { readonly lanes: readonly Point[] }>;
 }
 
-const SWEEPS = 4;
+const SPACING: GraphLabel = {
+  rankdir: 'LR',
+  ranksep: 44,
+  nodesep: 30,
+  edgesep: 12,
+  marginx: 20,
+  marginy: 14,
+};
+const FAN = { perLine: 8, max: 80 };
+/** From the top of one box of a stack to the top of the next. */
+const STACK_PITCH = NODE_HEIGHT + 6;
 
-export const EMPTY_LAYOUT: Layout = { cells: new Map(), order: [] };
+export const EMPTY_LAYOUT: Layout = { width: 0, height: 0, places: new Map(), links: new Map() };
 
-export function layOut(nodes: readonly string[], links: readonly Link[], before: Layout): Layout {
-  const present = new Set(nodes);
-  const order = withoutCycles(
-    [...before.order, ...links].filter(({ from, to }) => present.has(from) && present.has(to)),
-  );
-  const linked = new Set(order.flatMap(({ from, to }) => [from, to]));
-  const placed = nodes.filter((node) => linked.has(node) || before.cells.has(node));
-  const columns = columnsOf(placed, order, before);
-  const byColumn = [...groupBy(placed, (node) => columns.get(node) ?? 0)].sort(([a], [b]) => a - b);
-  const kept = new Map([...before.cells].filter(([node, { column }]) => columns.get(node) === column));
-  const cells = kept.size === 0 ? arrange(byColumn, order) : insert(byColumn, order, kept);
-  return { cells: fromOrigin(cells), order };
+export function linkKey({ from, to }: Link): string {
+  return `${from} ${to}`;
 }
 
-type Columns = readonly (readonly [column: number, nodes: readonly string[]])[];
+export function layOut(nodes: readonly string[], current: readonly Link[], before: Layout): Layout {
+  if (current.every((link) => before.links.has(linkKey(link)))) return before;
+  const links = [...before.links.values(), ...current]
+    .filter(({ from, to }) => nodes.includes(from) && nodes.includes(to))
+    .sort((a, b) => compareNames(linkKey(a), linkKey(b)));
+  const linked = new Set(links.flatMap(({ from, to }) => [from, to]));
+  const stacks = groupBy([...linked].sort(compareNames), stackOf);
+  const between = links
+    .map(({ from, to }) => ({ v: stackOf(from), w: stackOf(to) }))
+    .filter(({ v, w }) => v !== w);
 
-/** Centres the columns, and sorts each by the rows of its nodes' neighbours, which removes most crossings. */
-function arrange(columns: Columns, links: readonly Link[]): ReadonlyMap<string, Cell> {
-  const height = Math.max(...columns.map(([, nodes]) => nodes.length));
-  const cells = new Map<string, Cell>();
-  for (let sweep = 0; sweep < SWEEPS; sweep++)
-    for (const [column, nodes] of columns) {
-      const top = Math.floor((height - nodes.length) / 2);
-      for (const [at, { node }] of wishes(nodes, links, cells).entries())
-        cells.set(node, { column, row: top + at });
-    }
-  return cells;
-}
-
-/** Gives each node that has no cell the free one that is nearest to its neighbours. */
-function insert(
-  columns: Columns,
-  links: readonly Link[],
-  kept: ReadonlyMap<string, Cell>,
-): ReadonlyMap<string, Cell> {
-  const cells = new Map(kept);
-  for (const [column, nodes] of columns) {
-    const taken = new Set(nodes.flatMap((node) => cells.get(node)?.row ?? []));
-    for (const { node, row } of wishes(
-      nodes.filter((each) => !cells.has(each)),
-      links,
-      cells,
-    )) {
-      const free = nearestFree(Math.floor(row), taken);
-      taken.add(free);
-      cells.set(node, { column, row: free });
-    }
+  const graph = new Graph<GraphLabel, NodeLabel, EdgeLabel>().setGraph({ ...SPACING });
+  // dagre breaks cycles by walking from the first node, so the entry points go first.
+  const isServer = (stack: string): number => Number(between.some(({ w }) => w === stack));
+  for (const [stack, { length }] of [...stacks].sort(([a], [b]) => isServer(a) - isServer(b)))
+    graph.setNode(stack, {
+      width: PORT_WIDTH + NODE_WIDTH,
+      height: NODE_HEIGHT + (length - 1) * STACK_PITCH,
+    });
+  // An empty label widens the gap in which many lines fan out.
+  for (const { v, w } of between) {
+    const width = Math.min(FAN.max, FAN.perLine * between.filter((each) => each.v === v).length);
+    graph.setEdge(v, w, { width, height: 1, labelpos: 'c' });
   }
-  return cells;
-}
+  layout(graph);
 
-/** The nodes with the mean row of their placed neighbours, from top to bottom. */
-function wishes(
-  nodes: readonly string[],
-  links: readonly Link[],
-  cells: ReadonlyMap<string, Cell>,
-): readonly { readonly node: string; readonly row: number }[] {
-  return nodes
-    .map((node) => ({
-      node,
-      row: mean(neighbours(node, links).flatMap((each) => cells.get(each)?.row ?? [])),
-    }))
-    .sort((a, b) => a.row - b.row);
-}
-
-/** Each link once, without those that lead back to their start. Earlier links win. */
-function withoutCycles(links: readonly Link[]): readonly Link[] {
-  const targets = new Map<string, Set<string>>();
-  const reaches = (start: string, goal: string): boolean => {
-    const seen = new Set([start]);
-    for (const node of seen) for (const next of targets.get(node) ?? []) seen.add(next);
-    return seen.has(goal);
-  };
-  return links.flatMap(({ from, to }) => {
-    if (targets.get(from)?.has(to) || reaches(to, from)) return [];
-    targets.set(from, (targets.get(from) ?? new Set<string>()).add(to));
-    return [{ from, to }];
+  const places = [...stacks].flatMap(([stack, members]) => {
+    const { x = 0, y = 0, width, height } = graph.node(stack);
+    const [left, top] = [x - width / 2 + PORT_WIDTH, y - height / 2];
+    return members.map(
+      (node, at) => [node, { x: left, y: top + at * STACK_PITCH, stackEnd: top + height }] as const,
+    );
   });
+  const routed = links.map((link) => {
+    // The points alternate between columns and the gaps between them.
+    const points = graph.edge(stackOf(link.from), stackOf(link.to))?.points ?? [];
+    return [linkKey(link), { ...link, lanes: points.slice(1, -1).filter((_, at) => at % 2 === 1) }] as const;
+  });
+  const { width = 0, height = 0 } = graph.graph();
+  return { width, height, places: new Map(places), links: new Map(routed) };
 }
 
-function columnsOf(
-  nodes: readonly string[],
-  order: readonly Link[],
-  before: Layout,
-): ReadonlyMap<string, number> {
-  const incoming = groupBy(order, ({ to }) => to);
-  const columns = new Map<string, number>();
-  const columnOf = (node: string): number => {
-    const column =
-      columns.get(node) ??
-      Math.max(
-        before.cells.get(node)?.column ?? 0,
-        ...(incoming.get(node) ?? []).map(({ from }) => columnOf(from) + 1),
-      );
-    columns.set(node, column);
-    return column;
-  };
-  for (const node of nodes) columnOf(node);
-  // A new client stands right before its nearest server, which keeps its links short.
-  for (const node of nodes.filter((each) => !incoming.has(each) && !before.cells.has(each)))
-    columns.set(node, Math.max(0, Math.min(...neighbours(node, order).map(columnOf)) - 1));
-  return columns;
-}
-
-function neighbours(node: string, links: readonly Link[]): readonly string[] {
-  return links.flatMap(({ from, to }) => (from === node ? [to] : to === node ? [from] : []));
-}
-
-function mean(values: readonly number[]): number {
-  return values.reduce((sum, value) => sum + value, 0) / Math.max(1, values.length);
-}
-
-function nearestFree(wanted: number, taken: ReadonlySet<number>): number {
-  for (let distance = 0; ; distance++)
-    for (const row of [wanted + distance, wanted - distance]) if (row >= 0 && !taken.has(row)) return row;
-}
-
-/** Removes the margin that departed nodes have left above and to the left. */
-function fromOrigin(cells: ReadonlyMap<string, Cell>): ReadonlyMap<string, Cell> {
-  const left = Math.min(...[...cells.values()].map(({ column }) => column));
-  const top = Math.min(...[...cells.values()].map(({ row }) => row));
-  return new Map(
-    [...cells].map(([node, { column, row }]) => [node, { column: column - left, row: row - top }]),
-  );
+/** Peers such as etcd-1 and etcd-2 form one stack. Their names decide, because their connections change in an outage. */
+function stackOf(node: string): string {
+  return node.replace(/\d+$/, '#');
 }

@@ -3,11 +3,11 @@
 import { groupBy } from '../../../lib/group-by.ts';
 import type { Fault } from '../../faults.ts';
 import { type Content, h } from '../element.ts';
-import { type Flow, fullName, OUTCOME_WORDS } from '../model/flows.ts';
+import { causeOf, type Flow, fullName, OUTCOME_WORDS, targetText } from '../model/flows.ts';
 import { affectedServices, unexplainedFailures } from '../model/impact.ts';
 import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
 import type { Service } from '../model/services.ts';
-import { count } from '../model/words.ts';
+import { count, distinct } from '../model/words.ts';
 import { folded, hostLink, mark, quiet, serviceLink, some } from './parts.ts';
 import type { Screen } from './screen.ts';
 
@@ -19,18 +19,22 @@ export function alerts(screen: Screen): Content {
   const { faults } = screen.network;
   const failures = unexplainedFailures(screen.cluster.flows, faults);
   const cards = faults.slice(0, FOLDED_MAX).map((fault) => faultCard(screen, fault));
-  const rows = failures.slice(0, FOLDED_MAX).map((flow) => failureRow(screen, flow));
+  const targets = groupBy(failures, (flow) => `${flow.server.key} ${causeOf(flow)?.text ?? flow.outcome}`);
+  const rows = [...targets.values()].slice(0, FOLDED_MAX).map((flows) => failureRow(screen, flows));
+  // Failing connections come after errors, and before warnings.
+  const errors = Math.min(SHOWN_MAX, faults.filter(({ severity }) => severity === 'error').length);
   return h(
     'section',
     { class: 'alerts', 'aria-label': 'Problems' },
-    cards.slice(0, SHOWN_MAX),
+    cards.slice(0, errors),
     failures.length > 0 &&
       h(
         'article',
         { class: 'alert bad failures' },
         h('h2', {}, mark('bad'), count(failures.length, 'failing connection')),
-        folded(rows, SHOWN_MAX, `${failures.length - SHOWN_MAX} more`),
+        folded(rows, SHOWN_MAX, `${rows.length - SHOWN_MAX} more`),
       ),
+    cards.slice(errors, SHOWN_MAX),
     cards.length > SHOWN_MAX &&
       h(
         'details',
@@ -83,13 +87,23 @@ function affected(route: Route, services: readonly Service[]): Content {
   });
 }
 
-function failureRow({ route }: Screen, flow: Flow): Content {
-  const { key, client, server, port, outcome } = flow;
-  const name = `${fullName(client)} → ${fullName(server)}:${port}`;
+/** The flows that fail at one server for one reason. */
+function failureRow({ route }: Screen, flows: readonly [Flow, ...Flow[]]): Content {
+  const [{ key, server }] = flows;
+  const clients = distinct(flows.map(({ client }) => fullName(client)));
+  const from = clients.length > SHOWN_MAX ? count(clients.length, 'client') : clients.join(', ');
+  const name = `${from} → ${targetText(fullName(server), flows)}`;
+  const cause = causeOf(flows[0]);
   return h(
     'p',
     { key, class: 'failure' },
-    h('span', {}, h('span', { class: 'ends' }, name), quiet(OUTCOME_WORDS[outcome])),
+    h(
+      'span',
+      {},
+      h('span', { class: 'ends' }, name),
+      quiet(distinct(flows.map(({ outcome }) => OUTCOME_WORDS[outcome])).join(', ')),
+      cause !== undefined && h('span', { class: 'cause' }, cause.text),
+    ),
     h('a', { class: 'button', href: detailsUrl(route, 'flow', key), 'aria-label': `Why? ${name}` }, 'Why?'),
   );
 }

@@ -3,7 +3,7 @@ import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../../api/bridge-traffic.
 import { isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Content, h } from '../element.ts';
-import { type Flow, fullName, OUTCOME_WORDS } from '../model/flows.ts';
+import { type Flow, flowCondition, fullName, targetText, worstFirst } from '../model/flows.ts';
 import { type Condition, groupCondition, rank } from '../model/health.ts';
 import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
 import {
@@ -164,19 +164,19 @@ function bridgeNote({ cluster }: Screen, services: readonly Service[]): Content 
 }
 
 function serviceTable({ route, cluster }: Screen, services: readonly Service[], flowsOf: FlowsOf): Content {
-  const target = (flow: Flow): Content => {
-    const { key, client, server, port, outcome } = flow;
+  const target = (flows: readonly [Flow, ...Flow[]]): Content => {
+    const [{ key, client, server }] = flows;
     const name = server.service?.app.key === client.service?.app.key ? server.name : fullName(server);
-    const href = detailsUrl(route, 'flow', key);
-    return isFailing(flow)
-      ? h('a', { key, href, class: 'bad' }, mark('bad', OUTCOME_WORDS[outcome]), `${name}:${port}`)
-      : h('a', { key, href }, `${name}:${port}`);
+    const { tone, text } = flowCondition(flows[0]);
+    const link = { key: server.key, href: detailsUrl(route, 'flow', key), class: tone === 'bad' && tone };
+    return h('a', link, (tone === 'bad' || tone === 'stale') && mark(tone, text), targetText(name, flows));
   };
-  const failingFirst = (service: Service): readonly Flow[] =>
-    flowsOf(service).toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)));
-  const worstFirst = services.toSorted((a, b) => rank(a.condition.tone) - rank(b.condition.tone));
+  const targets = (service: Service): readonly (readonly [Flow, ...Flow[]])[] => [
+    ...groupBy(worstFirst(flowsOf(service)), ({ server }) => server.key).values(),
+  ];
+  const byHealth = services.toSorted((a, b) => rank(a.condition.tone) - rank(b.condition.tone));
   // Rows keep their places, unless the table is so long that its end is cut off.
-  return table(services.length > 50 ? worstFirst : services, ({ key }) => key, [
+  return table(services.length > 50 ? byHealth : services, ({ key }) => key, [
     {
       title: 'Service',
       cell: ({ key, name, addresses }) => [
@@ -198,7 +198,7 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
       title: 'Containers on',
       cell: ({ containers }) => some(containers, 4, (each) => containerLink(route, each, each.node.name)),
     },
-    { title: 'Talks to', cell: (service) => some(failingFirst(service), 4, target) },
+    { title: 'Talks to', cell: (service) => some(targets(service), 4, target) },
   ]);
 }
 

@@ -3,18 +3,20 @@ import type { Connection, ConnectionEnd, Container } from '../../../api/applicat
 import { endName, isFailing } from '../../../api/connections.ts';
 import { type Content, h } from '../element.ts';
 import {
+  causeOf,
   endKey,
   type Flow,
   flowCondition,
   fullName,
   type Party,
   portText,
+  targetText,
   whyQuery,
 } from '../model/flows.ts';
 import { containerCondition } from '../model/health.ts';
 import { detailsKey, detailsUrl, type Route, viewUrl } from '../model/route.ts';
 import { containerKey, networksOf, type Service } from '../model/services.ts';
-import { distinct } from '../model/words.ts';
+import { distinct, timeText } from '../model/words.ts';
 import { whyForm, whyResult } from './diagnosis.ts';
 import { hostDetails, paths } from './host-details.ts';
 import {
@@ -59,7 +61,7 @@ export function details(screen: Screen): Content {
   return panel(
     route,
     'Connection',
-    `${flow.client.name} → ${flow.server.name}:${flow.port}`,
+    `${flow.client.name} → ${targetText(flow.server.name, [flow])}`,
     flowDetails(screen, flow),
   );
 }
@@ -81,7 +83,7 @@ function panel(route: Route, kind: string, title: string, content: Content | und
 
 function containerDetails(screen: Screen, container: Container): Content {
   const { route, cluster } = screen;
-  const { node, id, image, health, exitCode, networks, ports } = container;
+  const { node, id, image, health, exitCode, endedAt, restarts = null, networks, ports } = container;
   const key = containerKey(container);
   const service = cluster.serviceOf.get(key);
   const isOwn = ({ client, server }: Connection): boolean => endKey(client) === key || endKey(server) === key;
@@ -97,6 +99,8 @@ function containerDetails(screen: Screen, container: Container): Content {
       State: [condition(containerCondition(container)), ' ', quiet(lastSeenText(cluster, [container]))],
       'Health check': health,
       'Exit code': exitCode,
+      'Last ended': endedAt !== undefined && timeText(endedAt),
+      Restarts: restarts,
       Host: hostLink(route, node.name),
       Service: service !== undefined && container.project !== null && serviceLink(route, service),
       Image: image,
@@ -178,8 +182,10 @@ function flowDetails(screen: Screen, flow: Flow): Content {
   return [
     facts({
       State: condition(flowCondition(flow)),
+      Cause: causeOf(flow)?.text ?? null,
       Client: party(client),
       Server: party(server),
+      'Looked up': distinct(connections.flatMap(({ lookup }) => lookup ?? [])).join(', '),
       'Through service': distinct(connections.flatMap(({ service }) => service ?? [])).join(', '),
       'Published as': distinct(connections.flatMap(({ publishedPort }) => publishedPort ?? [])).join(', '),
       [flow.outcome === 'dropped' ? 'Packets' : isFailing(flow) ? 'Attempts' : 'Connections']: total,

@@ -1,10 +1,11 @@
 /** The map of an application: a box for each service, and a line from each client to the port that it uses. */
 
 import { isFailing } from '../../../api/connections.ts';
+import { groupBy } from '../../../lib/group-by.ts';
 import { type Content, h } from '../element.ts';
-import { type Flow, flowCondition, fullName, OUTCOME_WORDS } from '../model/flows.ts';
-import { type Grid, gridOf, NODE_HEIGHT, NODE_WIDTH, portOffset } from '../model/geometry.ts';
-import type { Cell } from '../model/layout.ts';
+import { type Flow, flowCondition, fullName, type Party, targetText, worstFirst } from '../model/flows.ts';
+import { type End, linePath, NODE_HEIGHT, NODE_WIDTH, type Point, portOffset } from '../model/geometry.ts';
+import { type Link, linkKey } from '../model/layout.ts';
 import { detailsUrl, type Route } from '../model/route.ts';
 import { type GraphNode, type Port, serviceGraph } from '../model/service-graph.ts';
 import { type Application, hostsOf } from '../model/services.ts';
@@ -22,29 +23,34 @@ const KIND_WORDS = { external: 'other addresses', host: 'host', container: 'unkn
 
 export function serviceMap(screen: Screen, { key, services }: Application): Content {
   const { nodes, flows, omitted } = serviceGraph(services, screen.cluster.flows);
-  const { cells } = screen.layOut(
+  const linkOf = ({ client, server }: Flow): Link => ({ from: client.key, to: server.key });
+  const { places, links, width, height } = screen.layOut(
     key,
     nodes.map((node) => node.key),
-    flows.map(({ client, server }) => ({ from: client.key, to: server.key })),
+    flows.map(linkOf),
   );
   const placed = nodes.flatMap((node) => {
-    const cell = cells.get(node.key);
-    return cell === undefined ? [] : [{ node, cell }];
+    const place = places.get(node.key);
+    return place === undefined ? [] : [{ node, place }];
   });
-  const hasLeftPorts = placed.some(({ node, cell }) => cell.column === 0 && node.ports.length > 0);
-  const grid = gridOf([...cells.values()], screen.width - CARD_INSET, hasLeftPorts);
-  const lines = placed.flatMap(({ node: { ports }, cell }) =>
-    ports.flatMap((port, at) =>
-      port.flows.map((flow) => {
-        const from = cells.get(flow.client.key) ?? cell;
-        return { flow, path: grid.line(from, cell, portOffset(at, ports.length)) };
+  const endOf = (party: Party, text: string): End | undefined => {
+    const [place, ports = []] = [places.get(party.key), nodes.find((node) => node.key === party.key)?.ports];
+    const at = ports.findIndex((port) => port.text === text);
+    return place && { ...place, offset: at < 0 ? null : portOffset(at, ports.length) };
+  };
+  const lines = nodes
+    .flatMap(({ ports }) => ports)
+    .flatMap(({ text, flows }) =>
+      [...groupBy(worstFirst(flows), ({ client }) => client.key).values()].flatMap(([flow]) => {
+        const [from, to] = [endOf(flow.client, text), endOf(flow.server, text)];
+        return from && to
+          ? { flow, path: linePath(from, to, links.get(linkKey(linkOf(flow)))?.lanes ?? []) }
+          : [];
       }),
-    ),
-  );
+    );
   // Failing flows are drawn last, on top of the others.
   lines.sort((a, b) => Number(isFailing(a.flow)) - Number(isFailing(b.flow)));
-  const idle = nodes.filter((node) => !cells.has(node.key));
-  const { width, height } = grid;
+  const idle = nodes.filter((node) => !places.has(node.key));
   const zoom = Math.min(1, Math.max(ZOOM_MIN, (screen.width - CARD_INSET) / width));
   return h(
     'div',
@@ -61,7 +67,7 @@ export function serviceMap(screen: Screen, { key, services }: Application): Cont
             { width, height, 'aria-hidden': 'true' },
             lines.map(({ flow, path }) => line(screen.route, flow, path)),
           ),
-          placed.map(({ node, cell }) => placedNode(screen, node, cell, grid)),
+          placed.map(({ node, place }) => placedNode(screen, node, place)),
         ),
       ),
     omitted > 0 &&
@@ -71,13 +77,13 @@ export function serviceMap(screen: Screen, { key, services }: Application): Cont
         'div',
         { key: 'idle', class: 'idle' },
         h('p', {}, quiet('No connections seen with other services')),
-        idle.map((node) => box(screen, node, NODE_WIDTH.max)),
+        idle.map((node) => box(screen, node)),
       ),
   );
 }
 
-function describe({ client, server, port, outcome }: Flow): string {
-  return `${fullName(client)} → ${fullName(server)}:${port}, ${OUTCOME_WORDS[outcome]}`;
+function describe(flow: Flow): string {
+  return `${fullName(flow.client)} → ${targetText(fullName(flow.server), [flow])}, ${flowCondition(flow).text}`;
 }
 
 /** Keyboards and screen readers reach a flow through its port and the table, so the line is for the pointer only. */
@@ -98,16 +104,15 @@ function line(route: Route, flow: Flow, d: string): Content {
   );
 }
 
-function placedNode(screen: Screen, node: GraphNode, cell: Cell, grid: Grid): Content {
-  const { x, y } = grid.corner(cell);
-  const style = { translate: `${x}px ${y}px`, width: `${grid.nodeWidth}px`, height: `${NODE_HEIGHT}px` };
+function placedNode(screen: Screen, node: GraphNode, { x, y }: Point): Content {
+  const style = { translate: `${x}px ${y}px`, width: `${NODE_WIDTH}px`, height: `${NODE_HEIGHT}px` };
   const ports = node.ports.map((port) => portLabel(screen.route, node, port));
   const failures = node.ports.length > 1 ? [] : (node.ports[0]?.flows ?? []).filter(isFailing);
   const [outcome, other] = distinct(failures.map((flow) => flow.outcome.replace('-', ' ')));
   return h(
     'div',
     { key: node.key, class: 'placed', style },
-    box(screen, node, grid.nodeWidth),
+    box(screen, node),
     h(
       'div',
       { class: 'ports' },
@@ -133,11 +138,7 @@ function portLabel(route: Route, { service }: GraphNode, { text, flows }: Port):
   );
 }
 
-function box(
-  { route, cluster }: Screen,
-  { key, name, kind, service, isOwn }: GraphNode,
-  width: number,
-): Content {
+function box({ route, cluster }: Screen, { key, name, kind, service, isOwn, ports }: GraphNode): Content {
   if (service === null) {
     const href = kind === 'host' && detailsUrl(route, 'host', name);
     return h('a', { key, href, class: 'node foreign' }, h('b', {}, name), quiet(KIND_WORDS[kind]));
@@ -146,18 +147,21 @@ function box(
   const hosts = hostsOf(containers);
   const where = hosts.length > 2 ? count(hosts.length, 'host') : hosts.join(', ');
   const isGone = containers.every(({ stale }) => stale);
+  // A stopped service is a fault only while others need it.
+  const isMissed = service.condition.tone !== 'good' && ports.some(({ flows }) => flows.some(isFailing));
+  const tone = isMissed ? 'bad' : service.condition.tone;
   const seen = isGone ? lastSeenText(cluster, containers) : null;
   return h(
     'a',
     {
       key,
       href: detailsUrl(route, 'service', key),
-      class: `node ${service.condition.tone}${isOwn ? '' : ' foreign'}${isGone ? ' gone' : ''}`,
+      class: `node ${tone}${isOwn ? '' : ' foreign'}${isGone ? ' gone' : ''}`,
       title: fullName({ name, service }),
       'aria-current': route.service === key && 'true',
     },
-    h('b', {}, shorten(name, Math.floor((width - NODE_PADDING) / LETTER_WIDTH))),
-    condition({ ...service.condition, text: seen ?? service.condition.text }),
+    h('b', {}, shorten(name, Math.floor((NODE_WIDTH - NODE_PADDING) / LETTER_WIDTH))),
+    condition({ tone, text: seen ?? service.condition.text }),
     quiet(isOwn || containers[0]?.project === null ? where : `in ${service.app.name}`),
   );
 }
