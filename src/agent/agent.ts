@@ -196,6 +196,7 @@ export class Agent implements RunningAgent {
         this.#managedNetwork.wake();
       },
       onEvent: (event) => this.#managedNetwork.noteEvent(event),
+      keepsLabels: () => dataPlane.snapshot?.networks?.list.some(sharesLabels) === true,
     });
     this.engine = this.#cleanup.add(engine);
     this.networks = this.#cleanup.add(

@@ -95,7 +95,7 @@ export class Discovery implements AsyncDisposable {
       this.#requestedAtMs = performance.now();
       // No Docker client pipelines its requests, of which one packet could hold thousands.
       if (response.socket === null) request.socket.destroy();
-      else void this.#informed.then(() => response.destroyed || api.handle(request, response));
+      else void this.#informed.then(() => api.handle(request, response));
     });
     this.#servers.set(network.name, { api, http });
     this.#inputs = [];
@@ -105,11 +105,15 @@ export class Discovery implements AsyncDisposable {
     const { nodeId, names, engine, dataPlane, replica, lastState } = this.#agent;
     const [state, down] = [replica?.state ?? lastState, dataPlane.downPeers];
     if (!names || !state) return;
-    const inputs = [state.labels, state.members, names.containers, JSON.stringify([networks, ...down])];
+    const settings = JSON.stringify([networks, ...down]);
+    const inputs = [state.labels, state.members, names.containers, engine.containers, settings];
     if (inputs.every((input, place) => input === this.#inputs[place])) return;
     this.#inputs = inputs;
+    // Containers that were inspected before a network shared labels lack them.
+    const lacksLabels = engine.containers.some(({ details }) => details && details.labels === undefined);
+    if (lacksLabels && networks.length > 0) void engine.refresh().then(() => this.follow());
     // While Docker does not respond, its containers may run on.
-    if (engine.state !== null || names.hasNoContainers)
+    else if (engine.state !== null || names.hasNoContainers)
       this.#own = ownGroups(names.containers, engine.containers, networks, roomFor(state.labels, nodeId));
     const own = this.#own && allowedGroups({ ...state, networks }, nodeId, this.#own.groups);
     const containers = [...state.members.values()].flatMap(({ nodeId: id, name }) =>

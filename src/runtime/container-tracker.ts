@@ -43,6 +43,7 @@ export class ContainerTracker {
   /** When the stop timeout of each container that has got its stop signal ends. */
   readonly #stopsByMs = new Map<string, number>();
   #isReadingChanges = false;
+  #keepsLabels = false;
 
   constructor(client: EngineClient) {
     this.#client = client;
@@ -82,7 +83,9 @@ export class ContainerTracker {
   }
 
   /** To be called before the list is requested: it will reflect the events up to now. */
-  beginRead(): void {
+  beginRead(keepsLabels = false): void {
+    if (keepsLabels !== this.#keepsLabels) this.#inspections.clear();
+    this.#keepsLabels = keepsLabels;
     for (const id of this.#changes.keys()) this.#inspections.delete(id);
     this.#isReadingChanges ||= this.#changes.size > 0;
     this.#changes.clear();
@@ -133,7 +136,9 @@ export class ContainerTracker {
     const known = this.#inspections.get(listed.id);
     if (known !== undefined && isDeepStrictEqual(known.listed, listed)) return known.container;
     const path = `/containers/${listed.id}/json`;
-    const container = await this.#client.get(path, (value) => parseInspection(listed, value));
+    const container = await this.#client.get(path, (value) =>
+      parseInspection(listed, value, this.#keepsLabels),
+    );
     this.#inspections.set(listed.id, { listed, container });
     return container;
   }

@@ -51,8 +51,8 @@ export interface ContainerDetails {
   readonly exposedPorts: readonly string[];
   /** The named volumes of the driver `local` that it can write to. */
   readonly volumes: readonly string[];
-  /** All labels, for `--share-labels`; left out if they are too large to keep. They may hold secrets. */
-  readonly labels?: Readonly<Record<string, string>>;
+  /** All labels, for `--share-labels` and left out without it; null if they are too large to keep. They may hold secrets. */
+  readonly labels?: Readonly<Record<string, string>> | null;
   /** The values of `--dns-option`. */
   readonly dnsOptions: readonly string[];
   /** The number of the signal with which `docker stop` begins, and how long it then waits. */
@@ -89,11 +89,14 @@ export function parseContainer(value: unknown): ListedContainer {
  * Parses /containers/ID/json. Its state and endpoints replace those of the list, which Docker 20.10 updates only some time
  * after it has sent the event. Throws DecodeError.
  */
-export function parseInspection(listed: ListedContainer, value: unknown): EngineContainer {
+export function parseInspection(
+  listed: ListedContainer,
+  value: unknown,
+  keepsLabels = false,
+): EngineContainer {
   const fields = new Fields(value);
   const [state, config] = [section(fields, 'State'), section(fields, 'Config')];
   const health = optional(section(state, 'Health'), 'Status', word);
-  const labels = unlessMalformed(() => optional(config, 'Labels', stringMap) ?? {});
   const timeout = optional(config, 'StopTimeout', number) ?? STOP_SECONDS;
   return {
     ...listed,
@@ -106,7 +109,7 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
       pid: optional(state, 'Pid', integer(0)) ?? 0,
       exposedPorts: Object.keys(optional(config, 'ExposedPorts', object) ?? {}),
       volumes: optional(fields, 'Mounts', array(localVolume))?.flat() ?? [],
-      ...(labels && JSON.stringify(labels).length <= LABELS_CHARACTERS_MAX && { labels }),
+      ...(keepsLabels && { labels: allLabels(config) }),
       dnsOptions: optional(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
       stop: {
         signal: signalNumber(optional(config, 'StopSignal', stopSignal) || 'SIGTERM'),
@@ -114,6 +117,11 @@ export function parseInspection(listed: ListedContainer, value: unknown): Engine
       },
     },
   };
+}
+
+function allLabels(config: Fields): Readonly<Record<string, string>> | null {
+  const labels = unlessMalformed(() => optional(config, 'Labels', stringMap) ?? {});
+  return labels && JSON.stringify(labels).length <= LABELS_CHARACTERS_MAX ? labels : null;
 }
 
 /** Parses `15`, `TERM`, `SIGTERM` or `SIGRTMIN+3`. Returns 0 for an unknown name. */

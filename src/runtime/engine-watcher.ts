@@ -29,6 +29,8 @@ interface EngineWatcherOptions {
   /** Called after each start and end of an engine, when its networks or containers have changed, and when `isCurrent` becomes true. */
   readonly onChange: () => void;
   readonly onEvent?: (event: EngineEvent) => void;
+  /** Whether the next read should keep all labels of the inspected containers. */
+  readonly keepsLabels?: () => boolean;
 }
 
 /** The pause between two checks for an engine while none runs. */
@@ -183,7 +185,7 @@ export class EngineWatcher implements AsyncDisposable {
           ...info,
         });
       }
-      tracker.beginRead();
+      tracker.beginRead(this.#options.keepsLabels?.());
       const listed = await readNetworksAndContainers(client);
       const stranded = await readStranded(client, listed);
       const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - beganMs));

@@ -1,14 +1,16 @@
-/** Real Traefik on host a routes by labels to replicas on the hosts b and c. It runs only in the long run. */
+/** Real Traefik on host a routes by labels to replicas on the hosts b and c, and systemd keeps the socket. Only in the long run. */
 import { createHash } from 'node:crypto';
 import { rmSync } from 'node:fs';
 import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import type { Named } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import type { Program } from '../lab/command.ts';
+import { passes, until } from '../lab/eventually.ts';
 import { open } from '../lab/firewall/sockets.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { DebianRoot } from '../support/debian-root.ts';
 import { runTraefik, runWebServer } from '../support/discovery.ts';
 import { type DockerContainer, ENGINES, startEngine } from '../support/docker-engine.ts';
 
@@ -90,5 +92,45 @@ describe('Traefik with shared labels', () => {
     });
     await reaches('b c');
     await after.stop();
+  });
+});
+
+describe('the discovery socket under systemd', () => {
+  const DIRECTORY = '/run/tsflannel/docker/shop';
+  const LIST = `docker -H unix://${DIRECTORY}/docker.sock ps --format {{.Names}}:{{.Labels}}`;
+  let root: DebianRoot;
+
+  useLab(async (lab) => {
+    root = await DebianRoot.start(lab, await lab.l2('lan'));
+    await root.installProgram();
+    await root.shell(`
+      echo '{"data-root": "/run/docker-data"}' | install -D /dev/stdin /etc/docker/daemon.json
+      systemctl start docker
+      tsflannel init --iface eth0 --docker
+      tsflannel network create shop --timeout 60s
+      tar -c -C /bin busybox | docker import - tools
+      docker run -d --name web --network shop --label traefik.enable=true tools /busybox sleep inf`);
+  });
+
+  test('it appears in a directory of a remapped user, with a container that ran before', async () => {
+    await root.shell(`
+      install -d -o 100000 /run/tsflannel/docker ${DIRECTORY}
+      tsflannel network update shop --share-labels traefik`);
+    await passes('web is listed', async () => expect(await root.shell(LIST)).toMatch(/^web:.*traefik/));
+    expect(await root.shell(`stat -c %u:%a ${DIRECTORY}/.. ${DIRECTORY}`)).toBe('0:700\n0:755\n');
+  });
+
+  test.each([
+    ['restart', 'systemctl restart --no-block tsflannel'],
+    ['crash', 'systemctl kill --kill-who=main --signal=KILL tsflannel'],
+  ])('a client that connects between two agents gets the whole list after a %s', async (_, end) => {
+    let client: Program | undefined;
+    await root.betweenAgents(end, () => {
+      client = root.start(LIST.split(' '));
+      return until('the connection waits', async () =>
+        /LISTEN +1 .*shop\/docker\.sock/.test(await root.shell('ss --unix --listening')),
+      );
+    });
+    expect(await client?.line(/^web:/)).toContain('traefik.enable=true');
   });
 });

@@ -95,7 +95,7 @@ describe('tsflannel.service', () => {
       RuntimeDirectoryPreserve: 'yes',
       StateDirectory: 'tsflannel',
       StateDirectoryMode: '0700',
-      CapabilityBoundingSet: 'CAP_NET_ADMIN CAP_NET_RAW CAP_BPF',
+      CapabilityBoundingSet: 'CAP_NET_ADMIN CAP_NET_RAW CAP_BPF CAP_CHOWN',
       LimitMEMLOCK: 'infinity',
     };
     for (const [key, value] of Object.entries(wanted))

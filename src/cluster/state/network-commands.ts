@@ -9,7 +9,7 @@ import { subnetsOf } from './lease.ts';
 import { hostCapacity, isRemoved, type NamedNetwork } from './named-network.ts';
 import { sizeOf, withHost } from './names.ts';
 import type { NodeId } from './node-id.ts';
-import { allowedGroups, roomFor } from './shared-labels.ts';
+import { allowedGroups, fitsContainer, roomFor } from './shared-labels.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 export function createNetwork(state: ClusterState, command: CommandOf<'network-create'>): Outcome {
@@ -212,7 +212,10 @@ export function overlapWithNetworks({ networks }: ClusterState, config: NetworkC
 
 export function setLabels(state: ClusterState, { nodeId, groups: all }: CommandOf<'set-labels'>): Outcome {
   const groups = state.members.has(nodeId) ? allowedGroups(state, nodeId, all) : [];
-  if (groups.length > 0 && sizeOf(groups) > roomFor(state.labels, nodeId))
+  const addresses = groups.flatMap(({ containers }) => containers.map(({ address }) => address));
+  // With an address each, the size of its slices limits a host's containers.
+  const isBounded = new Set(addresses).size === addresses.length && groups.every(fitsContainer);
+  if (!isBounded || (groups.length > 0 && sizeOf(groups) > roomFor(state.labels, nodeId)))
     return userError('too-many-labels', EXIT.conflict, 'Shared label limit reached.', 'Share fewer labels.');
   const labels = withHost(state.labels, nodeId, groups);
   return { state: { ...state, labels }, result: { kind: 'labels-set' } };

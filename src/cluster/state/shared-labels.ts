@@ -1,5 +1,5 @@
 /** What hosts share about their containers on networks with `--share-labels`. It has a budget apart from DNS names. Pure. */
-import { HOST_LABELS_BYTES_MAX, LABELS_BYTES_MAX } from '../../config/limits.ts';
+import { CONTAINER_LABELS_BYTES_MAX, HOST_LABELS_BYTES_MAX, LABELS_BYTES_MAX } from '../../config/limits.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { array, ip, nullable, object, oneOf, type Parsed, stringMap, text } from '../../lib/strict-json.ts';
 import { type NamedNetwork, networkId, sharesLabels, sliceOf } from './named-network.ts';
@@ -26,6 +26,11 @@ export function selectLabels(labels: LabelGroup['labels'], prefixes: readonly st
     return hasPrefix || /^com\.docker\.compose\.(project|service)$/.test(key);
   };
   return Object.fromEntries(Object.entries(labels).filter(isShared));
+}
+
+/** Whether what the containers of a group have in common is within the limit. A list repeats it for each of them. */
+export function fitsContainer({ network, labels, ports }: LabelGroup): boolean {
+  return sizeOf([{ network, labels, ports }]) <= CONTAINER_LABELS_BYTES_MAX;
 }
 
 /** The part of a host's groups that their networks share, with addresses in that host's slices. */

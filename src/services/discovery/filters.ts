@@ -18,7 +18,10 @@ export function parseFilters(json: string | null): Filter {
     const quantifier = name === 'label' || values.length === 0 ? 'every' : 'some';
     return (facts: Facts) => matchers[quantifier]((matches) => facts[name]?.some(matches));
   });
-  return (factsOf) => tests.every((test) => test(factsOf()));
+  return (factsOf) => {
+    const facts = tests.length > 0 ? factsOf() : {};
+    return tests.every((test) => test(facts));
+  };
 }
 
 function matcher(name: string, value: string): (fact: string) => boolean {

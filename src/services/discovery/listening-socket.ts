@@ -2,7 +2,7 @@
  * The socket `docker/NETWORK/docker.sock` in the run directory. Containers mount its directory, which is therefore never
  * replaced. Any user in such a container may connect, while `docker/` keeps out the users of the host.
  */
-import { chmodSync, chownSync, existsSync, mkdirSync, rmSync, statSync } from 'node:fs';
+import { chmodSync, chownSync, existsSync, lstatSync, mkdirSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
 import { descriptorStore } from '../../linux/descriptor-store.ts';
@@ -38,10 +38,12 @@ export function removeSocket(runDir: string, network: string): void {
   rmSync(pathOf(runDir, network), { force: true });
 }
 
-/** Docker may have created the directory for a mount, with another mode and owner. */
+/** Docker may have created the directory for a mount, with another mode and, under userns-remap, another owner. */
 function claimDirectory(path: string, mode: number): void {
   mkdirSync(path, { recursive: true, mode });
   const uid = process.geteuid?.() ?? 0;
-  if (statSync(path).uid !== uid) chownSync(path, uid, -1);
+  const found = lstatSync(path);
+  if (!found.isDirectory()) throw new Error(`${path} is not a directory`);
+  if (found.uid !== uid) chownSync(path, uid, -1);
   chmodSync(path, mode);
 }

@@ -1,7 +1,11 @@
 /** Chooses what this host shares about its containers. One that is over a limit is left out whole. Pure. */
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
-import { type LabelGroup, labelGroup, selectLabels } from '../../cluster/state/shared-labels.ts';
-import { CONTAINER_LABELS_BYTES_MAX } from '../../config/limits.ts';
+import {
+  fitsContainer,
+  type LabelGroup,
+  labelGroup,
+  selectLabels,
+} from '../../cluster/state/shared-labels.ts';
 import { accepts, canonicalJson } from '../../lib/strict-json.ts';
 import type { EngineContainer } from '../../runtime/containers.ts';
 import type { LocalContainer } from '../announce/local-containers.ts';
@@ -27,7 +31,7 @@ export function ownGroups(
       const container = { id, name, address, health: summary?.health ?? null };
       const group = { ...common, containers: [...(groups.get(key)?.containers ?? []), container] };
       const bytes = Buffer.byteLength(`${canonicalJson(groups.has(key) ? container : group)},`);
-      const fits = Buffer.byteLength(key) <= CONTAINER_LABELS_BYTES_MAX && usedBytes + bytes <= roomBytes;
+      const fits = fitsContainer(group) && usedBytes + bytes <= roomBytes;
       if (fits && details.labels && accepts(labelGroup, { ...common, containers: [container] })) {
         groups.set(key, group);
         usedBytes += bytes;

@@ -17,6 +17,7 @@ import { decodeState, encodeState, view } from '../../../src/cluster/state/state
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { parseContainer, parseInspection } from '../../../src/runtime/containers.ts';
+import { takeTurn } from '../../../src/services/discovery/turns.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 
 const SHOP = '0123456789';
@@ -44,7 +45,12 @@ async function start() {
   const runDir = mkdtempSync(join(tmpdir(), 'discovery-'));
   mkdirSync(join(runDir, 'docker/shop'), { recursive: true, mode: 0o711 });
   const socketPath = join(runDir, 'docker/shop/docker.sock');
-  const engine = { state: {}, isCurrent: true, containers: [] as object[] };
+  const engine = {
+    state: {},
+    isCurrent: true,
+    containers: [] as object[],
+    refresh: vi.fn(async () => undefined),
+  };
   const [downPeers, names] = [new Set<NodeId>(), { containers: [] as object[] }];
   const withState = <T extends object>(part: T): T =>
     Object.defineProperty(part, 'state', { get: () => machine.state });
@@ -75,16 +81,16 @@ async function start() {
     (await get(`/v1.24/containers/json?filters=${encodeURIComponent(JSON.stringify(filters))}`))
       .map(({ Names }: { Names: string[] }) => Names)
       .join(' ');
-  function run(name: string, Labels: object): Promise<void> {
+  function run(name: string, Labels: object, keepsLabels = true): Promise<void> {
     const Id = `${names.containers.length}`.padStart(64, 'f');
     const attachments = [{ network: SHOP, addresses: [toIp(`10.6.1.${names.containers.length + 2}`)] }];
     engine.containers.unshift(
-      parseInspection(parseContainer({ Id, Names: [`/${name}`] }), { Config: { Labels } }),
+      parseInspection(parseContainer({ Id, Names: [`/${name}`] }), { Config: { Labels } }, keepsLabels),
     );
     names.containers = [...names.containers, { id: Id, isPublished: true, attachments }];
     return discovery.follow();
   }
-  return { machine, apply, discovery, runDir, socketPath, downPeers, open, get, listed, run };
+  return { machine, engine, apply, discovery, runDir, socketPath, downPeers, open, get, listed, run };
 }
 
 test('a prefix is a whole first component, in any case and with a number', () => {
@@ -117,6 +123,9 @@ test("a host cannot share another host's address, or more than its limit", async
   const { machine, apply } = await start();
   const large = group('large', '10.6.2.3', { 'traefik.a': 'é'.repeat(300_000) });
   expect(apply({ kind: 'set-labels', nodeId: node(2), groups: [large] }).kind).toBe('refused');
+  const overOne = group('large', '10.6.2.3', { 'traefik.a': 'x'.repeat(33_000) });
+  for (const groups of [[overOne], [group('a', '10.6.2.3'), group('b', '10.6.2.3')]])
+    expect(apply({ kind: 'set-labels', nodeId: node(2), groups }).kind).toBe('refused');
   apply({ kind: 'set-labels', nodeId: node(2), groups: [group('far', '10.6.1.2')] });
   expect(machine.state.labels.size).toBe(0);
 });
@@ -151,6 +160,11 @@ test('writes, other calls and invalid filters get errors in the format of Docker
     ['GET', '/containers/far/logs', 404],
     ['GET', '/containers/unknown/json', 404],
     ['GET', '/networks/bridge', 404],
+    ['GET', '/v1.23/containers/json', 400],
+    ['GET', '/v1.100/containers/json', 400],
+    ['GET', '/v2.30/containers/json', 400],
+    ['GET', '/containers/json?limit=few', 400],
+    ['GET', '/events?since=yesterday', 400],
     ['GET', '/containers/json?filters={', 400],
     ['GET', '/containers/json?filters={"constructor":[]}', 400],
     ['GET', '/containers/json?filters={"name":["(a*)*b"]}', 400],
@@ -181,6 +195,54 @@ test('a batch of changes gives one event for each action', async () => {
       Actor: { Attributes: { name } },
     });
   stream.destroy();
+});
+
+test('a list ends at its limit', async () => {
+  const { run, get } = await start();
+  await run('near', {});
+  for (const [limit, length] of [
+    [1, 1],
+    [0, 2],
+    [-1, 2],
+  ])
+    expect(await get(`/v1.52/containers/json?limit=${limit}`)).toHaveLength(length ?? 0);
+});
+
+test('a client that reconnects learns of the changes since, but not of the labels of a removed prefix', async () => {
+  const { open, apply, discovery } = await start();
+  async function firstEvent(): Promise<string> {
+    const stream = await open('/events?since=1.5');
+    const [line] = await once(createInterface(stream), 'line');
+    stream.destroy();
+    return line;
+  }
+  expect(await firstEvent()).toMatch(/"start".*"far"/);
+  apply({ kind: 'set-labels', nodeId: node(2), groups: [group('new', '10.6.2.3')] });
+  await discovery.follow();
+  expect(await firstEvent()).toMatch(/"die".*caddy.*"far"/);
+  apply({ kind: 'network-update', id: SHOP, shareLabels: ['traefik'] });
+  await discovery.follow();
+  expect(await firstEvent()).not.toContain('caddy');
+});
+
+test('labels are kept only on request, and no route is lost while they are read', async () => {
+  const { run, listed, engine, discovery } = await start();
+  await run('near', LABELS);
+  engine.containers.length = 0;
+  await run('near', LABELS, false);
+  expect(JSON.stringify(engine.containers)).not.toContain('secret');
+  expect([await listed(), discovery.problems]).toEqual(['/near /far', []]);
+  expect(engine.refresh).toHaveBeenCalled();
+});
+
+test('clients take turns, so that other work runs between any two', async () => {
+  const order: string[] = [];
+  const work = (): void => {
+    order.push('client');
+    setImmediate(() => order.push('other'));
+  };
+  await Promise.all([1, 2, 3].map(() => takeTurn({ destroyed: false }).then(work)));
+  expect(order).toContain('other');
 });
 
 test('event streams are limited, and pipelined requests end the connection', async () => {
