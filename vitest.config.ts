@@ -127,7 +127,16 @@ export default defineConfig({
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
       project('docker', 180_000, {
         ...THEN,
-        exclude: longOnly('docker', 'compose', 'flush', 'podman', 'restarts', 'traefik', 'stopped-docker'),
+        exclude: longOnly(
+          'docker',
+          'compose',
+          'flush',
+          'outages',
+          'podman',
+          'restarts',
+          'traefik',
+          'stopped-docker',
+        ),
       }),
       project('scenarios', 180_000, {
         ...THEN,
