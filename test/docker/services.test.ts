@@ -168,7 +168,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       expect(await why('a', 'db')).toBe('container-paused: db on c is paused.'),
     );
     await shell('docker kill db');
-    const killed = /^container-stopped: db on c exited with code 137 \d+ \w+ ago/;
+    const killed = /^container-stopped: db on c exited with code 137, \d+ \w+ ago/;
     await isDiagnosed('db:80', killed, lookUp('db'));
     expect(await why('a', `${db.address}:80`)).toMatch(killed);
     await shell('docker rm db');

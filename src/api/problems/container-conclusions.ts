@@ -14,7 +14,7 @@ export function containerFault(container: Container): Conclusion | null {
   const fault = (code: CauseCode, what: string, command = 'logs'): Conclusion =>
     cause(code, `${name} on ${node.name} ${what}.`, `Run "docker ${command} ${name}" on ${node.name}.`);
   const agoMs = endedAt === undefined ? Number.POSITIVE_INFINITY : Date.now() - Date.parse(endedAt);
-  const ago = Number.isFinite(agoMs) ? ` ${duration(agoMs)} ago` : '';
+  const ago = Number.isFinite(agoMs) ? `${exitCode === null ? '' : ','} ${duration(agoMs)} ago` : '';
   const exit = exitCode === null ? 'stopped' : `exited with code ${exitCode}`;
   const end = `${outOfMemory ? `ran out of memory and ${exit}` : exit}${ago}`;
   if (container.stale) return null;

@@ -24,8 +24,11 @@ function db(changes: Partial<Container> = {}): Container {
 const stopped = db({ state: 'stopped', exitCode: 137, endedAt: ago(240), networks: [on('shop')] });
 
 test.for([
-  [stopped, 'db-1 on host-b exited with code 137 4 min ago.'],
-  [{ ...stopped, outOfMemory: true }, 'db-1 on host-b ran out of memory and exited with code 137 4 min ago.'],
+  [stopped, 'db-1 on host-b exited with code 137, 4 min ago.'],
+  [
+    { ...stopped, outOfMemory: true },
+    'db-1 on host-b ran out of memory and exited with code 137, 4 min ago.',
+  ],
   [db({ restarts: 5, endedAt: ago(0) }), expect.stringContaining('is in a crash loop')],
   // The runtime's event about an exit comes before its exit code.
   [db({ state: 'stopped', restarts: 5, endedAt: ago(60) }), expect.stringContaining('is in a crash loop')],
