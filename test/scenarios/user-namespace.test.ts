@@ -1,7 +1,7 @@
 /** An agent in a user namespace, as in an unprivileged LXC container. New kernels let nftables rewrite no headers there. */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, test } from 'vitest';
+import { afterAll, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import type { Program } from '../lab/command.ts';
 import { passes, until } from '../lab/eventually.ts';
@@ -75,6 +75,8 @@ useLab(async (made) => {
   agent = new Agent(guest);
   await agent.init();
 });
+// The lab stops only the programs in its own namespaces.
+afterAll(() => agent?.kill());
 
 test('containers resolve the names of the cluster', async () => {
   const container = await agent.container(lab);
