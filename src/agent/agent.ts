@@ -88,7 +88,6 @@ export class Agent implements RunningAgent {
   membership: Membership;
   replica: Replica | null = null;
   names: NameService | null = null;
-  balancer: Balancer | null = null;
   backups: Backups | null = null;
   hasLeft = false;
   readonly #resources: HostResources;
@@ -104,6 +103,7 @@ export class Agent implements RunningAgent {
   readonly #diskRecovery: DiskRecovery;
   #damagedDatabase: DamagedDatabase | null = null;
   lastState: ClusterState | null = null;
+  #balancer: Balancer | null = null;
   #holder: LeaseHolder | null = null;
   #sightings: Sightings | null = null;
   #epochWatch: EpochWatch | null = null;
@@ -178,7 +178,7 @@ export class Agent implements RunningAgent {
       log,
       onChange: () => {
         this.names?.followPaths();
-        this.balancer?.wake();
+        this.#balancer?.wake();
         this.#checkReady();
       },
     });
@@ -266,7 +266,7 @@ export class Agent implements RunningAgent {
       ...this.networks.problems,
       this.#managedNetwork.problem,
       ...(this.names?.problems ?? []),
-      ...(this.balancer?.problems ?? []),
+      ...(this.#balancer?.problems ?? []),
       ...(this.#discovery?.problems ?? []),
     ].flatMap((problem) => (problem == null ? [] : inTermsOf(runtime, problem)));
   }
@@ -420,12 +420,12 @@ export class Agent implements RunningAgent {
       subnets: () => (options.names ? dataPlane.namedSubnets : []),
       networks: () => containerNetworks(dataPlane.snapshot),
       onChange: () => {
-        this.balancer?.wake();
+        this.#balancer?.wake();
         void this.#followDiscovery();
       },
     });
     const { engine } = this;
-    this.balancer = this.#cleanup.add(
+    this.#balancer = this.#cleanup.add(
       new Balancer({
         tables: this.#resources.tables,
         replica: () => this.replica,

@@ -47,7 +47,7 @@ export class DescriptorStore {
     if (this.#send(`FDSTORE=1\nFDPOLL=0\nFDNAME=${name}`, fd)) this.#names.add(name);
   }
 
-  /** To be called when a stored descriptor is closed for good. */
+  /** To be called when a stored descriptor is closed permanently. */
   remove(name: string): void {
     if (this.#names.delete(name)) this.#send(`FDSTOREREMOVE=1\nFDNAME=${name}`);
     const fd = this.#untaken.get(name);

@@ -199,15 +199,15 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
   });
 
   test('other networks and the host cannot use the address, until the host has access', async () => {
-    const outsider = await host('a').engine.runContainer('outsider');
+    const unattached = await host('a').engine.runContainer('unattached');
     const own = host('a').agent.host;
-    expect(await isBlocked(outsider.namespace, address, 3000)).toBe(true);
+    expect(await isBlocked(unattached.namespace, address, 3000)).toBe(true);
     expect(await request(own, address, 3000)).toEqual(['ECONNREFUSED']);
     await host('a').shell('tsflannel network update shop --host-access=a --timeout 60s');
     await reaches('a b c', own);
     expect(await host('a').shell('tsflannel ping backend --count 1')).toContain('shop-api-1');
     expect(await request(host('b').agent.host, address, 3000)).toEqual(['ECONNREFUSED']);
-    expect(await isBlocked(outsider.namespace, address, 3000)).toBe(true);
+    expect(await isBlocked(unattached.namespace, address, 3000)).toBe(true);
   });
 
   test('a paused replica and one of "compose run" get no connections, and a UDP flow leaves a replica that is gone', async () => {

@@ -87,11 +87,6 @@ export class Balancer implements AsyncDisposable {
     this.#writer.wake();
   }
 
-  /** Resolves when the kernel has the current replicas, or when that is not possible yet. */
-  flush(): Promise<void> {
-    return this.#writer.finish();
-  }
-
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([this.#writer.close(), this.#cleaner.close()]);
   }

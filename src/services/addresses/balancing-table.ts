@@ -4,7 +4,7 @@
  * The client's host applies destination NAT, and only to packets from the network's own bridge, or from a host with access.
  * Afterwards the packet is one between two containers of the network, and takes their usual path.
  */
-import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
+import { ANY_BRIDGE } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/drop-record.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -17,7 +17,7 @@ import {
   regularChain,
   type Table,
 } from '../../linux/firewall/nft-description.ts';
-import { hashSet, intervalSet } from '../../linux/firewall/nft-text.ts';
+import { expiringSet, hashSet, intervalSet } from '../../linux/firewall/nft-text.ts';
 
 /** A named network that has services. */
 export interface BalancedNetwork {
@@ -37,7 +37,6 @@ export interface BalancedService {
   readonly active: readonly Ip[];
 }
 
-const ANY_BRIDGE = `"${BRIDGE_PREFIX}*"`;
 /** Before Docker's destination NAT. nft lists this number as it is written. */
 const DNAT_PRIORITY = '-111';
 /** Before the isolation table, whose source NAT would decide otherwise. */
@@ -45,6 +44,8 @@ const SNAT_PRIORITY = 'srcnat - 3';
 /** How long a replica's resets to a new connection are dropped. Linux repeats a SYN after one and after three seconds at the latest. */
 const RETRY_TIME = '2s500ms';
 const RETRIES_MAX = 65_536;
+/** A client's address and port. */
+const CLIENT = 'ipv4_addr . inet_service';
 
 export function balancingTables(networks: readonly BalancedNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
@@ -70,8 +71,8 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       local.map((ip) => `${ip} . ${ip}`),
     ),
     portRecord(UNSERVED_SET).set,
-    recentClients('tsf-refused', '10s'),
-    recentClients('tsf-retrying', RETRY_TIME),
+    expiringSet('tsf-refused', CLIENT, RETRIES_MAX, 'timeout 10s'),
+    expiringSet('tsf-retrying', CLIENT, RETRIES_MAX, `timeout ${RETRY_TIME}`),
   ];
   const chains = [
     ...served.map((service) => regularChain(chainOf(service.address), [choice(service)])),
@@ -123,15 +124,6 @@ function choice({ active }: BalancedService): string {
   if (active.length === 1) return `dnat to ${active[0]}`;
   const map = active.map((ip, index) => `${index} : ${ip}`).join(', ');
   return `dnat to jhash ip saddr . th sport mod ${active.length} seed 0x1 map { ${map} }`;
-}
-
-function recentClients(name: ObjectName, timeout: string): NamedSet {
-  const type = 'type ipv4_addr . inet_service';
-  return {
-    name,
-    declaration: [type, `size ${RETRIES_MAX}`, 'flags dynamic,timeout', `timeout ${timeout}`],
-    elements: [],
-  };
 }
 
 function natChain(name: ObjectName, hook: string, priority: string, rules: readonly string[]): Chain {

@@ -36,17 +36,8 @@ export interface NamedHost extends HostNames {
   readonly isOwn: boolean;
   /** False while every path to the host is down. */
   readonly isReachable: boolean;
-  /** True once its agent has been missing for longer than a restart takes. */
+  /** True once its agent has been missing for longer than a restart takes. Other containers may then have its containers' addresses. */
   readonly isAgentGone: boolean;
-}
-
-/** How far a host's containers can be relied on. With `agent gone` they may run, but other containers may have their addresses. */
-export function availabilityOf({
-  isReachable,
-  isAgentGone,
-}: NamedHost): 'reachable' | 'agent gone' | 'unreachable' {
-  if (!isReachable) return 'unreachable';
-  return isAgentGone ? 'agent gone' : 'reachable';
 }
 
 /** A container, or a host itself, that a name leads to. */

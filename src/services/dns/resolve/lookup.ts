@@ -5,7 +5,7 @@
 
 import { type OwnedNameKey, ownedNameKey } from '../../../cluster/state/names.ts';
 import { DOMAIN } from '../../../config/domain.ts';
-import { availabilityOf, type Directory, projectOf, type Target } from './directory.ts';
+import { type Directory, projectOf, type Target } from './directory.ts';
 
 export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;
 
@@ -126,9 +126,9 @@ export function foreignProject({ project }: Client, targets: readonly Target[]):
 export function targetsToOffer(targets: readonly Target[], random: () => number): readonly Target[] {
   const preferring = (all: readonly Target[], isGood: (target: Target) => boolean): readonly Target[] =>
     all.some(isGood) ? all.filter(isGood) : all;
-  const reachable = targets.filter(({ host }) => availabilityOf(host) !== 'unreachable');
+  const reachable = targets.filter(({ host }) => host.isReachable);
   const healthy = preferring(reachable, ({ container }) => container?.healthy !== false);
-  return preferring(healthy, ({ host }) => availabilityOf(host) === 'reachable')
+  return preferring(healthy, ({ host }) => !host.isAgentGone)
     .map((target) => ({ target, rank: Number(!target.host.isOwn) + random() }))
     .sort((a, b) => a.rank - b.rank)
     .map(({ target }) => target);
