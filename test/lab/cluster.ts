@@ -152,7 +152,9 @@ export async function routed(agents: readonly Agent[]): Promise<void> {
         return subnets.every((subnet) => lines.some((line) => line.startsWith(`${subnet} `)));
       });
       await until(`rules for ${subnets.join(', ')} on ${agent.host.name}`, async () => {
-        const table = await agent.host.run(['nft', `list table ${family === '-6' ? 'ip6' : 'ip'} tsflannel`]);
+        // With the agent's own nft, because an older one crashes on the sets of a newer one.
+        const list = `list table ${family === '-6' ? 'ip6' : 'ip'} tsflannel`;
+        const table = await agent.host.run(['nft', list], { env: agent.env });
         const words = new Set(table.split(/[\s,/]+/));
         return subnets.every((subnet) => words.has(subnet.replace(/\/.*/, '')));
       });
