@@ -125,7 +125,11 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
   expect(carried()).toEqual([0n, 0n, 0n, 0n]);
   const send = async (datagram: Datagram) => expect(await arrives(datagram, true)).toBe(true);
   await send({ from: ca, to: cb, destination: '10.5.2.2' });
+  // A program may use the type of service of a probe.
+  const setDscp = 'chain out { type filter hook output priority 0; ip protocol udp ip dscp set 7; }';
+  await a.run(['nft', `table ip program { ${setDscp}; }`]);
   await send({ from: a, to: cb, destination: '10.5.2.2' });
+  await a.run(['nft', 'delete table ip program']);
   await send({ from: ca, to: cb, destination: 'fd00:5:0:2::2' });
   await arrives({ from: ca, to: b, destination: '10.99.1.12' }, false);
   // Sends a probe of our own, then answers two of the other host.

@@ -41,7 +41,7 @@ export function trafficSet(length: number): ObjectName {
 export function trafficTables(config: FirewallConfig, family: FirewallFamily): readonly Table[] {
   const counters = [...trafficCounters(config, family), ...sliceCounters(config, family)];
   if (counters.length === 0) return [];
-  const rules = counters.map(({ rule }) => rule);
+  const rules = [...skipProbes(config, familyOf(family)), ...counters.map(({ rule }) => rule)];
   const chains = [filterChain('tsf-postrouting', 'postrouting', PRIORITY, rules)];
   return [{ family: FAMILY_WORDS[familyOf(family)].ip, sets: counters.map(({ set }) => set), chains }];
 }
@@ -57,7 +57,7 @@ function trafficCounters(config: FirewallConfig, { network }: FirewallFamily): r
       .map((subnet) => `${cidrBase(subnet)} counter`);
     return {
       set: { name: trafficSet(length), declaration: [`type ${type}`, 'counter'], elements },
-      rule: `${ip} daddr ${network} ${withoutProbes(config, family)}${ip} daddr & ${netmask(family, length)} == @${trafficSet(length)}`,
+      rule: `${ip} daddr ${network} ${ip} daddr & ${netmask(family, length)} == @${trafficSet(length)}`,
     };
   });
 }
@@ -74,11 +74,9 @@ function sliceCounters(config: FirewallConfig, { named }: FirewallFamily): reado
   }));
 }
 
-/** Probes and their replies are not counted. */
-function withoutProbes({ hasProbes }: FirewallConfig, family: Family): string {
-  if (!hasProbes) return '';
-  if (family === 6) return `meta mark & ${hex(PROBE_MARK_MASK)} == ${hex(0)} `;
-  return Object.values(PROBE_ROUTING)
-    .map(({ tos }) => `ip dscp != ${dscpOf(tos)} `)
-    .join('');
+/** Probes and their replies are not counted. Users' TCP and UDP packets are, even with the DSCP of a probe. */
+function skipProbes({ hasProbes }: FirewallConfig, family: Family): readonly string[] {
+  if (!hasProbes) return [];
+  if (family === 6) return [`meta mark & ${hex(PROBE_MARK_MASK)} != ${hex(0)} return`];
+  return Object.values(PROBE_ROUTING).map(({ tos }) => `ip protocol icmp ip dscp ${dscpOf(tos)} return`);
 }
