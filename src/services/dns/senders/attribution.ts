@@ -51,6 +51,8 @@ export class Attribution implements Disposable {
   /** The ids of running containers that were seen to listen on port 53, and of those that were seen not to. */
   readonly #servers = new Set<string>();
   readonly #nonServers = new ExpiringMap<string, true>(NO_SERVER_MS, CONTAINERS_MAX);
+  /** The senders as recorded when a query arrived. While it is held, another container may send one with the same id. */
+  readonly #recorded = new WeakMap<Query, readonly string[]>();
 
   constructor(options: AttributionOptions) {
     this.#options = options;
@@ -97,7 +99,8 @@ export class Attribution implements Disposable {
     for (const id of this.#servers) if (!this.#byId.get(id)?.isRunning) this.#servers.delete(id);
   }
 
-  senderOf({ origin, from, payload }: Query): Sender {
+  senderOf(query: Query): Sender {
+    const { origin, from, payload } = query;
     const isCurrent = this.#options.isCurrent();
     if (origin === 'container') {
       const container = this.#byAddress.get(from);
@@ -121,7 +124,9 @@ export class Attribution implements Disposable {
         .map((each) => this.#client(each));
       return clients.length > 0 ? { kind: 'unknown', clients } : { kind: 'host', isUnsure: false };
     }
-    const containers = (this.#senders?.senderOf(payload) ?? []).map((id) => this.#byId.get(id));
+    const ids = this.#recorded.get(query) ?? this.#senders?.senderOf(payload) ?? [];
+    this.#recorded.set(query, ids);
+    const containers = ids.map((id) => this.#byId.get(id));
     if (containers.length === 0) {
       const isUnsure = mayBeDocker && performance.now() < this.#recordsSinceMs + RETRIES_MS;
       return isUnsure && !isCurrent ? { kind: 'pending' } : { kind: 'host', isUnsure };

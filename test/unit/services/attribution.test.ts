@@ -1,0 +1,28 @@
+import { expect, test, vi } from 'vitest';
+import { Attribution } from '../../../src/services/dns/senders/attribution.ts';
+
+const kernel = vi.hoisted(() => ({ lastSender: 'staging' }));
+vi.mock('../../../src/services/dns/senders/query-senders.ts', () => ({
+  QuerySenders: class {
+    senderOf = () => [kernel.lastSender];
+  },
+}));
+
+test('a held DNS query keeps its sender when another container sends the same query', () => {
+  const attribution = new Attribution({
+    isCurrent: () => true,
+    forwardsRemotely: () => true,
+    networks: () => [],
+    hasDnsOnBridges: () => false,
+    onDnsServer: () => {},
+  });
+  attribution.start();
+  attribution.update(['staging', 'prod'].map((id) => ({ id, isRunning: true, addresses: [] })) as never);
+  const [held, later] = [0, 1].map(() => ({ origin: 'host-local', payload: Buffer.from('db') }));
+  const senderOf = (query: unknown) => attribution.senderOf(query as never);
+
+  expect(senderOf(held)).toMatchObject({ clients: [{ id: 'staging' }] });
+  kernel.lastSender = 'prod';
+  expect(senderOf(held)).toMatchObject({ clients: [{ id: 'staging' }] });
+  expect(senderOf(later)).toMatchObject({ clients: [{ id: 'prod' }] });
+});
