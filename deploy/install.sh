@@ -344,7 +344,9 @@ case $action:$source in
     # From a pipe, $0 is the shell's name. The current directory is no default then: it may be one that anybody can write to.
     source=$(dirname -- "$0")
     [ "${0##*/}" = install.sh ] && [ -f "$source/SHA256SUMS" ] ||
-      fail_usage 'Give the path or URL of an archive, or put the archive and SHA256SUMS beside install.sh.' ;;
+      fail_usage 'Give the path or URL of an archive, or put the archive and SHA256SUMS beside install.sh.'
+    [ -z "$(find "$source/." -prune -perm -002)" ] ||
+      fail_usage "Anybody can write to $(cd -- "$source" && pwd). Move the release to a directory of your own, or give the path of the archive." ;;
   uninstall:?*) fail_usage '--uninstall takes no archive.' ;;
 esac
 [ "$(id -u)" = 0 ] || fail 'This script needs root. Run it with sudo.'

@@ -220,6 +220,15 @@ test('release.sh builds the archives without dpkg-deb, and links out/latest to t
   ]);
 });
 
+test('install.sh takes no release from a directory that anybody can write to', () => {
+  const directory = mkdtempSync(join(scratch, 'shared-'));
+  cpSync(join(deploy, 'install.sh'), join(directory, 'install.sh'));
+  writeFileSync(join(directory, 'SHA256SUMS'), '');
+  const script = 'chmod 1777 . && sh install.sh';
+  const { status, stderr } = spawnSync('sh', ['-c', script], { cwd: directory, encoding: 'utf8' });
+  expect([status, stderr]).toEqual([2, expect.stringContaining('Anybody can write to')]);
+});
+
 test('a purge of the Debian package deletes every table, also after the program is gone', () => {
   const script = readFileSync(join(deploy, 'debian/postrm'), 'utf8');
   const suffixes = /for table in '' (.*?); do/.exec(script)?.[1]?.split(' ') ?? [];
