@@ -161,7 +161,7 @@ export const AGENT_PROBLEMS = {
         ? 'Make sure that no agent with another data directory runs here, and remove it with "ip link delete".'
         : hasNodeId
           ? 'Run "tsflannel down" to remove them.'
-          : 'Their node id is lost, so remove them separately: "tsflannel down" for the rules, "ip route flush proto 139" for routes and "ip link delete" for devices.',
+          : 'Their node id is lost, so remove them separately: "tsflannel down" for the rules, "ip route flush table all proto 139" for routes and "ip link delete" for devices.',
   }),
   'subnet-twice': define({
     title: 'Two hosts hold the same subnet',

@@ -123,7 +123,7 @@ function notRemoved({ op, text }: OpFailure): UserError {
     'not-removed',
     EXIT.failed,
     `The kernel rejected an operation (${op.kind}): ${text}.`,
-    'Run "tsflannel down" again, or manually remove what remains in "ip route show proto 139" and "ip link".',
+    'Run "tsflannel down" again, or manually remove what remains in "ip route show table all proto 139" and "ip link".',
   );
 }
 
