@@ -34,6 +34,9 @@ describe('two hosts on one L2 and one behind a router', () => {
   useLab(async (lab) => {
     hosts = await fourHosts(lab);
     await addIpv6(hosts);
+    // As on RHEL. A probe on the path that is not in use fails a strict check, so the agent must loosen it.
+    for (const host of [hosts.a, hosts.b])
+      for (const name of ['all', 'default', 'eth0']) await host.sysctl(`net.ipv4.conf.${name}.rp_filter`, 1);
     const config = configFile(hosts.a, DUAL_STACK);
     const cluster = await startCluster([hosts.a, hosts.b, hosts.d], ['--config', config]);
     ({ agents } = cluster);
