@@ -62,6 +62,7 @@ export async function askWhy(
   if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
     throw new TsflannelError(agentTooOld());
   const conclusion = withContainerState(index, answer, client);
+  if (!literal && source === null) caveat += namesakeNote(index, name, answer.facts.ip);
   return { ...answer, conclusion: { ...conclusion, text: conclusion.text + caveat } };
 }
 
@@ -112,6 +113,20 @@ function withContainerState(
   return server.state === 'running'
     ? { ...conclusion, text: `${conclusion.text} ${fault.text}` }
     : conclusion;
+}
+
+/** A stopped container has no DNS name, so without a sender the name may have led to another application's container. */
+function namesakeNote(index: ContainerIndex, name: string, ip: Ip): string {
+  const [examined] = index.find(ip);
+  if (examined === undefined) return '';
+  const isOfOtherApplication = (one: Container): boolean =>
+    one.networks.some(({ kind }) => kind !== 'local') &&
+    (one.project !== examined.project || !commonNetwork(one, examined));
+  const [fault] = index
+    .find(name)
+    .filter(isOfOtherApplication)
+    .flatMap((one) => containerFault(one) ?? []);
+  return fault ? ` The name also belongs to another application: ${fault.text}` : '';
 }
 
 function agentTooOld(): UserError {

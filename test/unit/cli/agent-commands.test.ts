@@ -1,10 +1,12 @@
 /** The commands that ask the agent and show its answer, against a fake agent. */
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import type { Container } from '../../../src/api/applications.ts';
 import type { AgentApi } from '../../../src/api/protocol.ts';
 import { parseProblem } from '../../../src/api/status.ts';
 import type { AgentState } from '../../../src/diagnose/status/agent-state.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
 import { config, fakeAgent, hostB, noQuorum, waitsForQuorum } from '../agent/control/fake-agent.ts';
 import { downPeer, healthy, peer, raft, relayedPeer } from '../diagnose/status/samples.ts';
 import { cli, useFakeHost } from './harness.ts';
@@ -382,3 +384,27 @@ test('the why command says when it cannot list the containers', async () => {
   expect(conclusion.text).toContain(`The state of the containers was not checked: ${noQuorum.message}`);
   expect(await refusal('why 10.5.23.2 --from web')).toEqual(noQuorum.refusal);
 });
+
+test.for([
+  ['on another network', 'shop', true],
+  ['on the same network', 'staging', false],
+] as const)(
+  'why mentions a stopped namesake only if it is of another application: %s',
+  async ([, network, isMentioned]) => {
+    const api = fakeAgent();
+    const web = (on: string, state: Container['state'], ...addresses: readonly string[]): Container => ({
+      ...{ id: null, image: null, project: null, service: 'web', health: null, exitCode: null },
+      ...{ node: hostB, name: `${on}-web-1`, state, ports: [], stale: false },
+      networks: [{ name: on, kind: 'named', addresses: addresses.map(toIp), names: ['web'] }],
+    });
+    await agent({
+      applications: async (params, call) => ({
+        ...(await api.applications(params, call)),
+        containers: [web('staging', 'running', '10.5.23.2'), web(network, 'stopped')],
+      }),
+    });
+    const note = ' The name also belongs to another application: shop-web-1 on host-b is not running.';
+    expect((await json('why web')).conclusion.text).toBe(`No host holds it.${isMentioned ? note : ''}`);
+    expect((await json('why web.staging')).conclusion.text).toBe('No host holds it.');
+  },
+);
