@@ -43,7 +43,9 @@ const SHARE_LABELS: OptionSpec<readonly string[]> = {
   help: 'let proxies on all hosts discover the containers and these labels; --no-share-labels ends that',
   expected: `a list of up to ${LABEL_PREFIXES_MAX} first components of labels, such as traefik,prometheus`,
   parse(text) {
-    if (parseBoolean(text) === false) return [];
+    // "true" would be a valid prefix, but whoever writes it takes the option for a switch.
+    const isOn = parseBoolean(text);
+    if (isOn !== undefined) return isOn ? undefined : [];
     const prefixes = text.split(',').map((prefix) => prefix.trim().toLowerCase().replace(/\.$/, ''));
     return unlessMalformed(() => labelPrefixes([...new Set(prefixes)]));
   },

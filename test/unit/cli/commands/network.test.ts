@@ -117,7 +117,10 @@ describe('--share-labels', () => {
     expect(networkUpdate.mock.calls[0]?.[0]).toEqual({ network: 'shop', shareLabels });
   });
 
-  test.each(['', '=', ' traefik.http', ' a,,b'])('the value "%s" is a usage error', async (value) => {
-    expect(await host.refusal(`network update shop --share-labels${value}`)).toMatchObject({ exitCode: 2 });
-  });
+  test.each(['', '=', ' traefik.http', ' a,,b', '=true'])(
+    'the value "%s" is a usage error',
+    async (value) => {
+      expect(await host.refusal(`network update shop --share-labels${value}`)).toMatchObject({ exitCode: 2 });
+    },
+  );
 });
