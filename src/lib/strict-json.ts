@@ -277,7 +277,8 @@ export function canonical<T>(name: string, parse: (text: string) => T | undefine
 export const ip: Parser<Ip> = canonical('IP address', parseIp);
 export const cidr: Parser<Cidr> = canonical('CIDR', parseCidr);
 
-function at<T>(key: string, parse: Parser<T>, value: unknown): T {
+/** Parses the value of a field or parameter, and names it in a DecodeError. */
+export function at<T, V>(key: string, parse: (value: V) => T, value: V): T {
   try {
     return parse(value);
   } catch (error) {

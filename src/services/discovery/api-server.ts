@@ -4,7 +4,7 @@ import { pipeline } from 'node:stream/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { DecodeError } from '../../lib/strict-json.ts';
+import { at, DecodeError } from '../../lib/strict-json.ts';
 import type { Container } from './documents.ts';
 import * as documents from './documents.ts';
 import { type Facts, type Filter, parseFilters } from './filters.ts';
@@ -68,7 +68,7 @@ export class ApiServer {
     if (path === '/info') return send(documents.INFO);
     // An empty list would make a proxy drop its routes.
     if (this.#listing === null) return fail(response, 503, 'no cluster state yet; see "tsflannel status"');
-    const [{ network, byId }, matches] = [this.#listing, parseFilters(query.get('filters'))];
+    const [{ network, byId }, matches] = [this.#listing, at('filters', parseFilters, query.get('filters'))];
     if (path === '/containers/json')
       return pipeline(list(this.#listing, matches, numberOf(query, 'limit'), response), response);
     if (path === '/events') {

@@ -163,6 +163,12 @@ test('filters work in the old and the new form, and an unreachable host is left 
   expect(await listed()).toBe('/near');
 });
 
+test('the error for malformed filters names the parameter', async () => {
+  const { open } = await start();
+  const { message } = JSON.parse(await text(await open('/containers/json?filters={')));
+  expect(message).toBe('filters: not JSON in UTF-8');
+});
+
 test('writes, other calls and invalid filters get errors in the format of Docker', async () => {
   const { open } = await start();
   for (const [method, path, status] of [
