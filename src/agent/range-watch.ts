@@ -18,7 +18,7 @@ import { type Cidr, cidrContains, cidrFamily } from '../lib/net/cidr.ts';
 import { commonPrefix } from '../lib/net/cidr-set.ts';
 import { FAMILIES, type Ip } from '../lib/net/ip.ts';
 import { Worker } from '../lib/worker.ts';
-import { connectionPeers } from '../linux/connection-peers.ts';
+import { openConnections, peersOf } from '../linux/connection-peers.ts';
 import type { ActualRoute } from '../linux/kernel.ts';
 import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
 import { ROUTE_PROTOCOL } from '../linux/ownership.ts';
@@ -102,10 +102,10 @@ export class RangeWatch {
     const all = ranges.map(({ range }) => range);
     if (isDeepStrictEqual(all, this.#searched)) return [];
     // Containers of other hosts can connect to this host's address within their range.
-    const peers = await connectionPeers(own, ({ local, peer }) =>
+    const hidden = await openConnections(own, ({ local, peer }) =>
       ranges.some((one) => isHidden(one, peer) && !cidrContains(one.range, local)),
     );
-    this.#searched = peers.length === 0 ? all : [];
-    return peers;
+    this.#searched = hidden.length === 0 ? all : [];
+    return peersOf(hidden);
   }
 }

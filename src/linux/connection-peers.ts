@@ -13,10 +13,9 @@ import { scanConntrack } from './netlink/conntrack-table.ts';
 const SOCKET_TABLES = ['/proc/net/tcp', '/proc/net/tcp6', '/proc/net/udp', '/proc/net/udp6'];
 /** Matches an established socket whose addresses are IPv4 or IPv4-mapped, and captures both. */
 const SOCKET = /^ *\d+: (?:0{16}(?:FFFF0000|0000FFFF))?(\w{8}):\w{4} (?:\w{24})?(\w{8}):\w{4} 01 /;
-/** A search ends with what it has found after this time, or after this many conntrack entries. */
+/** A search ends with what it has found after this time, or after this many conntrack entries. It keeps as many connections. */
 const SEARCH_MS = 2_000;
 const ENTRIES_MAX = 500_000;
-const PEERS_MAX = 65_536;
 
 export interface Connection {
   /** The address of this host. */
@@ -24,29 +23,33 @@ export interface Connection {
   readonly peer: Ip;
 }
 
+/** One peer for each /24 that has one of the connections. */
+export function peersOf(connections: readonly Connection[]): readonly Ip[] {
+  return [...new Map(connections.map(({ peer }) => [maskIp(peer, 24), peer])).values()];
+}
+
 /**
- * One peer for each /24 that has a wanted connection with one of the addresses in `own`. The entries that removed containers
- * leave behind have none of those addresses, and do not count.
+ * The wanted connections of the addresses in `own`, one for each pair of addresses. The entries that removed containers leave
+ * behind have none of those addresses, and do not count.
  */
-export async function connectionPeers(
+export async function openConnections(
   own: ReadonlySet<Ip>,
-  isWanted: (connection: Connection) => boolean,
-): Promise<readonly Ip[]> {
-  const peers = new Map<Ip, Ip>();
+  isWanted: (connection: Connection) => boolean = () => true,
+): Promise<readonly Connection[]> {
+  const found = new Map<string, Connection>();
   const note = (connection: Connection): void => {
-    if (peers.size < PEERS_MAX && own.has(connection.local) && isWanted(connection))
-      peers.set(maskIp(connection.peer, 24), connection.peer);
+    if (found.size < ENTRIES_MAX && own.has(connection.local) && isWanted(connection))
+      found.set(`${connection.local} ${connection.peer}`, connection);
   };
   const signal = deadline(SEARCH_MS);
   const noteEntry = (entry: ConntrackEntry): void => connectionsOf(entry).forEach(note);
-  await Promise.all([
-    ...SOCKET_TABLES.map((path) => scanSockets(path, note, signal)),
-    // Without the module nf_conntrack_netlink, the sockets have to do.
-    scanConntrack(noteEntry, ENTRIES_MAX, signal).catch((error: unknown) => {
-      if (!(error instanceof KernelError)) throw error;
-    }),
-  ]);
-  return [...peers.values()];
+  // One table at a time: four slow reads would fill Node's thread pool, and hold up all other access to files.
+  for (const path of SOCKET_TABLES) await scanSockets(path, note, signal);
+  // Without the module nf_conntrack_netlink, the sockets have to do.
+  await scanConntrack(noteEntry, ENTRIES_MAX, signal).catch((error: unknown) => {
+    if (!(error instanceof KernelError)) throw error;
+  });
+  return [...found.values()];
 }
 
 /** An open connection as the network sees it, once with this host as the server and once as the client. */

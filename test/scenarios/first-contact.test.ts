@@ -72,6 +72,17 @@ describe('init and join', () => {
     }
   });
 
+  test('join warns of a connection that the network cuts', async () => {
+    const { token } = await a.init();
+    await hosts.router.ip('address add 10.5.0.51/32 dev lo');
+    using _ = await Echo.open(hosts.b, hosts.router, '10.5.0.51');
+    await b.join(token, [hosts.a.address]);
+    const named = new Set(b.program.stderr.match(/(?<=a connection with )[\d.]*\d/g));
+    await hosts.router.ip('address delete 10.5.0.51/32 dev lo');
+    for (const agent of [a, b]) await forget(agent);
+    expect([...named]).toEqual(['10.5.0.51']);
+  });
+
   test('--detach warns of a connection that the network cuts, and returns when the agent is ready', async () => {
     await hosts.router.ip('address add 10.5.0.50/32 dev lo');
     using _ = await Echo.open(hosts.a, hosts.router, '10.5.0.50');

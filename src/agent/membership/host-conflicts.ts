@@ -5,7 +5,6 @@
 
 import { createSocket } from 'node:dgram';
 import type { TunnelKind } from '../../api/path-kinds.ts';
-import { problem } from '../../api/problems/catalogue.ts';
 import type { PortUse, WireguardObstacle } from '../../api/problems/kernel.ts';
 import { keptForAnother } from '../../cluster/state/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
@@ -19,11 +18,10 @@ import { wireguardProblem } from '../../dataplane/kernel/problems.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import { hasVxlan, vtepMac, vxlanDeviceName, vxlanTunnel } from '../../dataplane/tunnels/vxlan.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';
-import { connectionPeers } from '../../linux/connection-peers.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import type { ActualState } from '../../linux/kernel.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
@@ -96,26 +94,6 @@ export async function requireNoConflicts(
   if (options.adoptFlannel) await requireNoFlanneld();
   if (fileOption !== null) throw new TsflannelError(subnetFileInUse(options.subnetFile, fileOption));
   return taken;
-}
-
-/**
- * Warns of the open connections that the network is about to cut, such as the user's own SSH session. It is no error,
- * because the peer may be one that nobody needs. After a takeover, flannel's routes have long been there.
- */
-export async function warnOfCutConnections(
-  { start, options, kernel }: HostResources,
-  { Network: range, Backend }: NetworkConfig,
-): Promise<void> {
-  if (range === undefined || Backend.Type === 'alloc' || options.adoptFlannel) return;
-  const own = (await kernel.interfaces()).addresses
-    .map(({ ip }) => ip)
-    .filter((ip) => !cidrContains(range, ip));
-  const peers = await connectionPeers(new Set(own), ({ peer }) => cidrContains(range, peer));
-  if (peers.length === 0) return;
-  const uses = peers.map((ip) => `a connection with ${ip}`);
-  const { code, text, fix } = problem('range-in-use', { range, name: null, uses });
-  start.log.warn(code, text, { fix });
-  start.showWarning?.(`${text} ${fix}`);
 }
 
 /** The refusal if the agent's port is also that of a tunnel, which could then never start; else null. */

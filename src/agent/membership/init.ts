@@ -33,6 +33,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
+import { searchConnections } from './cut-connections.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
 import { rangesInUse, requireNoConflicts } from './host-conflicts.ts';
 import { type HostResources, openHostResources } from './host-resources.ts';
@@ -160,6 +161,7 @@ async function found(
   try {
     // An `init` that was interrupted before anybody could join may have left a database.
     await rm(databasePath(dataDir, FIRST_EPOCH), { recursive: true, force: true });
+    const warnOfCuts = searchConnections(resources);
     replica = await startReplica(resources, {
       identity,
       membership,
@@ -170,6 +172,8 @@ async function found(
     });
     const token = credentials ? firstToken(credentials) : newToken();
     await bootstrap(resources, options, identity, membership, replica, token.grant);
+    const request = { requestId: randomUUID(), wanted: [], warnOfCuts };
+    await takeFirstLease(resources, identity, replica, request, AbortSignal.timeout(FOUNDING_MS));
     await saveCaKey(dataDir, FIRST_EPOCH, authority.caKey);
     await saveClusterFile(dataDir, membership);
     return { identity, membership, replica, token, undo };
@@ -222,7 +226,6 @@ async function bootstrap(
     signal,
   );
   if (result.kind === 'refused') throw new TsflannelError(result.refusal);
-  await takeFirstLease(resources, identity, replica, { requestId: randomUUID(), wanted: [] }, signal);
 }
 
 /**

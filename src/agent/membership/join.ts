@@ -35,6 +35,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import { parseIp } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { JoinOptions } from '../control/local-api.ts';
+import { searchConnections } from './cut-connections.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
 import { explainByMtu } from './join-mtu.ts';
@@ -206,12 +207,13 @@ async function becomeMember(
   const contacts = options.contacts.map(endpointOf).filter((contact) => !hasAddress(contact));
   const named = contacts.length > 0 && { contacts };
   const membership: Membership = { state: 'member', ...admitted, ...named, announced: true };
+  const warnOfCuts = searchConnections(resources);
   const storage = await databaseFor(dataDir, membership);
   const member = { identity, membership, contacts };
   const replica = await startReplica(resources, { ...member, storage });
   try {
     // The request id for the lease is derived from the join's, so that a repeated join uses the same id again.
-    const request = { requestId: `lease-${requestId}`, wanted: options.subnets };
+    const request = { requestId: `lease-${requestId}`, wanted: options.subnets, warnOfCuts };
     await takeFirstLease(resources, identity, replica, request, signal);
     await saveCaKey(dataDir, membership.epoch, null); // an interrupted command may have left a CA key
     await saveClusterFile(dataDir, membership);

@@ -14,9 +14,10 @@ import { type ClusterState, notAMember, ownLease } from '../../cluster/state/sta
 import { networkFamilies } from '../../config/network-config.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { TsflannelError } from '../../lib/errors.ts';
+import type { WarnOfCuts } from './cut-connections.ts';
 import { dataFiles } from './data-directory.ts';
 import { flannelKey } from './flannel-takeover.ts';
-import { requireNoConflicts, warnOfCutConnections } from './host-conflicts.ts';
+import { requireNoConflicts } from './host-conflicts.ts';
 import type { HostResources } from './host-resources.ts';
 import { type Describing, describeSelf } from './self-description.ts';
 
@@ -29,7 +30,7 @@ export async function takeFirstLease(
   resources: HostResources,
   identity: Identity,
   replica: Replica,
-  request: LeaseRequest,
+  { warnOfCuts, ...request }: LeaseRequest & { readonly warnOfCuts: WarnOfCuts },
   signal: AbortSignal,
 ): Promise<void> {
   const { nodeId } = identity;
@@ -44,7 +45,7 @@ export async function takeFirstLease(
   watcher.requireAll(state.config);
   const leases = [...state.leases.values()];
   const taken = await requireNoConflicts(resources, state.config, nodeId, leases);
-  await warnOfCutConnections(resources, state.config);
+  await warnOfCuts(state.config);
   const { dataDir } = resources.start;
   // Copies flannel's key to the data directory: flannel keeps it below /run, which a reboot empties.
   const key = await flannelKey(leases, watcher.require());

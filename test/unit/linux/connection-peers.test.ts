@@ -3,11 +3,11 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { connectionPeers } from '../../../src/linux/connection-peers.ts';
+import { openConnections, peersOf } from '../../../src/linux/connection-peers.ts';
 
 const [local, peer] = [toIp('127.61.1.2'), toIp('127.62.3.4')];
-const peersOf = (own: string): Promise<readonly string[]> =>
-  connectionPeers(new Set([toIp(own)]), (connection) => connection.peer === peer);
+const peersAt = (own: string): Promise<readonly string[]> =>
+  openConnections(new Set([toIp(own)]), (connection) => connection.peer === peer).then(peersOf);
 
 test.each([local, `::ffff:${local}`])(
   'an idle client of a server on %s is a peer of that address only',
@@ -20,9 +20,9 @@ test.each([local, `::ffff:${local}`])(
       server.close();
     });
     await once(server, 'connection');
-    expect(await peersOf(local)).toEqual([peer]);
-    expect(await peersOf('127.61.1.3')).toEqual([]);
+    expect(await peersAt(local)).toEqual([peer]);
+    expect(await peersAt('127.61.1.3')).toEqual([]);
     await once(client.end(), 'close');
-    expect(await peersOf(local)).toEqual([]);
+    expect(await peersAt(local)).toEqual([]);
   },
 );

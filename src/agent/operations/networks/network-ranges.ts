@@ -12,7 +12,7 @@ import {
   cidrsOverlap,
   hostCidr,
 } from '../../../lib/net/cidr.ts';
-import { connectionPeers } from '../../../linux/connection-peers.ts';
+import { openConnections, peersOf } from '../../../linux/connection-peers.ts';
 import { readAllResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
 import type { RunningAgent } from '../operation.ts';
 
@@ -26,9 +26,9 @@ export interface RangeInUse {
 export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promise<readonly RangeInUse[]> {
   const { kernel, networks } = agent;
   const { addresses } = await kernel.interfaces();
-  const [existing, peers] = await Promise.all([
+  const [existing, connections] = await Promise.all([
     networks.readExisting(),
-    connectionPeers(new Set(addresses.map(({ ip }) => ip)), ({ peer }) => cidrContains(within, peer)),
+    openConnections(new Set(addresses.map(({ ip }) => ip)), ({ peer }) => cidrContains(within, peer)),
   ]);
   // Our routing rule for a network's range would override the routes that a VPN keeps in a table of its own.
   const foreign = [...(await kernel.foreignRoutes(within)), ...(await kernel.policyRoutes(within))];
@@ -38,7 +38,7 @@ export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promis
     ),
     ...occupiedRanges({ addresses, foreign }).map(({ range, use }) => ({ range, by: use })),
     ...readAllResolvers().map((ip) => ({ range: hostCidr(ip), by: 'a DNS server' })),
-    ...peers.map((ip) => ({ range: hostCidr(ip), by: 'the peer of an open connection' })),
+    ...peersOf(connections).map((ip) => ({ range: hostCidr(ip), by: 'the peer of an open connection' })),
   ];
   const byBlock = new Map<Cidr, RangeInUse>();
   for (const one of all.filter(({ range }) => cidrsOverlap(range, within))) {

@@ -11,7 +11,6 @@ import { cluster, joinCommand, node, profile } from '../../cluster/state/samples
 
 vi.mock('../../../../src/agent/membership/host-conflicts.ts', () => ({
   requireNoConflicts: vi.fn(),
-  warnOfCutConnections: vi.fn(),
 }));
 
 /** Starts to take the lease of host 2, whose replica has the state `first`. */
@@ -38,7 +37,7 @@ function join(replicaId: number, first: ClusterState) {
     resources as unknown as HostResources,
     identity,
     replica as unknown as Replica,
-    { requestId: 'lease', wanted: [] },
+    { requestId: 'lease', wanted: [], warnOfCuts: vi.fn() },
     AbortSignal.timeout(10_000),
   );
   const show = (state: ClusterState): void => {

@@ -1,0 +1,33 @@
+/**
+ * Warns of the open connections that `init` or `join` is about to cut, such as the user's own SSH session. It is no error,
+ * because the peer may be one that nobody needs.
+ */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { cidrContains } from '../../lib/net/cidr.ts';
+import { openConnections, peersOf } from '../../linux/connection-peers.ts';
+import type { HostResources } from './host-resources.ts';
+
+export type WarnOfCuts = (config: NetworkConfig) => Promise<void>;
+
+/**
+ * Begins the search, and returns the function to call once the network is known. The kernel walks its whole hash tables
+ * even on an idle host, so callers begin before they wait for the disk.
+ */
+export function searchConnections({ start, options, watcher }: HostResources): WarnOfCuts {
+  // After a takeover, flannel's routes have long been there.
+  if (options.adoptFlannel) return async () => undefined;
+  const search = openConnections(watcher.addresses);
+  search.catch(() => undefined); // a rejection before the caller waits would end the process
+  return async ({ Network: range, Backend }) => {
+    if (range === undefined || Backend.Type === 'alloc') return;
+    const cut = (await search).filter(
+      ({ local, peer }) => cidrContains(range, peer) && !cidrContains(range, local),
+    );
+    if (cut.length === 0) return;
+    const uses = peersOf(cut).map((ip) => `a connection with ${ip}`);
+    const { code, text, fix } = problem('range-in-use', { range, name: null, uses });
+    start.log.warn(code, text, { fix });
+    start.showWarning?.(`${text} ${fix}`);
+  };
+}
