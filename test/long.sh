@@ -31,6 +31,7 @@ pieces=(
   'vm-encryption --project vm test/vm/encryption.test.ts'
   'vm-named-networks --project vm test/vm/named-networks.test.ts'
   'vm-two-hosts --project vm test/vm/two-hosts.test.ts'
+  'vm-rented-server --project vm test/vm/rented-server.test.ts'
   'vm-service --project vm test/vm/service.test.ts'
 )
 # These take every file that no piece above names, so that nothing which leaves the everyday run can be forgotten.
@@ -68,7 +69,7 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = restarts ]; then (. deploy/prepare.sh && need_debian_nginx) || true; fi
   if [ "$name" = docker ]; then (. deploy/prepare.sh && need_prometheus) || true; fi
   if [ "$name" = compose ]; then (. deploy/prepare.sh && need_example_root) || true; fi
-  if [ "$name" = traefik ]; then (. deploy/prepare.sh && need_traefik) || true; fi
+  if [ "$name" = traefik ] || [ "$name" = vm-rented-server ]; then (. deploy/prepare.sh && need_traefik) || true; fi
   vitest=(node_modules/.bin/vitest)
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi
   if [ "$name" = fast-path ]; then export TSFLANNEL_TEST_FAST_PATH=1; else unset TSFLANNEL_TEST_FAST_PATH; fi

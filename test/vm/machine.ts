@@ -90,6 +90,16 @@ export class Machine {
     await this.shell('dpkg --install tsflannel.deb');
   }
 
+  /** Sets the host name, also for later boots. */
+  async rename(name: string): Promise<void> {
+    await this.shell(`echo ${name} | tee /etc/hostname >/proc/sys/kernel/hostname`);
+  }
+
+  /** The recent logs and the agent's status, to explain a failed test. */
+  report(): Promise<string> {
+    return this.shell('journalctl -b -n 60 -u tsflannel -u docker; tsflannel status 2>&1 || true');
+  }
+
   /** Reboots the machine, and resolves when all its services have started again or failed. */
   async reboot(): Promise<void> {
     const before = await this.#bootId();

@@ -28,10 +28,7 @@ beforeAll(async () => {
 });
 beforeEach(() =>
   onTestFailed(async () => {
-    for (const machine of machines)
-      process.stderr.write(
-        await machine.shell('journalctl -b -n 60 -u tsflannel -u docker; tsflannel status 2>&1 || true'),
-      );
+    for (const machine of machines) process.stderr.write(await machine.report());
   }),
 );
 afterAll(async () => {
@@ -45,10 +42,8 @@ async function startHost(name: string, cable: Cable): Promise<Machine> {
   machines.push(machine);
   for (const file of [archive, join(directory, 'SHA256SUMS'), join(repository, 'deploy/install.sh')])
     await machine.put(file, basename(file));
-  await machine.shell(`
-    echo ${name} >/etc/hostname
-    echo ${name} >/proc/sys/kernel/hostname
-    tar -C /bin -c busybox | docker import - busybox`);
+  await machine.rename(name);
+  await machine.shell('tar -C /bin -c busybox | docker import - busybox');
   return machine;
 }
 
