@@ -184,17 +184,15 @@ describe('two hosts on one L2 and one behind a router', () => {
     await a.reconciler.removeAll();
     const holder = await bind(a.host, '0.0.0.0', 8472);
     try {
+      const { repaired } = a.reconciler.stats;
       await a.program(VXLAN);
-      expect(a.reconciler.problems).toEqual([
-        expect.objectContaining({
-          code: 'kernel-refuses',
-          text: expect.stringMatching(
-            /^Cannot .* the device flannel\.1: .*UDP port 8472, which VXLAN needs, is in use/,
-          ),
-        }),
-      ]);
-      const [, command = ''] =
-        /Stop the program that "(.*?)" shows/.exec(a.reconciler.problems[0]?.fix ?? '') ?? [];
+      expect(a.problems).toEqual(['kernel-refuses']);
+      expect(a.reconciler.stats.repaired).toBe(repaired);
+      const [refusal] = a.reconciler.problems;
+      expect(refusal?.text).toMatch(
+        /^Cannot .* the device flannel\.1: .*UDP port 8472, which VXLAN needs, is in use/,
+      );
+      const [, command = ''] = /Stop the program that "(.*?)" shows/.exec(refusal?.fix ?? '') ?? [];
       expect(await a.host.run(command.split(' '))).toContain(':8472');
     } finally {
       await once(holder.close(), 'close');
