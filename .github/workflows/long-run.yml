@@ -30,7 +30,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - name: Take Traefik from its image, because Debian has none
+        if: matrix.piece == 'traefik' || matrix.piece == 'vm-rented-server'
+        run: mkdir out && docker cp "$(docker create traefik:3):/usr/local/bin/traefik" out/traefik
       - uses: ./.github/actions/in-debian
         with:
           # verify.sh installs what the tests need.
-          run: deploy/verify.sh --project unit && test/long.sh ${{ matrix.piece }}
+          run: |
+            deploy/verify.sh --project unit
+            TSFLANNEL_TEST_TRAEFIK=$PWD/out/traefik test/long.sh ${{ matrix.piece }}
