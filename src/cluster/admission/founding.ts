@@ -3,6 +3,7 @@
  * `--peers` whether one of them is in a cluster already, or is creating one that includes this host. If two hosts run
  * `init` at the same time, the one with the higher address gives way. Hosts that do not respond are ignored.
  */
+import { setTimeout as delay } from 'node:timers/promises';
 import type { Endpoint } from '../../../raft/index.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
@@ -15,6 +16,9 @@ export type FoundingRound = 'initialising' | 'founding';
 
 /** Timeout of a probe. A host on the same network answers in milliseconds; one that is down must not hold up `init`. */
 const PROBE_MS = 1_000;
+/** The probes of an undecided peer. They outlast its first round, and stay below its limit of connections per address. */
+const REPEATS_MAX = 10;
+const REPEAT_MS = 250;
 
 /**
  * Probes the hosts in `--peers` and returns a refusal, or null if this host may create the cluster. `init` calls this
@@ -26,16 +30,28 @@ export async function askNamedPeers(
   peers: readonly Endpoint[],
   round: FoundingRound,
 ): Promise<UserError | null> {
-  const signal = AbortSignal.timeout(PROBE_MS);
-  const refusals = await Promise.all(
-    peers.map(async (peer) => {
-      const answer = await probe(peer, () => true, signal);
-      return answer === null || answer.clusterId === clusterId
-        ? null
-        : foundingError(self, peer, answer, round);
-    }),
-  );
+  const refusals = await Promise.all(peers.map((peer) => askPeer(self, clusterId, peer, round)));
   return refusals.find((refusal) => refusal !== null) ?? null;
+}
+
+/**
+ * A peer that is one round behind may be giving way to this host, or may have probed it earlier and continue. Giving way
+ * at once could leave no cluster, and continuing could create two, so this host waits for the peer's decision.
+ */
+async function askPeer(
+  self: Ip,
+  clusterId: string,
+  peer: Endpoint,
+  round: FoundingRound,
+): Promise<UserError | null> {
+  for (let repeats = 0; ; repeats++) {
+    const answer = await probe(peer, () => true, AbortSignal.timeout(PROBE_MS));
+    if (answer === null || answer.clusterId === clusterId) return null;
+    const refusal = foundingError(self, peer, answer, round);
+    const isUndecided = round === 'founding' && answer.state === 'initialising';
+    if (refusal === null || !isUndecided || repeats === REPEATS_MAX) return refusal;
+    await delay(REPEAT_MS);
+  }
 }
 
 /** The refusal that follows from the answer of a host in `--peers`; null if this host may create the cluster. Pure. */
@@ -47,7 +63,7 @@ export function foundingError(
 ): UserError | null {
   if (answer.state === 'member') return inAnotherCluster(peer, answer);
   if (!answer.peers.includes(self)) return null;
-  // Both hosts run `init`. The host at the later stage wins; at the same stage, the host with the lower address wins.
+  // Both hosts run `init`. This host gives way to a peer that is at a later stage or has a lower address.
   const isAhead = answer.state === 'founding' && round === 'initialising';
   if (!isAhead && compareIp(self, answer.address) < 0) return null;
   return userError(
