@@ -202,6 +202,8 @@ async function bootstrap(
     if (refusal !== null) throw new TsflannelError(refusal);
   }
   const signal = AbortSignal.timeout(FOUNDING_MS);
+  // A proposal before this host has elected itself would have to wait for a retry.
+  await replica.until(() => replica.raft.leader ?? undefined, signal);
   const { name, port } = resources.options;
   const { result } = await replica.propose(
     {
