@@ -1,4 +1,4 @@
-/** Types of tsflannel/raft, as released with f29ec71. Made by "npm run released". */
+/** Types of tsflannel/raft, as released with 77e1247. Made by "npm run released". */
 import type { LogIndex, ReplicaId, Term } from 'tsflannel/raft';
 
 declare function bootstrapState(id: ReplicaId): InitialState;
