@@ -186,6 +186,8 @@ describe('two hosts on one L2 and one behind a router', () => {
     try {
       const { repaired } = a.reconciler.stats;
       await a.program(VXLAN);
+      // Only a later pass can count a repair.
+      await a.reconciler.sync();
       expect(a.problems).toEqual(['kernel-refuses']);
       expect(a.reconciler.stats.repaired).toBe(repaired);
       const [refusal] = a.reconciler.problems;

@@ -1,4 +1,4 @@
-/** Hosts run both rounds of `init` against each other, in virtual time and with any delays. */
+/** Hosts run both rounds of `init` against each other, in virtual time and with delays below the probe timeout. */
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { CONNECTIONS_PER_ADDRESS } from '../../../../raft/limits.ts';
