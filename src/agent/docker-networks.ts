@@ -1,6 +1,6 @@
 /**
  * Keeps a Docker network on this host for each named network, and tells the cluster when a removed one is gone.
- * src/runtime/network-plan.ts decides what to change.
+ * src/runtime/networks/network-plan.ts decides what to change.
  *
  * A stopped Docker keeps its networks, and cannot be told from one that was never installed. So a marker file exists for as
  * long as Docker may have networks of this cluster. Without a running Docker, a removal is confirmed only if it is absent.
@@ -18,11 +18,11 @@ import { deadline, untilAborted } from '../lib/deadline.ts';
 import { systemReason } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
-import { Backoff, PAUSE_MS_MIN } from '../runtime/backoff.ts';
-import type { EngineNetwork } from '../runtime/engine.ts';
-import type { EngineWatcher } from '../runtime/engine-watcher.ts';
-import { type NetworkDriver, networkDriver } from '../runtime/network-driver.ts';
-import { setMarker } from '../runtime/network-marker.ts';
+import type { EngineNetwork } from '../runtime/engine/engine.ts';
+import type { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
+import { Backoff, PAUSE_MS_MIN } from '../runtime/networks/backoff.ts';
+import { type NetworkDriver, networkDriver } from '../runtime/networks/network-driver.ts';
+import { setMarker } from '../runtime/networks/network-marker.ts';
 import {
   containersOn,
   type DockerContents,
@@ -32,8 +32,8 @@ import {
   namedIdOf,
   planNetworks,
   type WantedNetwork,
-} from '../runtime/network-plan.ts';
-import { placementProblem } from '../runtime/problems.ts';
+} from '../runtime/networks/network-plan.ts';
+import { placementProblem } from '../runtime/networks/problems.ts';
 
 export interface DockerNetworksOptions {
   readonly nodeId: NodeId;

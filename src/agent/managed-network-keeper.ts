@@ -15,17 +15,17 @@ import { untilAborted } from '../lib/deadline.ts';
 import { systemReason } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
-import { Backoff, PAUSE_MS_MIN } from '../runtime/backoff.ts';
-import type { EngineEvent } from '../runtime/container-tracker.ts';
-import type { DockerUnit } from '../runtime/docker-unit.ts';
-import type { EngineClient } from '../runtime/engine-client.ts';
-import { DEFAULT_SOCKET } from '../runtime/engine-socket.ts';
-import type { EngineWatcher } from '../runtime/engine-watcher.ts';
-import { isManagedNetwork, type NetworkSpec, planNetwork } from '../runtime/managed-network.ts';
+import type { EngineEvent } from '../runtime/containers/container-tracker.ts';
+import type { EngineClient } from '../runtime/engine/engine-client.ts';
+import { DEFAULT_SOCKET } from '../runtime/engine/engine-socket.ts';
+import type { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../runtime/names.ts';
-import { setMarker } from '../runtime/network-marker.ts';
-import { placementProblem } from '../runtime/problems.ts';
-import { gatewayCidr } from '../runtime/subnet-file.ts';
+import { Backoff, PAUSE_MS_MIN } from '../runtime/networks/backoff.ts';
+import { isManagedNetwork, type NetworkSpec, planNetwork } from '../runtime/networks/managed-network.ts';
+import { setMarker } from '../runtime/networks/network-marker.ts';
+import { placementProblem } from '../runtime/networks/problems.ts';
+import type { DockerUnit } from '../runtime/startup/docker-unit.ts';
+import { gatewayCidr } from '../runtime/startup/subnet-file.ts';
 
 export interface ManagedNetworkKeeperOptions {
   readonly engine: Pick<EngineWatcher, 'state' | 'client' | 'runtime' | 'refresh'>;

@@ -37,7 +37,7 @@ import {
   RULE_PRIORITY_NETWORK,
 } from '../linux/ownership.ts';
 import { PROBE_MARK_MASK, PROBE_ROUTING, type ProbeRouting } from '../linux/probe-routing.ts';
-import type { SubnetFile } from '../runtime/subnet-file.ts';
+import type { SubnetFile } from '../runtime/startup/subnet-file.ts';
 import type {
   Clamp,
   FirewallConfig,

@@ -9,8 +9,8 @@ import {
   type SubnetFile,
   updateSubnetFile,
   writeSubnetFile,
-} from '../runtime/subnet-file.ts';
-import { foreignSubnetFile, isForeignSubnetFile } from '../runtime/subnet-file-owner.ts';
+} from '../runtime/startup/subnet-file.ts';
+import { foreignSubnetFile, isForeignSubnetFile } from '../runtime/startup/subnet-file-owner.ts';
 
 interface SubnetFileWriterOptions {
   readonly path: string;

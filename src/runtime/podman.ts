@@ -14,8 +14,8 @@ import { systemReason } from '../lib/errors.ts';
 import { cidrLast, toCidr } from '../lib/net/cidr.ts';
 import { FAMILIES, ipAdd } from '../lib/net/ip.ts';
 import { Fields, parseJsonBytes } from '../lib/strict-json.ts';
-import { type EngineClient, EngineError } from './engine-client.ts';
-import { optional, section, word } from './engine-fields.ts';
+import { type EngineClient, EngineError } from './engine/engine-client.ts';
+import { optional, section, word } from './engine/engine-fields.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 import type { NetworkDescription, NetworkRequest, Runtime } from './runtime.ts';
 

@@ -6,7 +6,7 @@
 import type { RuntimeTerms } from '../api/problems/runtime-terms.ts';
 import type { Cidr } from '../lib/net/cidr.ts';
 import type { Ip } from '../lib/net/ip.ts';
-import type { EngineClient } from './engine-client.ts';
+import type { EngineClient } from './engine/engine-client.ts';
 
 /** The body of Docker's call that creates a bridge network. */
 export interface NetworkRequest {

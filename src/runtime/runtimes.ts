@@ -4,7 +4,7 @@ import { toCidr } from '../lib/net/cidr.ts';
 import { DEFAULT_BRIDGE, type RuntimeName } from './names.ts';
 import { PODMAN } from './podman.ts';
 import type { Runtime } from './runtime.ts';
-import { SNAP_TERMS, SNAP_UNIT } from './snap.ts';
+import { SNAP_TERMS, SNAP_UNIT } from './startup/snap.ts';
 
 export const DOCKER: Runtime = {
   ...DOCKER_TERMS,

@@ -37,7 +37,7 @@ import { parseMac } from '../../src/lib/net/mac.ts';
 import { canonicalJson, DecodeError } from '../../src/lib/strict-json.ts';
 import { parseTables } from '../../src/linux/firewall/iptables-text.ts';
 import { parseNftRuleset } from '../../src/linux/firewall/nft-chains.ts';
-import { parseSubnetFile } from '../../src/runtime/subnet-file.ts';
+import { parseSubnetFile } from '../../src/runtime/startup/subnet-file.ts';
 import { command } from '../unit/cluster/state/arbitraries.ts';
 import { acquireCommand, cluster, node } from '../unit/cluster/state/samples.ts';
 import { ofText, type Target, throwing } from './target.ts';

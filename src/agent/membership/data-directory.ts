@@ -17,8 +17,8 @@ import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { MANAGED_NETWORK_FILE } from '../../runtime/network-marker.ts';
-import { SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
+import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
+import { SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
 import type { StoredLife } from './life.ts';
 
 export const LOCK_FILE = 'lock';

@@ -31,7 +31,7 @@ import { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
-import { serviceRuntime } from '../../runtime/engine-socket.ts';
+import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import type { DiskFault } from '../disk-fault.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';

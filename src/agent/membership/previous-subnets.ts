@@ -10,7 +10,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrCovers, cidrOf } from '../../lib/net/cidr.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { LEASE_BRIDGES } from '../../runtime/names.ts';
-import { parseSubnetFile, previousSubnets, readSubnetFile } from '../../runtime/subnet-file.ts';
+import { parseSubnetFile, previousSubnets, readSubnetFile } from '../../runtime/startup/subnet-file.ts';
 
 export interface PreviousSubnets {
   of(config: NetworkConfig): readonly Cidr[];

@@ -25,7 +25,7 @@ import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { OnDemand } from '../../lib/on-demand.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
-import type { EngineWatcher } from '../../runtime/engine-watcher.ts';
+import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
 import { explainLevel } from './cluster/feature-level.ts';

@@ -3,9 +3,9 @@
  * agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
  */
 
-import { DockerUnit } from '../../runtime/docker-unit.ts';
-import type { LeasePlaces } from '../../runtime/drop-in.ts';
-import { type DockerOptions, formatArgs, formatEnv, formatJson } from '../../runtime/options.ts';
+import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
+import type { LeasePlaces } from '../../runtime/startup/drop-in.ts';
+import { type DockerOptions, formatArgs, formatEnv, formatJson } from '../../runtime/startup/options.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../docker/subnet-env.ts';

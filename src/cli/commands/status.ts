@@ -250,7 +250,7 @@ function reachedText(target: WaitTarget, { lease, raft, peers, node }: Status): 
 /** Reports the lease in subnet.env, so that Docker can start without an agent and without a quorum. */
 async function leaseOnDisk(context: Context): Promise<Report | undefined> {
   const [{ parseSubnetFile }, file] = await Promise.all([
-    import('../../runtime/subnet-file.ts'),
+    import('../../runtime/startup/subnet-file.ts'),
     readSubnetEnv(context),
   ]);
   const { subnet, ipv6Subnet } = parseSubnetFile(file.text ?? '');

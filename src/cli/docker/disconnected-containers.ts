@@ -51,8 +51,8 @@ function list(affected: readonly Disconnected[]): string {
 export async function ownContainers(context: Context): Promise<readonly Disconnected[]> {
   const [{ leaseContainers, namedNetworkContainers }, { parseSubnetFile }, { text = '' }] = await Promise.all(
     [
-      import('../../runtime/lease-containers.ts'),
-      import('../../runtime/subnet-file.ts'),
+      import('../../runtime/containers/lease-containers.ts'),
+      import('../../runtime/startup/subnet-file.ts'),
       readLastSubnetEnv(context),
     ],
   );

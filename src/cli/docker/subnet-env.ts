@@ -6,9 +6,9 @@ import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { AGENT_OPTIONS_FILE, readAgentOptions, resolveAgentOptions } from '../../config/agent-options.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
-import { type DockerOptions, dockerOptions } from '../../runtime/options.ts';
-import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
-import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
+import { type DockerOptions, dockerOptions } from '../../runtime/startup/options.ts';
+import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
+import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
 import type { Context } from '../context.ts';
 import { SUBNET_FILE } from '../options.ts';
 

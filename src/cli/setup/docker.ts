@@ -2,15 +2,15 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
-import { DockerUnit } from '../../runtime/docker-unit.ts';
 import {
   type EngineCondition,
   type EngineSocket,
   engineCondition,
   engineSocket,
-} from '../../runtime/engine-socket.ts';
+} from '../../runtime/engine/engine-socket.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import { runtimeOf } from '../../runtime/runtimes.ts';
+import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { Context } from '../context.ts';
 import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../docker/docker-apply.ts';
 import { dockerOptionsOf, readLastSubnetEnv } from '../docker/subnet-env.ts';

@@ -12,7 +12,7 @@ import { DOCKER_PROBLEMS } from '../../api/problems/docker.ts';
 import { markExplained } from '../../api/problems/explain.ts';
 import { HOST_SETTING_PROBLEMS } from '../../api/problems/host-settings.ts';
 import type { Problem } from '../../api/status.ts';
-import { containerNetwork, engineFailure, engineProblems } from '../../runtime/problems.ts';
+import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
 import { runtimeOf } from '../../runtime/runtimes.ts';
 import { checkHostSettings } from '../host/checks.ts';
 import {

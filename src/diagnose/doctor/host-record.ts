@@ -15,7 +15,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { NftChain } from '../../linux/firewall/nft-chains.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
-import type { EngineState } from '../../runtime/engine.ts';
+import type { EngineState } from '../../runtime/engine/engine.ts';
 import type { HostSettings } from '../host/host-settings.ts';
 
 /** One part of the record, or why it could not be read. */

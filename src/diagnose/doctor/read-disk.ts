@@ -10,8 +10,8 @@ import { loadIdentity } from '../../cluster/certificates/identity.ts';
 import { type KnownMember, loadClusterFile } from '../../cluster/cluster-file.ts';
 import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../../cluster/state/lease-cache.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/subnet-file.ts';
-import { isForeignSubnetFile } from '../../runtime/subnet-file-owner.ts';
+import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
+import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
 import type { DiskRecord, MembershipRecord, Part, SubnetFileRecord } from './host-record.ts';
 
 const PERMISSIONS = 0o7777;

@@ -22,9 +22,9 @@ import {
   readEngineInfo,
   readNetworksAndContainers,
   readStranded,
-} from '../../runtime/engine.ts';
-import { EngineClient, EngineError, isAbsent } from '../../runtime/engine-client.ts';
-import { engineSocket, isEngineRunning } from '../../runtime/engine-socket.ts';
+} from '../../runtime/engine/engine.ts';
+import { EngineClient, EngineError, isAbsent } from '../../runtime/engine/engine-client.ts';
+import { engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
 import { readHostSettings } from '../host/host-settings.ts';
 import { expectedNeeds } from './expected.ts';
 import type { AgentRecord, HostRecord, Part } from './host-record.ts';

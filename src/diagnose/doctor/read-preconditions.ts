@@ -16,7 +16,7 @@ import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import { hasNetworkAdmin } from '../../linux/capabilities.ts';
 import { exec, output } from '../../linux/firewall/exec.ts';
 import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
-import { engineCondition } from '../../runtime/engine-socket.ts';
+import { engineCondition } from '../../runtime/engine/engine-socket.ts';
 import type { PortUse, PreconditionFacts } from './preconditions.ts';
 
 /** The settings that `init` would run with. */

@@ -7,8 +7,12 @@ import { SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
-import { COMPOSE_PROJECT, type EngineContainer, type EngineEndpoint } from '../../runtime/containers.ts';
-import type { EngineNetwork } from '../../runtime/engine.ts';
+import {
+  COMPOSE_PROJECT,
+  type EngineContainer,
+  type EngineEndpoint,
+} from '../../runtime/containers/containers.ts';
+import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 import { type Client, isInDomain } from '../dns/resolve/lookup.ts';
 import type { NetworkWithSlice } from './container-networks.ts';

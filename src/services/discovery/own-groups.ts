@@ -7,7 +7,7 @@ import {
   selectLabels,
 } from '../../cluster/state/shared-labels.ts';
 import { accepts, canonicalJson } from '../../lib/strict-json.ts';
-import type { EngineContainer } from '../../runtime/containers.ts';
+import type { EngineContainer } from '../../runtime/containers/containers.ts';
 import type { LocalContainer } from '../announce/local-containers.ts';
 
 /** `leftOut` has the names of the containers that are over a limit. */

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker/docker-apply.ts';
 import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
-import { DockerUnit } from '../../../src/runtime/docker-unit.ts';
+import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 import { userErrorOf } from '../agent/control/fake-agent.ts';

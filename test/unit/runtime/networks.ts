@@ -1,7 +1,7 @@
 /** Networks of a Docker engine for unit tests. */
 
 import { toCidr } from '../../../src/lib/net/cidr.ts';
-import type { EngineNetwork } from '../../../src/runtime/engine.ts';
+import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
 
 /** A bridge network of an engine, without options, labels or containers unless `more` has some. */
 export function network(

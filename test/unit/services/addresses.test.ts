@@ -5,8 +5,8 @@ import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
 import type { NamedContainer } from '../../../src/cluster/state/names.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import type { EngineContainer } from '../../../src/runtime/containers.ts';
-import type { EngineNetwork } from '../../../src/runtime/engine.ts';
+import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
+import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
 import { labelProblems } from '../../../src/services/addresses/label-problems.ts';
 import { activeReplicas, servicesOf } from '../../../src/services/addresses/services.ts';
 import {

@@ -16,7 +16,7 @@ import { type LabelGroup, selectLabels } from '../../../src/cluster/state/shared
 import { decodeState, encodeState, view } from '../../../src/cluster/state/state.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { parseContainer, parseInspection } from '../../../src/runtime/containers.ts';
+import { parseContainer, parseInspection } from '../../../src/runtime/containers/containers.ts';
 import { takeTurn } from '../../../src/services/discovery/turns.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 

@@ -4,8 +4,8 @@ import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
 import { namedContainers, type OwnedNameKey, ownedNameKeys } from '../../../src/cluster/state/names.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import type { EngineContainer } from '../../../src/runtime/containers.ts';
-import type { EngineNetwork } from '../../../src/runtime/engine.ts';
+import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
+import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
 import type { NetworkWithSlice } from '../../../src/services/announce/container-networks.ts';
 import {
   type LocalContainer,

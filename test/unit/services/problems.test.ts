@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { parseContainer, parseInspection } from '../../../src/runtime/containers.ts';
+import { parseContainer, parseInspection } from '../../../src/runtime/containers/containers.ts';
 import { published } from '../../../src/services/announce/local-containers.ts';
 import { hasTooManyNames, interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { namingProblems, resolverProblems } from '../../../src/services/dns/problems.ts';

@@ -4,8 +4,8 @@ import type { NamedContainer } from '../../../src/cluster/state/names.ts';
 import type { NodeId } from '../../../src/cluster/state/node-id.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import type { EngineContainer } from '../../../src/runtime/containers.ts';
-import type { EngineNetwork } from '../../../src/runtime/engine.ts';
+import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
+import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
 import { type LocalContainer, localContainers } from '../../../src/services/announce/local-containers.ts';
 import { hostNames, type NamedHost } from '../../../src/services/dns/resolve/directory.ts';
 

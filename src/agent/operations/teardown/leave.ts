@@ -21,7 +21,7 @@ import {
   leaseContainers,
   leaseContainersText,
   namedNetworkContainers,
-} from '../../../runtime/lease-containers.ts';
+} from '../../../runtime/containers/lease-containers.ts';
 import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
 
 /** The timeout for a removed host to release its lease. */

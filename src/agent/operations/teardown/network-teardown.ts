@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { shortList } from '../../../lib/errors.ts';
-import { readEngineInfo, readNetworks } from '../../../runtime/engine.ts';
-import { EngineClient, EngineError } from '../../../runtime/engine-client.ts';
-import { type EngineSocket, isEngineRunning } from '../../../runtime/engine-socket.ts';
-import { LABELS, networkDriver } from '../../../runtime/network-driver.ts';
+import { readEngineInfo, readNetworks } from '../../../runtime/engine/engine.ts';
+import { EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
+import { type EngineSocket, isEngineRunning } from '../../../runtime/engine/engine-socket.ts';
+import { LABELS, networkDriver } from '../../../runtime/networks/network-driver.ts';
 import { runtimeOf } from '../../../runtime/runtimes.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
 

@@ -10,12 +10,16 @@ import { dirname, join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
 import { tableText } from '../../../linux/firewall/nft-text.ts';
-import { DockerUnit } from '../../../runtime/docker-unit.ts';
 import { PODMAN } from '../../../runtime/podman.ts';
-import { type RulesetDropIn, rulesetDropInText, rulesetIn } from '../../../runtime/ruleset-drop-in.ts';
 import type { Runtime } from '../../../runtime/runtime.ts';
 import { DOCKER, DOCKER_SNAP } from '../../../runtime/runtimes.ts';
-import { usesSnap } from '../../../runtime/snap.ts';
+import { DockerUnit } from '../../../runtime/startup/docker-unit.ts';
+import {
+  type RulesetDropIn,
+  rulesetDropInText,
+  rulesetIn,
+} from '../../../runtime/startup/ruleset-drop-in.ts';
+import { usesSnap } from '../../../runtime/startup/snap.ts';
 import { bridgeFilterTable, ISOLATION_TABLE } from '../rules/bridge-filter.ts';
 import type { VxlanId } from '../rules/config.ts';
 import { ingressFilterRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';

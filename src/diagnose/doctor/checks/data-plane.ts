@@ -11,7 +11,7 @@ import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
-import { isOnLease } from '../../../runtime/problems.ts';
+import { isOnLease } from '../../../runtime/networks/problems.ts';
 import { runtimeOf } from '../../../runtime/runtimes.ts';
 import { isVpn } from '../../peers/exposure.ts';
 import { expectedKernel, expectedRoutes, expectedSubnetFile } from '../expected.ts';

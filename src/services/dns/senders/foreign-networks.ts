@@ -5,8 +5,8 @@
  * container's neighbours as the runtime would. Pure.
  */
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { EngineContainer, EngineEndpoint } from '../../../runtime/containers.ts';
-import type { EngineNetwork } from '../../../runtime/engine.ts';
+import type { EngineContainer, EngineEndpoint } from '../../../runtime/containers/containers.ts';
+import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import type { LocalContainer } from '../../announce/local-containers.ts';
 
 /**

@@ -3,7 +3,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import { DOCKER_TERMS } from '../../../api/problems/runtime-terms.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
-import { daemonJsonPath } from '../../../runtime/snap.ts';
+import { daemonJsonPath } from '../../../runtime/startup/snap.ts';
 
 export interface ResolverSettings {
   /** The resolvers in /etc/resolv.conf. */

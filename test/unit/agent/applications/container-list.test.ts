@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { announcedContainers } from '../../../../src/agent/applications/container-list.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { listedSummary } from '../../../../src/runtime/container-summary.ts';
+import { listedSummary } from '../../../../src/runtime/containers/container-summary.ts';
 
 test("the DNS records of a host that nobody has looked at give its containers with each one's networks", () => {
   const names = ['shop-web-1', 'web', '0123456789ab'];

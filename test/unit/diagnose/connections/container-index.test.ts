@@ -6,7 +6,7 @@ import { containerFault } from '../../../../src/api/problems/container-conclusio
 import { REMOVED_MAX } from '../../../../src/cluster/queries/reports.ts';
 import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { inspectedSummary, listedSummary } from '../../../../src/runtime/container-summary.ts';
+import { inspectedSummary, listedSummary } from '../../../../src/runtime/containers/container-summary.ts';
 
 const node = { id: 'b', name: 'host-b' };
 const ago = (seconds: number): string => new Date(Date.now() - seconds * 1_000).toISOString();

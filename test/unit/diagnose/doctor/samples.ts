@@ -16,7 +16,7 @@ import { localMac } from '../../../../src/lib/net/mac.ts';
 import type { NftChain } from '../../../../src/linux/firewall/nft-chains.ts';
 import type { ActualState } from '../../../../src/linux/kernel.ts';
 import { aliasOf, ROUTE_PROTOCOL } from '../../../../src/linux/ownership.ts';
-import type { EngineState } from '../../../../src/runtime/engine.ts';
+import type { EngineState } from '../../../../src/runtime/engine/engine.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../../support/leases.ts';
 import { healthy as agentFacts, peer } from '../status/samples.ts';
 

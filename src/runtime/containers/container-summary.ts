@@ -1,0 +1,71 @@
+/** The facts about a container that only `tsflannel ps` shows. One that cannot be read is left out, and harms nothing. Pure. */
+
+import { CONTAINER_HEALTHS, type Container, type PublishedPort } from '../../api/applications.ts';
+import { PORTS_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import { array, boolean, Fields, integer, type Parser, unlessMalformed } from '../../lib/strict-json.ts';
+import { optional, section, word } from '../engine/engine-fields.ts';
+
+export interface ContainerSummary {
+  readonly image: string | null;
+  readonly health: (typeof CONTAINER_HEALTHS)[number] | null;
+  readonly exitCode: number | null;
+  readonly isRestarting: boolean;
+  readonly ending?: Pick<Container, 'endedAt' | 'restarts' | 'outOfMemory'>;
+  /** In the order of the host's ports. */
+  readonly ports: readonly PublishedPort[];
+}
+
+/** Reads an entry of /containers/json, whose status reads "Up 2 hours (healthy)" or "Exited (137) 5 seconds ago". */
+export function listedSummary(value: unknown): ContainerSummary {
+  const fields = new Fields(value);
+  const status = lenient(fields, 'Status', word) ?? '';
+  const [, exitCode] = /^(?:Exited|Restarting) \((-?\d{1,10})\)/.exec(status) ?? [];
+  const published = lenient(fields, 'Ports', array(parsePort))?.flat() ?? [];
+  // A port is listed once for each address family.
+  const ports = new Map(published.map((port) => [`${port.hostPort}/${port.protocol}`, port]));
+  return {
+    image: lenient(fields, 'Image', word) ?? null,
+    health: healthOf(/\((?:health: )?(\w+)\)$/.exec(status)?.[1]),
+    exitCode: exitCode === undefined ? null : Number(exitCode),
+    isRestarting: lenient(fields, 'State', word) === 'restarting',
+    ports: [...ports.values()]
+      .sort((a, b) => a.hostPort - b.hostPort || (a.protocol < b.protocol ? -1 : 1))
+      .slice(0, PORTS_PER_CONTAINER_MAX),
+  };
+}
+
+/** Updates a summary from /containers/ID/json, which is more current than the list. */
+export function inspectedSummary(listed: ContainerSummary, value: unknown): ContainerSummary {
+  const state = section(new Fields(value), 'State');
+  const status = lenient(state, 'Status', word);
+  const hasEnded = status === 'exited' || status === 'restarting';
+  // A container that has never ended has the year 1.
+  const endedMs = Date.parse(lenient(state, 'FinishedAt', word) ?? '');
+  const restarts = lenient(new Fields(value), 'RestartCount', integer(0));
+  const outOfMemory = hasEnded && lenient(state, 'OOMKilled', boolean);
+  const ending = { ...(restarts && { restarts }), ...(outOfMemory && { outOfMemory }) };
+  return {
+    ...listed,
+    ...(endedMs > 0 && { ending: { ...ending, endedAt: new Date(endedMs).toISOString() } }),
+    health: healthOf(lenient(section(state, 'Health'), 'Status', word)),
+    exitCode: hasEnded ? (lenient(state, 'ExitCode', integer(-(2 ** 31))) ?? null) : null,
+    isRestarting: status === 'restarting',
+  };
+}
+
+function healthOf(text: string | undefined): ContainerSummary['health'] {
+  return CONTAINER_HEALTHS.find((health) => health === text) ?? null;
+}
+
+/** Nothing for a port that is exposed but not published. */
+function parsePort(value: unknown): readonly PublishedPort[] {
+  const fields = new Fields(value);
+  const [port, hostPort] = ['PrivatePort', 'PublicPort'].map((key) =>
+    optional(fields, key, integer(0, 65_535)),
+  );
+  return port && hostPort ? [{ protocol: optional(fields, 'Type', word) ?? 'tcp', port, hostPort }] : [];
+}
+
+function lenient<T>(fields: Fields, key: string, parse: Parser<T>): T | undefined {
+  return unlessMalformed(() => optional(fields, key, parse));
+}

@@ -1,0 +1,51 @@
+/** Counts this host's containers in the cluster's networks by the ports of Docker's bridges. Needs no engine or agent. */
+import { readdir } from 'node:fs/promises';
+import { networkInterfaces } from 'node:os';
+import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
+import { type Cidr, cidrCovers, parseCidr } from '../../lib/net/cidr.ts';
+import { LEASE_BRIDGES } from '../names.ts';
+
+interface LeaseContainers {
+  readonly bridge: string;
+  /** The subnet of the bridge. */
+  readonly subnet: Cidr;
+  readonly count: number;
+}
+
+/** Counts the containers on a bridge in the cluster's `networks`, even on an earlier lease; null if there are none. */
+export async function leaseContainers(
+  networks: readonly Cidr[],
+  bridges: readonly string[] = LEASE_BRIDGES,
+): Promise<LeaseContainers | null> {
+  const interfaces = networkInterfaces(); // omits interfaces without a carrier, such as empty bridges
+  for (const bridge of bridges) {
+    const subnets = (interfaces[bridge] ?? []).map(({ cidr }) => parseCidr(cidr ?? ''));
+    const subnet = subnets.find((one) => one !== undefined && networks.some((all) => cidrCovers(all, one)));
+    if (subnet === undefined) continue;
+    const count = await countPorts(bridge);
+    if (count > 0) return { bridge, subnet, count };
+  }
+  return null;
+}
+
+/** Counts the containers on each bridge of a named network that has any. Its subnet is the network's whole range. */
+export async function namedNetworkContainers(): Promise<readonly LeaseContainers[]> {
+  const found: LeaseContainers[] = [];
+  for (const [bridge, addresses = []] of Object.entries(networkInterfaces())) {
+    const subnet = parseCidr(addresses.find(({ family }) => family === 'IPv4')?.cidr ?? '');
+    if (!bridge.startsWith(BRIDGE_PREFIX) || subnet === undefined) continue;
+    const count = await countPorts(bridge);
+    if (count > 0) found.push({ bridge, subnet, count });
+  }
+  return found;
+}
+
+async function countPorts(bridge: string): Promise<number> {
+  const ports = await readdir(`/sys/class/net/${bridge}/brif`).catch(() => []); // the bridge has just gone
+  return ports.length;
+}
+
+/** The count as the beginning of a sentence, such as `3 containers use the subnet of this host on docker0`. */
+export function leaseContainersText({ bridge, count }: LeaseContainers): string {
+  return `${count === 1 ? '1 container uses' : `${count} containers use`} the subnet of this host on ${bridge}`;
+}

@@ -1,0 +1,342 @@
+/**
+ * A client for the Docker engine's API on a unix socket, in the newest version that both sides know. It never reconnects
+ * to Docker: systemd listens at the socket of a stopped engine, and starts the engine again for anybody who connects.
+ * engine.ts parses the answers.
+ */
+import { Agent, type IncomingMessage, request } from 'node:http';
+import { connect, Socket } from 'node:net';
+import { deadline } from '../../lib/deadline.ts';
+import { array, DecodeError, Fields, parseJsonBytes, text } from '../../lib/strict-json.ts';
+import type { RuntimeName } from '../names.ts';
+import { optional, word } from './engine-fields.ts';
+import { type JsonItem, jsonItems } from './json-items.ts';
+
+/** The engine does not respond, refuses a request, or gives an answer that is not understood. */
+export class EngineError extends Error {
+  override readonly name = 'EngineError';
+  /** The HTTP status, where there was an answer. */
+  readonly status: number | null;
+
+  constructor(message: string, options?: ErrorOptions & { readonly status?: number }) {
+    super(message, options);
+    this.status = options?.status ?? null;
+  }
+}
+
+/** Whether no engine runs: nobody listened, or the one that did has ended. */
+export function isAbsent({ cause }: EngineError): boolean {
+  const code = cause instanceof Error && 'code' in cause ? cause.code : undefined;
+  return code === 'ENOENT' || code === 'ECONNREFUSED' || code === 'ECONNRESET' || code === 'EPIPE';
+}
+
+/** The newest API version 1.n that we request. 1.49 added `FirewallBackend`, the newest field that we read. */
+const API_MINOR_MAX = 49;
+/** The time that an engine has to answer all queries of one command. */
+const COMMAND_TIMEOUT_MS = 30_000;
+/** The size limit of one object, such as a container with its labels. A typical container takes 2 kB. */
+export const OBJECT_BYTES_MAX: number = 16 << 20;
+/** The size limit of a response. Up to it, an oversized object is skipped and the connection stays usable. */
+const RESPONSE_BYTES_MAX: number = 1 << 30;
+/** The size limit of an event, which repeats all labels of its container. */
+const EVENT_CHARACTERS_MAX: number = 1 << 20;
+const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
+
+export class EngineClient implements Disposable {
+  /**
+   * Resolves when Docker has closed either of the two connections; we then close the other. An engine that is stopping
+   * may keep sending events while its containers end. With Podman only the connection for events counts.
+   */
+  readonly ended: Promise<void>;
+  readonly socketPath: string;
+  readonly #signal: AbortSignal;
+  #calls: Agent;
+  readonly #events: Connection;
+  #runtime: RuntimeName = 'Docker';
+  #version = '';
+  #apiMinor = 0;
+
+  /** Connects to the engine and waits for its answer, however long. The signal ends the client. Throws EngineError. */
+  static async connect(
+    socketPath: string,
+    signal: AbortSignal = deadline(COMMAND_TIMEOUT_MS),
+  ): Promise<EngineClient> {
+    const client = new EngineClient(socketPath, signal);
+    try {
+      await client.#negotiate();
+      return client;
+    } catch (error) {
+      client[Symbol.dispose]();
+      throw error;
+    }
+  }
+
+  private constructor(socketPath: string, signal: AbortSignal) {
+    this.#signal = signal;
+    this.socketPath = socketPath;
+    // Opens both connections now: connecting later, after Docker was stopped, would make systemd start it again.
+    const calls = new Connection(socketPath, signal, { keepAlive: true });
+    this.#calls = calls;
+    this.#events = new Connection(socketPath, signal, { keepAlive: false });
+    const callsEnded = calls.ended.then(() => (this.#calls === calls ? undefined : this.#events.ended));
+    this.ended = Promise.race([callsEnded, this.#events.ended]).then(() => this[Symbol.dispose]());
+  }
+
+  [Symbol.dispose](): void {
+    this.#calls.destroy();
+    this.#events.destroy();
+  }
+
+  get runtime(): RuntimeName {
+    return this.#runtime;
+  }
+
+  /** The engine's version: `20.10.24+dfsg1`. */
+  get version(): string {
+    return this.#version;
+  }
+
+  /** The n of the API version 1.n that both sides speak. */
+  get apiMinor(): number {
+    return this.#apiMinor;
+  }
+
+  get apiVersion(): string {
+    return `1.${this.#apiMinor}`;
+  }
+
+  /** Gets and parses the document at a path. Throws EngineError. */
+  async get<T>(path: string, parse: (document: unknown) => T): Promise<T> {
+    const document = await this.#call('GET', this.#versioned(path));
+    return parseAnswer(path, () => parse(document));
+  }
+
+  /** Gets the array at a path, and maps each item as it arrives. Throws EngineError. */
+  async list<T>(path: string, lengthMax: number, map: (item: JsonItem) => T): Promise<readonly T[]> {
+    return await this.#exchange('GET', this.#versioned(path), undefined, async (response) => {
+      const items: T[] = [];
+      for await (const item of jsonItems(boundedChunks(response), OBJECT_BYTES_MAX))
+        if (items.push(map(item)) > lengthMax) throw new DecodeError(`more than ${lengthMax} objects`);
+      return items;
+    });
+  }
+
+  async post(path: string, body: unknown): Promise<void> {
+    await this.#call('POST', this.#versioned(path), body);
+  }
+
+  async delete(path: string): Promise<void> {
+    await this.#call('DELETE', this.#versioned(path));
+  }
+
+  /**
+   * Calls `onEvent` with the JSON text of each event that passes the filter, cut to EVENT_CHARACTERS_MAX. Resolves when the
+   * event stream has begun. May be called once for each client.
+   */
+  async follow(
+    filter: Readonly<Record<'type' | 'event', readonly string[]>>,
+    onEvent: (json: string) => void,
+  ): Promise<void> {
+    const filters = encodeURIComponent(JSON.stringify(filter));
+    const path = this.#versioned(`/events?filters=${filters}`);
+    const response = await this.#head(this.#events, 'GET', path);
+    if (response.statusCode !== 200)
+      throw new EngineError(`it rejected the request for events (${response.statusCode})`);
+    // An engine that is killed ends the event stream with an error.
+    response.on('error', () => undefined);
+    let line = '';
+    response.setEncoding('utf8').on('data', (chunk: string) => {
+      for (const [place, piece] of chunk.split('\n').entries()) {
+        if (place > 0) onEvent(line);
+        line = (place > 0 ? piece : line + piece).slice(0, EVENT_CHARACTERS_MAX);
+      }
+    });
+  }
+
+  async #negotiate(): Promise<void> {
+    const answer = await this.#call('GET', '/version');
+    parseAnswer('/version', () => {
+      const fields = new Fields(answer);
+      const theirs = fields.get('ApiVersion', apiMinor);
+      const oldest = fields.has('MinAPIVersion') ? fields.get('MinAPIVersion', apiMinor) : 0;
+      if (oldest > API_MINOR_MAX)
+        throw new DecodeError(
+          `it requires API 1.${oldest} or later, which this version of tsflannel does not support`,
+        );
+      this.#version = fields.get('Version', text(VERSION));
+      this.#apiMinor = Math.min(theirs, API_MINOR_MAX);
+      const components = optional(fields, 'Components', array(componentName)) ?? [];
+      if (components.includes('Podman Engine')) this.#runtime = 'Podman';
+    });
+    if (this.#runtime === 'Docker') return;
+    // Podman closes a connection after ten idle seconds.
+    const first = this.#calls;
+    this.#calls = new ConnectionPerCall(this.socketPath);
+    first.destroy();
+  }
+
+  /** Podman's own API has versions of its own, so its paths begin with one. */
+  #versioned(path: string): string {
+    return /^\/v\d/.test(path) ? path : `/v${this.apiVersion}${path}`;
+  }
+
+  #call(method: string, path: string, body?: unknown): Promise<unknown> {
+    return this.#exchange(method, path, body, async (response) => {
+      const bytes = await readObject(response);
+      return bytes.length === 0 ? undefined : parseJsonBytes(bytes, OBJECT_BYTES_MAX);
+    });
+  }
+
+  /** Sends a request and reads a successful response with `read`. */
+  async #exchange<T>(
+    method: string,
+    path: string,
+    body: unknown,
+    read: (response: IncomingMessage) => Promise<T>,
+  ): Promise<T> {
+    const response = await this.#head(this.#calls, method, path, body);
+    try {
+      const status = response.statusCode ?? 0;
+      if (status < 400) return await read(response);
+      throw new EngineError(refusalText(await readObject(response)) ?? `status ${status}`, { status });
+    } catch (error) {
+      // Discards the rest of the response, so that the only connection can carry the next request.
+      response.on('error', () => undefined).resume();
+      throw this.#failure(`${method} ${path}`, error);
+    }
+  }
+
+  /** Sends a request, and resolves when the response headers arrive. Later errors are reported by the body. */
+  async #head(agent: Agent, method: string, path: string, body?: unknown): Promise<IncomingMessage> {
+    const headers = { host: 'docker', ...(body !== undefined && { 'content-type': 'application/json' }) };
+    try {
+      return await new Promise((resolve, reject) => {
+        const message = request({ agent, method, path, headers });
+        message.once('response', resolve);
+        // This listener stays: an error that comes after the answer must not end the process.
+        message.on('error', reject);
+        message.end(body === undefined ? undefined : JSON.stringify(body));
+      });
+    } catch (error) {
+      throw this.#failure(`${method} ${path}`, error);
+    }
+  }
+
+  #failure(what: string, error: unknown): EngineError {
+    if (error instanceof EngineError) return error;
+    const cause = this.#signal.aborted ? this.#signal.reason : error;
+    return new EngineError(`${what}: ${messageOf(cause)}`, { cause });
+  }
+}
+
+/** An HTTP agent with one connection, opened at once and never reopened. Node's own agent would reconnect. */
+class Connection extends Agent {
+  readonly ended: Promise<unknown>;
+  readonly #socket: Socket;
+  #isTaken = false;
+
+  constructor(path: string, signal: AbortSignal, options: { readonly keepAlive: boolean }) {
+    super({ ...options, maxSockets: 1 });
+    this.#socket = connect({ path, signal });
+    // A socket error is reported by the request in progress.
+    this.#socket.on('error', () => undefined);
+    this.ended = new Promise((resolve) => this.#socket.once('close', resolve));
+  }
+
+  override createConnection(...[, done]: Parameters<Agent['createConnection']>): Socket | undefined {
+    if (!this.#isTaken && !this.#socket.destroyed) {
+      this.#isTaken = true;
+      return this.#socket;
+    }
+    done?.(endedError(), this.#socket);
+    return undefined;
+  }
+
+  override destroy(): void {
+    this.#socket.destroy();
+    super.destroy();
+  }
+}
+
+/** An HTTP agent that opens a connection for each request, until it is destroyed. */
+class ConnectionPerCall extends Agent {
+  readonly #path: string;
+  #isDestroyed = false;
+
+  constructor(path: string) {
+    super({ keepAlive: false });
+    this.#path = path;
+  }
+
+  override createConnection(...[, done]: Parameters<Agent['createConnection']>): Socket | undefined {
+    if (!this.#isDestroyed) return connect({ path: this.#path });
+    done?.(endedError(), new Socket());
+    return undefined;
+  }
+
+  override destroy(): void {
+    this.#isDestroyed = true;
+    super.destroy();
+  }
+}
+
+function endedError(): Error {
+  return Object.assign(new Error('the connection has ended'), { code: 'ECONNRESET' });
+}
+
+async function* boundedChunks(response: IncomingMessage): AsyncGenerator<Buffer, void> {
+  let length = 0;
+  for await (const chunk of response.iterator({ destroyOnReturn: false })) {
+    length += chunk.length;
+    if (length > RESPONSE_BYTES_MAX) {
+      response.destroy();
+      throw new EngineError(`a response of more than ${RESPONSE_BYTES_MAX >> 20} MiB`);
+    }
+    yield chunk;
+  }
+}
+
+async function readObject(response: IncomingMessage): Promise<Buffer> {
+  const chunks: Buffer[] = [];
+  let length = 0;
+  for await (const chunk of boundedChunks(response)) {
+    length += chunk.length;
+    if (length > OBJECT_BYTES_MAX) throw new DecodeError(`larger than ${OBJECT_BYTES_MAX >> 20} MiB`);
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks);
+}
+
+/** The error message in the engine's response. */
+function refusalText(bytes: Uint8Array): string | undefined {
+  try {
+    return new Fields(parseJsonBytes(bytes, OBJECT_BYTES_MAX)).get('message', text(/^\P{Cc}{1,1024}$/u));
+  } catch (error) {
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}
+
+/** Runs a parser, and turns its DecodeError into an EngineError. */
+function parseAnswer<T>(path: string, read: () => T): T {
+  try {
+    return read();
+  } catch (cause) {
+    if (!(cause instanceof DecodeError)) throw cause;
+    throw new EngineError(`cannot parse its response to ${path}: ${cause.message}`, { cause });
+  }
+}
+
+function componentName(value: unknown): string | undefined {
+  return optional(new Fields(value), 'Name', word);
+}
+
+function apiMinor(value: unknown): number {
+  const [, minor] = /^1\.(\d{1,4})$/.exec(typeof value === 'string' ? value : '') ?? [];
+  if (minor === undefined) throw new DecodeError('not a version of API 1');
+  return Number(minor);
+}
+
+function messageOf(error: unknown): string {
+  if (!(error instanceof Error)) return String(error);
+  return error.name === 'TimeoutError' ? 'timed out' : error.message;
+}

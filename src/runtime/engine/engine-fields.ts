@@ -1,0 +1,43 @@
+/** Parsers for the kinds of fields that all of Docker's documents share. Each throws DecodeError. */
+
+import { printable } from '../../lib/printable.ts';
+import { Fields, fieldsOf, type Parser, string, text } from '../../lib/strict-json.ts';
+
+/** Longer names are shortened. No valid DNS name is that long. */
+const NAME_LENGTH_MAX = 255;
+/** Options and labels with other keys, or with longer values, are of no use here and are not kept. */
+const KEPT_KEY: RegExp = /^(com\.docker|io\.tsflannel)\..{1,255}$/;
+const KEPT_VALUE_LENGTH_MAX = 4_096;
+
+export const ID: Parser<string> = text(/^[\x21-\x7e]{1,64}$/);
+
+/** Parses a name or another string that may be shown. Docker allows any character and any length in a network's name. */
+export function word(value: unknown): string {
+  const shown = printable(string(value).slice(0, NAME_LENGTH_MAX + 1));
+  const cut = shown.length > NAME_LENGTH_MAX ? `${shown.slice(0, NAME_LENGTH_MAX - 3)}...` : shown;
+  // The copy keeps a slice from holding on to a long original, and replaces half a surrogate pair.
+  return Buffer.from(cut).toString();
+}
+
+/** Reads a field that engines leave out, or set to null, when it is empty. */
+export function optional<T>(fields: Fields, key: string, parse: Parser<T>): T | undefined {
+  return fields.has(key)
+    ? fields.get(key, (value) => (value === null ? undefined : parse(value)))
+    : undefined;
+}
+
+/** The fields of a nested object; none if the object is missing. */
+export function section(fields: Fields, key: string): Fields {
+  return optional(fields, key, (value) => new Fields(value)) ?? new Fields({});
+}
+
+export function object(value: unknown): Readonly<Record<string, unknown>> {
+  return Object.fromEntries(fieldsOf(value));
+}
+
+/** Reads options or labels. Their texts are compared and never shown, so any character is allowed. */
+export function dictionary(value: unknown): Readonly<Record<string, string>> {
+  const isKept = (entry: [string, unknown]): entry is [string, string] =>
+    KEPT_KEY.test(entry[0]) && typeof entry[1] === 'string' && entry[1].length <= KEPT_VALUE_LENGTH_MAX;
+  return Object.fromEntries(fieldsOf(value).filter(isKept));
+}

@@ -1,0 +1,228 @@
+/**
+ * Reads the version, networks and containers of this host's Docker engine, and changes nothing. Docker limits few of
+ * their fields, so each container and network is parsed on its own: one that cannot be read is reported and left out.
+ * Each `read` function throws EngineError.
+ */
+
+import { existsSync } from 'node:fs';
+import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
+import { array, boolean, DecodeError, Fields, type Parser } from '../../lib/strict-json.ts';
+import { type ListedContainer, parseContainer } from '../containers/containers.ts';
+import { NETWORK_NAME, type RuntimeName } from '../names.ts';
+import { runtimeOf } from '../runtimes.ts';
+import { type EngineClient, OBJECT_BYTES_MAX } from './engine-client.ts';
+import { dictionary, ID, optional, word } from './engine-fields.ts';
+import type { JsonItem } from './json-items.ts';
+
+/** The properties of an engine that stay the same while it runs. */
+export interface EngineInfo {
+  /** Left out for Docker. */
+  readonly runtime?: RuntimeName;
+  /** The engine's version, such as `20.10.24+dfsg1`: for display, and for behaviour that no probe can detect. */
+  readonly version: string;
+  /** The version of the API that both sides speak: `1.41`. */
+  readonly apiVersion: string;
+  readonly firewallBackend: 'iptables' | 'nftables';
+  readonly isRootless?: true;
+  /** The pools from which the engine takes subnets for networks made without one; null for its built-in pools. */
+  readonly addressPools: readonly Cidr[] | null;
+}
+
+export interface EngineState extends EngineInfo {
+  /** The networks, ordered by id. */
+  readonly networks: readonly EngineNetwork[];
+  /** The names of stopped containers that cannot start, because the network `tsflannel` was removed meanwhile. */
+  readonly stranded: readonly string[];
+  readonly unreadable: readonly UnreadableObject[];
+}
+
+/** A container or network whose description could not be read. */
+export interface UnreadableObject {
+  readonly kind: 'container' | 'network';
+  /** The object's name, or else its short id. */
+  readonly name: string;
+  readonly reason: string;
+}
+
+export interface EngineNetwork {
+  readonly id: string;
+  readonly name: string;
+  readonly driver: string;
+  /** The bridge device; null with another driver than `bridge`. */
+  readonly device: string | null;
+  /** Set if Docker has created the bridge, but it is not in this process's network namespace. */
+  readonly isDeviceMissing?: true;
+  readonly subnets: readonly Cidr[];
+  readonly ipv6: boolean;
+  /** Set for a network without a route to external networks. */
+  readonly internal?: true;
+  /** Options and labels hold only the keys of Docker and of tsflannel. */
+  readonly options: Readonly<Record<string, string>>;
+  readonly labels: Readonly<Record<string, string>>;
+  /** The sorted names of the network's running containers; also of stopped ones if read with `which` = 'all'. */
+  readonly containers: readonly string[];
+}
+
+const NETWORKS_MAX = 65_536;
+const CONTAINERS_MAX = 65_536;
+const BRIDGE_NAME = 'com.docker.network.bridge.name';
+
+export async function readEngineInfo(client: EngineClient): Promise<EngineInfo> {
+  const { runtime, version, apiVersion } = client;
+  return {
+    ...(runtime !== 'Docker' && { runtime }),
+    version,
+    apiVersion,
+    ...(await client.get('/info', parseInfo)),
+  };
+}
+
+export async function readNetworks(
+  client: EngineClient,
+  which: 'running' | 'all' = 'running',
+): Promise<readonly EngineNetwork[]> {
+  return (await readNetworksAndContainers(client, which)).networks;
+}
+
+/** Reads the networks and all containers. `which` says which containers the networks list. */
+export async function readNetworksAndContainers(
+  client: EngineClient,
+  which: 'running' | 'all' = 'running',
+): Promise<
+  Pick<EngineState, 'networks' | 'unreadable'> & { readonly containers: readonly ListedContainer[] }
+> {
+  const containers = await readContainers(client, '?all=1');
+  const listed = containers.objects.filter(({ state }) => which === 'all' || state !== 'stopped');
+  const networks = await readObjects(client, '/networks', 'network', parseNetwork, NETWORKS_MAX);
+  return {
+    networks: networks.objects
+      .map(runtimeOf(client).describeNetwork)
+      .map(({ isLocal, ...network }) => ({
+        ...network,
+        // Podman creates a bridge for its first container, and so does Docker for the networks of a swarm.
+        ...(isLocal &&
+          client.runtime === 'Docker' &&
+          isMissing(network.device) && { isDeviceMissing: true as const }),
+        containers: namesOn(network, listed),
+      }))
+      .sort((a, b) => (a.id < b.id ? -1 : 1)),
+    containers: containers.objects,
+    unreadable: [...containers.unreadable, ...networks.unreadable].sort((a, b) => (a.name < b.name ? -1 : 1)),
+  };
+}
+
+/** The names of the containers that cannot start because our network was removed while they were stopped. */
+export async function readStranded(
+  client: EngineClient,
+  { networks, unreadable }: Pick<EngineState, 'networks' | 'unreadable'>,
+): Promise<readonly string[]> {
+  // A network that could not be read would count as removed.
+  if (unreadable.some(({ kind }) => kind === 'network')) return [];
+  const filters = JSON.stringify({ network: [NETWORK_NAME], status: ['created', 'exited'] });
+  const { objects: stopped } = await readContainers(client, `?all=1&filters=${encodeURIComponent(filters)}`);
+  const known = new Set(networks.flatMap(({ id, name }) => [id, name]));
+  return stopped
+    .filter(({ endpoints }) => endpoints.some(({ network }) => !known.has(network)))
+    .map(({ name }) => name)
+    .sort();
+}
+
+interface Listing<T> {
+  readonly objects: readonly T[];
+  readonly unreadable: readonly UnreadableObject[];
+}
+
+function readContainers(client: EngineClient, query: string): Promise<Listing<ListedContainer>> {
+  return readObjects(client, `/containers/json${query}`, 'container', parseContainer, CONTAINERS_MAX);
+}
+
+async function readObjects<T>(
+  client: EngineClient,
+  path: string,
+  kind: UnreadableObject['kind'],
+  parse: Parser<T>,
+  lengthMax: number,
+): Promise<Listing<T>> {
+  const items = await client.list(path, lengthMax, (item): Listing<T> => {
+    try {
+      if (item.isCut) throw new DecodeError(`larger than ${OBJECT_BYTES_MAX >> 20} MiB`);
+      return { objects: [parse(JSON.parse(item.text))], unreadable: [] };
+    } catch (error) {
+      if (!(error instanceof DecodeError || error instanceof SyntaxError)) throw error;
+      const reason = error instanceof DecodeError ? error.message : 'not JSON';
+      return { objects: [], unreadable: [{ kind, name: nameIn(item), reason }] };
+    }
+  });
+  return {
+    objects: items.flatMap(({ objects }) => objects),
+    unreadable: items.flatMap(({ unreadable }) => unreadable),
+  };
+}
+
+/** Finds the name of an object that cannot be parsed. Docker writes the name and the id before all other fields. */
+function nameIn({ text }: JsonItem): string {
+  const head = text.slice(0, 4_096);
+  const [, name] = /"Names?":\s*\[?\s*"\/?((?:[^"\\]|\\.){1,255})/.exec(head) ?? [];
+  const [, id] = /"Id":\s*"(\w{1,12})/.exec(head) ?? [];
+  return word(name ?? id ?? '(unnamed)');
+}
+
+/** Unlike /sys/class/net, this directory always shows the network namespace of the process that reads it. */
+function isMissing(device: string | null): boolean {
+  return device !== null && !existsSync(`/proc/sys/net/ipv4/conf/${device}`);
+}
+
+function namesOn(
+  network: Pick<EngineNetwork, 'id' | 'name'>,
+  containers: readonly ListedContainer[],
+): readonly string[] {
+  return containers
+    .filter(({ endpoints }) => endpoints.some((one) => [network.id, network.name].includes(one.network)))
+    .map(({ name }) => name)
+    .sort();
+}
+
+/** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
+function parseInfo(value: unknown): Pick<EngineInfo, 'firewallBackend' | 'isRootless' | 'addressPools'> {
+  const fields = new Fields(value);
+  const backend = optional(fields, 'FirewallBackend', (each) => new Fields(each).get('Driver', word));
+  const pool = (each: unknown): Cidr => new Fields(each).get('Base', anyCidr);
+  return {
+    // Before API 1.49 iptables was the only backend. With firewalld the value is `nftables+firewalld`.
+    firewallBackend: backend?.startsWith('nftables') ? 'nftables' : 'iptables',
+    ...(optional(fields, 'SecurityOptions', array(word))?.includes('name=rootless') && { isRootless: true }),
+    addressPools: optional(fields, 'DefaultAddressPools', array(pool)) ?? null,
+  };
+}
+
+function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> & { readonly isLocal: boolean } {
+  const fields = new Fields(value);
+  const id = fields.get('Id', ID);
+  const driver = fields.get('Driver', word);
+  const options = optional(fields, 'Options', dictionary) ?? {};
+  return {
+    id,
+    name: fields.get('Name', word),
+    driver,
+    device: driver === 'bridge' ? options[BRIDGE_NAME] || `br-${id.slice(0, 12)}` : null,
+    isLocal: optional(fields, 'Scope', word) === 'local',
+    subnets: optional(fields, 'IPAM', parseIpam) ?? [],
+    ipv6: optional(fields, 'EnableIPv6', boolean) ?? false,
+    ...(optional(fields, 'Internal', boolean) === true && { internal: true }),
+    options,
+    labels: optional(fields, 'Labels', dictionary) ?? {},
+  };
+}
+
+function parseIpam(value: unknown): readonly Cidr[] {
+  const subnet = (config: unknown): Cidr | undefined =>
+    optional(new Fields(config), 'Subnet', (each) => (each === '' ? undefined : anyCidr(each)));
+  const configs = optional(new Fields(value), 'Config', array(subnet)) ?? [];
+  return configs.filter((each) => each !== undefined);
+}
+
+function anyCidr(value: unknown): Cidr {
+  const cidr = typeof value === 'string' ? parseCidr(value) : undefined;
+  if (cidr === undefined) throw new DecodeError('not a CIDR');
+  return cidr;
+}

@@ -1,0 +1,106 @@
+/**
+ * Reads Docker's unit as systemd would (the first unit file in systemd's directories, then all drop-ins by name), and
+ * writes and removes our drop-in. Uses files only, so it works where systemd does not run.
+ */
+import { readdir, rm, rmdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import { execStart, isAsWritten, readsFile, type UnitTexts } from './drop-in.ts';
+import { daemonJsonPath, SNAP_UNIT, usesSnap } from './snap.ts';
+
+/** The directories of systemd's units. A file hides those of the same name in later directories. */
+const DIRECTORIES = ['etc', 'run', 'usr/local/lib', 'usr/lib', 'lib'].map((root) => `${root}/systemd/system`);
+const UNIT_BYTES_MAX: number = 256 << 10;
+const DAEMON_JSON_BYTES_MAX: number = 1 << 20;
+
+interface UnitFile {
+  readonly path: string;
+  readonly text: string;
+}
+
+export class DockerUnit {
+  readonly name: 'docker.service' | typeof SNAP_UNIT;
+  readonly dropInPath: string;
+  readonly daemonJsonPath: string;
+  readonly root: string;
+
+  /** `root` replaces the file system's root in tests. */
+  constructor(root = '/') {
+    this.name = usesSnap(root) ? SNAP_UNIT : 'docker.service';
+    this.dropInPath = join(root, 'etc/systemd/system', `${this.name}.d`, 'tsflannel.conf');
+    this.daemonJsonPath = daemonJsonPath(root);
+    this.root = root;
+  }
+
+  /** The texts of Docker's unit and its drop-ins, without our drop-in. Empty if Docker has no unit. */
+  async texts(): Promise<UnitTexts> {
+    return (await this.#files()).filter(({ path }) => path !== this.dropInPath).map(({ text }) => text);
+  }
+
+  /** The text of our drop-in; undefined if there is none. */
+  readDropIn(): Promise<string | undefined> {
+    return readText(this.dropInPath, UNIT_BYTES_MAX);
+  }
+
+  async writeDropIn(text: string): Promise<void> {
+    await writeFileAtomic(this.dropInPath, text, { mode: 0o644, parentMode: 0o755 });
+  }
+
+  /** Removes the drop-in that starts Docker on the lease in `subnetFile`, unless it was edited. True if it was removed. */
+  async removeDropIn(subnetFile: string): Promise<boolean> {
+    const text = await this.readDropIn();
+    if (text === undefined || !readsFile(text, subnetFile)) return false;
+    if (!isAsWritten(text, execStart(await this.texts()) ?? '')) return false;
+    await rm(this.dropInPath);
+    // Removes the directory too, unless it holds other drop-ins.
+    await rmdir(dirname(this.dropInPath)).catch(() => undefined);
+    return true;
+  }
+
+  /** The files of Docker's unit that read `subnetFile`. */
+  async readersOf(subnetFile: string): Promise<readonly string[]> {
+    return (await this.#files()).filter(({ text }) => readsFile(text, subnetFile)).map(({ path }) => path);
+  }
+
+  readDaemonJson(): Promise<string | undefined> {
+    return readText(this.daemonJsonPath, DAEMON_JSON_BYTES_MAX);
+  }
+
+  /** Docker's unit and its drop-ins, in the order in which systemd applies them. Empty if Docker has no unit. */
+  async #files(): Promise<readonly UnitFile[]> {
+    for (const directory of DIRECTORIES) {
+      const unit = await this.#file(`${directory}/${this.name}`);
+      if (unit !== undefined) return [unit, ...(await this.#dropIns())];
+    }
+    return [];
+  }
+
+  async #dropIns(): Promise<readonly UnitFile[]> {
+    const paths = new Map<string, string>();
+    for (const directory of [...DIRECTORIES].reverse())
+      for (const name of await this.#names(`${directory}/${this.name}.d`))
+        paths.set(name, `${directory}/${this.name}.d/${name}`);
+    const sorted = [...paths].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, path]) => path);
+    const files = await Promise.all(sorted.map((path) => this.#file(path)));
+    return files.filter((file) => file !== undefined);
+  }
+
+  async #file(name: string): Promise<UnitFile | undefined> {
+    const path = join(this.root, name);
+    const text = await readText(path, UNIT_BYTES_MAX);
+    return text === undefined ? undefined : { path, text };
+  }
+
+  async #names(directory: string): Promise<readonly string[]> {
+    const names = await readdir(join(this.root, directory)).catch((error: NodeJS.ErrnoException) => {
+      if (error.code === 'ENOENT') return [];
+      throw error;
+    });
+    return names.filter((name) => name.endsWith('.conf'));
+  }
+}
+
+async function readText(path: string, bytesMax: number): Promise<string | undefined> {
+  const bytes = await readFileBounded(path, bytesMax);
+  return bytes === undefined ? undefined : new TextDecoder().decode(bytes);
+}

@@ -1,0 +1,48 @@
+/**
+ * The text of a drop-in that loads nftables rules before a unit starts. The rules are an argument of the command, because
+ * SELinux does not let nft read files in systemd's directories. deploy/debian/postrm reads them too. Pure.
+ */
+import type { Runtime } from '../runtime.ts';
+
+export interface RulesetDropIn {
+  readonly comment: string;
+  /** The rules are loaded unless a table of this name exists in the family `ip`. */
+  readonly table: string;
+  /** Input for nft, with one statement or brace on each line. */
+  readonly ruleset: string;
+}
+
+/**
+ * A failure is logged as an error, for which "<3>" stands. The "-" lets the unit start anyway: the drop-in outlives this
+ * program, and removing the package nftables must not stop every container of the host.
+ */
+export function rulesetDropInText(
+  unit: Runtime['bootUnit'],
+  { comment, table, ruleset }: RulesetDropIn,
+): string {
+  const failure = `<3>tsflannel: Cannot load the nftables table ${table}, so external hosts may reach containers. Install nftables or correct the error above, then restart ${unit}.`;
+  // systemd joins the lines, so each statement needs a semicolon.
+  const lines = ruleset
+    .trimEnd()
+    .split('\n')
+    .filter((line) => line !== '')
+    .map((line) => `  ${escaped(line.replaceAll('\t', '  '))}${/[{;]$/.test(line) ? '' : ';'} \\\n`);
+  return `${comment}
+
+[${unit.endsWith('.socket') ? 'Socket' : 'Service'}]
+ExecStartPre=-/bin/sh -c 'nft list table ip ${table} >/dev/null 2>&1 || nft "$$1" || \\
+{ echo "${failure}" >&2; exit 1; }' sh '\\
+${lines.join('')}'
+`;
+}
+
+/** The rules in the text of a drop-in, as input for nft; empty if it has none. */
+export function rulesetIn(text: string): string {
+  const lines = [...text.matchAll(/^ {2}(.*) \\$/gm)].map(([, line]) => line);
+  return lines.join('\n').replace(/\\(.)|([%$])\2/g, '$1$2');
+}
+
+/** Escapes text between single quotes in an Exec line. */
+function escaped(text: string): string {
+  return text.replace(/['\\]/g, '\\$&').replace(/[%$]/g, '$&$&');
+}

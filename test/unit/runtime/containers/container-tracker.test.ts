@@ -1,0 +1,52 @@
+/** Which signals mark a container as stopping, and for how long. */
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { ContainerTracker, parseEvent } from '../../../../src/runtime/containers/container-tracker.ts';
+import { parseContainer } from '../../../../src/runtime/containers/containers.ts';
+import type { EngineNetwork } from '../../../../src/runtime/engine/engine.ts';
+import type { EngineClient } from '../../../../src/runtime/engine/engine-client.ts';
+
+const Id = 'c'.repeat(64);
+const NetworkSettings = { Networks: { tsflannel: { NetworkID: 'n', IPAddress: '10.5.1.2' } } };
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ['performance'] }));
+afterEach(() => void vi.useRealTimers());
+
+async function track(Config: object) {
+  const get = async (_: string, parse: (value: unknown) => unknown) => parse({ Config, NetworkSettings });
+  const tracker = new ContainerTracker({ get } as unknown as EngineClient);
+  const networks = [{ id: 'n', name: 'tsflannel' } as EngineNetwork];
+  await tracker.finishRead({ containers: [parseContainer({ Id, NetworkSettings })], networks });
+  const send = (Action: string, signal?: string): void =>
+    tracker.noteEvent(
+      parseEvent(JSON.stringify({ Type: 'container', Action, Actor: { ID: Id, Attributes: { signal } } })),
+    );
+  return { tracker, send, isStopping: () => tracker.containers[0]?.isStopping === true };
+}
+
+test.each([
+  [{}, '15', true],
+  [{}, '9', true],
+  [{}, '1', false],
+  [{}, undefined, false],
+  [{ StopSignal: 'SIGQUIT' }, '3', true],
+  [{ StopSignal: 'quit' }, '3', true],
+  [{ StopSignal: '3' }, '15', false],
+  [{ StopSignal: 'SIGRTMIN+3' }, '37', true],
+  [{ StopSignal: 'nonsense' }, undefined, false],
+])('with %j, the signal %s marks a container as stopping: %s', async (config, signal, expected) => {
+  const { send, isStopping } = await track(config);
+  send('kill', signal);
+  expect(isStopping()).toBe(expected);
+});
+
+test('a container that survives its stop timeout counts as running again, and so does one that is started again', async () => {
+  const { tracker, send, isStopping } = await track({ StopTimeout: 60 });
+  send('kill', '15');
+  vi.advanceTimersByTime(59_000);
+  expect([isStopping(), tracker.nextTimeoutMs]).toEqual([true, 1_000]);
+  vi.advanceTimersByTime(1_000);
+  expect([isStopping(), tracker.nextTimeoutMs]).toEqual([false, Number.POSITIVE_INFINITY]);
+  send('kill', '15');
+  send('die');
+  expect(isStopping()).toBe(false);
+});

@@ -1,0 +1,284 @@
+/** The watcher against a fake engine on a real socket, in fake time. */
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { EngineWatcher } from '../../../../src/runtime/engine/engine-watcher.ts';
+import { FakeEngine, PODMAN_VERSION } from '../../../support/fake-engine.ts';
+import { recordingLog } from '../../agent/control/fake-agent.ts';
+
+const SHOP = { Id: 'id-of-shop', Name: 'shop', Driver: 'bridge' };
+
+let engine: FakeEngine;
+let watcher: EngineWatcher;
+let changes: number;
+let logged: () => readonly string[];
+
+beforeEach(async () => {
+  engine = await FakeEngine.start();
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
+});
+afterEach(async () => {
+  await watcher[Symbol.asyncDispose]();
+  vi.useRealTimers();
+  await engine[Symbol.asyncDispose]();
+});
+
+function startWatcher(): void {
+  const { log, events } = recordingLog();
+  [changes, logged] = [0, () => events.map(({ event }) => event)];
+  watcher = new EngineWatcher({
+    socket: () => ({ path: engine.socket }),
+    log,
+    onChange: () => void changes++,
+  });
+}
+
+/**
+ * Lets 10 ms pass with each turn of the event loop until the condition holds. Both ends of the socket are in this process,
+ * so a request takes a few turns, however busy the machine is.
+ */
+async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) {
+    await new Promise(setImmediate);
+    vi.advanceTimersByTime(10);
+  }
+}
+
+/** Lets ten seconds pass. The clock stands still while the watcher has no timer, because it is reading files then. */
+async function idle(): Promise<void> {
+  for (let step = 0; step < 100; step++) {
+    do await new Promise(setImmediate);
+    while (vi.getTimerCount() === 0);
+    vi.advanceTimersByTime(100);
+  }
+}
+
+const reads = (end: string): number => engine.requests.filter(({ path }) => path.endsWith(end)).length;
+const names = () => watcher.state?.networks.map(({ name }) => name);
+const aliases = () => watcher.containers.map(({ endpoints }) => endpoints.flatMap((each) => each.aliases));
+const found = () => until(() => watcher.state !== null);
+const lost = () => until(() => watcher.state === null);
+
+test('the watcher detects a Docker that starts later, its changes, its stop and its restart', async () => {
+  await engine.stop();
+  startWatcher();
+  await idle();
+  expect(watcher.state).toBe(null);
+  await engine.listen();
+  await found();
+  expect(names()).toEqual([]);
+
+  engine.networks.push(SHOP);
+  engine.emit({ Type: 'network', Action: 'create' });
+  await until(() => names()?.includes('shop') === true);
+
+  await engine.stop();
+  await lost();
+  await engine.listen();
+  await found();
+  // The first change is the finding that no engine runs.
+  expect(changes).toBe(5);
+  // An agent that stops does not log the end of an engine that runs on.
+  await watcher[Symbol.asyncDispose]();
+  expect(logged()).toEqual(['engine-found', 'engine-ended', 'engine-found']);
+});
+
+test('the watcher sends no requests while idle, and reads once per event burst on the same connection', async () => {
+  startWatcher();
+  await found();
+  await idle();
+  expect(reads('/networks')).toBe(1);
+  for (let i = 0; i < 100; i++) engine.emit({ Type: 'network', Action: 'connect', Actor: { ID: `${i}` } });
+  await idle();
+  expect([reads('/networks'), changes, engine.connections]).toEqual([2, 1, 2]);
+});
+
+describe('a socket-activated Docker', () => {
+  const started = (pid: number): void => writeFileSync(join(engine.directory, 'docker.pid'), `${pid}`);
+
+  test('is not contacted while it stops', async () => {
+    started(process.pid);
+    startWatcher();
+    await found();
+    expect(engine.connections).toBe(2);
+
+    engine.hangUp();
+    await lost();
+    await idle();
+    rmSync(join(engine.directory, 'docker.pid'));
+    await idle();
+    expect([engine.connections, logged()]).toEqual([2, ['engine-found', 'engine-ended']]);
+
+    started(process.ppid);
+    await found();
+    expect(engine.connections).toBe(4);
+  });
+
+  test('is reported if it keeps running long after it has closed the connection, until it ends', async () => {
+    started(process.pid);
+    startWatcher();
+    await found();
+    engine.hangUp();
+    await lost();
+    await idle();
+    expect(watcher.failure).toBe(null);
+    vi.advanceTimersByTime(120_000);
+    await idle();
+    expect([watcher.failure, engine.connections]).toEqual([expect.stringContaining('keeps running'), 2]);
+    rmSync(join(engine.directory, 'docker.pid'));
+    await until(() => watcher.failure === null);
+  });
+
+  test('is not reconnected to after it closes the idle connection, even if events continue', async () => {
+    started(process.pid);
+    startWatcher();
+    await found();
+    engine.closeIdle();
+    engine.emit({ Type: 'container', Action: 'die' });
+    await lost();
+    await idle();
+    expect(engine.connections).toBe(2);
+  });
+});
+
+test('Docker counts as stopped when its event stream ends, even with a request pending', async () => {
+  startWatcher();
+  await found();
+  engine.hold('/networks');
+  engine.emit({ Type: 'network', Action: 'create' });
+  await until(() => reads('/networks') > 1);
+  engine.endEvents();
+  await lost();
+  expect(watcher.failure).toBe(null);
+});
+
+test('Docker counts as unavailable while its responses are invalid, and recovers on the same connection', async () => {
+  engine.info = { FirewallBackend: 7 };
+  startWatcher();
+  await until(() => watcher.failure !== null);
+  expect(watcher.failure).toContain('cannot parse its response to /info');
+  expect([watcher.state, logged()]).toEqual([null, ['engine-unreadable']]);
+  engine.info = {};
+  engine.emit({ Type: 'daemon', Action: 'reload' });
+  await found();
+  expect([watcher.failure, engine.connections]).toEqual([null, 2]);
+});
+
+test('a container whose details are too large loses only its aliases, until they can be read', async () => {
+  engine.networks.push({ ...SHOP, Name: 'tsflannel' });
+  for (const Id of ['odd', 'web'])
+    engine.containers.push({ Id, Names: [`/${Id}`], networks: [SHOP.Id], aliases: [`alias-${Id}`] });
+  engine.answers.set('/containers/odd/json', (response) => void response.end(Buffer.alloc(20 << 20)));
+  startWatcher();
+  await found();
+  expect(aliases()).toEqual([[], ['alias-web']]);
+  expect(watcher.state?.unreadable).toMatchObject([
+    { name: 'odd', reason: expect.stringContaining('16 MiB') },
+  ]);
+  engine.answers.clear();
+  await until(() => watcher.state?.unreadable.length === 0);
+  expect(aliases()).toEqual([['alias-odd'], ['alias-web']]);
+});
+
+describe('a container on the network', () => {
+  const WEB = { Id: 'web', Names: ['/web'], networks: [SHOP.Id], address: '10.5.1.2', aliases: ['blue'] };
+  const addresses = () =>
+    watcher.containers.flatMap(({ endpoints }) => endpoints.flatMap((each) => each.addresses));
+  const onNetwork = (Action: string) => ({
+    Type: 'network',
+    Action,
+    Actor: { ID: SHOP.Id, Attributes: { container: 'web' } },
+  });
+  const die = { Type: 'container', Action: 'die', Actor: { ID: 'web' } };
+
+  beforeEach(async () => {
+    engine.networks.push({ ...SHOP, Name: 'tsflannel' });
+    engine.containers.push(WEB);
+    startWatcher();
+    await found();
+  });
+
+  test('is inspected again after its own events only, even if the list shows no change', async () => {
+    engine.containers = [{ ...WEB, aliases: ['green'] }];
+    engine.emit({ Type: 'network', Action: 'create' });
+    await idle();
+    expect(aliases()).toEqual([['blue']]);
+    engine.emit(onNetwork('connect'));
+    await until(() => aliases()[0]?.[0] === 'green');
+  });
+
+  test.each([die, onNetwork('disconnect')])(
+    'loses its address on the event $Action, before Docker is queried',
+    async (event) => {
+      const answer = engine.hold('/networks');
+      engine.emit({ Type: 'network', Action: 'create' });
+      await until(() => reads('/networks') > 1);
+      engine.containers = [{ ...WEB, running: false }];
+      engine.emit(event);
+      await until(() => addresses().length === 0);
+      expect(watcher.isCurrent).toBe(false);
+      // The read that was under way still lists the address.
+      answer();
+      await until(() => watcher.isCurrent || addresses().length > 0);
+      expect(addresses()).toEqual([]);
+    },
+  );
+
+  test('stays stopped although the list of Docker 20.10 lags behind', async () => {
+    const listed = [
+      {
+        Id: 'web',
+        State: 'running',
+        NetworkSettings: { Networks: { tsflannel: { NetworkID: SHOP.Id, IPAddress: WEB.address } } },
+      },
+    ];
+    engine.answers.set('/containers/json', (response) => void response.end(JSON.stringify(listed)));
+    engine.containers = [{ ...WEB, running: false }];
+    engine.emit(die);
+    await idle();
+    expect([watcher.isCurrent, watcher.containers[0]?.state, addresses()]).toEqual([true, 'stopped', []]);
+  });
+});
+
+describe('a slow Docker daemon', () => {
+  test.each(['/version', '/info'])(
+    'gets minutes for its first %s, because it is still starting containers',
+    async (path) => {
+      const answer = engine.hold(path);
+      startWatcher();
+      await until(() => reads(path) > 0);
+      vi.advanceTimersByTime(240_000);
+      expect([watcher.failure, logged()]).toEqual([null, []]);
+      vi.advanceTimersByTime(60_000);
+      expect(watcher.failure).toBe('no response within 300 s');
+      answer();
+      await found();
+      expect([watcher.failure, engine.connections]).toEqual([null, 2]);
+    },
+  );
+
+  test('is reported as a problem until it responds, and its last known state is kept', async () => {
+    engine.networks.push(SHOP);
+    startWatcher();
+    await found();
+    const answer = engine.hold('/networks');
+    // Without any event there is a reading each minute, which keeps the engine from closing the connection.
+    await until(() => reads('/networks') > 1);
+    vi.advanceTimersByTime(10_000);
+    expect([watcher.failure, names()]).toEqual(['no response within 10 s', ['shop']]);
+    answer();
+    await until(() => watcher.failure === null);
+    expect(engine.connections).toBe(2);
+  });
+});
+
+test('connects to Podman again after its API service has stopped, and asks for its own event names', async () => {
+  engine.version = PODMAN_VERSION;
+  startWatcher();
+  await found();
+  engine.hangUp();
+  await lost();
+  await found();
+  expect(watcher.runtime.name).toBe('Podman');
+  expect(engine.requests.filter(({ path }) => /events.*died/.test(path))).toHaveLength(2);
+});

@@ -1,0 +1,161 @@
+import { existsSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { DockerUnit } from '../../../../src/runtime/startup/docker-unit.ts';
+import { dropIn, execStart } from '../../../../src/runtime/startup/drop-in.ts';
+import { FileTree } from '../../../support/file-tree.ts';
+import { madeDropIn, SHIPPED_DROP_IN } from '../../../support/first-release.ts';
+import { execArguments } from '../../../support/unit-file.ts';
+
+/** A root file system with these files, and Docker's unit in it. */
+function machine(files: Readonly<Record<string, string>>) {
+  const { root } = new FileTree(files);
+  return { root, unit: new DockerUnit(root) };
+}
+
+const command = async (files: Readonly<Record<string, string>>): Promise<string | undefined> =>
+  execStart(await machine(files).unit.texts());
+
+const service = (line: string): string => `[Unit]\nAfter=x\n[Service]\n${line}\n[Install]\nWantedBy=y\n`;
+const VENDOR = 'usr/lib/systemd/system/docker.service';
+const DROP_INS = 'etc/systemd/system/docker.service.d';
+
+describe("Docker's effective ExecStart", () => {
+  test('is read from the unit file', async () => {
+    expect(await command({ [VENDOR]: service('ExecStart=/usr/bin/dockerd -H fd://') })).toBe(
+      '/usr/bin/dockerd -H fd://',
+    );
+    expect(await command({})).toBe(undefined);
+    expect(await command({ [VENDOR]: service('ExecStart=dockerd\nExecStart=') })).toBe(undefined);
+  });
+
+  test('joins continuation lines and ignores comments', async () => {
+    const text = service(
+      '#ExecStart=no\nExecStart=/usr/bin/dockerd \\\n# why\n  --tls \\\n  -H fd:// $OPTS\nExecStop=x',
+    );
+    expect(await command({ [VENDOR]: text })).toMatch(/^\/usr\/bin\/dockerd +--tls +-H fd:\/\/ \$OPTS$/);
+  });
+
+  test("comes from the administrator’s unit or the last drop-in by name, but never from tsflannel's", async () => {
+    const files = {
+      [VENDOR]: service('ExecStart=vendor'),
+      'etc/systemd/system/docker.service': service('ExecStart=administrator'),
+    };
+    expect(await command(files)).toBe('administrator');
+    const dropIns = {
+      ...files,
+      'usr/lib/systemd/system/docker.service.d/20-last.conf': service('ExecStart=\nExecStart=hidden'),
+      [`${DROP_INS}/20-last.conf`]: service('ExecStart=\nExecStart=/opt/dockerd --tls'),
+      [`${DROP_INS}/10-machine.conf`]: service('ExecStart=\nExecStart=first'),
+      [`${DROP_INS}/30-other.conf`]: service('Environment=A=b'),
+      [`${DROP_INS}/tsflannel.conf`]: service('ExecStart=\nExecStart=ours'),
+      [`${DROP_INS}/README`]: service('ExecStart=\nExecStart=no drop-in'),
+    };
+    expect(await command(dropIns)).toBe('/opt/dockerd --tls');
+  });
+});
+
+const LEASE = { dataDir: '/var/lib/tsflannel', subnetFile: '/run/flannel/subnet.env' };
+const DISTRIBUTION = 'dockerd -H fd:// --containerd=/run/containerd/containerd.sock $DOCKER_OPTS';
+
+describe('the Docker drop-in', () => {
+  /** The words of the command that systemd starts, without those of the shell around it. */
+  const started = (command: string): string =>
+    execArguments(execStart([dropIn(command, LEASE)]) ?? '')
+      .slice(3)
+      .join(' ');
+
+  test('keeps the existing command line', () => {
+    expect(started('/usr/bin/dockerd -H fd:// --tlsverify')).toBe('/usr/bin/dockerd -H fd:// --tlsverify');
+    expect(execStart([dropIn('/usr/bin/dockerd $DOCKER_OPTS', LEASE)])).toMatch(
+      / \/usr\/bin\/dockerd \$DOCKER_OPTS$/,
+    );
+  });
+
+  test('replaces network options that were added by hand', () => {
+    const byHand =
+      '/usr/bin/dockerd --bip=10.2.21.1/24 --tls --mtu 1450 --icc=false --ipv6 --fixed-cidr-v6="fd00::/64" -H fd://';
+    expect(started(byHand)).toBe('/usr/bin/dockerd --tls --icc=false -H fd://');
+    expect(started('dockerd --mtunnel=1 --ipv6-like')).toBe('dockerd --mtunnel=1 --ipv6-like');
+  });
+
+  test("respects systemd's command prefix characters", () => {
+    const line = (command: string) => execStart([dropIn(command, LEASE)]);
+    expect(line('-/usr/bin/dockerd -H fd://')).toMatch(/^-\/bin\/sh .* \/usr\/bin\/dockerd -H fd:\/\/$/);
+    expect(line('@/usr/bin/dockerd docker -H fd://')).toMatch(
+      /^\/bin\/sh .*' +\/usr\/bin\/dockerd -H fd:\/\/$/,
+    );
+    expect(line('+:/usr/bin/dockerd --label $x')).toMatch(/^\+\/bin\/sh .* --label \$\$x$/);
+  });
+
+  test('quotes paths for the shell that waits for the lease, and not for EnvironmentFile', () => {
+    const text = dropIn(DISTRIBUTION, { dataDir: '/srv/my data', subnetFile: "/run/it's $5 100%" });
+    expect(text).toContain('\nEnvironmentFile=-/srv/my data/subnet.env\n');
+    expect(text).toContain('test ! -e "/srv/my data/dataplane.json" ||');
+    expect(text).toContain(String.raw`--subnet-file "/run/it\'s \\$$5 100%%"'`);
+  });
+
+  test("matches the file in deploy for the distributions' unit", () => {
+    const shipped = readFileSync(
+      new URL('../../../../deploy/docker-tsflannel.conf', import.meta.url),
+      'utf8',
+    );
+    expect(shipped).toBe(dropIn(DISTRIBUTION, LEASE));
+  });
+
+  test("is written to systemd's drop-in directory, and is world-readable", async () => {
+    const { root, unit } = machine({ [VENDOR]: service('ExecStart=dockerd') });
+    expect(await unit.readDropIn()).toBe(undefined);
+    await unit.writeDropIn('text\n');
+    expect(await unit.readDropIn()).toBe('text\n');
+    const path = join(root, DROP_INS, 'tsflannel.conf');
+    expect([unit.dropInPath, statSync(path).mode & 0o777]).toEqual([path, 0o644]);
+  });
+});
+
+describe('when the lease is released', () => {
+  const OURS = `${DROP_INS}/tsflannel.conf`;
+  const command = '/usr/sbin/dockerd -H fd:// $DOCKER_OPTS';
+  const vendor = { [VENDOR]: service(`ExecStart=${command}`) };
+  const families = { ipv4: true, ipv6: false };
+  const made = madeDropIn(command, { ...LEASE, ...families });
+
+  test.each([
+    ['generated on this host', dropIn(command, LEASE)],
+    ["generated before Docker's unit changed", dropIn('dockerd --of-then', LEASE)],
+    ['that was copied', dropIn(DISTRIBUTION, LEASE)],
+    ['generated by the first release', made],
+    ['for dual stack', madeDropIn(command, { ...LEASE, ...families, ipv6: true })],
+    ['for IPv6', madeDropIn(command, { ...LEASE, ipv4: false, ipv6: true })],
+    ['that the first release shipped', SHIPPED_DROP_IN],
+  ])('a drop-in %s is removed with its directory', async (_, text) => {
+    const { root, unit } = machine({ ...vendor, [OURS]: text });
+    expect(await unit.readersOf(LEASE.subnetFile)).toEqual([unit.dropInPath]);
+    expect(await unit.removeDropIn(LEASE.subnetFile)).toBe(true);
+    expect([existsSync(join(root, DROP_INS)), existsSync(join(root, VENDOR))]).toEqual([false, true]);
+    expect(await unit.readersOf(LEASE.subnetFile)).toEqual([]);
+    expect(await unit.removeDropIn(LEASE.subnetFile)).toBe(false);
+  });
+
+  test.each([
+    ['with an extra line', `${dropIn(command, LEASE)}Environment=HTTP_PROXY=x\n`],
+    ['with another flag', dropIn(command, LEASE).replace('$DOCKER_OPTS', '$DOCKER_OPTS --tls')],
+    ['of the first release with an extra line', `${made}Environment=HTTP_PROXY=x\n`],
+    ['of the first release with another flag', made.replace('$DOCKER_OPTS', '$DOCKER_OPTS --tls')],
+    ['from another program', `[Service]\nEnvironmentFile=-${LEASE.subnetFile}\n`],
+  ])('a drop-in %s is kept and reported', async (_, text) => {
+    const { unit } = machine({ ...vendor, [OURS]: text });
+    expect(await unit.removeDropIn(LEASE.subnetFile)).toBe(false);
+    expect(await unit.readDropIn()).toBe(text);
+    expect(await unit.readersOf(LEASE.subnetFile)).toEqual([unit.dropInPath]);
+  });
+
+  test('foreign drop-ins and those of an agent with other directories are kept', async () => {
+    const other = `${DROP_INS}/proxy.conf`;
+    const { root, unit } = machine({ ...vendor, [OURS]: dropIn(command, LEASE), [other]: service('Nice=1') });
+    expect(await unit.removeDropIn('/run/other/subnet.env')).toBe(false);
+    expect(await unit.readersOf('/run/other/subnet.env')).toEqual([]);
+    expect(await unit.removeDropIn(LEASE.subnetFile)).toBe(true);
+    expect(existsSync(join(root, other))).toBe(true);
+  });
+});
