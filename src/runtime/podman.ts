@@ -15,7 +15,7 @@ import { cidrLast, toCidr } from '../lib/net/cidr.ts';
 import { FAMILIES, ipAdd } from '../lib/net/ip.ts';
 import { Fields, parseJsonBytes } from '../lib/strict-json.ts';
 import { type EngineClient, EngineError } from './engine/engine-client.ts';
-import { optional, section, word } from './engine/engine-fields.ts';
+import { optionalField, section, word } from './engine/engine-fields.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from './names.ts';
 import type { NetworkDescription, NetworkRequest, Runtime } from './runtime.ts';
 
@@ -76,7 +76,7 @@ async function createNetwork(client: EngineClient, request: NetworkRequest): Pro
 }
 
 function parseBackend(info: unknown): string {
-  return optional(section(new Fields(info), 'host'), 'networkBackend', word) ?? 'cni';
+  return optionalField(section(new Fields(info), 'host'), 'networkBackend', word) ?? 'cni';
 }
 
 /**
@@ -103,7 +103,11 @@ async function writeNetwork(client: EngineClient, network: PodmanNetwork): Promi
 export async function readBridges(directory: string): Promise<readonly string[]> {
   const readBridge = async (file: string): Promise<string | undefined> => {
     const bytes = (await readFileBounded(join(directory, file), FILE_BYTES_MAX)) ?? new Uint8Array();
-    return optional(section(new Fields(parseJsonBytes(bytes, FILE_BYTES_MAX)), 'labels'), BRIDGE_NAME, word);
+    return optionalField(
+      section(new Fields(parseJsonBytes(bytes, FILE_BYTES_MAX)), 'labels'),
+      BRIDGE_NAME,
+      word,
+    );
   };
   const files = await readdir(directory).catch(() => []);
   const bridges: (string | undefined)[] = [];

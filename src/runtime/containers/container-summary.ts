@@ -3,7 +3,7 @@
 import { CONTAINER_HEALTHS, type Container, type PublishedPort } from '../../api/applications.ts';
 import { PORTS_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { array, boolean, Fields, integer, type Parser, unlessMalformed } from '../../lib/strict-json.ts';
-import { optional, section, word } from '../engine/engine-fields.ts';
+import { optionalField, section, word } from '../engine/engine-fields.ts';
 
 export interface ContainerSummary {
   readonly image: string | null;
@@ -60,12 +60,11 @@ function healthOf(text: string | undefined): ContainerSummary['health'] {
 /** Nothing for a port that is exposed but not published. */
 function parsePort(value: unknown): readonly PublishedPort[] {
   const fields = new Fields(value);
-  const [port, hostPort] = ['PrivatePort', 'PublicPort'].map((key) =>
-    optional(fields, key, integer(0, 65_535)),
-  );
-  return port && hostPort ? [{ protocol: optional(fields, 'Type', word) ?? 'tcp', port, hostPort }] : [];
+  const port = optionalField(fields, 'PrivatePort', integer(0, 65_535));
+  const hostPort = optionalField(fields, 'PublicPort', integer(0, 65_535));
+  return port && hostPort ? [{ protocol: optionalField(fields, 'Type', word) ?? 'tcp', port, hostPort }] : [];
 }
 
 function lenient<T>(fields: Fields, key: string, parse: Parser<T>): T | undefined {
-  return unlessMalformed(() => optional(fields, key, parse));
+  return unlessMalformed(() => optionalField(fields, key, parse));
 }

@@ -9,7 +9,7 @@ import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
 import { DecodeError, Fields } from '../../lib/strict-json.ts';
 import type { EngineNetwork, UnreadableObject } from '../engine/engine.ts';
 import { type EngineClient, EngineError, isAbsent } from '../engine/engine-client.ts';
-import { optional, section, word } from '../engine/engine-fields.ts';
+import { optionalField, section, word } from '../engine/engine-fields.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
 import {
   COMPOSE_PROJECT,
@@ -145,8 +145,8 @@ export class ContainerTracker {
 }
 
 /**
- * The ids of the running containers on a network that may have this host's subnet, of their Compose projects' containers,
- * and of all containers on named networks.
+ * The ids of the running containers on a network that may have this host's subnet, of their Compose projects'
+ * containers, of all containers on named networks, and of those that share the namespace of any of these.
  */
 function worthInspecting(
   containers: readonly ListedContainer[],
@@ -166,7 +166,11 @@ function worthInspecting(
     container.endpoints.some(({ network }) => named.has(network)) ||
     projects.has(container.labels[COMPOSE_PROJECT] ?? '') ||
     (container.state !== 'stopped' && isAttached(container));
-  return new Set(containers.filter(isWanted).map(({ id }) => id));
+  const wanted = new Set(containers.filter(isWanted).map(({ id }) => id));
+  for (const { id, networkOwner } of containers) {
+    if (networkOwner !== null && wanted.has(networkOwner)) wanted.add(id);
+  }
+  return wanted;
 }
 
 function changed(container: EngineContainer, change: Change | undefined): EngineContainer {
@@ -199,12 +203,12 @@ export function parseEvent(json: string): EngineEvent | undefined {
   try {
     const fields = new Fields(JSON.parse(json));
     const actorFields = section(fields, 'Actor');
-    const actor = optional(actorFields, 'ID', word) ?? '';
+    const actor = optionalField(actorFields, 'ID', word) ?? '';
     const attributes = section(actorFields, 'Attributes');
     const type = fields.get('Type', word);
-    const container = (type === 'container' ? actor : optional(attributes, 'container', word)) || null;
-    const name = optional(attributes, 'name', word) ?? '';
-    const signal = signalNumber(optional(attributes, 'signal', word) ?? '');
+    const container = (type === 'container' ? actor : optionalField(attributes, 'container', word)) || null;
+    const name = optionalField(attributes, 'name', word) ?? '';
+    const signal = signalNumber(optionalField(attributes, 'signal', word) ?? '');
     return { type, action: fields.get('Action', word), actor, name, container, signal };
   } catch (error) {
     if (error instanceof DecodeError || error instanceof SyntaxError) return undefined;

@@ -3,8 +3,9 @@
 import { constants } from 'node:os';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { array, Fields, integer, number, stringMap, unlessMalformed } from '../../lib/strict-json.ts';
-import { dictionary, ID, object, optional, section, word } from '../engine/engine-fields.ts';
+import { dictionary, ID, optionalField, plainObject, section, word } from '../engine/engine-fields.ts';
 import { type ContainerSummary, inspectedSummary, listedSummary } from './container-summary.ts';
+import { normalisePorts } from './exposed-ports.ts';
 
 export interface ListedContainer {
   readonly id: string;
@@ -13,7 +14,12 @@ export interface ListedContainer {
   readonly state: 'running' | 'paused' | 'stopped';
   /** Only the labels of Docker and of tsflannel. */
   readonly labels: Readonly<Record<string, string>>;
-  /** The id or name of the container whose network namespace this one shares; usually null. */
+  /** The distinct first components of all its label keys, in lower case, such as `traefik`. */
+  readonly labelPrefixes: readonly string[];
+  /**
+   * The full id of the container whose network namespace this one shares; usually null. If that container
+   * is gone, this is the reference that Docker has stored.
+   */
   readonly networkOwner: string | null;
   readonly endpoints: readonly EngineEndpoint[];
   readonly summary?: ContainerSummary;
@@ -47,7 +53,7 @@ export interface ContainerDetails {
   readonly isHealthy: boolean;
   /** The container's first process, in Docker's pid namespace; 0 if it is stopped. */
   readonly pid: number;
-  /** Such as `53/udp`. */
+  /** Distinct ports such as `53/udp`, in ascending order. */
   readonly exposedPorts: readonly string[];
   /** The named volumes of the driver `local` that it can write to. */
   readonly volumes: readonly string[];
@@ -65,20 +71,25 @@ const STOP_SECONDS = 10;
 const STOP_SECONDS_MAX = 86_400;
 const SIGRTMIN = 34;
 const LABELS_CHARACTERS_MAX = 256 << 10;
+const LABEL_PREFIXES_MAX = 64;
+/** Matches no first component of more than 80 characters, which is too long to be shared. */
+const LABEL_PREFIX: RegExp = /^[^.]{1,80}(?=\.|$)/;
 
 /** Parses an entry of /containers/json. Throws DecodeError. */
 export function parseContainer(value: unknown): ListedContainer {
   const fields = new Fields(value);
   const id = fields.get('Id', ID);
   // Each `--link` to the container adds a name of the form /linker/alias, which may come before its own.
-  const names = optional(fields, 'Names', array(word)) ?? [];
+  const names = optionalField(fields, 'Names', array(word)) ?? [];
   const name = names.find((each) => each.lastIndexOf('/') <= 0) ?? id.slice(0, 12);
-  const networkMode = optional(section(fields, 'HostConfig'), 'NetworkMode', word) ?? '';
+  const networkMode = optionalField(section(fields, 'HostConfig'), 'NetworkMode', word) ?? '';
+  const labels = optionalField(fields, 'Labels', plainObject) ?? {};
   return {
     id,
     name: name.replace(/^\//, ''),
-    state: optional(fields, 'State', parseState) ?? 'running',
-    labels: optional(fields, 'Labels', dictionary) ?? {},
+    state: optionalField(fields, 'State', parseState) ?? 'running',
+    labels: dictionary(labels),
+    labelPrefixes: prefixesOf(Object.keys(labels)),
     networkOwner: /^container:(.+)$/.exec(networkMode)?.[1] ?? null,
     endpoints: parseEndpoints(fields),
     summary: listedSummary(value),
@@ -95,32 +106,38 @@ export function parseInspection(
   keepsLabels = false,
 ): EngineContainer {
   const fields = new Fields(value);
-  const [state, config] = [section(fields, 'State'), section(fields, 'Config')];
-  const health = optional(section(state, 'Health'), 'Status', word);
-  const timeout = optional(config, 'StopTimeout', number) ?? STOP_SECONDS;
+  const state = section(fields, 'State');
+  const config = section(fields, 'Config');
+  const health = optionalField(section(state, 'Health'), 'Status', word);
+  const timeout = optionalField(config, 'StopTimeout', number) ?? STOP_SECONDS;
   return {
     ...listed,
-    state: optional(state, 'Status', parseState) ?? listed.state,
+    state: optionalField(state, 'Status', parseState) ?? listed.state,
     endpoints: parseEndpoints(fields),
     ...(listed.summary && { summary: inspectedSummary(listed.summary, value) }),
     details: {
-      hostname: optional(config, 'Hostname', word) ?? '',
+      hostname: optionalField(config, 'Hostname', word) ?? '',
       isHealthy: health !== 'starting' && health !== 'unhealthy',
-      pid: optional(state, 'Pid', integer(0)) ?? 0,
-      exposedPorts: Object.keys(optional(config, 'ExposedPorts', object) ?? {}),
-      volumes: optional(fields, 'Mounts', array(localVolume))?.flat() ?? [],
+      pid: optionalField(state, 'Pid', integer(0)) ?? 0,
+      exposedPorts: normalisePorts(Object.keys(optionalField(config, 'ExposedPorts', plainObject) ?? {})),
+      volumes: optionalField(fields, 'Mounts', array(localVolume))?.flat() ?? [],
       ...(keepsLabels && { labels: allLabels(config) }),
-      dnsOptions: optional(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
+      dnsOptions: optionalField(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
       stop: {
-        signal: signalNumber(optional(config, 'StopSignal', stopSignal) || 'SIGTERM'),
+        signal: signalNumber(optionalField(config, 'StopSignal', stopSignal) || 'SIGTERM'),
         timeoutMs: 1000 * (timeout < 0 ? STOP_SECONDS_MAX : Math.min(timeout, STOP_SECONDS_MAX)),
       },
     },
   };
 }
 
+function prefixesOf(keys: readonly string[]): readonly string[] {
+  const prefixes = new Set(keys.flatMap((key) => LABEL_PREFIX.exec(key)?.[0].toLowerCase() ?? []));
+  return [...prefixes].slice(0, LABEL_PREFIXES_MAX).map(word);
+}
+
 function allLabels(config: Fields): Readonly<Record<string, string>> | null {
-  const labels = unlessMalformed(() => optional(config, 'Labels', stringMap) ?? {});
+  const labels = unlessMalformed(() => optionalField(config, 'Labels', stringMap) ?? {});
   return labels && JSON.stringify(labels).length <= LABELS_CHARACTERS_MAX ? labels : null;
 }
 
@@ -133,7 +150,7 @@ export function signalNumber(signal: string): number {
 
 /** Nothing for any other mount. The name of an anonymous volume is 64 hexadecimal digits. */
 function localVolume(value: unknown): readonly string[] {
-  const { Name, Driver, RW } = object(value);
+  const { Name, Driver, RW } = plainObject(value);
   const isNamed = typeof Name === 'string' && !/^[0-9a-f]{64}$/.test(Name);
   return isNamed && Driver === 'local' && RW === true ? [word(Name)] : [];
 }
@@ -149,20 +166,20 @@ function parseState(value: unknown): ListedContainer['state'] {
 }
 
 function parseEndpoints(container: Fields): readonly EngineEndpoint[] {
-  const networks = optional(section(container, 'NetworkSettings'), 'Networks', object) ?? {};
+  const networks = optionalField(section(container, 'NetworkSettings'), 'Networks', plainObject) ?? {};
   return Object.entries(networks).map(([name, value]) => {
     const fields = new Fields(value);
     // The engine gives an empty string for a missing address.
-    const addresses = ['IPAddress', 'GlobalIPv6Address'].map((key) => optional(fields, key, word) ?? '');
-    const network = optional(fields, 'NetworkID', word) || word(name);
-    const gatewayPriority = optional(fields, 'GwPriority', number) ?? 0;
+    const addresses = ['IPAddress', 'GlobalIPv6Address'].map((key) => optionalField(fields, key, word) ?? '');
+    const network = optionalField(fields, 'NetworkID', word) || word(name);
+    const gatewayPriority = optionalField(fields, 'GwPriority', number) ?? 0;
     return {
       network,
       ...(network !== word(name) && { networkName: word(name) }),
       ...(gatewayPriority !== 0 && { gatewayPriority }),
       addresses: addresses.flatMap((address) => parseIp(address) ?? []),
-      aliases: optional(fields, 'Aliases', array(word)) ?? [],
-      links: optional(fields, 'Links', array(word)) ?? [],
+      aliases: optionalField(fields, 'Aliases', array(word)) ?? [],
+      links: optionalField(fields, 'Links', array(word)) ?? [],
     };
   });
 }

@@ -8,7 +8,7 @@ import { connect, Socket } from 'node:net';
 import { deadline } from '../../lib/deadline.ts';
 import { array, DecodeError, Fields, parseJsonBytes, text } from '../../lib/strict-json.ts';
 import type { RuntimeName } from '../names.ts';
-import { optional, word } from './engine-fields.ts';
+import { optionalField, word } from './engine-fields.ts';
 import { type JsonItem, jsonItems } from './json-items.ts';
 
 /** The engine does not respond, refuses a request, or gives an answer that is not understood. */
@@ -164,7 +164,7 @@ export class EngineClient implements Disposable {
         );
       this.#version = fields.get('Version', text(VERSION));
       this.#apiMinor = Math.min(theirs, API_MINOR_MAX);
-      const components = optional(fields, 'Components', array(componentName)) ?? [];
+      const components = optionalField(fields, 'Components', array(componentName)) ?? [];
       if (components.includes('Podman Engine')) this.#runtime = 'Podman';
     });
     if (this.#runtime === 'Docker') return;
@@ -327,7 +327,7 @@ function parseAnswer<T>(path: string, read: () => T): T {
 }
 
 function componentName(value: unknown): string | undefined {
-  return optional(new Fields(value), 'Name', word);
+  return optionalField(new Fields(value), 'Name', word);
 }
 
 function apiMinor(value: unknown): number {

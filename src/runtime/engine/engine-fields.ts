@@ -20,7 +20,7 @@ export function word(value: unknown): string {
 }
 
 /** Reads a field that engines leave out, or set to null, when it is empty. */
-export function optional<T>(fields: Fields, key: string, parse: Parser<T>): T | undefined {
+export function optionalField<T>(fields: Fields, key: string, parse: Parser<T>): T | undefined {
   return fields.has(key)
     ? fields.get(key, (value) => (value === null ? undefined : parse(value)))
     : undefined;
@@ -28,10 +28,10 @@ export function optional<T>(fields: Fields, key: string, parse: Parser<T>): T | 
 
 /** The fields of a nested object; none if the object is missing. */
 export function section(fields: Fields, key: string): Fields {
-  return optional(fields, key, (value) => new Fields(value)) ?? new Fields({});
+  return optionalField(fields, key, (value) => new Fields(value)) ?? new Fields({});
 }
 
-export function object(value: unknown): Readonly<Record<string, unknown>> {
+export function plainObject(value: unknown): Readonly<Record<string, unknown>> {
   return Object.fromEntries(fieldsOf(value));
 }
 

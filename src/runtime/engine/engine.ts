@@ -8,10 +8,11 @@ import { existsSync } from 'node:fs';
 import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
 import { array, boolean, DecodeError, Fields, type Parser } from '../../lib/strict-json.ts';
 import { type ListedContainer, parseContainer } from '../containers/containers.ts';
+import { resolveNetworkOwners } from '../containers/network-owners.ts';
 import { NETWORK_NAME, type RuntimeName } from '../names.ts';
 import { runtimeOf } from '../runtimes.ts';
 import { type EngineClient, OBJECT_BYTES_MAX } from './engine-client.ts';
-import { dictionary, ID, optional, word } from './engine-fields.ts';
+import { dictionary, ID, optionalField, word } from './engine-fields.ts';
 import type { JsonItem } from './json-items.ts';
 
 /** The properties of an engine that stay the same while it runs. */
@@ -106,7 +107,7 @@ export async function readNetworksAndContainers(
         containers: namesOn(network, listed),
       }))
       .sort((a, b) => (a.id < b.id ? -1 : 1)),
-    containers: containers.objects,
+    containers: resolveNetworkOwners(containers.objects),
     unreadable: [...containers.unreadable, ...networks.unreadable].sort((a, b) => (a.name < b.name ? -1 : 1)),
   };
 }
@@ -185,13 +186,15 @@ function namesOn(
 /** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
 function parseInfo(value: unknown): Pick<EngineInfo, 'firewallBackend' | 'isRootless' | 'addressPools'> {
   const fields = new Fields(value);
-  const backend = optional(fields, 'FirewallBackend', (each) => new Fields(each).get('Driver', word));
+  const backend = optionalField(fields, 'FirewallBackend', (each) => new Fields(each).get('Driver', word));
   const pool = (each: unknown): Cidr => new Fields(each).get('Base', anyCidr);
   return {
     // Before API 1.49 iptables was the only backend. With firewalld the value is `nftables+firewalld`.
     firewallBackend: backend?.startsWith('nftables') ? 'nftables' : 'iptables',
-    ...(optional(fields, 'SecurityOptions', array(word))?.includes('name=rootless') && { isRootless: true }),
-    addressPools: optional(fields, 'DefaultAddressPools', array(pool)) ?? null,
+    ...(optionalField(fields, 'SecurityOptions', array(word))?.includes('name=rootless') && {
+      isRootless: true,
+    }),
+    addressPools: optionalField(fields, 'DefaultAddressPools', array(pool)) ?? null,
   };
 }
 
@@ -199,25 +202,25 @@ function parseNetwork(value: unknown): Omit<EngineNetwork, 'containers'> & { rea
   const fields = new Fields(value);
   const id = fields.get('Id', ID);
   const driver = fields.get('Driver', word);
-  const options = optional(fields, 'Options', dictionary) ?? {};
+  const options = optionalField(fields, 'Options', dictionary) ?? {};
   return {
     id,
     name: fields.get('Name', word),
     driver,
     device: driver === 'bridge' ? options[BRIDGE_NAME] || `br-${id.slice(0, 12)}` : null,
-    isLocal: optional(fields, 'Scope', word) === 'local',
-    subnets: optional(fields, 'IPAM', parseIpam) ?? [],
-    ipv6: optional(fields, 'EnableIPv6', boolean) ?? false,
-    ...(optional(fields, 'Internal', boolean) === true && { internal: true }),
+    isLocal: optionalField(fields, 'Scope', word) === 'local',
+    subnets: optionalField(fields, 'IPAM', parseIpam) ?? [],
+    ipv6: optionalField(fields, 'EnableIPv6', boolean) ?? false,
+    ...(optionalField(fields, 'Internal', boolean) === true && { internal: true }),
     options,
-    labels: optional(fields, 'Labels', dictionary) ?? {},
+    labels: optionalField(fields, 'Labels', dictionary) ?? {},
   };
 }
 
 function parseIpam(value: unknown): readonly Cidr[] {
   const subnet = (config: unknown): Cidr | undefined =>
-    optional(new Fields(config), 'Subnet', (each) => (each === '' ? undefined : anyCidr(each)));
-  const configs = optional(new Fields(value), 'Config', array(subnet)) ?? [];
+    optionalField(new Fields(config), 'Subnet', (each) => (each === '' ? undefined : anyCidr(each)));
+  const configs = optionalField(new Fields(value), 'Config', array(subnet)) ?? [];
   return configs.filter((each) => each !== undefined);
 }
 

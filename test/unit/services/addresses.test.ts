@@ -128,6 +128,7 @@ describe('the label', () => {
       id: 'c'.repeat(64),
       name: 'shop-api-1',
       state: 'running',
+      labelPrefixes: [],
       networkOwner: null,
       endpoints: [{ network: 'id', addresses: [toIp('10.6.0.18')], aliases: ['api'], links: [] }],
       details: null,

@@ -67,6 +67,7 @@ function containersOn(slot: number, lines: readonly string[]): readonly LocalCon
       name,
       state,
       labels,
+      labelPrefixes: [],
       networkOwner: null,
       endpoints,
       details: null,

@@ -51,6 +51,7 @@ export function locals(...samples: readonly Sample[]): readonly LocalContainer[]
       id,
       name,
       state,
+      labelPrefixes: [],
       networkOwner,
       labels: {
         ...(project && { 'com.docker.compose.project': project }),
