@@ -110,7 +110,11 @@ export class Discovery implements AsyncDisposable {
     const containers = [...state.members.values()].flatMap(({ nodeId: id, name }) =>
       down.has(id) ? [] : containersOf((id === nodeId && own) || state.labels.get(id) || [], name),
     );
-    for (const network of networks) this.#servers.get(network.name)?.api.update(network, containers);
+    for (const network of networks)
+      this.#servers.get(network.name)?.api.update(
+        network,
+        containers.filter((each) => each.network === network.id),
+      );
   }
 
   async #announce(signal: AbortSignal): Promise<void> {

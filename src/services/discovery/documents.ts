@@ -1,12 +1,33 @@
-/** The documents of the Docker Engine API for one named network, built only from what the hosts have shared. Pure. */
+/** The documents of the Docker Engine API for one named network, built from what the hosts share. Pure. */
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import type { LabelGroup } from '../../cluster/state/shared-labels.ts';
-import type { Facts } from './filters.ts';
+import { cidrLength } from '../../lib/net/cidr.ts';
+import * as empty from './empty-fields.ts';
 
 export type Container = LabelGroup['containers'][number] & Omit<LabelGroup, 'containers'>;
 
-export const VERSION = { Version: '28.3.0', ApiVersion: '1.52', MinAPIVersion: '1.24', Os: 'linux' };
-export const INFO = { Name: 'tsflannel', OSType: 'linux', Swarm: { LocalNodeState: 'inactive' } };
+export const VERSION = {
+  ...empty.VERSION,
+  Version: '28.3.0',
+  ApiVersion: '1.52',
+  MinAPIVersion: '1.24',
+  Os: 'linux',
+};
+
+export const INFO = {
+  ...empty.INFO,
+  Name: 'tsflannel',
+  OSType: 'linux',
+  ServerVersion: VERSION.Version,
+  Swarm: { ...empty.SWARM, LocalNodeState: 'inactive' },
+};
+
+const STATUS_BY_HEALTH = {
+  none: 'Up',
+  starting: 'Up (health: starting)',
+  healthy: 'Up (healthy)',
+  unhealthy: 'Up (unhealthy)',
+} as const;
 
 export function containersOf(groups: readonly LabelGroup[], host: string): readonly Container[] {
   return groups.flatMap(({ containers, ...group }) => {
@@ -16,48 +37,99 @@ export function containersOf(groups: readonly LabelGroup[], host: string): reado
 }
 
 /** Docker gives a network another id on each host, but clients join containers and networks by it. */
-const idOf = ({ id }: Pick<NamedNetwork, 'id'>): string => id.padEnd(64, '0');
-
-export function networkOf(network: NamedNetwork): Readonly<Record<string, string | object>> {
-  return { Id: idOf(network), Name: network.name, Driver: 'bridge', Scope: 'local', Labels: {} };
+export function dockerNetworkId(network: NamedNetwork): string {
+  return network.id.padEnd(64, '0');
 }
 
-export function networkFacts({ name, id }: NamedNetwork): Facts {
-  return { id: [idOf({ id })], name: [name], driver: ['bridge'], scope: ['local'], type: ['custom'] };
+/** An entry of /networks, and the response to /networks/ID. */
+export function networkOf(network: NamedNetwork): object {
+  return {
+    ...empty.NETWORK,
+    Id: dockerNetworkId(network),
+    Name: network.name,
+    Driver: 'bridge',
+    Scope: 'local',
+    EnableIPv4: true,
+    Internal: network.internal,
+    IPAM: { Driver: 'default', Options: {}, Config: [{ Subnet: network.range }] },
+  };
 }
 
-export function containerFacts({ id, name, labels, health, ports }: Container, network: NamedNetwork): Facts {
-  const label = Object.entries(labels).flatMap(([key, value]) => [key, `${key}=${value}`]);
-  const expose = ports.flatMap((port) => [port, port.replace('/tcp', '')]);
-  const identity = { id: [id], name: [name, `/${name}`], container: [id, name], type: ['container'] };
-  const place = { network: [idOf(network), network.name], scope: ['local'] };
-  return { ...identity, ...place, label, expose, status: ['running'], health: [health ?? 'none'] };
-}
-
-function commonOf({ id, address, ports }: Container, network: NamedNetwork): object {
-  const Networks = { [network.name]: { NetworkID: idOf(network), IPAddress: address } };
-  const NetworkSettings = { Networks, Ports: Object.fromEntries(ports.map((port) => [port, null])) };
-  return { Id: id, Image: '', Mounts: [], HostConfig: { NetworkMode: network.name }, NetworkSettings };
-}
-
+/** An entry of /containers/json. */
 export function summaryOf(container: Container, network: NamedNetwork): object {
-  const { name, health, labels: Labels, ports } = container;
-  const Status = health === null ? 'Up' : `Up (${health === 'starting' ? 'health: ' : ''}${health})`;
-  const Ports = ports.map((port) => ({ PrivatePort: Number.parseInt(port, 10), Type: port.split('/')[1] }));
-  const state = { Created: 0, State: 'running', Status, Health: { Status: health ?? 'none' } };
-  return Object.assign(commonOf(container, network), state, { Names: [`/${name}`], Labels, Ports });
+  const health = container.health ?? 'none';
+  return {
+    Id: container.id,
+    Names: [`/${container.name}`],
+    Labels: container.labels,
+    Ports: container.ports.map(listedPort),
+    State: 'running',
+    Status: STATUS_BY_HEALTH[health],
+    Health: { Status: health, FailingStreak: 0 },
+    HostConfig: { NetworkMode: network.name },
+    NetworkSettings: networkSettingsOf(container, network),
+    ...empty.SUMMARY,
+  };
 }
 
+/** The response to /containers/ID/json. */
 export function detailsOf(container: Container, network: NamedNetwork): object {
-  const { name, health, labels: Labels, ports } = container;
-  const Config = { Env: [], Labels, ExposedPorts: Object.fromEntries(ports.map((port) => [port, {}])) };
-  const State = { Status: 'running', Running: true, ...(health && { Health: { Status: health } }) };
-  return { ...commonOf(container, network), Name: `/${name}`, Config, State };
+  return {
+    Id: container.id,
+    Name: `/${container.name}`,
+    State: stateOf(container),
+    Config: {
+      Labels: container.labels,
+      ExposedPorts: Object.fromEntries(container.ports.map((port) => [port, {}])),
+      ...empty.CONFIG,
+    },
+    HostConfig: { NetworkMode: network.name, ...empty.HOST_CONFIG },
+    NetworkSettings: { ...networkSettingsOf(container, network), ...empty.NETWORK_SETTINGS },
+    Platform: 'linux',
+    ...empty.DETAILS,
+  };
 }
 
-/** Clients before API 1.52 read `status` and `id`. */
-export function eventOf(Action: string, { id, name, labels }: Container, atMs: number): object {
-  const times = { time: Math.floor(atMs / 1_000), timeNano: atMs * 1e6 };
-  const Actor = { ID: id, Attributes: { ...labels, name } };
-  return { Type: 'container', Action, Actor, scope: 'local', ...times, status: Action, id };
+/** A line of /events. */
+export function eventOf(action: string, container: Container, atMs: number): object {
+  return {
+    Type: 'container',
+    Action: action,
+    Actor: {
+      ID: container.id,
+      Attributes: { ...container.labels, image: '', name: container.name },
+    },
+    scope: 'local',
+    time: Math.floor(atMs / 1_000),
+    timeNano: atMs * 1e6,
+    // Clients before API 1.52 read these.
+    status: action,
+    id: container.id,
+    from: '',
+  };
+}
+
+function listedPort(port: string): object {
+  const [number, protocol] = port.split('/');
+  return { PrivatePort: Number(number), Type: protocol };
+}
+
+function stateOf({ health }: Container): object {
+  const state = { Status: 'running', Running: true, ...empty.STATE };
+  if (health === null) return state;
+  return { ...state, Health: { Status: health, FailingStreak: 0, Log: [] } };
+}
+
+function networkSettingsOf(container: Container, network: NamedNetwork): object {
+  const endpoint = {
+    NetworkID: dockerNetworkId(network),
+    IPAddress: container.address,
+    IPPrefixLen: cidrLength(network.range),
+    ...empty.ENDPOINT,
+  };
+  return {
+    Networks: { [network.name]: endpoint },
+    // Null means that a port is exposed but not published.
+    Ports: Object.fromEntries(container.ports.map((port) => [port, null])),
+  };
 }

@@ -1,32 +1,100 @@
 /** The `filters` parameter of the Docker Engine API. Pure. */
+import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import { DecodeError, fieldsOf, list, parseJsonBytes, string } from '../../lib/strict-json.ts';
+import { type Container, dockerNetworkId } from './documents.ts';
 
-/** The values that an object has for each filter. They are built only if there is a filter. */
+/** The values that an object has for each filter. */
 export type Facts = Readonly<Record<string, readonly string[]>>;
+/** Whether an object matches. Its facts are built only if the request has a filter. */
 export type Filter = (factsOf: () => Facts) => boolean;
 
-const FILTERS = 'container driver event expose health id label name network scope status type'.split(' ');
-const filterValues = list(string, 32);
+interface Condition {
+  readonly name: string;
+  /** One for each of the filter's values. */
+  readonly matchers: readonly Matcher[];
+}
+type Matcher = (fact: string) => boolean;
 
-/** An object has to match each filter: all values of `label`, and one value of any other. Throws DecodeError. */
+const FILTER_NAMES: readonly string[] = [
+  'container',
+  'driver',
+  'event',
+  'expose',
+  'health',
+  'id',
+  'label',
+  'name',
+  'network',
+  'scope',
+  'status',
+  'type',
+];
+const FILTERS_BYTES_MAX = 4_096;
+const VALUES_MAX = 32;
+const FULL_ID: RegExp = /^\w{64}$/;
+/** Docker takes any regular expression as a name, but one with repetition could stall the agent. */
+const SAFE_PATTERN: RegExp = /^[\w/.^$|-]*$/;
+
+/** Throws DecodeError. */
 export function parseFilters(json: string | null): Filter {
-  const tests = fieldsOf(parseJsonBytes(Buffer.from(json || '{}'), 4_096)).map(([name, given]) => {
-    if (!FILTERS.includes(name)) throw new DecodeError(`invalid filter '${name}'`);
-    // Old clients send the values as a list, new ones as the keys of an object.
-    const values = filterValues(Array.isArray(given) ? given : fieldsOf(given).map(([key]) => key));
-    const matchers = values.map((value) => matcher(name, value));
-    const quantifier = name === 'label' || values.length === 0 ? 'every' : 'some';
-    return (facts: Facts) => matchers[quantifier]((matches) => facts[name]?.some(matches));
-  });
+  const filters = parseJsonBytes(Buffer.from(json || '{}'), FILTERS_BYTES_MAX);
+  const conditions = fieldsOf(filters).map(([name, values]) => parseCondition(name, values));
+  if (conditions.length === 0) return () => true;
   return (factsOf) => {
-    const facts = tests.length > 0 ? factsOf() : {};
-    return tests.every((test) => test(facts));
+    const facts = factsOf();
+    return conditions.every((condition) => isMet(condition, facts));
   };
 }
 
-function matcher(name: string, value: string): (fact: string) => boolean {
-  if (name !== 'name') return (fact) => fact === value || (fact.startsWith(value) && /^\w{64}$/.test(fact));
-  // Docker takes any regular expression, but one with repetition could stall the agent.
-  if (!/^[\w/.^$|-]*$/.test(value)) throw new DecodeError(`filter 'name' supports only ^ $ . and |`);
-  return (fact) => fact.match(value) !== null;
+export function containerFacts(container: Container, network: NamedNetwork): Facts {
+  const { id, name, labels, health, ports } = container;
+  return {
+    container: [id, name],
+    expose: ports.flatMap((port) => [port, port.replace('/tcp', '')]),
+    health: [health ?? 'none'],
+    id: [id],
+    label: Object.entries(labels).flatMap(([key, value]) => [key, `${key}=${value}`]),
+    name: [name, `/${name}`],
+    network: [dockerNetworkId(network), network.name],
+    scope: ['local'],
+    status: ['running'],
+    type: ['container'],
+  };
+}
+
+export function networkFacts(network: NamedNetwork): Facts {
+  return {
+    driver: ['bridge'],
+    id: [dockerNetworkId(network)],
+    name: [network.name],
+    scope: ['local'],
+    type: ['custom'],
+  };
+}
+
+function parseCondition(name: string, given: unknown): Condition {
+  if (!FILTER_NAMES.includes(name)) throw new DecodeError(`invalid filter '${name}'`);
+  // Old clients send the values as a list, new ones as the keys of an object.
+  const items = Array.isArray(given) ? given : fieldsOf(given).map(([key]) => key);
+  const values = list(string, VALUES_MAX)(items);
+  return { name, matchers: values.map(name === 'name' ? patternMatcher : valueMatcher) };
+}
+
+/** All values of `label` have to match, and one value of any other filter. */
+function isMet({ name, matchers }: Condition, facts: Facts): boolean {
+  if (matchers.length === 0) return true;
+  const values = facts[name] ?? [];
+  const hasMatch = (matcher: Matcher): boolean => values.some(matcher);
+  return name === 'label' ? matchers.every(hasMatch) : matchers.some(hasMatch);
+}
+
+/** An id also matches by its start. */
+function valueMatcher(value: string): Matcher {
+  return (fact) => fact === value || (fact.startsWith(value) && FULL_ID.test(fact));
+}
+
+function patternMatcher(pattern: string): Matcher {
+  if (!SAFE_PATTERN.test(pattern)) throw new DecodeError(`filter 'name' supports only ^ $ . and |`);
+  const expression = new RegExp(pattern);
+  return (fact) => expression.test(fact);
 }

@@ -1,49 +1,114 @@
 /**
- * The socket `docker/NETWORK/docker.sock` in the run directory. Containers mount its directory, which is therefore never
- * replaced. Any user in such a container may connect, while `docker/` keeps out the users of the host.
+ * The socket `docker/NETWORK/docker.sock` in the run directory. Containers mount its directory, which is
+ * therefore never replaced. Any user in such a container may connect, while `docker/` keeps out the users of
+ * the host. The mount may be writable, so no link in that directory is ever followed.
  */
-import { chmodSync, chownSync, existsSync, lstatSync, mkdirSync, rmSync } from 'node:fs';
+import {
+  chmodSync,
+  chownSync,
+  closeSync,
+  constants,
+  fstatSync,
+  lstatSync,
+  mkdirSync,
+  openSync,
+  rmdirSync,
+  unlinkSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
 import { descriptorStore } from '../../linux/descriptor-store.ts';
 import { AF_UNIX, unixAddress } from '../../linux/sd-notify.ts';
 import * as libc from '../../linux/syscalls/libc.ts';
 
-const SOCK_STREAM_CLOEXEC = 1 | 0o2000000;
-const pathOf = (runDir: string, network: string): string => join(runDir, 'docker', network, 'docker.sock');
+const SOCK_STREAM = 1;
+const SOCK_CLOEXEC = 0o2000000;
+const O_PATH = 0o10000000;
 
 /** The descriptor of the previous agent's socket, in which connections have waited, or else of a new one. */
 export function openSocket(runDir: string, network: string): number {
   const path = pathOf(runDir, network);
-  const address = unixAddress(path);
-  claimDirectory(dirname(dirname(path)), 0o700);
-  claimDirectory(dirname(path), 0o755);
-  const inherited = descriptorStore.take(`docker-${network}`, () => existsSync(path));
+  const directory = dirname(path);
+  createDirectory(dirname(directory), 0o700);
+  createDirectory(directory, 0o755);
+
+  const inherited = descriptorStore.take(storedName(network), () => lstatSync(path).isSocket());
   if (inherited !== null) return inherited;
-  // Docker creates a directory here if a container mounts the socket itself.
-  rmSync(path, { force: true, recursive: true });
-  const fd = libc.socket(AF_UNIX, SOCK_STREAM_CLOEXEC, 0);
-  if (fd < 0 || libc.bind(fd, address, address.length) < 0) {
-    const error = new Error(`${getSystemErrorName(-libc.errno())}: cannot bind ${path}`);
-    libc.close(fd);
-    throw error;
-  }
-  chmodSync(path, 0o666);
-  descriptorStore.put(`docker-${network}`, fd);
+
+  removeEntry(path);
+  const fd = bindSocket(path);
+  descriptorStore.put(storedName(network), fd);
   return fd;
 }
 
 export function removeSocket(runDir: string, network: string): void {
-  descriptorStore.remove(`docker-${network}`);
-  rmSync(pathOf(runDir, network), { force: true });
+  descriptorStore.remove(storedName(network));
+  removeEntry(pathOf(runDir, network));
 }
 
-/** Docker may have created the directory for a mount, with another mode and, under userns-remap, another owner. */
-function claimDirectory(path: string, mode: number): void {
+/** Changes when the socket's file is replaced or gets another mode. Null if it cannot be found. */
+export function socketIdentity(runDir: string, network: string): string | null {
+  try {
+    const { dev, ino, mode } = lstatSync(pathOf(runDir, network));
+    return `${dev} ${ino} ${mode}`;
+  } catch {
+    return null;
+  }
+}
+
+/** Makes this user the owner of a file, and sets its mode. Throws if it is of another kind, such as a link. */
+export function claimFile(path: string, kind: 'directory' | 'socket', mode: number): void {
+  const fd = openSync(path, O_PATH | constants.O_NOFOLLOW);
+  try {
+    const found = fstatSync(fd);
+    const isOfKind = kind === 'socket' ? found.isSocket() : found.isDirectory();
+    if (!isOfKind) throw new Error(`${path} is not a ${kind}`);
+    // This names the file that was checked, whatever is at `path` by now. fchmod rejects O_PATH descriptors.
+    const checked = `/proc/self/fd/${fd}`;
+    const uid = process.geteuid?.() ?? 0;
+    if (found.uid !== uid) chownSync(checked, uid, -1);
+    chmodSync(checked, mode);
+  } finally {
+    closeSync(fd);
+  }
+}
+
+function pathOf(runDir: string, network: string): string {
+  return join(runDir, 'docker', network, 'docker.sock');
+}
+
+function storedName(network: string): string {
+  return `docker-${network}`;
+}
+
+/** Docker may have created it for a mount, with another mode and, under userns-remap, another owner. */
+function createDirectory(path: string, mode: number): void {
   mkdirSync(path, { recursive: true, mode });
-  const uid = process.geteuid?.() ?? 0;
-  const found = lstatSync(path);
-  if (!found.isDirectory()) throw new Error(`${path} is not a directory`);
-  if (found.uid !== uid) chownSync(path, uid, -1);
-  chmodSync(path, mode);
+  claimFile(path, 'directory', mode);
+}
+
+function bindSocket(path: string): number {
+  const address = unixAddress(path);
+  const fd = libc.socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  try {
+    if (fd < 0 || libc.bind(fd, address, address.length) < 0) {
+      throw new Error(`${getSystemErrorName(-libc.errno())}: cannot bind ${path}`);
+    }
+    claimFile(path, 'socket', 0o666);
+    return fd;
+  } catch (error) {
+    libc.close(fd);
+    throw error;
+  }
+}
+
+/**
+ * Docker creates an empty directory in the socket's place if a container mounts the socket itself. The
+ * removal is not recursive, because a container could redirect that with a link.
+ */
+function removeEntry(path: string): void {
+  const found = lstatSync(path, { throwIfNoEntry: false });
+  if (found === undefined) return;
+  if (found.isDirectory()) rmdirSync(path);
+  else unlinkSync(path);
 }

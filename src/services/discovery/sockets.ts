@@ -1,0 +1,121 @@
+/** Keeps a discovery socket open for each network that shares labels, and restores one that is deleted. */
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import { type NamedNetwork, sharesLabels } from '../../cluster/state/named-network.ts';
+import { waitFor } from '../../lib/deadline.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
+import { Worker } from '../../lib/worker.ts';
+import { ApiServer } from './api-server.ts';
+import type { Container } from './documents.ts';
+import { openSocket, removeSocket, socketIdentity } from './listening-socket.ts';
+
+export interface DiscoverySocketsOptions {
+  readonly runDir: string;
+  /** Requests wait for this, because an outdated list could lack routes. It must resolve soon. */
+  readonly informed: Promise<void>;
+  readonly onError: (error: unknown) => void;
+}
+
+interface Listener {
+  readonly http: HttpServer;
+  /** The identity of its socket file. */
+  readonly file: string | null;
+}
+
+/** How often the socket files are checked. */
+const CHECK_MS = 2_000;
+/** The sockets close once no request has come for QUIET_MS, or after DRAIN_MS. */
+const QUIET_MS = 250;
+const DRAIN_MS = 1_000;
+
+export class DiscoverySockets implements AsyncDisposable {
+  readonly #options: DiscoverySocketsOptions;
+  readonly #worker: Worker;
+  /** The APIs that should be served, by the name of the network. */
+  #apis = new Map<string, ApiServer>();
+  /** The open sockets, by the name of the network. */
+  readonly #listeners = new Map<string, Listener>();
+  #requestedAtMs = 0;
+
+  constructor(options: DiscoverySocketsOptions) {
+    this.#options = options;
+    this.#worker = new Worker({ run: () => this.#reconcile(), onError: options.onError });
+  }
+
+  /** Why a socket cannot be opened; null if all are open. */
+  get error(): unknown {
+    return this.#worker.error;
+  }
+
+  /** Takes effect on the open sockets at once. `containers` is null while the cluster's state is unknown. */
+  update(networks: readonly NamedNetwork[], containers: readonly Container[] | null): void {
+    const byNetwork = groupBy(containers ?? [], ({ network }) => network);
+    const apis = new Map<string, ApiServer>();
+    for (const network of networks.filter(sharesLabels)) {
+      const api = this.#apis.get(network.name) ?? new ApiServer();
+      api.update(network, containers === null ? null : (byNetwork.get(network.id) ?? []));
+      apis.set(network.name, api);
+    }
+    for (const [name, api] of this.#apis) {
+      if (!apis.has(name)) api.close();
+    }
+    this.#apis = apis;
+    this.#worker.wake();
+  }
+
+  /** Resolves when the sockets of the last update exist, or `error` says why not. */
+  flush(): Promise<void> {
+    return this.#worker.finish();
+  }
+
+  /** Leaves the socket files to the next agent. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#worker.close();
+    // Clients may finish first: Traefik drops a container that it cannot inspect.
+    await waitFor(() => performance.now() - this.#requestedAtMs >= QUIET_MS, DRAIN_MS);
+    await Promise.all([...this.#listeners.values()].map(({ http }) => http.close()));
+  }
+
+  async #reconcile(): Promise<void> {
+    const names = new Set([...this.#listeners.keys(), ...this.#apis.keys()]);
+    const results = await Promise.allSettled([...names].map((name) => this.#reconcileSocket(name)));
+    const failure = results.find((result) => result.status === 'rejected');
+    if (failure !== undefined) throw failure.reason;
+    if (this.#listeners.size > 0) this.#worker.wake(CHECK_MS);
+  }
+
+  async #reconcileSocket(name: string): Promise<void> {
+    const { runDir } = this.#options;
+    const listener = this.#listeners.get(name);
+    if (listener !== undefined) {
+      const isIntact = listener.file !== null && listener.file === socketIdentity(runDir, name);
+      if (isIntact && this.#apis.has(name)) return;
+      this.#listeners.delete(name);
+      await listener.http.close();
+    }
+    if (this.#apis.has(name)) await this.#listen(name);
+    else removeSocket(runDir, name);
+  }
+
+  async #listen(name: string): Promise<void> {
+    const { runDir } = this.#options;
+    const socket = { fd: openSocket(runDir, name), exclusive: true };
+    const file = socketIdentity(runDir, name);
+    const http = await serveHttp(socket, (request, response) => void this.#serve(name, request, response));
+    this.#listeners.set(name, { http, file });
+  }
+
+  async #serve(name: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
+    this.#requestedAtMs = performance.now();
+    // No Docker client pipelines its requests, of which one packet could hold thousands.
+    const isPipelined = response.socket === null;
+    if (isPipelined) {
+      request.socket.destroy();
+      return;
+    }
+    await this.#options.informed;
+    const api = this.#apis.get(name);
+    if (api === undefined) response.destroy();
+    else await api.handle(request, response);
+  }
+}
