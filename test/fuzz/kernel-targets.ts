@@ -6,6 +6,7 @@ import {
   PROBE_BYTES,
   signProbe,
 } from '../../src/dataplane/endpoints/probe-codec.ts';
+import { readDatagram as readUdp, writeDatagram } from '../../src/lib/net/datagram.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { localMac } from '../../src/lib/net/mac.ts';
 import { decodeReply, encodeRequest } from '../../src/linux/icmp/echo.ts';
@@ -20,7 +21,6 @@ import {
 } from '../../src/linux/netlink/messages.ts';
 import { requestsOf } from '../../src/linux/netlink/requests.ts';
 import { parseMessages } from '../../src/linux/netlink/structs.ts';
-import { readDatagram as readUdp, writeDatagram } from '../../src/services/dns/intercept/packet.ts';
 import { readQuestion, reverseAddress, writeAnswer } from '../../src/services/dns/resolve/message.ts';
 import { isLengthError } from '../support/netlink-errors.ts';
 import { query } from '../unit/services/query.ts';

@@ -3,8 +3,8 @@ import { Resolver } from 'node:dns/promises';
 import { once } from 'node:events';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { readDatagram, writeDatagram } from '../../../src/lib/net/datagram.ts';
 import { ipAdd, parseIp, toIp } from '../../../src/lib/net/ip.ts';
-import { readDatagram, writeDatagram } from '../../../src/services/dns/intercept/packet.ts';
 import {
   type Answer,
   readQuestion,

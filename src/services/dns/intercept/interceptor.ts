@@ -10,6 +10,7 @@ import { constants } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import { CpuBudget } from '../../../lib/cpu-budget.ts';
 import { deadline, untilAborted, waitFor } from '../../../lib/deadline.ts';
+import { type Datagram, fragments, readDatagram, writeDatagram } from '../../../lib/net/datagram.ts';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { Worker } from '../../../lib/worker.ts';
 import { isInUserNamespace } from '../../../linux/capabilities.ts';
@@ -20,7 +21,6 @@ import { type LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.
 import * as libc from '../../../linux/syscalls/libc.ts';
 import { ADDRESS_FAMILY, IPPROTO_RAW, SO_MARK, SOL_SOCKET, Socket } from '../../../linux/syscalls/socket.ts';
 import { DNS_PORT } from '../resolve/message.ts';
-import { type Datagram, fragments, readDatagram, writeDatagram } from './packet.ts';
 import {
   type Diversion,
   GOODBYE_PORT,

@@ -2,8 +2,8 @@
  * Reads and writes UDP datagrams with their IP headers. Pure. What is read comes from a container, and so may be malformed
  * in any way.
  */
-import { internetChecksum } from '../../../lib/net/checksum.ts';
-import { type Family, type Ip, ipFamily, ipFromBytes, ipToBytes } from '../../../lib/net/ip.ts';
+import { internetChecksum } from './checksum.ts';
+import { type Family, type Ip, ipFamily, ipFromBytes, ipToBytes } from './ip.ts';
 
 export interface Datagram {
   readonly from: Ip;
