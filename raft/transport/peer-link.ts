@@ -39,6 +39,8 @@ export interface PeerLinkOptions {
   readonly endpoints: () => readonly Endpoint[];
   /** Called whenever another session has become the current one. */
   readonly onReachable: () => void;
+  /** Called when the current session has ended and no other takes its place. */
+  readonly onLost: () => void;
   /** Called when the last session of a replica that is not a peer has ended. */
   readonly onUnused: () => void;
   readonly log: TransportLog;
@@ -198,10 +200,11 @@ export class PeerLink {
   }
 
   #onSessionEnd(session: Session, error: Error | null): void {
-    if (this.#isClosed) return;
     const wasCurrent = session === this.session;
     this.#sessions.remove(session);
     if (!wasCurrent) return;
+    if (this.session === undefined) this.#options.onLost();
+    if (this.#isClosed) return;
     this.#options.log('session-closed', { replica: this.replica, error });
     const successor = this.#sessions.current;
     if (successor !== null) {

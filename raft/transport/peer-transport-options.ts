@@ -40,5 +40,7 @@ export interface PeerTransportOptions {
   readonly onDisowned?: (by: ReplicaId) => void;
   /** Called when a new session with a replica is ready for requests, as after each restart of that replica. */
   readonly onSession?: (replica: ReplicaId) => void;
+  /** Called when the last session with a replica has ended. */
+  readonly onSessionEnd?: (replica: ReplicaId) => void;
   readonly log?: TransportLog;
 }

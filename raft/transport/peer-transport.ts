@@ -189,6 +189,11 @@ export class PeerTransport implements Transport {
     return session === undefined ? null : { openedMs: session.openedMs, localAddress: session.localAddress };
   }
 
+  /** The replicas with which a session is open. */
+  connectedReplicas(): ReplicaId[] {
+    return [...this.#links.values()].filter((link) => link.session !== undefined).map((link) => link.replica);
+  }
+
   peers(): PeerStatus[] {
     const nowMs = performance.now();
     return [...this.#links.values()].filter((link) => link.isPeer).map((link) => link.status(nowMs));
@@ -270,6 +275,7 @@ export class PeerTransport implements Transport {
         this.onReachable(replica);
         this.#options.onSession?.(replica);
       },
+      onLost: () => this.#options.onSessionEnd?.(replica),
       onUnused: () => this.#forget(link),
       log: this.#log,
     });

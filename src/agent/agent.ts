@@ -86,6 +86,7 @@ export class Agent implements RunningAgent {
   readonly respond: RunningAgent['respond'];
   membership: Membership;
   replica: Replica | null = null;
+  connectedReplica: Replica | null = null;
   backups: Backups | null = null;
   hasLeft = false;
   readonly #resources: HostResources;
@@ -325,6 +326,7 @@ export class Agent implements RunningAgent {
     const { replica } = this;
     if (replica === null) return;
     this.lastState = replica.state;
+    this.connectedReplica = null;
     this.replica = this.backups = this.#holder = this.#sightings = this.#epochWatch = null;
     this.#damagedDatabase = null;
     this.#followInterface();
@@ -344,6 +346,12 @@ export class Agent implements RunningAgent {
       this.#damagedDatabase?.start((replica, membership) => this.#attach(replica, membership));
   }
 
+  /** Serves other members through this replica, which may be halted. Called once for each replica. */
+  #connect(replica: Replica): void {
+    this.connectedReplica = replica;
+    replica.hostViewer = this.respond;
+  }
+
   /** Starts the parts that need a replica. */
   #attach(replica: Replica, membership: Membership): void {
     this.replica = replica;
@@ -351,7 +359,7 @@ export class Agent implements RunningAgent {
     if (this.#stopping !== null) return; // the stop closes the replica as well
     const { nodeId, log } = this;
     const { dataDir } = this.#resources.start;
-    replica.hostViewer = this.respond;
+    this.#connect(replica);
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     this.networks.wake();

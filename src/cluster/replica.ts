@@ -83,6 +83,7 @@ export class Replica implements AsyncDisposable {
   readonly #server: RpcServer;
   readonly #addressSearch: AddressSearch;
   readonly #listeners = new Set<() => void>();
+  readonly #sessionListeners = new Set<(peer: ReplicaId) => void>();
   #lingerTimer: NodeJS.Timeout | null = null;
   /**
    * The peers that were needed at the last `#dropFormerPeers`. Sessions with them stay open until its next call, which
@@ -106,6 +107,9 @@ export class Replica implements AsyncDisposable {
     // Assigned later: the transport's callbacks need the replica, which is constructed after the transport and the
     // node.
     let replica: Replica | undefined;
+    const sessionChanged = (peer: ReplicaId): void => {
+      if (replica !== undefined) replica.#sessionChanged(peer);
+    };
     const transport = new PeerTransport({
       self: options.membership.replicaId,
       context: Buffer.from(`${options.membership.clusterId}/${options.membership.epoch}`),
@@ -116,7 +120,8 @@ export class Replica implements AsyncDisposable {
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },
-      onSession: (peer) => void replica?.levels.probe(peer),
+      onSession: sessionChanged,
+      onSessionEnd: sessionChanged,
       authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
       mayConnect: (_, address) => {
         if (replica !== undefined) replica.#onContact?.(address);
@@ -239,6 +244,25 @@ export class Replica implements AsyncDisposable {
   /** The peers of this replica, connected or not, and when the last message from each arrived. */
   peers(): readonly PeerStatus[] {
     return this.#transport.peers();
+  }
+
+  /** The members whose agents have a session with this one, whether or not their disks work. */
+  connectedAgents(): readonly ReplicaId[] {
+    return this.#transport.connectedReplicas();
+  }
+
+  /** True if the member is one of `connectedAgents`. */
+  reachesAgent(replica: ReplicaId): boolean {
+    return this.sessionWith(replica) !== null;
+  }
+
+  /**
+   * Calls `listener` when a session with a member has opened, also in place of another, or its last one has
+   * closed. Returns a function that removes the listener.
+   */
+  onSessionChange(listener: (peer: ReplicaId) => void): () => void {
+    this.#sessionListeners.add(listener);
+    return () => this.#sessionListeners.delete(listener);
   }
 
   sessionWith(replica: ReplicaId): ReturnType<PeerTransport['sessionWith']> {
@@ -429,6 +453,11 @@ export class Replica implements AsyncDisposable {
     this.#transport.setPeers([...new Set([...wanted, ...this.#lingering])]);
     this.#lingerTimer ??= setTimeout(() => this.#dropFormerPeers(), LINGER_MS);
     for (const listener of this.#listeners) listener();
+  }
+
+  #sessionChanged(peer: ReplicaId): void {
+    void this.levels.probe(peer);
+    for (const listener of this.#sessionListeners) listener(peer);
   }
 
   /** Records that the member `by` has rejected this replica as unknown, which means that this host was removed. */

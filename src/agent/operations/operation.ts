@@ -37,6 +37,8 @@ export interface RunningAgent {
   readonly membership: Membership;
   /** This host's replica; null while its database is damaged. */
   readonly replica: Replica | null;
+  /** The replica that has the sessions with other members: `replica`, or one that a disk fault has halted. */
+  readonly connectedReplica: Replica | null;
   readonly dataPlane: DataPlane;
   readonly networks: DockerNetworks;
   readonly kernel: NetlinkKernel;
