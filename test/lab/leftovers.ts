@@ -6,6 +6,7 @@
 import { spawnSync } from 'node:child_process';
 import {
   appendFileSync,
+  existsSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
@@ -44,6 +45,9 @@ export function cgroupOf(hostDirectory: string): string {
 
 /** Ends what still runs in the namespaces, removes them, the control groups and the directory. Repeatable. */
 export function removeDirectory(directory: string): void {
+  // A stalled disk (disk.ts) would keep killed processes alive.
+  for (const mount of mountsUnder(directory))
+    if (existsSync(`${mount}.img`)) output('fsfreeze', '--unfreeze', mount);
   for (const name of namespacesOf(directory)) {
     for (let round = 0; round < 3; round++) {
       const pids = output('ip', 'netns', 'pids', name).split('\n').filter(Boolean).map(Number);
