@@ -7,8 +7,11 @@ import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../cluster/dns-names.ts';
 import { shownAddress } from '../cluster/state/address-claims.ts';
+import { subnetsOf } from '../cluster/state/lease.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
+import { readFirewallSteps } from '../diagnose/host/firewall-steps.ts';
+import { hostNeeds } from '../diagnose/host/host-settings.ts';
 import { willBeExposed } from '../diagnose/peers/exposure.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { cidrFamily } from '../lib/net/cidr.ts';
@@ -38,7 +41,7 @@ export const launcher: Launcher = {
         throw error;
       });
       return running(agent, async () =>
-        announce(agent, resources, founder.token ?? (await anotherToken(agent))),
+        withFirewallSteps(agent, announce(agent, resources, founder.token ?? (await anotherToken(agent)))),
       );
     }),
   join: async (options) => {
@@ -49,7 +52,7 @@ export const launcher: Launcher = {
       { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
       async (resources) => {
         const agent = await Agent.start(resources, await joinExisting(resources, options, token, contacts));
-        return running(agent, () => ready(agent, resources));
+        return running(agent, () => withFirewallSteps(agent, ready(agent, resources)));
       },
     );
   },
@@ -108,6 +111,15 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
     ...(willBeExposed(network, agent.watcher.link, addresses) && { isExposed: true }),
     ...(failures.length > 0 && { failures }),
   };
+}
+
+async function withFirewallSteps<R extends Ready>({ dataPlane, options }: Agent, report: R): Promise<R> {
+  const { host, snapshot } = dataPlane;
+  if (host === null || snapshot?.own == null) return report;
+  const needs = hostNeeds(snapshot, host.iface, [], options.port);
+  const [subnet] = subnetsOf(snapshot.own);
+  if (needs === null || subnet === undefined) return report;
+  return { ...report, firewallSteps: await readFirewallSteps(needs, subnet) };
 }
 
 function awaitsPromotion({ replica, nodeId }: Agent): boolean {

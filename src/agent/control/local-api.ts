@@ -72,6 +72,8 @@ export interface Ready {
   readonly isExposed?: true;
   /** A disk that takes no writes, and the features whose firewall rules were refused. Left out if there are none. */
   readonly failures?: readonly Problem[];
+  /** What firewalld or ufw must still allow. Only `init` and `join` look for it. */
+  readonly firewallSteps?: readonly Problem[];
 }
 
 export interface InitReady extends Ready {

@@ -120,6 +120,11 @@ export const DOUBTS = {
       `A firewall rule on ${host} may drop the packets: ${rule}`,
       'Check that rule; no other fault was found.',
     ),
+  unreadableRules: (host: string): Conclusion =>
+    unknown(
+      `The firewall rules of ${host} cannot be read, and may drop the packets.`,
+      `Run "tsflannel doctor" on ${host}; no other fault was found.`,
+    ),
   onlyHostPasses: ({ text, fix }: Conclusion): Conclusion =>
     unknown(`This host reaches the address, but its containers may not. ${text}`, fix),
   noPath: (host: string, reason: keyof typeof NO_VIEW | 'view'): Conclusion =>

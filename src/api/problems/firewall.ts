@@ -32,6 +32,16 @@ export const FIREWALL_PROBLEMS = {
         : `firewalld rejects traffic between other hosts and the containers in ${shortList(subnets, RANGES_MAX)}.`,
     fix: ({ ranges, firewalld }) => (firewalld === null ? acceptAdvice(ranges) : firewalldAdvice(firewalld)),
   }),
+  'firewall-unreadable': define({
+    title: 'Firewall rules cannot be evaluated',
+    severity: 'warning',
+    check: 'D04',
+    explainedBy: ['iptables-table-incompatible'],
+    examples: [{ reason: 'iptables cannot list its table mangle, which has native nftables rules' }],
+    text: ({ reason }) => `It is unknown whether this host's firewall accepts container traffic: ${reason}.`,
+    fix: () =>
+      'If containers are unreachable, look for rules that drop forwarded packets in "nft list ruleset".',
+  }),
   'allowed-source-blocked': define({
     title: 'Firewall drops an allowed source',
     severity: 'warning',

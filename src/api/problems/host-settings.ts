@@ -5,11 +5,15 @@ import { define } from './definition.ts';
 /** The udev link file that makes udev choose the MAC of a device. */
 type UdevPolicy = { readonly linkFile: string | null; readonly policy: string } | null;
 
-const OPEN_PORTS = {
-  firewalld: 'Run "firewall-cmd --permanent --add-service=tsflannel" and "firewall-cmd --reload".',
-  ufw: 'Run "ufw allow from NETWORK-OF-THE-HOSTS to any app tsflannel".',
-};
-type FirewallProgram = keyof typeof OPEN_PORTS;
+type FirewallProgram = 'firewalld' | 'ufw';
+type Ports = readonly { readonly protocol: string; readonly port: number }[];
+
+/** The ports of the firewalld service and the ufw application that tsflannel ships. */
+const SHIPPED_PORTS = ['6473/tcp', '6473/udp', '8472/udp'];
+const PORTS: Ports = [
+  { protocol: 'tcp', port: 6473 },
+  { protocol: 'udp', port: 51_820 },
+];
 
 const MAC = { device: 'flannel.1', mac: '02:00:00:00:00:01', announced: '02:00:00:00:00:02' };
 
@@ -95,10 +99,24 @@ export const HOST_SETTING_PROBLEMS = {
     title: 'Host firewall closes required ports',
     severity: 'warning',
     check: 'D11',
-    examples: [{ program: 'ufw' as FirewallProgram, ports: ['TCP 6473', 'UDP 8472'] as readonly string[] }],
-    text: ({ program, ports }) =>
-      `${program} is active and does not allow ${ports.join(', ')} from other hosts.`,
-    fix: ({ program }) =>
-      `${OPEN_PORTS[program]} That opens the default ports of the agents and of VXLAN; for other ports, such as WireGuard's, add a rule of your own.`,
+    examples: [
+      { program: 'firewalld' as FirewallProgram, ports: PORTS },
+      { program: 'ufw' as FirewallProgram, ports: PORTS },
+    ],
+    text: ({ program, ports }) => {
+      const names = ports.map(({ protocol, port }) => `${protocol.toUpperCase()} ${port}`);
+      return `${program} is active and does not allow ${names.join(', ')} from other hosts.`;
+    },
+    fix: ({ program, ports }) => `Run "${openingCommands(program, ports).join('" and "')}".`,
   }),
 };
+
+function openingCommands(program: FirewallProgram, ports: Ports): readonly string[] {
+  const commands = ports.map(({ protocol, port }) => {
+    const isShipped = SHIPPED_PORTS.includes(`${port}/${protocol}`);
+    if (program === 'firewalld')
+      return `firewall-cmd --permanent ${isShipped ? '--add-service=tsflannel' : `--add-port=${port}/${protocol}`}`;
+    return `ufw allow from NETWORK-OF-THE-HOSTS to any ${isShipped ? 'app tsflannel' : `port ${port} proto ${protocol}`}`;
+  });
+  return [...new Set(commands), ...(program === 'firewalld' ? ['firewall-cmd --reload'] : [])];
+}

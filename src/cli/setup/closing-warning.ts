@@ -6,8 +6,9 @@ import { ENCRYPT } from '../../api/problems/peer-fault.ts';
 /** Undefined if there is nothing to say. */
 export function closingWarning(ready: Ready): string | undefined {
   const exposure = ready.isExposed ? `${problem('unencrypted-traffic', {}).text}\n${ENCRYPT}` : null;
+  const { failures = [], firewallSteps = [] } = ready;
   const warnings = [
-    ...(ready.failures ?? []).map(({ text, fix }) => `${text}\n${fix}`),
+    ...[...failures, ...firewallSteps].map(({ text, fix }) => `${text}\n${fix}`),
     natWarning(ready) ?? exposure ?? [],
   ].flat();
   return warnings.length === 0 ? undefined : warnings.map((text) => `Warning: ${text}`).join('\n\n');

@@ -223,7 +223,7 @@ export class HostFirewall implements Firewall {
         ),
       ),
     );
-    this.#foreignDrops = [...found.flatMap((each) => each ?? []), ...failures.problems];
+    this.#foreignDrops = distinct([...found.flatMap((each) => each ?? []), ...failures.problems]);
     this.#foreignChecked = settled;
   }
 
@@ -268,9 +268,7 @@ export class HostFirewall implements Firewall {
     );
     this.#openNetworks = networks.filter((bridge) => !closedNetworks.has(bridge));
     this.#rules = { unfiltered, closedNetworks, failures: failures.problems };
-    // Both families may report the same problem.
-    const problems = [...applied.values()].flatMap((one) => one.problems);
-    this.#problems = [...new Map(problems.map((one) => [one.text, one])).values()];
+    this.#problems = distinct([...applied.values()].flatMap((one) => one.problems));
     await this.#settings.restoreUnneeded(networks.length > 0);
     return wrote.includes(true) || [isolation, ...applied.values()].some((one) => one.wrote);
   }
@@ -380,4 +378,9 @@ export class HostFirewall implements Firewall {
     this.#queue = result.catch(() => undefined); // the queue continues; the caller still gets the rejection
     return result;
   }
+}
+
+/** Both families may report the same problem. */
+function distinct(problems: readonly Problem[]): readonly Problem[] {
+  return [...new Map(problems.map((one) => [one.text, one])).values()];
 }

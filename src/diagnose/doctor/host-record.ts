@@ -125,6 +125,8 @@ export interface FirewallRecord {
   readonly iptables: readonly IptablesRecord[];
   /** All nftables chains, without the elements of sets. */
   readonly nftables: readonly NftChain[];
+  /** Why some rules may be missing; left out if all were read. */
+  readonly unreadable?: string;
 }
 
 /** The iptables chains of one address family, by name. `filter` and `raw` are those of the variant that Docker uses. */

@@ -115,7 +115,9 @@ export async function readFirewall(): Promise<Part<FirewallRecord>> {
     // On a host without IPv6 the tool may be missing or fail, and tsflannel has no IPv6 rules there.
     const [four, six] = await Promise.all([readRuleset(exec, 4), readRuleset(exec, 6).catch(() => null)]);
     const iptables = [iptablesRecord(4, four), ...(six === null ? [] : [iptablesRecord(6, six)])];
-    return { value: { iptables, nftables: four.nftables.filter((chain) => !isOfIptables(chain)) } };
+    const nftables = four.nftables.filter((chain) => !isOfIptables(chain));
+    const unreadable = four.unreadable ?? six?.unreadable;
+    return { value: { iptables, nftables, ...(unreadable && { unreadable }) } };
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
     return { unknown: error.refusal.text };

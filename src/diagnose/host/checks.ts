@@ -75,7 +75,7 @@ function checkAdvertisements({ sysctls }: HostSettings, { ipv6, iface }: HostNee
   return [problem('router-advertisements-ignored', { iface, sysctl: setting(key) })];
 }
 
-function checkFirewall(
+export function checkFirewall(
   { program, open }: FirewallSettings,
   { port, tunnelPort, dialsOut }: HostNeeds,
 ): readonly Problem[] {
@@ -85,9 +85,7 @@ function checkFirewall(
     { protocol: 'udp', port },
     ...(tunnelPort === null ? [] : [{ protocol: 'udp', port: tunnelPort }]),
   ];
-  const closed = needed
-    .filter((need) => !open.some((range) => isOpen(range, need.protocol, need.port)))
-    .map((need) => `${need.protocol.toUpperCase()} ${need.port}`);
+  const closed = needed.filter((need) => !open.some((range) => isOpen(range, need.protocol, need.port)));
   if (closed.length === 0) return [];
   return [problem('host-firewall-closed', { program, ports: closed })];
 }

@@ -158,7 +158,12 @@ function firewallFault({ port }: WhyObservations, place: Place, view: HostView):
 
 function unclearRule(host: string, view: HostView): Conclusion | null {
   const rule = [view.out.ruling, view.in.ruling].find(({ verdict }) => verdict === 'unsure')?.rule;
-  return rule == null ? null : DOUBTS.unclearRule(host, rule);
+  if (rule != null) return DOUBTS.unclearRule(host, rule);
+  // A packet without a route is not evaluated at all.
+  const isUnread = [view.out, view.in].some(
+    ({ route, ruling }) => route !== null && ruling.verdict === 'unknown',
+  );
+  return isUnread ? DOUBTS.unreadableRules(host) : null;
 }
 
 function reached(

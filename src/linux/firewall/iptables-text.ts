@@ -35,6 +35,11 @@ export function parseTables(saved: string): ReadonlyMap<string, ChainTable> {
   return tables;
 }
 
+/** The tables that iptables-save has left out, because they contain native nftables rules. */
+export function incompatibleTables(saved: string): readonly string[] {
+  return [...saved.matchAll(/^# Table `(\w+)' is incompatible/gm)].map(([, name = '']) => name);
+}
+
 export const NO_CHAINS: ChainTable = new Map();
 
 export function rulesOf(table: ChainTable, chain: string): readonly string[] {

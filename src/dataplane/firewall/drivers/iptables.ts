@@ -9,6 +9,7 @@ import { type Exec, output, runRestore } from '../../../linux/firewall/exec.ts';
 import {
   type ChainTable,
   IPTABLES,
+  incompatibleTables,
   NO_CHAINS,
   parseTables,
   rulesOf,
@@ -86,7 +87,7 @@ export class Iptables {
   async #read(tool: string): Promise<VariantTables> {
     const saved = await output(this.#exec, [`${tool}-save`]);
     const tables = parseTables(saved);
-    const unreadable = [...saved.matchAll(/^# Table `(\w+)' is incompatible/gm)].map(([, name = '']) => name);
+    const unreadable = incompatibleTables(saved);
     const table = (name: string): ChainTable => tables.get(name) ?? NO_CHAINS;
     return { tool, filter: table('filter'), raw: table('raw'), nat: table('nat'), unreadable };
   }

@@ -1,9 +1,9 @@
 /** Reads all firewall rules of this host, whichever program wrote them, as input for the evaluator. */
 import type { Family } from '../../../lib/net/ip.ts';
 import { type Exec, output } from '../../../linux/firewall/exec.ts';
-import { IPTABLES, parseTables } from '../../../linux/firewall/iptables-text.ts';
-import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
+import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';
+import { parseRuleset } from '../inspection/ruleset.ts';
 
 /** All rules that a packet meets on this host. Throws a TsflannelError if a tool is missing or fails. */
 export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
@@ -15,5 +15,5 @@ export async function readRuleset(run: Exec, family: Family): Promise<Ruleset> {
     output(run, [`${tool}-save`]),
     ...['legacy', 'nft'].map((variant) => output(run, [`${tool}-${variant}-save`]).catch(() => '')),
   ]);
-  return { iptables: [usual, ...variants].map(parseTables), nftables: parseNftRuleset(nftables) };
+  return parseRuleset(nftables, [usual, ...variants]);
 }

@@ -17,7 +17,6 @@ const IFACE = /^[^\s"/]{1,15}$/;
 
 /** Parses the output of `nft list table`. Null if the table does not exist, for then the text is empty. */
 export function parseDockerBridges(text: string): DockerBridges | null {
-  // Lifts the parser's limits: Docker has a rule per container and published port, and a chain's last rule matters.
   const chains = parseNftRuleset(text);
   if (chains.length === 0) return null;
   const raw = chains.find(({ name }) => name === 'raw-PREROUTING')?.rules ?? [];
@@ -35,6 +34,11 @@ export function parseDockerBridges(text: string): DockerBridges | null {
       .map(({ bridge }) => bridge),
     directDrops: raw.flatMap((rule) => parseDirectDrop(rule) ?? []),
   };
+}
+
+/** Whether a rule leads to Docker's chains for a bridge, whose drops `parseDockerBridges` finds. */
+export function isBridgeDispatch(table: string, rule: string): boolean {
+  return table === DOCKER_TABLE && /^[io]ifname vmap @/.test(rule);
 }
 
 function parseAcceptMark(rule: string): Mark | null {

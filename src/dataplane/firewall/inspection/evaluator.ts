@@ -8,6 +8,7 @@ import { cidrContains, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
 import { isOfIptables, type NftChain } from '../../../linux/firewall/nft-chains.ts';
+import { isBridgeDispatch } from './docker-nftables.ts';
 
 export type Hook = 'prerouting' | 'input' | 'forward' | 'output' | 'postrouting';
 
@@ -30,11 +31,14 @@ export interface Ruleset {
   /** The tables of iptables-legacy and of iptables-nft. A packet passes both. */
   readonly iptables: readonly ReadonlyMap<string, ChainTable>[];
   readonly nftables: readonly NftChain[];
+  /** Why some rules may be missing; left out if all were read. */
+  readonly unreadable?: string;
 }
 
 type Match = 'yes' | 'no' | 'maybe';
 interface Action {
-  readonly kind: 'accept' | 'drop' | 'return' | 'continue' | 'jump' | 'goto';
+  /** `unknown`: something outside the listing decides, such as a named map or a program behind a queue. */
+  readonly kind: 'accept' | 'drop' | 'return' | 'continue' | 'jump' | 'goto' | 'unknown';
   /** The target of a jump or goto. */
   readonly chain?: string;
 }
@@ -64,6 +68,7 @@ interface Walk {
   possiblyAccepted: boolean;
 }
 
+const NO_EFFECT: Rule = { match: 'no', action: { kind: 'continue' } };
 const DEPTH_MAX = 16;
 const TABLES: Readonly<Record<Hook, readonly string[]>> = {
   prerouting: ['raw', 'mangle'],
@@ -77,6 +82,7 @@ export function evaluatePacket(ruleset: Ruleset, hooks: readonly Hook[], packet:
   const walks = allWalks(ruleset, hooks, packet);
   const dropped = walks.find(({ end, possiblyAccepted }) => end === 'drop' && !possiblyAccepted);
   if (dropped !== undefined) return { verdict: 'drop', rule: dropped.rule };
+  if (ruleset.unreadable !== undefined) return { verdict: 'unknown', rule: null };
   const doubtful = walks.find(({ end, possibleDrop }) => end === 'drop' || possibleDrop !== null);
   if (doubtful !== undefined)
     return { verdict: 'unsure', rule: doubtful.end === 'drop' ? doubtful.rule : doubtful.possibleDrop };
@@ -135,7 +141,8 @@ function nftWalks({ nftables }: Ruleset, hook: Hook, packet: Packet): readonly W
     const chains = nftables.filter((chain) => chain.family === family && chain.table === table);
     const byName = new Map(chains.map((chain) => [chain.name, chain]));
     const rules = (target: string) => byName.get(target)?.rules;
-    const evaluate = (text: string): Rule => nftRule(text, packet);
+    const evaluate = (text: string): Rule =>
+      isBridgeDispatch(table, text) ? NO_EFFECT : nftRule(text, packet);
     const dropPolicy = policy === 'drop' ? `chain ${name} policy drop` : null;
     return walkFrom({ label: `nft ${family} ${table}: `, rules, evaluate }, name, dropPolicy);
   });
@@ -171,16 +178,24 @@ function step(table: Table, rules: readonly string[], walk: Walk, certain: boole
         if (sure) [walk.end, walk.rule] = ['drop', table.label + text];
         else walk.possibleDrop ??= table.label + text;
         break;
+      case 'unknown':
+        noteUnknownVerdict(walk, table.label + text);
+        continue;
       case 'jump':
       case 'goto': {
         const target = depth === DEPTH_MAX ? undefined : table.rules(action.chain ?? '');
-        if (target === undefined) walk.possibleDrop ??= table.label + text;
+        if (target === undefined) noteUnknownVerdict(walk, table.label + text);
         else step(table, target, walk, sure, depth + 1);
       }
     }
     // Only after a jump does a packet that matched come back to this chain.
     if (walk.end !== 'none' || (match === 'yes' && action.kind !== 'jump')) return;
   }
+}
+
+function noteUnknownVerdict(walk: Walk, rule: string): void {
+  walk.possibleDrop ??= rule;
+  walk.possiblyAccepted = true;
 }
 
 /** Evaluates a line of iptables-save. */
@@ -218,7 +233,7 @@ const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) =>
   '--sport': (value, { sourcePort }) => inPortList(value, sourcePort),
   '--sports': (value, { sourcePort }) => inPortList(value, sourcePort),
   '--icmp-type': (value, { state }) => yesIf(value === 'any' || value === (state === 'new' ? '8' : '0')),
-  '--dst-type': (value, { out }) => (value === 'LOCAL' ? yesIf(out === null || out === 'lo') : 'maybe'),
+  '--dst-type': (value, { out }) => addressTypeIs(value, out),
   '--ctorigdst': (value, { src, dst, state }) => within(value, state === 'new' ? dst : src),
   '--mark': (value, packet) => hasMark(value.split('/'), packet),
   '--comment': () => 'yes',
@@ -235,22 +250,37 @@ function iptablesAction(option: '-j' | '-g', target: string): Action {
 const EXTENSIONS =
   /^(LOG|NFLOG|ULOG|MARK|CONNMARK|TCPMSS|TRACE|CT|NOTRACK|TTL|HL|DSCP|TOS|CLASSIFY|SET|AUDIT|SECMARK|CONNSECMARK|CHECKSUM|TEE|RATEEST|LED)$/;
 
-/** Evaluates a rule of nft: expressions and statements one after the other. */
+/** Evaluates a rule of nft. An inline verdict map is read as one rule for each of its entries. */
 function nftRule(text: string, packet: Packet): Rule {
-  let rest = text
-    .replace(/ comment "[^"]*"/, '')
-    .replace(/ct state vmap \{([^}]*)\}/, (_, entries: string) => mappedVerdict(entries, packet.state))
-    .trim();
+  const rule = text.replace(/ (?:comment|prefix) "[^"]*"/g, '');
+  const [, lookup, entries] = /^(.*) vmap \{ ([^{}]*) \}$/.exec(rule) ?? [];
+  if (entries === undefined) return nftStatements(rule, packet);
+  const candidates = entries
+    .split(', ')
+    .map((entry) => nftStatements(`${lookup} ${entry.replace(' : ', ' ')}`, packet))
+    .filter(({ match }) => match !== 'no');
+  const [first = NO_EFFECT] = candidates;
+  const isUnanimous = candidates.every(
+    ({ action }) => action.kind === first.action.kind && action.chain === first.action.chain,
+  );
+  return isUnanimous ? first : { match: 'maybe', action: { kind: 'unknown' } };
+}
+
+/** Evaluates expressions and statements one after the other. */
+function nftStatements(text: string, packet: Packet): Rule {
+  let rest = text;
   const matches: Match[] = [];
   while (rest !== '') {
     const [, verdict, chain] =
-      /^(accept|drop|reject|return|continue|jump|goto|queue)\b ?(\S*)/.exec(rest) ?? [];
+      /^(accept|drop|reject|return|continue|jump|goto|queue|synproxy|vmap)\b ?(\S*)/.exec(rest) ?? [];
     if (verdict !== undefined) return { match: all(matches), action: actionOf(verdict, chain) };
     const known = NFT_TESTS.find(({ pattern }) => pattern.test(rest));
     if (known === undefined) {
       // The rest of the rule is not understood, except for the verdict at its end.
       matches.push('maybe');
-      rest = /(?:^| )((?:accept|drop|reject|return|(?:jump|goto) \S+)\b.*)$/.exec(rest)?.[1] ?? '';
+      rest =
+        /(?:^| )((?:accept|drop|reject|return|queue|synproxy|vmap|(?:jump|goto) \S+)\b.*)$/.exec(rest)?.[1] ??
+        '';
       continue;
     }
     const [expression = '', not = '', value = ''] = known.pattern.exec(rest) ?? [];
@@ -260,13 +290,8 @@ function nftRule(text: string, packet: Packet): Rule {
   return { match: all(matches), action: { kind: 'continue' } };
 }
 
-/** The verdict that the entries of a verdict map give to `key`; empty if there is none. */
-function mappedVerdict(entries: string, key: string): string {
-  const pairs = entries.split(',').map((entry) => entry.trim().split(' : '));
-  return pairs.find(([name]) => name === key)?.[1] ?? '';
-}
-
-const VALUE = String.raw` (!= )?("[^"]*"|\{[^}]*\}|\S+)`;
+/** What an expression is compared with. Concatenations, masks and other operators do not match this. */
+const VALUE = String.raw` (!= )?(?!v?map |set )("[^"]*"|\{[^}]*\}|[\w@:]\S*)`;
 interface NftTest {
   readonly pattern: RegExp;
   /** `never`: the expression is about another protocol, so the rule does not match, negated or not. */
@@ -274,7 +299,7 @@ interface NftTest {
 }
 const NFT_TESTS: readonly NftTest[] = [
   { pattern: /^counter(?: packets \d+ bytes \d+)?()()/, test: () => 'yes' },
-  { pattern: /^log(?: (?:prefix "[^"]*"|flags \S+|level \S+|group \d+))*()()/, test: () => 'yes' },
+  { pattern: /^log(?: (?:flags \S+|level \S+|group \d+))*()()/, test: () => 'yes' },
   {
     pattern: new RegExp(`^(?:meta )?iif(?:name)?${VALUE}`),
     test: (value, packet) => anyOf(value, (one) => named(one.replace('*', '+'), packet.in)),
@@ -296,6 +321,10 @@ const NFT_TESTS: readonly NftTest[] = [
     test: (value, { protocol }) => anyOf(value, (one) => protocolIs(one, protocol)),
   },
   {
+    pattern: new RegExp(`^meta nfproto${VALUE}`),
+    test: (value, { dst }) => anyOf(value, (one) => yesIf(one === `ipv${ipFamily(dst)}`)),
+  },
+  {
     pattern: /^meta mark & ()(0x[\da-f]+ == 0x[\da-f]+)/,
     test: (value, packet) => hasMark(value.split(' == '), packet),
   },
@@ -303,7 +332,7 @@ const NFT_TESTS: readonly NftTest[] = [
   { pattern: /^ct status ()(dnat)/, test: () => 'no' },
   {
     pattern: new RegExp(`^ct state${VALUE}`),
-    test: (value, { state }) => stateIs(value.replace(/[{} ]/g, ''), state),
+    test: (value, { state }) => anyOf(value, (one) => stateIs(one, state)),
   },
   ...['tcp', 'udp'].flatMap((name): NftTest[] => {
     const field = (pattern: string, test: (value: string, packet: Packet) => Match): NftTest => ({
@@ -313,7 +342,10 @@ const NFT_TESTS: readonly NftTest[] = [
     return [
       field('dport', (value, { port }) => anyOf(value, (one) => inPortList(one, port))),
       field('sport', (value, { sourcePort }) => anyOf(value, (one) => inPortList(one, sourcePort))),
-      field('\\w+', () => 'maybe'),
+      {
+        pattern: new RegExp(`^${name} \\w+(?:${VALUE})?`),
+        test: (_, { protocol }) => (protocol === name ? 'maybe' : 'never'),
+      },
     ];
   }),
   {
@@ -333,8 +365,8 @@ function hasMark([value, mask]: readonly string[], { mark }: Packet): Match {
 /** The action of a verdict, which is given in nft's spelling. */
 function actionOf(verdict: string, chain = ''): Action {
   if (verdict === 'jump' || verdict === 'goto') return { kind: verdict, chain };
-  if (verdict === 'accept' || verdict === 'return') return { kind: verdict };
-  return { kind: verdict === 'drop' || verdict === 'reject' ? 'drop' : 'continue' };
+  if (verdict === 'accept' || verdict === 'return' || verdict === 'continue') return { kind: verdict };
+  return { kind: verdict === 'drop' || verdict === 'reject' ? 'drop' : 'unknown' };
 }
 
 /** Tests a value of nft, which may be a set. The content of a named set is not known. */
@@ -376,6 +408,12 @@ function within(value: string, ip: Ip): Match {
 function named(value: string, iface: string | null): Match {
   if (iface === null) return 'maybe';
   return yesIf(value.endsWith('+') ? iface.startsWith(value.slice(0, -1)) : value === iface);
+}
+
+/** Our packets are unicast, and are for this host unless they leave it. */
+function addressTypeIs(value: string, out: string | null): Match {
+  if (value === 'BROADCAST' || value === 'MULTICAST') return 'no';
+  return value === 'LOCAL' ? yesIf(out === null || out === 'lo') : 'maybe';
 }
 
 function protocolIs(value: string, protocol: Packet['protocol']): Match {

@@ -24,6 +24,8 @@ import { evaluatePacket, type Packet, type Ruleset } from './evaluator.ts';
 
 /** Sample destinations on the internet, taken from the ranges reserved for documentation. */
 const EXTERNAL_HOST: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
+/** The rule with which firewalld assigns a bridge to Docker's zone. */
+const DOCKER_ZONE = /^iifname "([^"]+)" (?:jump|goto) filter_FWD_docker$/;
 
 /** This host's part of the shared network or of a named one. */
 interface LocalPart {
@@ -46,8 +48,10 @@ export function foreignDrops(
   // Leaves out Docker's own table, whose drops are reported as a separate problem.
   const others = { ...rules, nftables: rules.nftables.filter(({ table }) => table !== DOCKER_TABLE) };
   const dropped = (packet: Omit<Packet, 'protocol' | 'port' | 'state'>): string | null => {
-    const ping = { protocol: version === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' } as const;
-    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward'], { ...ping, ...packet });
+    const { verdict, rule } = evaluatePacket(others, ['prerouting', 'forward'], {
+      ...ping(version),
+      ...packet,
+    });
     return verdict === 'drop' ? rule : null;
   };
   const parts = localParts(config, family);
@@ -64,6 +68,7 @@ export function foreignDrops(
     return [...groupBy(blocked, ({ rule }) => rule)].map(([rule, same]) =>
       blockedProblem(rule, same, family),
     );
+  if (rules.unreadable !== undefined) return [problem('firewall-unreadable', { reason: rules.unreadable })];
   for (const range of bridge === undefined ? [] : allowedSources) {
     // The interface is not known, so only rules that drop on every interface count.
     const rule = dropped({ src: cidrLast(range), dst: containerIn(subnet), in: null, out: bridge ?? null });
@@ -74,6 +79,28 @@ export function foreignDrops(
   const src = containerIn(outbound.subnet);
   const rule = dropped({ src, dst: EXTERNAL_HOST[version], in: outbound.bridge, out: config.iface });
   return rule?.endsWith(' -P FORWARD DROP') ? [leftoverPolicyProblem(version)] : [];
+}
+
+/**
+ * The problem that firewalld rejects packets from `uplink` to Docker's zone, which needs neither a peer nor a
+ * bridge of ours. None while that zone is not in use: firewalld does not start with a policy for a missing zone.
+ */
+export function missingFirewalldPolicy(rules: Ruleset, uplink: string, subnet: Cidr): readonly Problem[] {
+  const nftables = rules.nftables.filter(({ table }) => table === 'firewalld');
+  const [bridge] = nftables
+    .flatMap((chain) => chain.rules)
+    .flatMap((rule) => DOCKER_ZONE.exec(rule)?.[1] ?? []);
+  if (bridge === undefined) return [];
+  const addresses = { src: cidrLast(subnet), dst: containerIn(subnet) };
+  const packet = { ...ping(cidrFamily(subnet)), ...addresses, in: uplink, out: bridge };
+  const { verdict, rule } = evaluatePacket({ iptables: [], nftables }, ['forward'], packet);
+  if (verdict !== 'drop' || rule === null) return [];
+  const firewalld = { policy: POLICY_FILE, internalBridges: [] };
+  return [problem('forwarding-blocked', { rule, subnets: [subnet], ranges: [subnet], firewalld })];
+}
+
+function ping(family: Family): Pick<Packet, 'protocol' | 'port' | 'state'> {
+  return { protocol: family === 4 ? 'icmp' : 'icmpv6', port: null, state: 'new' };
 }
 
 /** The parts that have a bridge. A firewall such as firewalld accepts nothing for a bridge before Docker has created it. */

@@ -28,6 +28,8 @@ export function evaluateFirewall(record: HostRecord): Verdict {
   if (snapshot.config.Backend.Type === 'alloc') return { skipped: 'the alloc backend sets no rules' };
   if (isUnknown(firewall)) return { skipped: firewall.unknown };
   const found = firewall.value;
+  // Rules that seem to be missing may be among those that were not read.
+  if (found.unreadable !== undefined) return [problem('firewall-unreadable', { reason: found.unreadable })];
   const { own, config } = snapshot;
   // Whether the agent already reports a blocking rule, with advice for the program that made it.
   const isReported =

@@ -1,14 +1,17 @@
 /** The reader against a tree of files as the programs of a host write them, and against what deploy/host installs. */
-import { cpSync, linkSync, rmSync, symlinkSync } from 'node:fs';
+import { cpSync, linkSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { checkHostSettings } from '../../../../src/diagnose/host/checks.ts';
+import { readFirewallSteps } from '../../../../src/diagnose/host/firewall-steps.ts';
 import {
   type HostNeeds,
   type HostSettings,
   readHostSettings,
 } from '../../../../src/diagnose/host/host-settings.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { macFromBytes } from '../../../../src/lib/net/mac.ts';
+import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
 import { FileTree } from '../../../support/file-tree.ts';
 
@@ -295,4 +298,24 @@ test('an oversized settings file is not read', async () => {
   runs('systemd-networkd');
   write('etc/systemd/networkd.conf', `[Network]\nManageForeignRoutes=no\n${'#'.repeat(300_000)}`);
   expect((await read()).networkd?.keepsRoutes).toBe(false);
+});
+
+test('init and join get the commands for the ports and the policy, but only while firewalld runs', async () => {
+  const listing = new URL(
+    '../../dataplane/firewall/inspection/listings/firewalld-docker-26.nft',
+    import.meta.url,
+  );
+  const run: Exec = async ([tool]) => ({
+    code: 0,
+    stdout: tool === 'nft' ? readFileSync(listing, 'utf8') : '',
+    stderr: '',
+  });
+  const steps = () =>
+    readFirewallSteps({ ...needs, tunnelPort: 51_820 }, toCidr('10.5.1.0/24'), new HostFiles(root), run);
+  expect(await steps()).toEqual([]);
+  runs('firewalld');
+  expect((await steps()).map(({ fix }) => fix)).toEqual([
+    expect.stringMatching(/--add-service=tsflannel" .*--add-port=51820\/udp" .*--reload/),
+    expect.stringContaining('--new-policy-from-file='),
+  ]);
 });

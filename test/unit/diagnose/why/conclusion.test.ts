@@ -268,3 +268,11 @@ describe("a remote host's diagnostic report", () => {
     expect(() => hostView(value)).toThrow();
   });
 });
+
+test('firewall rules that cannot be read are never taken to accept', () => {
+  const here: HostView = { ...view, out: { ...towards, ruling: { verdict: 'unknown', rule: null } } };
+  expect(conclude({ ...good, here })).toMatchObject({
+    kind: 'unknown',
+    text: expect.stringContaining('rules of a cannot be read'),
+  });
+});

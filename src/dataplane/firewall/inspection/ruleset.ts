@@ -1,0 +1,18 @@
+/** Builds the evaluator's input from the output of nft and iptables-save. Pure. */
+import { incompatibleTables, parseTables } from '../../../linux/firewall/iptables-text.ts';
+import { parseNftListing } from '../../../linux/firewall/nft-chains.ts';
+import type { Ruleset } from './evaluator.ts';
+
+const QUOTE_CHARS_MAX = 120;
+
+/** `saved` has the output of each variant of iptables-save. */
+export function parseRuleset(listing: string, saved: readonly string[]): Ruleset {
+  const { chains, unreadable: lines } = parseNftListing(listing);
+  // The table nat is never evaluated.
+  const tables = saved.flatMap(incompatibleTables).filter((table) => table !== 'nat');
+  const [unreadable] = [
+    ...lines.map((line) => `"nft list ruleset" has the unknown line "${line.slice(0, QUOTE_CHARS_MAX)}"`),
+    ...tables.map((table) => `iptables cannot list its table ${table}, which has native nftables rules`),
+  ];
+  return { iptables: saved.map(parseTables), nftables: chains, ...(unreadable && { unreadable }) };
+}
