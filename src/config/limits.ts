@@ -111,6 +111,12 @@ export const SERVICE_REUSE_MS = 24 * 3_600_000;
 export const CONTAINER_LABELS_BYTES_MAX = 32 << 10;
 export const HOST_LABELS_BYTES_MAX = 512 << 10;
 export const LABELS_BYTES_MAX = 3 << 20;
+/** The maximum number of exposed ports that proxies see of a container. The lowest are kept. */
+export const SHARED_PORTS_MAX = 2_048;
+/** The maximum number of a host's containers that proxies see with another container's address. */
+export const SIDECARS_MAX = 256;
+/** The maximum size of one host's names and labels as JSON, for them to travel outside the log. */
+export const HOST_LIST_BYTES_MAX = 2 << 20;
 /** The maximum number of prefixes that `--share-labels` can list. */
 export const LABEL_PREFIXES_MAX = 16;
 /** The maximum number of named networks. Each is a bridge on every host, and a route to every peer. */

@@ -33,6 +33,7 @@ import {
 } from '../../lib/strict-json.ts';
 import { CA_RECORD } from './ca.ts';
 import { flannelHost } from './flannel-host.ts';
+import { LABEL_CHANGES } from './label-changes.ts';
 import { type ClusterTime, clusterTime, type LeaseAttributes, lease, leaseAttributes } from './lease.ts';
 import { LOCATION, type Location, member, memberProfile, PROFILE, replicaId } from './member.ts';
 import { hasOptions, NETWORK_OPTIONS, NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
@@ -47,7 +48,7 @@ import { token, tokenGrant, tokenId } from './token.ts';
  * members can read. The cluster's level changes only by the command `raise-level`, so that hosts can be upgraded one by
  * one.
  */
-export const FEATURE_LEVEL = 8;
+export const FEATURE_LEVEL = 9;
 /** The lowest feature level. A new cluster starts at this level unless its configuration needs a higher one. */
 export const FEATURE_LEVEL_MIN = 5;
 
@@ -126,6 +127,8 @@ const COMMANDS = {
   'set-names': { nodeId, ...NAMES_DIFFERENCE },
   /** Replaces all that a host shares about its containers on networks with `--share-labels`. */
   'set-labels': { nodeId, groups: labelGroups },
+  /** Records changes in what a host shares there. */
+  'change-labels': { nodeId, ...LABEL_CHANGES },
   /** Gives each of these services an address, unless it has one or none is left. */
   'assign-addresses': { nodeId, services: serviceIds },
   'network-create': { ...NETWORK_SPEC, ...NETWORK_OPTIONS },
@@ -195,7 +198,8 @@ export class UnknownCommandError extends Error {
 /**
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT,
- * 8 services, shared labels and network options; 4 is not used. Any change that an older program would misread needs a new version and a new feature level.
+ * 8 services, shared labels and network options, 9 changes of shared labels; 4 is not used.
+ * Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): number {
   switch (command.kind) {
@@ -216,6 +220,8 @@ export function commandVersion(command: Proposal): number {
     case 'assign-addresses':
     case 'set-labels':
       return 8;
+    case 'change-labels':
+      return 9;
     case 'set-names':
       return levelOfNames(command);
     case 'set-config':
@@ -260,7 +266,7 @@ export function encodeCommand(command: Command): Uint8Array {
 }
 
 const versionedCommand = record((fields) => ({
-  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8)),
+  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8, 9)),
   command: { ...fields.readVariant('kind', COMMANDS), time: fields.get('time', clusterTime) },
 }));
 

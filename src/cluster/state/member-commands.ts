@@ -266,12 +266,7 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
   const { nodeId } = command;
   const member = state.members.get(nodeId);
   if (member === undefined) return notAMember(state, nodeId);
-  const subnets = leasesHeldBy(state, nodeId).flatMap(subnetsOf);
-  const isInside = ({ addresses, network }: NamedContainer): boolean => {
-    const allowed = network === undefined ? subnets : slicesOf(state, nodeId, network);
-    return addresses.every((ip) => allowed.some((subnet) => cidrContains(subnet, ip)));
-  };
-  if (!command.containers.every(isInside))
+  if (!command.containers.every((container) => holdsAddresses(state, nodeId, container)))
     return userError(
       'names-outside-lease',
       EXIT.conflict,
@@ -291,6 +286,14 @@ export function setNames(state: ClusterState, command: CommandOf<'set-names'>): 
       'Other hosts cannot resolve the newest containers by name; use their IP addresses.',
     );
   return { state: { ...state, names, services }, result: { kind: 'names-set' } };
+}
+
+/** Whether a container's addresses lie in a host's leases, or in its slice of the container's network. */
+export function holdsAddresses(state: ClusterState, host: NodeId, container: NamedContainer): boolean {
+  const { addresses, network } = container;
+  const subnets =
+    network === undefined ? leasesHeldBy(state, host).flatMap(subnetsOf) : slicesOf(state, host, network);
+  return addresses.every((ip) => subnets.some((subnet) => cidrContains(subnet, ip)));
 }
 
 /** A host's slice of the network with this id, if it has one. */

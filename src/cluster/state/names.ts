@@ -1,4 +1,5 @@
 /** The replicated names of containers, and the differences by which a host reports changes to them. Pure. */
+
 import {
   CONTAINER_NAMES_MAX,
   NAMED_CONTAINERS_MAX,
@@ -9,7 +10,6 @@ import {
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import {
   boolean,
-  canonicalJson,
   DecodeError,
   ip,
   list,
@@ -21,6 +21,7 @@ import {
   type Parser,
   text,
 } from '../../lib/strict-json.ts';
+import { recordDigest, sizeOf } from './digest.ts';
 import { networkId } from './named-network.ts';
 import type { NodeId } from './node-id.ts';
 
@@ -37,7 +38,7 @@ export const LEVEL_6_NAMES_MAX = 16;
 const namedContainer = object({
   /** The container's names as lower-case DNS labels; its own name is the first. */
   names: notEmpty(list(text(LABEL), NAMES_PER_CONTAINER_MAX)),
-  /** Its network aliases with a dot. Left out if it has none. Needs feature level 8. */
+  /** Its aliases with a dot, and on a named network its own name if that has one. Left out if it has none. Needs feature level 8. */
   aliases: optional(notEmpty(list(text(DOTTED), NAMES_PER_CONTAINER_MAX))),
   /** The container's addresses in order. The first identifies the container on its host. */
   addresses: notEmpty(list(ip, ADDRESSES_MAX)),
@@ -128,8 +129,8 @@ export function differenceBetween(
   before: readonly NamedContainer[],
   after: readonly NamedContainer[],
 ): NamesDifference {
-  const old = new Map(before.map((container) => [containerKey(container), canonicalJson(container)]));
-  const containers = after.filter((one) => old.get(containerKey(one)) !== canonicalJson(one));
+  const old = new Map(before.map((container) => [containerKey(container), recordDigest(container)]));
+  const containers = after.filter((one) => old.get(containerKey(one)) !== recordDigest(one));
   const kept = new Set(after.map(containerKey));
   return { containers, gone: [...old.keys()].filter((key) => !kept.has(key)) };
 }
@@ -140,7 +141,12 @@ export function applyDifference(
 ): readonly NamedContainer[] {
   const replaced = new Set([...gone, ...containers.map(containerKey)]);
   const kept = before.filter((container) => !replaced.has(containerKey(container)));
-  return [...kept, ...containers].sort((a, b) => compareIp(containerKey(a), containerKey(b)));
+  return [...kept, ...containers].sort(compareContainers);
+}
+
+/** The order of a host's list. */
+export function compareContainers(a: NamedContainer, b: NamedContainer): number {
+  return compareIp(containerKey(a), containerKey(b));
 }
 
 /** A copy of `lists` with the list of one host replaced. A host with an empty list gets no entry. */
@@ -156,13 +162,4 @@ export function exceedsLimits(names: ByHost<NamedContainer>, services: ByHost<Ow
   const count = [...names.values()].reduce((sum, list) => sum + list.length, 0);
   const bytes = [...names.values(), ...services.values()].reduce((sum, list) => sum + sizeOf(list), 0);
   return count > NAMED_CONTAINERS_MAX || bytes > NAMES_BYTES_MAX;
-}
-
-/** Cache of the JSON size of each list. Lists are replaced and never changed, so each is measured once. */
-const sizes = new WeakMap<readonly unknown[], number>();
-
-export function sizeOf(list: readonly unknown[]): number {
-  const size = sizes.get(list) ?? Buffer.byteLength(canonicalJson(list));
-  sizes.set(list, size);
-  return size;
 }

@@ -1,15 +1,18 @@
 /** Applies the commands about named networks, and keeps the slots of the hosts in step with their leases. Pure. */
+
 import { isDeepStrictEqual } from 'node:util';
-import { NETWORKS_MAX } from '../../config/limits.ts';
+import { NETWORKS_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { type NetworkConfig, subnetRange } from '../../config/network-config.ts';
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import type { CommandOf } from './command.ts';
+import { sizeOf } from './digest.ts';
+import { applyLabelChanges } from './label-changes.ts';
 import { subnetsOf } from './lease.ts';
 import { hostCapacity, isRemoved, type NamedNetwork } from './named-network.ts';
-import { sizeOf, withHost } from './names.ts';
+import { withHost } from './names.ts';
 import type { NodeId } from './node-id.ts';
-import { allowedGroups, fitsContainer, roomFor } from './shared-labels.ts';
+import { allowedGroups, countSidecars, fitsContainer, type LabelGroup, roomFor } from './shared-labels.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 export function createNetwork(state: ClusterState, command: CommandOf<'network-create'>): Outcome {
@@ -212,9 +215,23 @@ export function overlapWithNetworks({ networks }: ClusterState, config: NetworkC
 
 export function setLabels(state: ClusterState, { nodeId, groups: all }: CommandOf<'set-labels'>): Outcome {
   const groups = state.members.has(nodeId) ? allowedGroups(state, nodeId, all) : [];
-  const addresses = groups.flatMap(({ containers }) => containers.map(({ address }) => address));
-  // With an address each, the size of its slices limits a host's containers.
-  const isBounded = new Set(addresses).size === addresses.length && groups.every(fitsContainer);
+  return withLabels(state, nodeId, groups, 0);
+}
+
+export function changeLabels(state: ClusterState, command: CommandOf<'change-labels'>): Outcome {
+  const { nodeId, gone } = command;
+  const groups = state.members.has(nodeId) ? allowedGroups(state, nodeId, command.groups) : [];
+  const after = applyLabelChanges(state.labels.get(nodeId) ?? [], { groups, gone });
+  return withLabels(state, nodeId, after, SIDECARS_MAX);
+}
+
+function withLabels(
+  state: ClusterState,
+  nodeId: NodeId,
+  groups: readonly LabelGroup[],
+  sidecarsMax: number,
+): Outcome {
+  const isBounded = countSidecars(groups) <= sidecarsMax && groups.every(fitsContainer);
   if (!isBounded || (groups.length > 0 && sizeOf(groups) > roomFor(state.labels, nodeId)))
     return userError('too-many-labels', EXIT.conflict, 'Shared label limit reached.', 'Share fewer labels.');
   const labels = withHost(state.labels, nodeId, groups);

@@ -24,6 +24,7 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'member-update':
     case 'set-names':
     case 'set-labels':
+    case 'change-labels':
     case 'assign-addresses':
     case 'network-confirm-removal':
     case 'member-remove':

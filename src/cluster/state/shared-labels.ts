@@ -1,44 +1,69 @@
-/** What hosts share about their containers on networks with `--share-labels`. It has a budget apart from DNS names. Pure. */
+/**
+ * What hosts share about their containers on networks with `--share-labels`. It has a budget apart from DNS
+ * names. Pure.
+ */
 import { CONTAINER_LABELS_BYTES_MAX, HOST_LABELS_BYTES_MAX, LABELS_BYTES_MAX } from '../../config/limits.ts';
+import { cached } from '../../lib/immutable.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { array, ip, nullable, object, oneOf, type Parsed, stringMap, text } from '../../lib/strict-json.ts';
+import { sizeOf } from './digest.ts';
 import { type NamedNetwork, networkId, sharesLabels, sliceOf } from './named-network.ts';
-import { sizeOf } from './names.ts';
 import type { NodeId } from './node-id.ts';
 
-const container = object({
-  id: text(/^[0-9a-f]{12,64}$/),
+export const containerId = text(/^[0-9a-f]{12,64}$/);
+export const sharedContainer = object({
+  id: containerId,
   name: text(/^[\w.-]{1,255}$/),
+  /** A sidecar has the address of the container whose network namespace it shares. That needs level 9. */
   address: ip,
   health: nullable(oneOf('starting', 'healthy', 'unhealthy')),
 });
-const [ports, containers] = [array(text(/^\d{1,5}\/(tcp|udp|sctp)$/)), array(container)];
+export type SharedContainer = Parsed<typeof sharedContainer>;
+
 /** The containers of one host and network that have the same labels and exposed ports, as replicas do. */
-export const labelGroup = object({ network: networkId, labels: stringMap, ports, containers });
+export const labelGroup = object({
+  network: networkId,
+  labels: stringMap,
+  ports: array(text(/^\d{1,5}\/(tcp|udp|sctp)$/)),
+  containers: array(sharedContainer),
+});
 export type LabelGroup = Parsed<typeof labelGroup>;
 export const labelGroups = array(labelGroup);
 
-/** The labels to share. Case is ignored, as by Traefik, and `caddy_0` counts as `caddy`, so that no route lacks its middleware. */
-export function selectLabels(labels: LabelGroup['labels'], prefixes: readonly string[]): typeof labels {
-  const isShared = ([key]: readonly [string, string]): boolean => {
-    const [first = ''] = key.toLowerCase().split('.', 1);
-    const hasPrefix = prefixes.includes(first) || prefixes.includes(first.replace(/_\d+$/, ''));
-    return hasPrefix || /^com\.docker\.compose\.(project|service)$/.test(key);
-  };
-  return Object.fromEntries(Object.entries(labels).filter(isShared));
+const ALWAYS_SHARED = /^com\.docker\.compose\.(project|service)$/;
+
+/** Case is ignored, as by Traefik, and `caddy_0` counts as `caddy`, so that no route lacks its middleware. */
+export function hasPrefix(key: string, prefixes: readonly string[]): boolean {
+  const [first = ''] = key.toLowerCase().split('.', 1);
+  return prefixes.includes(first) || prefixes.includes(first.replace(/_\d+$/, ''));
 }
 
-/** Whether what the containers of a group have in common is within the limit. A list repeats it for each of them. */
-export function fitsContainer({ network, labels, ports }: LabelGroup): boolean {
-  return sizeOf([{ network, labels, ports }]) <= CONTAINER_LABELS_BYTES_MAX;
+/** The labels to share; the same object if that is all of them. */
+export function selectLabels(labels: LabelGroup['labels'], prefixes: readonly string[]): typeof labels {
+  const all = Object.entries(labels);
+  const shared = all.filter(([key]) => hasPrefix(key, prefixes) || ALWAYS_SHARED.test(key));
+  return shared.length === all.length ? labels : Object.fromEntries(shared);
+}
+
+/** Whether what a group's containers have in common is within the limit. A list repeats it for each. */
+export const fitsContainer: (group: Omit<LabelGroup, 'containers'>) => boolean = cached(
+  ({ network, labels, ports }) => sizeOf([{ network, labels, ports }]) <= CONTAINER_LABELS_BYTES_MAX,
+);
+
+/** The number of containers that repeat another's address. A host's slices limit the number of all others. */
+export function countSidecars(groups: readonly LabelGroup[]): number {
+  const addresses = groups.flatMap(({ containers }) => containers.map(({ address }) => address));
+  return addresses.length - new Set(addresses).size;
+}
+
+interface Slices {
+  readonly networks: readonly NamedNetwork[];
+  readonly slots: ReadonlyMap<NodeId, number>;
 }
 
 /** The part of a host's groups that their networks share, with addresses in that host's slices. */
 export function allowedGroups(
-  {
-    networks,
-    slots,
-  }: { readonly networks: readonly NamedNetwork[]; readonly slots: ReadonlyMap<NodeId, number> },
+  { networks, slots }: Slices,
   host: NodeId,
   groups: readonly LabelGroup[],
 ): readonly LabelGroup[] {
@@ -47,12 +72,14 @@ export function allowedGroups(
     const network = networks.find((each) => each.id === group.network && sharesLabels(each));
     const slice = network && slot && sliceOf(network.range, slot);
     if (!slice || !group.containers.every(({ address }) => cidrContains(slice, address))) return [];
-    return { ...group, labels: selectLabels(group.labels, network.shareLabels ?? []) };
+    const labels = selectLabels(group.labels, network.shareLabels ?? []);
+    return labels === group.labels ? group : { ...group, labels };
   });
 }
 
 /** The bytes of JSON that a host's groups may take beside those of the other hosts. */
 export function roomFor(labels: ReadonlyMap<NodeId, readonly LabelGroup[]>, host: NodeId): number {
-  const used = [...labels].reduce((sum, [other, groups]) => sum + (other === host ? 0 : sizeOf(groups)), 0);
-  return Math.min(HOST_LABELS_BYTES_MAX, LABELS_BYTES_MAX - used);
+  let usedByOthers = 0;
+  for (const [other, groups] of labels) if (other !== host) usedByOthers += sizeOf(groups);
+  return Math.min(HOST_LABELS_BYTES_MAX, LABELS_BYTES_MAX - usedByOthers);
 }

@@ -111,6 +111,8 @@ function handle(state: ClusterState, command: Command): Outcome {
       return members.setNames(state, command);
     case 'set-labels':
       return networks.setLabels(state, command);
+    case 'change-labels':
+      return networks.changeLabels(state, command);
     case 'assign-addresses':
       return {
         state: { ...state, serviceAddresses: assignAddresses(state, command.services) },
