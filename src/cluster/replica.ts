@@ -30,7 +30,7 @@ import { endpointsFrom } from './member-endpoints.ts';
 import { MemberLevels } from './member-levels.ts';
 import { PresenceServer } from './presence.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
-import { type HostViewer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
+import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
 import type { ClusterTime } from './state/lease.ts';
 import type { Location } from './state/member.ts';
@@ -345,6 +345,10 @@ export class Replica implements AsyncDisposable {
   /** Sets the function that answers members' queries about this host. */
   set hostViewer(viewer: HostViewer) {
     this.#server.hostViewer = viewer;
+  }
+
+  set listServer(server: ListServer) {
+    this.#server.listServer = server;
   }
 
   /** Presents these certificates on new connections. Open sessions are not affected. */

@@ -40,6 +40,9 @@ import { tryConnect, type Witness } from './voting/connect-attempts.ts';
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
 export type HostViewer = (query: HostQuery) => Promise<object>;
 
+/** Responds to a member's request for lists of containers, as soon as there is a change to tell. */
+export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Promise<RpcAnswer>;
+
 /** The part of a replica that the server uses. */
 interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'until' | 'endpointsOf'> {
   readonly raft: RaftStatus;
@@ -76,6 +79,7 @@ const ALLOWED: Readonly<
   certificate: 'member',
   'read-index': 'member',
   clock: 'member',
+  lists: 'member',
   'transfer-leadership': 'voter',
   whereabouts: 'member',
   'try-connect': 'voter',
@@ -88,6 +92,7 @@ export class RpcServer {
   foundingRound: FoundingRound = 'initialising';
   /** Answers members' queries about this host; null while its data plane does not run. */
   hostViewer: HostViewer | null = null;
+  listServer: ListServer | null = null;
   readonly #replica: ServingReplica;
   readonly #options: RpcServerOptions;
   readonly #joinAttempts: JoinAttempts;
@@ -135,6 +140,9 @@ export class RpcServer {
       case 'read-index':
       case 'transfer-leadership':
         return await replica.leadership.serve(request);
+      case 'lists':
+        if (this.listServer === null || caller.replica === null) return { kind: 'uncertain' };
+        return await this.listServer(caller.replica, request);
       case 'clock':
         return { kind: 'clock', ...replica.clock.reading };
       case 'ca-key':

@@ -28,6 +28,7 @@ import {
 } from '../lib/strict-json.ts';
 import { endpoint, knownMembers, levelRecords } from './cluster-file.ts';
 import { CLOCK_READING } from './downtime.ts';
+import { LISTS_PAGE, LISTS_REQUEST } from './lists/protocol.ts';
 import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
 import {
   type CommandResult,
@@ -118,6 +119,8 @@ const REQUESTS = {
   'try-connect': { replicas: list(replicaId, CONNECT_TARGETS_MAX) },
   /** Asks the leader which hosts are unfit to vote because other hosts cannot connect to them. */
   'blocked-hosts': {},
+  /** Waits for changes in the lists of containers that a member knows. */
+  lists: LISTS_REQUEST,
   /** Asks a voter which feature levels these replicas supported when they were last seen. */
   'member-levels': { replicas: list(replicaId, MEMBERS_MAX) },
 };
@@ -173,6 +176,7 @@ const ANSWERS = {
   'blocked-hosts': {
     hosts: list(openObject({ replica: replicaId, from: list(replicaId, LIST_MAX) }), LIST_MAX),
   },
+  lists: LISTS_PAGE,
   'member-levels': { levels: levelRecords },
   /** It is not known whether the request was carried out. The sender can repeat it with the same ids. */
   uncertain: {},

@@ -1,0 +1,105 @@
+/** A host's list: all that it tells the cluster about its containers, and the changes between two lists. Pure. */
+import {
+  CONTAINER_NAMES_MAX,
+  HOST_LABELS_BYTES_MAX,
+  HOST_LIST_BYTES_MAX,
+  SIDECARS_MAX,
+} from '../../config/limits.ts';
+import { cached, NONE } from '../../lib/immutable.ts';
+import { openObject, type Parsed } from '../../lib/strict-json.ts';
+import { digestOf, recordDigest, sizeOf } from '../state/digest.ts';
+import { applyLabelChanges, containerDigests, LABEL_CHANGES, labelChanges } from '../state/label-changes.ts';
+import { holdsAddresses } from '../state/member-commands.ts';
+import {
+  applyDifference,
+  differenceBetween,
+  NAMES_DIFFERENCE,
+  type NamedContainer,
+  type NamesDifference,
+  type OwnedNameKey,
+} from '../state/names.ts';
+import type { NodeId } from '../state/node-id.ts';
+import { allowedGroups, countSidecars, fitsContainer, type LabelGroup } from '../state/shared-labels.ts';
+import type { ClusterState } from '../state/state.ts';
+
+export interface HostNames {
+  readonly containers: readonly NamedContainer[];
+  /** The names that belong to Compose projects or named networks, also while no container holds them. */
+  readonly ownedNames: readonly OwnedNameKey[];
+}
+
+export interface HostList extends HostNames {
+  /** What proxies may know of the containers on networks with `--share-labels`. */
+  readonly groups: readonly LabelGroup[];
+}
+
+export const EMPTY_LIST: HostList = { containers: NONE, ownedNames: NONE, groups: NONE };
+
+export const listChanges = openObject({
+  names: openObject(NAMES_DIFFERENCE),
+  labels: openObject(LABEL_CHANGES),
+});
+export type ListChanges = Parsed<typeof listChanges>;
+
+/** A host's list as the log has it. */
+export function loggedList(state: ClusterState | null, host: NodeId): HostList {
+  return {
+    containers: state?.names.get(host) ?? NONE,
+    ownedNames: state?.services.get(host) ?? NONE,
+    groups: state?.labels.get(host) ?? NONE,
+  };
+}
+
+const namesDigest = cached((containers: HostList['containers']) =>
+  digestOf(containers.map(recordDigest).sort()),
+);
+const groupsDigest = cached((groups: HostList['groups']) =>
+  digestOf(groups.flatMap(containerDigests).sort()),
+);
+
+/** Equal for lists with the same containers, in any order. */
+export const listDigest: (list: HostList) => string = cached(({ containers, ownedNames, groups }) =>
+  digestOf([namesDigest(containers), recordDigest(ownedNames), groupsDigest(groups)]),
+);
+
+export function listBytes({ containers, ownedNames, groups }: HostList): number {
+  return sizeOf(containers) + sizeOf(ownedNames) + sizeOf(groups);
+}
+
+export function nameChanges(before: HostNames, after: HostNames): NamesDifference {
+  const difference = differenceBetween(before.containers, after.containers);
+  const hasSameOwnedNames = recordDigest(before.ownedNames) === recordDigest(after.ownedNames);
+  return hasSameOwnedNames ? difference : { ...difference, services: after.ownedNames };
+}
+
+export function changesBetween(before: HostList, after: HostList): ListChanges {
+  return { names: nameChanges(before, after), labels: labelChanges(before.groups, after.groups) };
+}
+
+export function applyChanges(before: HostList, { names, labels }: ListChanges): HostList {
+  return {
+    containers: applyDifference(before.containers, names),
+    ownedNames: names.services ?? before.ownedNames,
+    groups: applyLabelChanges(before.groups, labels),
+  };
+}
+
+/** Whether a list is within the limits for one host. */
+export function isWithinLimits(list: HostList): boolean {
+  return (
+    list.containers.length <= CONTAINER_NAMES_MAX &&
+    listBytes(list) <= HOST_LIST_BYTES_MAX &&
+    sizeOf(list.groups) <= HOST_LABELS_BYTES_MAX &&
+    countSidecars(list.groups) <= SIDECARS_MAX &&
+    list.groups.every(fitsContainer)
+  );
+}
+
+/** The part of a list that the log would accept from a host, which speaks only for its own addresses. */
+export function allowedPart(state: ClusterState, host: NodeId, list: HostList): HostList {
+  return {
+    containers: list.containers.filter((container) => holdsAddresses(state, host, container)),
+    ownedNames: list.ownedNames,
+    groups: allowedGroups(state, host, list.groups),
+  };
+}

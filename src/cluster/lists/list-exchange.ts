@@ -1,0 +1,221 @@
+/**
+ * Carries each host's list of containers to all others over the agents' sessions. Only its owner writes a
+ * list, so this needs no quorum and no disk. The log stays the durable copy.
+ *
+ * Voters poll every member, and learners poll voters. A voter passes on to other voters only what it has
+ * from the owner, so no list goes round in a circle.
+ */
+import { randomUUID } from 'node:crypto';
+import type { ReplicaId } from '../../../raft/index.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { Replica } from '../replica.ts';
+import type { RpcAnswer } from '../rpc.ts';
+import type { NodeId } from '../state/node-id.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
+import { type HostList, isWithinLimits } from './host-list.ts';
+import { ListFeed } from './list-feed.ts';
+import { ListPoll } from './list-poll.ts';
+import { OwnList } from './own-list.ts';
+import type { ListsRequest, Offer, Update } from './protocol.ts';
+import { ReceivedLists } from './received-lists.ts';
+
+/** Up to this many learners each poll all voters, so that the silent loss of one voter delays nothing. */
+const FEW_LEARNERS_MAX = 32;
+
+export type ExchangingReplica = Pick<
+  Replica,
+  | 'id'
+  | 'state'
+  | 'raft'
+  | 'ask'
+  | 'readBarrier'
+  | 'connectedAgents'
+  | 'onChange'
+  | 'onSessionChange'
+  | 'listServer'
+>;
+
+export interface ListExchangeOptions {
+  readonly nodeId: NodeId;
+  /** Called when `newerThanLog` or `versionOf` may have changed for a reason other than the log. */
+  readonly onChange: () => void;
+  readonly onError: (error: unknown) => void;
+}
+
+interface Reader {
+  readonly request: ListsRequest;
+  readonly respond: (response: RpcAnswer) => void;
+}
+
+export class ListExchange {
+  readonly #options: ListExchangeOptions;
+  readonly #received = new ReceivedLists();
+  readonly #feed: ListFeed;
+  readonly #own: OwnList;
+  readonly #polls = new Map<ReplicaId, ListPoll>();
+  /** The waiting request of each peer. */
+  readonly #readers = new Map<ReplicaId, Reader>();
+  readonly #pollUpdater: Worker;
+  /** Tells the readers and `onChange`, once for all changes of a turn of the event loop. */
+  readonly #notifier: Worker;
+  #replica: ExchangingReplica | null = null;
+  /** The replica and the role for which the polls were started. */
+  #polling: { readonly replica: ExchangingReplica; readonly isVoter: boolean } | null = null;
+
+  constructor(options: ListExchangeOptions) {
+    const { nodeId, onError } = options;
+    const run = randomUUID();
+    this.#options = options;
+    this.#feed = new ListFeed(nodeId, run);
+    this.#pollUpdater = new Worker({ run: () => this.#updatePolls(), onError });
+    this.#notifier = new Worker({ run: async () => this.#notify(), onError });
+    this.#own = new OwnList({
+      nodeId,
+      run,
+      replica: () => this.#replica,
+      onOffer: (offer) => this.#offer(nodeId, isWithinLimits(offer.list) ? offer : null),
+      onError,
+    });
+  }
+
+  /** Uses the sessions of this replica from now on. It may be one that a disk fault has halted. */
+  attach(replica: ExchangingReplica): void {
+    if (replica === this.#replica) return;
+    this.#replica = replica;
+    replica.listServer = (reader, request) => this.#serve(reader, request);
+    replica.onSessionChange(() => this.#pollUpdater.wake());
+    replica.onChange(() => this.#followLog());
+    this.#followLog();
+  }
+
+  /** Offers this host's list. */
+  publish(list: HostList): void {
+    this.#own.set(list);
+  }
+
+  /** The lists of other hosts that this state of the log does not have yet. */
+  newerThanLog(state: ClusterState): ReadonlyMap<NodeId, HostList> {
+    return this.#received.newerThanLog(state);
+  }
+
+  /** Identifies the version of a host's list while its changes arrive here; otherwise null. */
+  versionOf(host: NodeId): string | null {
+    const offer = this.#received.offerOf(host);
+    return offer && `${offer.run} ${offer.sequence}`;
+  }
+
+  async close(): Promise<void> {
+    await this.#pollUpdater.close();
+    await Promise.all([this.#own, this.#notifier, ...this.#polls.values()].map((part) => part.close()));
+  }
+
+  #followLog(): void {
+    this.#prune();
+    this.#own.followLog();
+    this.#pollUpdater.wake();
+  }
+
+  #serve(reader: ReplicaId, request: ListsRequest): Promise<RpcAnswer> {
+    return new Promise((respond) => {
+      this.#dismiss(reader);
+      const page = this.#feed.page(request);
+      if (page === null) this.#readers.set(reader, { request, respond });
+      else respond({ kind: 'lists', ...page });
+    });
+  }
+
+  #dismiss(reader: ReplicaId): void {
+    this.#readers.get(reader)?.respond({ kind: 'uncertain' });
+    this.#readers.delete(reader);
+  }
+
+  #offer(host: NodeId, offer: Offer | null): void {
+    if (this.#feed.set(host, offer)) this.#notifier.wake();
+  }
+
+  #notify(): void {
+    this.#prune();
+    for (const [reader, { request, respond }] of this.#readers) {
+      const page = this.#feed.page(request);
+      if (page === null) continue;
+      this.#readers.delete(reader);
+      respond({ kind: 'lists', ...page });
+    }
+    this.#options.onChange();
+  }
+
+  #prune(): void {
+    const state = this.#replica?.state;
+    if (state) this.#received.prune(state);
+  }
+
+  async #updatePolls(): Promise<void> {
+    const replica = this.#replica;
+    if (!replica?.state) return;
+    const connected = new Set(replica.connectedAgents());
+    for (const reader of this.#readers.keys()) if (!connected.has(reader)) this.#dismiss(reader);
+
+    const { voters } = replica.raft.configuration;
+    const isVoter = voters.includes(replica.id);
+    const wanted = isVoter ? connected : new Set(votersToPoll(replica, connected));
+    const keepsPolls = this.#polling?.replica === replica && this.#polling.isVoter === isVoter;
+    this.#polling = { replica, isVoter };
+    const closing: Promise<void>[] = [];
+    for (const [peer, poll] of this.#polls) {
+      if (keepsPolls && wanted.has(peer) && poll.all === voters.includes(peer)) continue;
+      closing.push(poll.close());
+      this.#polls.delete(peer);
+      this.#withdrawAll(peer);
+    }
+    for (const peer of wanted) {
+      const isKnown = memberByReplica(replica.state, peer) !== undefined;
+      if (isKnown && !this.#polls.has(peer)) this.#startPoll(replica, peer, voters.includes(peer));
+    }
+    await Promise.all(closing);
+  }
+
+  #startPoll(replica: ExchangingReplica, peer: ReplicaId, all: boolean): void {
+    const poll = new ListPoll({
+      replica,
+      peer,
+      all,
+      onUpdates: (updates) => this.#receive(peer, all, updates),
+      onReset: () => this.#withdrawAll(peer),
+      onError: this.#options.onError,
+    });
+    this.#polls.set(peer, poll);
+  }
+
+  /** Returns the hosts whose lists are needed whole. */
+  #receive(peer: ReplicaId, mayRelay: boolean, updates: readonly Update[]): readonly NodeId[] {
+    const state = this.#replica?.state;
+    if (!state) return [];
+    const sender = memberByReplica(state, peer)?.nodeId;
+    const missing: NodeId[] = [];
+    for (const { nodeId: host, offer } of updates) {
+      if (host === this.#options.nodeId || (host !== sender && !mayRelay)) continue;
+      if (offer === null || (offer.isRelayed && this.#polling?.isVoter)) this.#received.withdraw(peer, host);
+      else if (!this.#received.accept(state, peer, host, offer)) missing.push(host);
+      this.#offer(host, this.#received.offerOf(host));
+    }
+    return missing;
+  }
+
+  #withdrawAll(peer: ReplicaId): void {
+    for (const host of this.#received.offeredBy(peer)) {
+      this.#received.withdraw(peer, host);
+      this.#offer(host, this.#received.offerOf(host));
+    }
+  }
+}
+
+/** In a large cluster, the learners spread over the voters while the log stands in for one that fails. */
+function votersToPoll(
+  { id, raft }: ExchangingReplica,
+  connected: ReadonlySet<ReplicaId>,
+): readonly ReplicaId[] {
+  const { voters, learners } = raft.configuration;
+  const candidates = voters.filter((voter) => connected.has(voter));
+  if (learners.length <= FEW_LEARNERS_MAX || raft.leader === null) return candidates;
+  return candidates.filter((_, place) => place === id % candidates.length);
+}

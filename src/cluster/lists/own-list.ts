@@ -1,0 +1,81 @@
+/** Numbers the versions of this host's list, and finds out from which index on the log has the present one. */
+import { deadline } from '../../lib/deadline.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { Replica } from '../replica.ts';
+import type { NodeId } from '../state/node-id.ts';
+import { type HostList, listDigest, loggedList } from './host-list.ts';
+import type { Offer } from './protocol.ts';
+
+/** The pause before a list is settled, so that a burst of changes is settled once. */
+const SETTLE_MS = 1_000;
+const BARRIER_MS = 2_000;
+const RETRY_MS = 5_000;
+
+export interface OwnListOptions {
+  readonly nodeId: NodeId;
+  readonly run: string;
+  readonly replica: () => Pick<Replica, 'state' | 'readBarrier'> | null;
+  readonly onOffer: (offer: Offer) => void;
+  readonly onError: (error: unknown) => void;
+}
+
+export class OwnList {
+  readonly #options: OwnListOptions;
+  readonly #settler: Worker;
+  #offer: Offer | null = null;
+
+  constructor(options: OwnListOptions) {
+    this.#options = options;
+    this.#settler = new Worker({ run: (signal) => this.#settle(signal), onError: options.onError });
+  }
+
+  set(list: HostList): void {
+    if (this.#offer !== null && listDigest(this.#offer.list) === listDigest(list)) return;
+    this.#publish(list, null);
+    this.followLog();
+  }
+
+  followLog(): void {
+    if (this.#offer === null) return;
+    const { list, settledAt } = this.#offer;
+    const isLogged = this.#indexWith(list) !== null;
+    if (isLogged && settledAt === null) this.#settler.wake(SETTLE_MS);
+    // An earlier proposal was committed late.
+    if (!isLogged && settledAt !== null) this.#publish(list, null);
+  }
+
+  close(): Promise<void> {
+    return this.#settler.close();
+  }
+
+  /**
+   * The local log alone proves nothing. If its disk has stalled, it may equal the list only because it
+   * lacks an announcement that all other hosts have.
+   */
+  async #settle(signal: AbortSignal): Promise<void> {
+    const offer = this.#offer;
+    if (offer?.settledAt !== null || this.#indexWith(offer.list) === null) return;
+    try {
+      await this.#options.replica()?.readBarrier(deadline(BARRIER_MS, signal));
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+      return this.#settler.wake(RETRY_MS);
+    }
+    const index = this.#indexWith(offer.list);
+    if (offer === this.#offer && index !== null) this.#publish(offer.list, index);
+  }
+
+  /** The index of the local log if it has this list, and otherwise null. */
+  #indexWith(list: HostList): number | null {
+    const state = this.#options.replica()?.state ?? null;
+    if (state === null) return null;
+    return listDigest(loggedList(state, this.#options.nodeId)) === listDigest(list) ? state.index : null;
+  }
+
+  #publish(list: HostList, settledAt: number | null): void {
+    const sequence = (this.#offer?.sequence ?? 0) + 1;
+    this.#offer = { run: this.#options.run, sequence, settledAt, isRelayed: false, list };
+    this.#options.onOffer(this.#offer);
+  }
+}

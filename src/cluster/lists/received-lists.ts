@@ -1,0 +1,146 @@
+/**
+ * The lists that other agents have sent, and the rule for using them: a received list wins until the local
+ * log has it. No I/O.
+ */
+import type { ReplicaId } from '../../../raft/index.ts';
+import { LABELS_BYTES_MAX, MEMBERS_MAX, NAMES_BYTES_MAX } from '../../config/limits.ts';
+import type { NodeId } from '../state/node-id.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
+import {
+  allowedPart,
+  applyChanges,
+  EMPTY_LIST,
+  type HostList,
+  isWithinLimits,
+  listBytes,
+  listDigest,
+  loggedList,
+} from './host-list.ts';
+import type { Offer, SentOffer } from './protocol.ts';
+
+/** How many earlier versions of a list are recognised when they arrive through the log. */
+const OUTDATED_KEPT = 16;
+
+interface Received {
+  /** The standing offers by their sender. `isRelayed` is false in the owner's. */
+  readonly offers: Map<ReplicaId, Offer>;
+  /** The newest version. It outlives the offers, because the log may never get it. */
+  newest: Offer;
+  /** The digests of lists that are known to be older. */
+  outdated: readonly string[];
+  /** The last result of `allowedPart`, with its inputs. */
+  checked: { readonly state: ClusterState; readonly list: HostList; readonly allowed: HostList } | null;
+}
+
+export class ReceivedLists {
+  readonly #hosts = new Map<NodeId, Received>();
+
+  /** The newest version of a host's list, while some agent that is in contact with the owner offers it. */
+  offerOf(host: NodeId): Offer | null {
+    const received = this.#hosts.get(host);
+    if (received === undefined || received.offers.size === 0) return null;
+    const isRelayed = [...received.offers.values()].every((offer) => offer.isRelayed);
+    return { ...received.newest, isRelayed };
+  }
+
+  /** The lists that are more recent than those in this state of the log. */
+  newerThanLog(state: ClusterState): ReadonlyMap<NodeId, HostList> {
+    const lists = new Map<NodeId, HostList>();
+    for (const [host, received] of this.#hosts) {
+      const { list } = received.newest;
+      if (isInLog(received.newest, state)) received.checked = null;
+      else if (received.checked?.state !== state || received.checked.list !== list)
+        received.checked = { state, list, allowed: allowedPart(state, host, list) };
+      if (received.checked !== null) lists.set(host, received.checked.allowed);
+    }
+    return lists;
+  }
+
+  /** Takes an offer. Returns false if its list cannot be built from any known one, and is needed whole. */
+  accept(state: ClusterState, sender: ReplicaId, host: NodeId, sent: SentOffer): boolean {
+    const received = this.#hosts.get(host);
+    const logged = loggedList(state, host);
+    const known = [received?.newest.list, received?.offers.get(sender)?.list, EMPTY_LIST, logged];
+    const list = buildList(sent, known);
+    if (list === undefined) return false;
+    if (listDigest(list) !== sent.digest || !this.#hasRoom(host, list)) {
+      this.withdraw(sender, host);
+      return true;
+    }
+    const { run, sequence, settledAt } = sent;
+    const isRelayed = memberByReplica(state, sender)?.nodeId !== host;
+    const offer = { run, sequence, settledAt, isRelayed, list };
+    const entry = received ?? { offers: new Map(), newest: offer, outdated: [], checked: null };
+    this.#hosts.set(host, entry);
+    entry.offers.delete(sender);
+    entry.offers.set(sender, offer);
+    chooseNewest(entry);
+    if (entry.newest === offer) markOutdated(entry, logged);
+    return true;
+  }
+
+  withdraw(sender: ReplicaId, host: NodeId): void {
+    const received = this.#hosts.get(host);
+    if (received?.offers.delete(sender)) chooseNewest(received);
+  }
+
+  /** The hosts whose lists a sender offers. */
+  offeredBy(sender: ReplicaId): readonly NodeId[] {
+    return [...this.#hosts].filter(([, { offers }]) => offers.has(sender)).map(([host]) => host);
+  }
+
+  /** Forgets the lists that nobody offers any more, once the log has overtaken them. */
+  prune(state: ClusterState): void {
+    for (const [host, received] of this.#hosts)
+      if (received.offers.size === 0 && isOvertaken(state, host, received)) this.#hosts.delete(host);
+  }
+
+  /** All lists together may be as large as in the log. A list that does not grow always fits. */
+  #hasRoom(host: NodeId, list: HostList): boolean {
+    const before = this.#hosts.get(host)?.newest.list;
+    if (list === before) return true;
+    if (!isWithinLimits(list) || (before === undefined && this.#hosts.size >= MEMBERS_MAX)) return false;
+    let bytes = listBytes(list) - listBytes(before ?? EMPTY_LIST);
+    if (bytes <= 0) return true;
+    for (const { newest } of this.#hosts.values()) bytes += listBytes(newest.list);
+    return bytes <= NAMES_BYTES_MAX + LABELS_BYTES_MAX;
+  }
+}
+
+function buildList(sent: SentOffer, known: readonly (HostList | undefined)[]): HostList | undefined {
+  const withDigest = (digest: string): HostList | undefined =>
+    known.find((list) => list !== undefined && listDigest(list) === digest);
+  const same = withDigest(sent.digest);
+  if (same !== undefined || sent.patch === undefined) return same;
+  const base = withDigest(sent.patch.base);
+  return base && applyChanges(base, sent.patch.changes);
+}
+
+/** Versions of different runs have no order. The owner tells its present run, or else the latest offer. */
+function chooseNewest(received: Received): void {
+  const offers = [...received.offers.values()];
+  const run = (offers.find(({ isRelayed }) => !isRelayed) ?? offers.at(-1))?.run;
+  for (const offer of offers) {
+    const before = received.newest;
+    if (offer.run !== run || (before.run === run && before.sequence >= offer.sequence)) continue;
+    received.newest = offer;
+    markOutdated(received, before.list);
+  }
+}
+
+function markOutdated(received: Received, list: HostList): void {
+  const digests = new Set([listDigest(list), ...received.outdated]);
+  received.outdated = received.newest.settledAt === null ? [...digests].slice(0, OUTDATED_KEPT) : [];
+}
+
+function isInLog({ settledAt }: Offer, state: ClusterState): boolean {
+  return settledAt !== null && settledAt <= state.index;
+}
+
+/** An owner that has lost contact with this host may still reach the leader, and write newer lists. */
+function isOvertaken(state: ClusterState, host: NodeId, { newest, outdated }: Received): boolean {
+  if (!state.members.has(host)) return true;
+  if (newest.settledAt !== null) return isInLog(newest, state);
+  const logged = listDigest(loggedList(state, host));
+  return logged === listDigest(newest.list) || !outdated.includes(logged);
+}
