@@ -12,6 +12,7 @@ import { type Membership, removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { EpochWatch } from '../cluster/epoch-watch.ts';
 import { startLeaderDuties } from '../cluster/leader.ts';
 import { LeaseHolder } from '../cluster/lease-holder.ts';
+import { ListExchange } from '../cluster/lists/list-exchange.ts';
 import { keepVoterAddresses } from '../cluster/member-addresses.ts';
 import { Replica } from '../cluster/replica.ts';
 import type { LeaseSnapshot } from '../cluster/state/lease.ts';
@@ -23,9 +24,8 @@ import { type NetworkConfig, networkFamilies } from '../config/network-config.ts
 import { DataPlane } from '../dataplane/data-plane.ts';
 import { BootFilter, updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
-import { Cleanup } from '../lib/cleanup.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
-import type { ProcessLog } from '../lib/log.ts';
+import { type ProcessLog, reportTo } from '../lib/log.ts';
 import { OnDemand } from '../lib/on-demand.ts';
 import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
 import { defaultRouteProblems } from '../runtime/containers/default-route.ts';
@@ -59,6 +59,7 @@ import { agentApi } from './operations/agent-api.ts';
 import type { RunningAgent } from './operations/operation.ts';
 import { queryResponder } from './operations/queries/responders.ts';
 import { Outages } from './operations/reports/outages.ts';
+import { Parts } from './parts.ts';
 import { RangeWatch } from './range-watch.ts';
 import { Readiness } from './readiness.ts';
 import { storeOptions } from './store-options.ts';
@@ -88,24 +89,22 @@ export class Agent implements RunningAgent {
   replica: Replica | null = null;
   connectedReplica: Replica | null = null;
   backups: Backups | null = null;
+  services: ContainerServices | null = null;
   hasLeft = false;
   readonly #resources: HostResources;
-  readonly #cleanup = new Cleanup();
+  readonly #parts = new Parts();
   /** The parts that end with the replica. */
-  readonly #replicaParts = new Cleanup();
+  readonly #replicaParts = new Parts();
   readonly #readiness = new Readiness();
   readonly #hostChecks: HostChecks;
   readonly #managedNetwork: ManagedNetworkKeeper;
-  readonly #rangeWatch: RangeWatch;
   readonly #cache: CacheWriter;
   readonly #copyCheck: CopyCheck;
   readonly #diskRecovery: DiskRecovery;
   #damagedDatabase: DamagedDatabase | null = null;
   lastState: ClusterState | null = null;
-  #services: ContainerServices | null = null;
+  readonly #lists: ListExchange;
   #holder: LeaseHolder | null = null;
-  #sightings: Sightings | null = null;
-  #epochWatch: EpochWatch | null = null;
   #hasNames = false;
   #markStopped: (code: ExitCode) => void = () => undefined;
   #stopping: Promise<void> | null = null;
@@ -143,7 +142,7 @@ export class Agent implements RunningAgent {
     const { options, kernel, watcher, firewall, start } = resources;
     const { dataDir, log } = start;
     const { nodeId } = member.identity;
-    this.#resources = this.#cleanup.add(resources);
+    this.#resources = this.#parts.add(resources);
     this.options = options;
     this.nodeId = nodeId;
     this.kernel = kernel;
@@ -161,7 +160,11 @@ export class Agent implements RunningAgent {
     this.stopped.catch(() => undefined); // a rejection before the caller waits would end the process
 
     // The membership is deleted late in the stop, when no part uses its files any more.
-    this.#cleanup.add({ close: () => (this.#state === 'left' ? forgetMembership(dataDir) : undefined) });
+    this.#parts.add({ close: () => (this.#state === 'left' ? forgetMembership(dataDir) : undefined) });
+    // The reasons for a missing replica come first, because commands that need one show the first problem.
+    this.#parts.report(() => this.#diskRecovery.problem);
+    this.#parts.report(() => this.#membershipProblem());
+    this.#parts.report(() => this.#holder?.refusal && problemFromError(this.#holder.refusal));
     const files = dataFiles(dataDir);
     const dataPlane = new DataPlane({
       nodeId,
@@ -175,28 +178,31 @@ export class Agent implements RunningAgent {
       subnetFileCopy: files.subnetFileCopy,
       log,
       onChange: () => {
-        this.#services?.followPaths();
+        this.services?.refresh();
         this.#checkReady();
       },
     });
-    this.dataPlane = this.#cleanup.add(dataPlane);
-    this.#hostChecks = this.#cleanup.add(new HostChecks({ dataPlane, port: options.port, log }));
-    this.#rangeWatch = this.#cleanup.add(new RangeWatch(kernel, dataPlane, log));
+    this.dataPlane = dataPlane;
+    // `status` reads its problems together with its state.
+    this.#parts.add({ close: () => dataPlane[Symbol.asyncDispose]() });
+    this.#hostChecks = this.#parts.add(new HostChecks({ dataPlane, port: options.port, log }));
+    this.#parts.add(new RangeWatch(kernel, dataPlane, log));
     const engine = new EngineWatcher({
       socket: () => engineSocket(process.env),
       log,
       onChange: () => {
         dataPlane.setEngine(engine.state);
         this.containers.update();
-        this.names?.wake();
+        this.services?.followEngine();
         this.networks.wake();
         this.#managedNetwork.wake();
       },
       onEvent: (event) => this.#managedNetwork.noteEvent(event),
       keepsLabels: () => dataPlane.snapshot?.networks?.list.some(sharesLabels) === true,
     });
-    this.engine = this.#cleanup.add(engine);
-    this.networks = this.#cleanup.add(
+    this.engine = this.#parts.add(engine);
+    this.#parts.report(() => this.#engineProblems());
+    this.networks = this.#parts.add(
       new DockerNetworks({
         nodeId,
         clusterId: member.membership.clusterId,
@@ -207,8 +213,8 @@ export class Agent implements RunningAgent {
         log,
       }),
     );
-    this.#cleanup.add({ close: dataPlane.networks.onChange(() => this.networks.wake()) });
-    this.#managedNetwork = this.#cleanup.add(
+    this.#parts.add({ close: dataPlane.networks.onChange(() => this.#followNetworks()) });
+    this.#managedNetwork = this.#parts.add(
       new ManagedNetworkKeeper({
         engine,
         spec: () => managedNetworkSpec(dataPlane, options.ipMasq),
@@ -219,23 +225,29 @@ export class Agent implements RunningAgent {
     );
     const flows = async () => new (await import('./applications/flow-reader.ts')).FlowReader(this);
     const survey = async () => new (await import('./applications/survey.ts')).ApplicationSurvey(this);
-    this.flows = this.#cleanup.add(new OnDemand(flows, VIEWER_IDLE_MS));
-    this.survey = this.#cleanup.add(new OnDemand(survey, VIEWER_IDLE_MS));
+    this.flows = this.#parts.add(new OnDemand(flows, VIEWER_IDLE_MS));
+    this.survey = this.#parts.add(new OnDemand(survey, VIEWER_IDLE_MS));
     this.respond = queryResponder(this, start);
-    this.#cache = this.#cleanup.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
-    this.#cleanup.add({ close: () => this.replica?.close() });
+    this.#cache = this.#parts.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
+    this.#parts.add({ close: () => this.replica?.close() });
     if (member.replica instanceof Replica) this.replica = member.replica;
-    this.#cleanup.add({ close: () => this.#replicaParts.run() });
-    this.#cleanup.add({ close: () => this.#damagedDatabase?.close() });
-    this.#diskRecovery = this.#cleanup.add(
-      new DiskRecovery({
-        resources,
-        contacts: member.contacts,
-        detach: () => this.#detach(),
-        attach: (restarted) => this.#adopt(restarted),
+    this.#lists = this.#parts.add(
+      new ListExchange({
+        nodeId,
+        onChange: () => this.services?.refresh(),
+        onError: reportTo(log, 'names-not-shared', 'Cannot exchange lists of containers with other hosts.'),
       }),
     );
-    this.#copyCheck = this.#cleanup.add(
+    this.#parts.add(this.#replicaParts);
+    this.#parts.add({ close: () => this.#damagedDatabase?.close() });
+    this.#diskRecovery = new DiskRecovery({
+      resources,
+      contacts: member.contacts,
+      detach: () => this.#detach(),
+      attach: (restarted) => this.#adopt(restarted),
+    });
+    this.#parts.add({ close: () => this.#diskRecovery.close() });
+    this.#copyCheck = this.#parts.add(
       new CopyCheck({
         resources,
         member,
@@ -247,33 +259,17 @@ export class Agent implements RunningAgent {
   }
 
   get names(): NameService | null {
-    return this.#services?.names ?? null;
+    return this.services?.names ?? null;
   }
 
   get problems(): readonly Problem[] {
-    const refusal = this.#holder?.refusal;
     const { runtime } = this.engine;
-    return [
-      this.#diskRecovery.problem,
-      this.#membershipProblem(),
-      refusal && problemFromError(refusal),
-      this.#copyCheck.problem,
-      this.#sightings?.problem,
-      ...(this.replica?.presence.problems ?? []),
-      this.#epochWatch?.problem,
-      this.backups?.problem,
-      ...this.#hostChecks.problems,
-      ...this.#rangeWatch.problems,
-      ...this.#engineProblems(),
-      ...this.networks.problems,
-      this.#managedNetwork.problem,
-      ...(this.#services?.problems ?? []),
-    ].flatMap((problem) => (problem == null ? [] : inTermsOf(runtime, problem)));
+    return this.#parts.problems.map((each) => inTermsOf(runtime, each));
   }
 
   /** Stops the agent within 5 s. Routes and firewall rules stay in the kernel. Idempotent. */
   async stop(): Promise<void> {
-    this.#stopping ??= this.#cleanup.run().finally(() => {
+    this.#stopping ??= this.#parts.close().finally(() => {
       this.#readiness.stop();
       this.#markStopped(EXIT.ok);
     });
@@ -286,7 +282,7 @@ export class Agent implements RunningAgent {
 
   async #start(member: StartedMember): Promise<void> {
     const { options, watcher, dataPlane } = this;
-    this.#cleanup.add(await serveControl(this.#resources.start.runDir, agentApi(this), this.log));
+    this.#parts.add(await serveControl(this.#resources.start.runDir, agentApi(this), this.log));
     if (options.healthzPort !== 0) {
       const health = await serveHealth({
         ip: options.healthzIp,
@@ -294,7 +290,7 @@ export class Agent implements RunningAgent {
         isReady: () => dataPlane.ready,
         metrics: async () => (await import('./operations/reports/metrics.ts')).scrape(this),
       });
-      this.#cleanup.add(health);
+      this.#parts.add(health);
     }
     if (member.replica instanceof DiskFault)
       this.lastState = await readStoredState(this.#resources.start, this.membership).catch((err: unknown) => {
@@ -327,10 +323,10 @@ export class Agent implements RunningAgent {
     if (replica === null) return;
     this.lastState = replica.state;
     this.connectedReplica = null;
-    this.replica = this.backups = this.#holder = this.#sightings = this.#epochWatch = null;
+    this.replica = this.backups = this.#holder = null;
     this.#damagedDatabase = null;
     this.#followInterface();
-    await this.#replicaParts.run().finally(() => replica.close());
+    await this.#replicaParts.close().finally(() => replica.close());
   }
 
   /** Passes the interface on to the parts that use it, as far as the copy check allows. */
@@ -350,6 +346,7 @@ export class Agent implements RunningAgent {
   #connect(replica: Replica): void {
     this.connectedReplica = replica;
     replica.hostViewer = this.respond;
+    this.#lists.attach(replica);
   }
 
   /** Starts the parts that need a replica. */
@@ -363,20 +360,22 @@ export class Agent implements RunningAgent {
     replica.onChange(() => this.#followLog(replica));
     this.#followLog(replica);
     this.networks.wake();
-    const cleanup = this.#replicaParts;
-    cleanup.add(startCaRotation(replica, dataDir, membership.epoch, log));
-    this.#epochWatch = cleanup.add(new EpochWatch(replica, membership, log));
-    this.backups = cleanup.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
-    cleanup.add(keepVoterAddresses(replica, dataDir, log));
-    cleanup.add(replica.levels.keep(dataDir, log));
-    cleanup.add(startCertificateRenewal(replica, dataDir, log));
-    cleanup.add(keepClock(replica, dataDir, membership.clusterId, log));
-    cleanup.add(startLeaderDuties(replica, log));
+    const parts = this.#replicaParts;
+    parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
+    parts.add(new EpochWatch(replica, membership, log));
+    this.backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
+    parts.add(keepVoterAddresses(replica, dataDir, log));
+    parts.add(replica.levels.keep(dataDir, log));
+    parts.add(startCertificateRenewal(replica, dataDir, log));
+    parts.add(keepClock(replica, dataDir, membership.clusterId, log));
+    parts.add(startLeaderDuties(replica, log));
     const { watcher, dataPlane } = this;
-    if (watcher.isDetected) cleanup.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
-    this.#sightings = new Sightings(replica, this.#resources, () => this.#holder?.wake());
-    const sightings = this.#sightings.update.bind(this.#sightings);
-    this.#holder = cleanup.add(
+    if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
+    const seen = new Sightings(replica, this.#resources, () => this.#holder?.wake());
+    const sightings = seen.update.bind(seen);
+    parts.report(() => seen.problem);
+    parts.report(() => replica.presence.problems);
+    this.#holder = parts.add(
       new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),
     );
     this.#followInterface();
@@ -384,7 +383,7 @@ export class Agent implements RunningAgent {
 
   /** Passes the leases of the replicated state on to the data plane, and to the disk for a start without a quorum. */
   #followLog({ state }: Replica): void {
-    this.#services?.followLog();
+    this.services?.followLog();
     // After a start without a quorum, the cache may be newer than the part of the log that is known to be committed.
     if (state === null || state.index <= (this.dataPlane.snapshot?.index ?? -1)) return;
     const snapshot = view(state, this.nodeId);
@@ -398,15 +397,19 @@ export class Agent implements RunningAgent {
     this.watcher.setFamilies(networkFamilies(snapshot.config));
     this.watcher.setHasPeers(snapshot.peers.length > 0);
     const hasChanged = this.dataPlane.setSnapshot(snapshot);
-    if (hasChanged) this.names?.wake();
-    if (hasChanged) this.networks.wake();
+    if (hasChanged) this.#followNetworks();
     return hasChanged;
+  }
+
+  #followNetworks(): void {
+    this.services?.refresh();
+    this.networks.wake();
   }
 
   #checkReady(): void {
     if (this.#stopping !== null) return;
     // DNS comes after routes and rules, and before Docker, whose containers look up names as soon as they start.
-    if (this.dataPlane.ready) this.#services ??= this.#startServices();
+    if (this.dataPlane.ready) this.services ??= this.#startServices();
     const ready = this.dataPlane.ready && this.#hasNames;
     if (!this.#readiness.check({ ready }, this.#holder?.refusal ?? null)) return;
     this.names?.recordSenders();
@@ -414,12 +417,12 @@ export class Agent implements RunningAgent {
   }
 
   #startServices(): ContainerServices {
-    const services = new ContainerServices(this, this.#resources);
+    const services = new ContainerServices(this, this.#lists, this.#resources);
     void services.started.then(() => {
       this.#hasNames = true;
       this.#checkReady();
     });
-    return this.#cleanup.add(services);
+    return this.#parts.add(services);
   }
 
   /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */

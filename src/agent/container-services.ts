@@ -1,93 +1,147 @@
 /**
- * The parts by which containers find each other: DNS, service addresses and discovery for proxies. They start once the data
- * plane is ready, and follow the log, the paths and Docker.
+ * Connects the catalog of containers to its inputs, and to the features that follow it: DNS, service
+ * addresses, discovery for proxies, and the announcers. They start once the data plane is ready.
  */
+import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
-import { sharesLabels } from '../cluster/state/named-network.ts';
-import { Cleanup } from '../lib/cleanup.ts';
-import { deadline } from '../lib/deadline.ts';
+import type { ListExchange } from '../cluster/lists/list-exchange.ts';
+import type { NodeId } from '../cluster/state/node-id.ts';
+import { messageOf } from '../lib/errors.ts';
 import { Balancer } from '../services/addresses/balancer.ts';
-import { containerNetworks } from '../services/announce/container-networks.ts';
+import { Announcer } from '../services/announce/announcer.ts';
+import { LABEL_ANNOUNCEMENT } from '../services/announce/label-announcement.ts';
+import { listAtLevel } from '../services/announce/levels.ts';
+import { lacksAddress, NAME_ANNOUNCEMENT } from '../services/announce/name-announcement.ts';
+import type { Catalog, Feature } from '../services/catalog/catalog.ts';
+import { CatalogKeeper } from '../services/catalog/catalog-keeper.ts';
+import { Discovery } from '../services/discovery/discovery.ts';
 import { NameService } from '../services/dns/name-service.ts';
-import type { Discovery } from './discovery.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import type { RunningAgent } from './operations/operation.ts';
-
-/** How long a starting part waits for the newest state of the log, before it goes on without a quorum. */
-const CATCH_UP_MS = 2_000;
+import { queryHost } from './operations/queries/query-host.ts';
+import { Parts } from './parts.ts';
 
 export class ContainerServices {
   readonly names: NameService;
   /** Resolves when containers can look up names, and the sockets for proxies exist. */
-  readonly started: Promise<void>;
+  readonly started: Promise<unknown>;
   readonly #agent: RunningAgent;
-  readonly #runDir: string;
-  readonly #cleanup = new Cleanup();
-  /** Null only during the construction of the name service, which reports a change. */
-  readonly #balancer: Balancer | null = null;
-  #discovery: Discovery | null = null;
-  #isClosed = false;
+  readonly #lists: ListExchange;
+  readonly #parts = new Parts();
+  readonly #keeper: CatalogKeeper;
+  readonly #features: readonly Feature[];
+  /** Names and labels have one each, so that a failure of one does not block the other. */
+  readonly #nameAnnouncer: Announcer;
+  readonly #labelAnnouncer: Announcer;
 
-  constructor(agent: RunningAgent, { tables, start }: HostResources) {
+  constructor(agent: RunningAgent, lists: ListExchange, { tables, start }: HostResources) {
     const { nodeId, log, options, dataPlane, engine } = agent;
     this.#agent = agent;
-    this.#runDir = start.runDir;
-    const names = new NameService({
+    this.#lists = lists;
+    this.#keeper = new CatalogKeeper({
       nodeId,
-      log,
+      replica: () => agent.connectedReplica,
+      lists,
+      engine,
+      dataPlane,
+      wantsDns: options.names,
+      responds: (host, signal) => this.#responds(host, signal),
+      onCatalog: (catalog) => this.#distribute(catalog),
+      onError: (error) => log.warn('names-unavailable', messageOf(error)),
+    });
+    this.#nameAnnouncer = new Announcer({
+      nodeId,
       replica: () => agent.replica,
-      lastState: agent.lastState,
+      announcement: NAME_ANNOUNCEMENT,
+      onError: (error) => log.warn('names-not-shared', messageOf(error)),
+    });
+    const onDiscoveryError = (error: unknown): void => log.warn('discovery-failed', messageOf(error));
+    this.#labelAnnouncer = new Announcer({
+      nodeId,
+      replica: () => agent.replica,
+      announcement: LABEL_ANNOUNCEMENT,
+      onError: onDiscoveryError,
+    });
+    this.names = new NameService({
+      catalog: this.catalog,
+      announced: agent.connectedReplica?.state?.names.get(nodeId) ?? [],
       engine,
       tables,
-      downPeers: () => dataPlane.downPeers,
-      subnets: () => (options.names ? dataPlane.namedSubnets : []),
-      networks: () => containerNetworks(dataPlane.snapshot),
-      onChange: () => {
-        this.#balancer?.wake();
-        void this.#followDiscovery();
-      },
+      awaitsAddress: (name) => this.#awaitsAddress(name),
+      log,
     });
-    const catchUp = (): Promise<void> => this.#catchUp();
-    this.#balancer = this.#cleanup.add(new Balancer({ tables, catchUp, dataPlane, names, log }));
-    this.names = this.#cleanup.add(names);
-    this.started = names.flush().then(() => this.#followDiscovery());
+    const discovery = new Discovery({ runDir: start.runDir, onError: onDiscoveryError });
+    this.#features = [new Balancer({ tables, log }), this.names, discovery];
+
+    const parts = [this.#keeper, this.#nameAnnouncer, this.#labelAnnouncer, ...this.#features];
+    for (const part of parts) this.#parts.add(part);
+    this.#parts.report(() => this.#staleProblem());
+    this.#distribute(this.catalog);
+    this.started = Promise.all([this.names.flush(), discovery.flush()]);
+  }
+
+  get catalog(): Catalog {
+    return this.#keeper.catalog;
   }
 
   get problems(): readonly Problem[] {
-    return [this.names, this.#balancer, this.#discovery].flatMap((part) => part?.problems ?? []);
+    return this.#parts.problems;
   }
 
-  /** To be called when the log has changed the cluster's state. */
+  /** The names of the running hosts whose changes of containers reach this one by no way at all. */
+  get staleHosts(): readonly string[] {
+    const { replica } = this.#agent;
+    const followsLog = replica !== null && replica.raft.leader !== null;
+    if (followsLog || !this.catalog.isCaughtUp) return [];
+    return this.#keeper.hostsWithoutList.map(({ memberName }) => memberName);
+  }
+
+  /** Follows a change of the leases, the paths, or the lists that other hosts have sent. */
+  refresh(): void {
+    this.#keeper.refresh();
+  }
+
+  followEngine(): void {
+    this.#keeper.refresh();
+    this.names.retryQueries();
+  }
+
   followLog(): void {
-    this.names.follow();
-    void this.#discovery?.follow();
-  }
-
-  /** To be called when paths to other hosts may have changed. */
-  followPaths(): void {
-    this.names.followPaths();
-    this.#balancer?.wake();
+    this.#keeper.refresh();
+    this.#announce(this.catalog);
   }
 
   close(): Promise<void> {
-    this.#isClosed = true;
-    return this.#cleanup.run();
+    return this.#parts.close();
   }
 
-  /** Resolves when this agent has read the log and Docker. Until then it may know less than the agent before it did. */
-  async #catchUp(): Promise<void> {
-    const { replica, engine } = this.#agent;
-    await replica?.readBarrier(deadline(CATCH_UP_MS)).catch(() => undefined);
-    await engine.firstRead;
+  #distribute(catalog: Catalog): void {
+    this.#announce(catalog);
+    for (const feature of this.#features) feature.update(catalog);
   }
 
-  /** Loads the code for discovery when the first network shares labels. */
-  async #followDiscovery(): Promise<void> {
-    if (this.#discovery === null && this.#agent.dataPlane.snapshot?.networks?.list.some(sharesLabels)) {
-      const { Discovery } = await import('./discovery.ts');
-      if (!this.#isClosed)
-        this.#discovery ??= this.#cleanup.add(new Discovery(this.#agent, this.#runDir, this.#catchUp()));
-    }
-    await this.#discovery?.follow();
+  /** Tells the other hosts directly, and through the log. */
+  #announce(catalog: Catalog): void {
+    const state = this.#agent.connectedReplica?.state;
+    const list = state && listAtLevel(catalog, state.featureLevel);
+    if (list) this.#lists.publish(list);
+    this.#nameAnnouncer.update(catalog);
+    this.#labelAnnouncer.update(catalog);
+  }
+
+  #awaitsAddress(name: string): boolean {
+    const { replica } = this.#agent;
+    if (!replica?.state || this.#nameAnnouncer.isWithholding) return false;
+    return lacksAddress(this.catalog, { ...replica.state, time: replica.clusterTime }, name);
+  }
+
+  async #responds(host: NodeId, signal: AbortSignal): Promise<boolean> {
+    const { failure } = await queryHost(this.#agent, host, { method: 'containers', known: null }, signal);
+    return failure !== 'unreachable';
+  }
+
+  #staleProblem(): Problem | null {
+    const hosts = this.staleHosts;
+    return hosts.length === 0 ? null : problem('containers-stale', { hosts });
   }
 }

@@ -9,6 +9,8 @@ export function dnsAddressOf(range: Cidr): Ip {
 
 /** The DNS domain of containers and hosts. */
 export const DOMAIN = 'tsflannel.internal';
+/** With the value `false`, this label hides a container from other hosts. */
+export const DNS_LABEL = 'io.tsflannel.dns';
 /** The label whose value names the service of which a container is a replica. */
 export const SERVICE_LABEL = 'io.tsflannel.service';
 

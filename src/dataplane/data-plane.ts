@@ -223,24 +223,12 @@ export class DataPlane implements AsyncDisposable {
     return this.#snapshot;
   }
 
-  /** The subnets whose containers get DNS names: those of this host's lease, and of its old leases that are draining. */
-  get namedSubnets(): readonly Cidr[] {
-    const { config, own = null, draining = [] } = this.#snapshot ?? {};
-    if (own === null || config?.Backend.Type === 'alloc' || config?.Names === false) return [];
-    return [own, ...draining].flatMap(subnetsOf);
-  }
-
   /** The peers to which every path is down. */
   get downPeers(): ReadonlySet<NodeId> {
-    return this.peersIn('down');
-  }
-
-  /** The peers whose paths are all in this state. */
-  peersIn(state: 'down' | 'unproven'): ReadonlySet<NodeId> {
     const { current } = this.paths;
-    const isIn = (peer: Lease): boolean =>
-      subnetsOf(peer).every((subnet) => current.get(subnet)?.state === state);
-    return new Set(this.#snapshot?.peers.filter(isIn).map(({ nodeId }) => nodeId));
+    const isDown = (peer: Lease): boolean =>
+      subnetsOf(peer).every((subnet) => current.get(subnet)?.state === 'down');
+    return new Set(this.#snapshot?.peers.filter(isDown).map(({ nodeId }) => nodeId));
   }
 
   get host(): HostInterface | null {

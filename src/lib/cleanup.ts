@@ -1,5 +1,5 @@
 /** Closes what was opened, in reverse order. Stands in for AsyncDisposableStack, which Node 20 lacks. */
-type Closable = AsyncDisposable | { close(): void | Promise<void> };
+export type Closable = AsyncDisposable | { close(): void | Promise<void> };
 
 export class Cleanup {
   readonly #parts: Closable[] = [];

@@ -75,3 +75,8 @@ export function shortList(items: readonly string[], max: number): string {
   const first = items.slice(0, max).join(', ');
   return items.length > max ? `${first} and ${items.length - max} more` : first;
 }
+
+/** An error as the facts of a problem: what failed and, if the error says so, what to do. */
+export function errorFacts(error: unknown): { readonly reason: string; readonly advice: string | null } {
+  return { reason: messageOf(error), advice: error instanceof TsflannelError ? error.refusal.fix : null };
+}

@@ -36,6 +36,8 @@ export const LAYERS = 'lib config api linux cluster runtime dataplane services d
 );
 
 /** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
+export const SERVICE_PARTS = ['addresses', 'announce', 'catalog', 'discovery', 'dns'];
+
 const FIREWALL_BASICS = [
   'dataplane/firewall/rules/',
   'linux/firewall/(interface-names|iptables-text|nft-(chains|compare|description|text))\\.ts$',
@@ -52,6 +54,12 @@ const importRules: readonly ImportRule[] = [
     allows: (target: string) =>
       !target.startsWith('src/') ||
       LAYERS.slice(0, level + 1).some((low) => target.startsWith(`src/${low}/`)),
+  })),
+  ...SERVICE_PARTS.map((part) => ({
+    name: `src/services/${part} imports no other part of src/services than the catalog`,
+    paths: [`src/services/${part}`],
+    from: new RegExp(`^src/services/${part}/`),
+    allows: (target: string) => !new RegExp(`^src/services/(?!(${part}|catalog)/)`).test(target),
   })),
   {
     name: 'raft/core imports only raft/core and raft/limits.ts',

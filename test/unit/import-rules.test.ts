@@ -1,7 +1,14 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { importCycles, importsOf, LAYERS, rules, type SourceFile } from '../support/source-rules.ts';
+import {
+  importCycles,
+  importsOf,
+  LAYERS,
+  rules,
+  SERVICE_PARTS,
+  type SourceFile,
+} from '../support/source-rules.ts';
 
 const root = new URL('../../', import.meta.url);
 
@@ -38,6 +45,10 @@ describe('the source tree follows every rule', () => {
     expect(folders.map(({ name }) => name).sort()).toEqual(LAYERS.toSorted());
   });
 
+  test('every folder of src/services has a rule', () => {
+    expect(readdirSync(new URL('src/services', root)).sort()).toEqual(SERVICE_PARTS);
+  });
+
   test('the check reads the source files and their imports', () => {
     expect(product.length).toBeGreaterThan(10);
     expect(product.flatMap(importsOf).length).toBeGreaterThan(10);
@@ -63,6 +74,17 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     LAYERS.map((layer, level) => [
       `src/${layer} imports no higher layer`,
       [[`src/${layer}/file.ts`, `import { x } from '../${LAYERS[level + 1] ?? 'unknown-folder'}/file.ts';`]],
+    ]),
+  ),
+  ...Object.fromEntries(
+    SERVICE_PARTS.map((part) => [
+      `src/services/${part} imports no other part of src/services than the catalog`,
+      [
+        [
+          `src/services/${part}/file.ts`,
+          `import type { x } from '../${part === 'dns' ? 'announce' : 'dns'}/file.ts';`,
+        ],
+      ],
     ]),
   ),
   'src/linux knows nothing of the control API': [

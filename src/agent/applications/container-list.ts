@@ -15,8 +15,9 @@ import type { EngineContainer } from '../../runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import { word } from '../../runtime/engine/engine-fields.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
-import type { NetworkWithSlice } from '../../services/announce/container-networks.ts';
-import { composeOf, localContainers } from '../../services/announce/local-containers.ts';
+import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
+import { composeOf } from '../../services/catalog/local/compose.ts';
+import { localContainers } from '../../services/catalog/local/local-containers.ts';
 
 export interface HostRuntime {
   readonly containers: readonly EngineContainer[];
@@ -40,10 +41,10 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   const described = containers.map(({ id, name, labels, state, endpoints, summary }): HostContainer => {
     const { attachments = [], isPublished = false, service: replicaOf } = local.get(id) ?? {};
     const { project, service } = composeOf(labels);
-    const clusterNetworks = attachments.map(({ network, addresses, names }) => ({
+    const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
       ...networkOf(network, named),
       addresses: addresses.slice(0, ADDRESSES_PER_NETWORK_MAX),
-      names: hasDns && isPublished ? names.slice(0, NAMES_PER_CONTAINER_MAX) : [],
+      names: hasDns && isPublished ? [...names, ...aliases].slice(0, NAMES_PER_CONTAINER_MAX) : [],
     }));
     const localNetworks = endpoints
       .filter(({ network }) => !ofCluster.has(network))
@@ -120,7 +121,7 @@ export function announcedContainers(
       networks: records.map((record) => ({
         ...networkOf(record.network, named),
         addresses: record.addresses,
-        names: record.names,
+        names: [...record.names, ...(record.aliases ?? [])].slice(0, NAMES_PER_CONTAINER_MAX),
       })),
       ports: [],
     };

@@ -8,7 +8,7 @@ import {
   withinBytes,
 } from '../../cluster/queries/reports.ts';
 import { subnetsOf } from '../../cluster/state/lease.ts';
-import { containerNetworks } from '../../services/announce/container-networks.ts';
+import { containerNetworks } from '../../services/catalog/container-networks.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { describeContainers, forLearners, withHistory } from './container-list.ts';
 
@@ -56,9 +56,10 @@ export class ContainerReader {
 
   /** To be called at every change of the containers, so that their history is complete. */
   update(): void {
-    const { engine, dataPlane, options } = this.#agent;
+    const { engine, dataPlane, services } = this.#agent;
     const { snapshot } = dataPlane;
-    const inputs = [engine.containers, engine.state, snapshot];
+    const hasDns = services?.catalog.settings.hasDns === true;
+    const inputs = [engine.containers, engine.state, snapshot, hasDns];
     if (inputs.every((input, at) => input === this.#inputs[at])) return;
     this.#inputs = inputs;
     const all = describeContainers({
@@ -66,7 +67,7 @@ export class ContainerReader {
       networks: engine.state?.networks ?? [],
       subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
       named: containerNetworks(snapshot).named,
-      hasDns: options.names && dataPlane.namedSubnets.length > 0,
+      hasDns,
     });
     this.#all = withHistory(all, this.#all);
     this.#listings = {};

@@ -26,6 +26,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import type { OnDemand } from '../../lib/on-demand.ts';
 import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
+import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
 import { explainLevel } from './cluster/feature-level.ts';
@@ -44,6 +45,8 @@ export interface RunningAgent {
   readonly kernel: NetlinkKernel;
   readonly keys: WireguardKeys;
   readonly watcher: InterfaceWatcher;
+  /** The catalog of containers, and the hosts of which it may be outdated; null before it is built. */
+  readonly services: { readonly catalog: Catalog; readonly staleHosts: readonly string[] } | null;
   /** The name service; null before it has started. */
   readonly names: NameService | null;
   /** The state for DNS and discovery while the disk keeps the replica from running. */
@@ -65,7 +68,7 @@ export interface RunningAgent {
   /** Responds to a host query about this host; see queries/responders.ts. Throws TsflannelError. */
   readonly respond: (query: HostQuery) => Promise<object>;
   readonly log: ProcessLog;
-  /** The problems that neither the data plane nor the interface watcher reports. A damaged database comes first. */
+  /** The problems that neither the data plane nor the interface watcher reports. */
   readonly problems: readonly Problem[];
   /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
   hasLeft: boolean;

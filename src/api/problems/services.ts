@@ -1,7 +1,7 @@
 /** Problems of service addresses, and of discovery for proxies. */
 
-import { SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
-import { SERVICES_MAX } from '../../config/limits.ts';
+import { DNS_LABEL, SERVICE_LABEL, VOLUME_LABEL } from '../../config/domain.ts';
+import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { define, list } from './definition.ts';
 
 const LABEL_CAUSES = {
@@ -39,6 +39,42 @@ const LABEL_CAUSES = {
 } as const;
 type LabelCause = keyof typeof LABEL_CAUSES;
 
+const OMISSION_CAUSES = {
+  'too-large': {
+    reason: 'the labels exceed the limits for shared labels',
+    fix: 'Shorten them: a container may share 32 KiB, a host 512 KiB, and the cluster 3 MiB.',
+  },
+  'host-network': {
+    reason: 'a container with host networking has no address on a network that shares labels',
+    fix: `Attach it to that network instead, or give the proxy the host's address and add the label ${DNS_LABEL}=false.`,
+  },
+  'other-network': {
+    reason: 'the container has labels for them, but is on no network that shares labels',
+    fix: `Attach it to the proxy's network. If another proxy serves it, add the label ${DNS_LABEL}=false.`,
+  },
+  hidden: {
+    reason: `the label ${DNS_LABEL} hides the container`,
+    fix: 'Remove that label, or those for the proxy.',
+  },
+  'no-address': {
+    reason: "the container has no address in this host's slice of the network",
+    fix: "Recreate it without a fixed address. If it uses another container's network, start that one first.",
+  },
+  unreadable: {
+    reason: 'the container cannot be inspected, or has an unusable name or id',
+    fix: 'Recreate it with a name of up to 255 letters, digits, "_", "." and "-".',
+  },
+  'too-many-sidecars': {
+    reason: `more than ${SIDECARS_MAX} containers of this host use another container's network`,
+    fix: 'Move some to another host.',
+  },
+  'older-hosts': {
+    reason: `other hosts cannot list a container in another's network namespace while ${LABEL_CAUSES['older-hosts'].reason}`,
+    fix: LABEL_CAUSES['older-hosts'].fix(),
+  },
+} as const;
+type OmissionCause = keyof typeof OMISSION_CAUSES;
+
 export const SERVICE_PROBLEMS = {
   'service-label-unusable': define({
     title: 'Service label cannot work',
@@ -67,9 +103,33 @@ export const SERVICE_PROBLEMS = {
     title: 'Containers are hidden from proxies',
     severity: 'warning',
     check: 'D24',
-    examples: [{ containers: ['shop-api-1'] as readonly string[] }],
-    text: ({ containers }) => `The labels of ${list(containers)} exceed the limits for shared labels.`,
-    fix: () => 'Shorten them: a container may share 32 KiB, a host 512 KiB, and the cluster 3 MiB.',
+    examples: (Object.keys(OMISSION_CAUSES) as OmissionCause[]).map((cause) => ({
+      cause,
+      containers: ['shop-api-1'] as readonly string[],
+    })),
+    text: ({ cause, containers }) =>
+      `Proxies cannot discover ${list(containers)}: ${OMISSION_CAUSES[cause].reason}.`,
+    fix: ({ cause }) => OMISSION_CAUSES[cause].fix,
+  }),
+  'labels-not-stored': define({
+    title: 'Shared labels are not stored',
+    severity: 'warning',
+    check: 'D24',
+    explainedBy: ['no-quorum'],
+    examples: [{ reason: 'Shared label limit reached.' }],
+    text: ({ reason }) =>
+      `The cluster has not stored the shared labels of this host, so proxies may use outdated ones: ${reason}`,
+    fix: () => 'Remove that cause; the agent tries again.',
+  }),
+  'containers-stale': define({
+    title: 'Containers of other hosts may have changed',
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ hosts: ['host-b'] as readonly string[] }],
+    text: ({ hosts }) =>
+      `This host gets no updates about the containers on ${list(hosts)}, so names, service addresses and proxies may lead to the wrong container.`,
+    fix: () =>
+      'Start or upgrade the agent there, and start that of a voter. Until then, do not start or restart containers there.',
   }),
   'discovery-unavailable': define({
     title: 'Discovery socket is missing',

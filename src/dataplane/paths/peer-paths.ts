@@ -60,6 +60,8 @@ export interface PeerPath extends SelectedPath, Pick<PathSelection, 'reason'> {
   readonly state: PathState;
   readonly since: Date;
   readonly isProvisional: boolean;
+  /** True until the selected path has replied to a probe, or has lost so many that it counts as dead. */
+  readonly isProbing: boolean;
 }
 
 export interface DetailedPath extends PeerPath {
@@ -278,7 +280,8 @@ export class PeerPaths implements AsyncDisposable {
       if (!isSame) this.#logChange(subnet, selection);
       if (before !== undefined && before.kind !== kind) this.#switches += 1;
       const since = isSame ? before.since : new Date();
-      this.#current.set(subnet, { kind, state, reason, since, mtus, isProvisional: isStopgap });
+      const isProbing = paths.some((path) => path.kind === kind && path.evidence.state === 'unknown');
+      this.#current.set(subnet, { kind, state, reason, since, mtus, isProvisional: isStopgap, isProbing });
     }
     return hasChanged;
   }

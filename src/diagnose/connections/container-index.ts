@@ -1,25 +1,21 @@
 /** Finds the container, running or not, that a name or an address means, and says why a client cannot use it. Pure. */
+
 import type { Applications, Connection, Container, ContainerNetwork } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
 import { cause } from '../../api/problems/conclusions.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
-import { DOMAIN } from '../../config/domain.ts';
 import { groupBy } from '../../lib/group-by.ts';
+import { hostNames, normaliseName, parseName, type Reading } from '../../services/catalog/name-grammar.ts';
 
 export class ContainerIndex {
   readonly #byKey: ReadonlyMap<string, readonly { readonly container: Container }[]>;
   readonly #unreachable: ReadonlySet<string>;
 
   constructor({ hosts, containers, removed = [] }: Pick<Applications, 'hosts' | 'containers' | 'removed'>) {
-    // Running containers come first, and then those that ended last.
-    const end = (one: Container): number =>
-      one.state === 'running' || one.state === 'paused'
-        ? Number.MAX_VALUE
-        : Date.parse(one.endedAt ?? '') || 0;
     const entries = [...containers, ...removed]
-      .sort((a, b) => end(b) - end(a))
+      .sort(byRecency)
       .flatMap((container) => keysOf(container).map((key) => ({ key, container })));
     this.#byKey = groupBy(entries, ({ key }) => key);
     this.#unreachable = new Set(hosts.flatMap(({ id, state }) => (state === 'unreachable' ? id : [])));
@@ -32,21 +28,21 @@ export class ContainerIndex {
 
   /** The containers that have or had an address, or a name in any of its forms. Those of the client's networks and project come first. */
   find(text: string, client?: Container): readonly Container[] {
-    const whole = text.toLowerCase().replace(/\.$/, '');
-    const [label = '', ...rest] = whole.replace(`.${DOMAIN}`, '').split('.');
-    const isMeant = ({ node, project, networks }: Container): boolean =>
-      ['', node.name, project, ...networks.map(({ name }) => name)].some(
-        (each) => each?.toLowerCase() === rest.join('.'),
-      );
-    const entries =
-      this.#byKey.get(whole) ?? this.#byKey.get(label)?.filter(({ container }) => isMeant(container));
+    const readings = parseName(normaliseName(text));
+    const exact = readings.filter(({ scope }) => scope === 'anywhere').flatMap((each) => this.#meantBy(each));
+    const found = new Set(exact.length > 0 ? exact : readings.flatMap((each) => this.#meantBy(each)));
     // On a named network, a stopped container leaves its name to a running one of any project.
     const nearness = (one: Container): number => {
       const kind = client && commonNetwork(one, client)?.kind;
       const hasClaim = one.project === client?.project && (kind !== 'named' || one.state !== 'stopped');
       return kind ? 1 + Number(hasClaim) : 0;
     };
-    return (entries ?? []).map(({ container }) => container).sort((a, b) => nearness(b) - nearness(a));
+    return [...found].sort((a, b) => nearness(b) - nearness(a) || byRecency(a, b));
+  }
+
+  #meantBy({ name, scope, qualifier }: Reading): readonly Container[] {
+    const holders = this.#byKey.get(name)?.map(({ container }) => container) ?? [];
+    return holders.filter((container) => qualifiersIn(container, scope).includes(qualifier));
   }
 
   /** Why a connection fails, as far as the containers at its ends tell. */
@@ -63,7 +59,8 @@ export class ContainerIndex {
 
   faultOf(server: Container, client?: Container): Conclusion | null {
     const { name, node, networks } = server;
-    const [source, target] = [client?.networks[0], networks[0]];
+    const source = client?.networks[0];
+    const target = networks[0];
     const nameOf = ({ kind, name }: ContainerNetwork): string | null => (kind === 'shared' ? null : name);
     if (client && source && target && !commonNetwork(server, client))
       return NETWORK_CAUSES.isolated(client.name, nameOf(source), name, nameOf(target));
@@ -78,6 +75,29 @@ export class ContainerIndex {
     const last = this.find(service, client).find(({ replicaOf }) => replicaOf === service);
     const fault = last && this.faultOf(last);
     return fault ? { ...none, text: `${none.text} ${fault.text}`, fix: fault.fix } : none;
+  }
+}
+
+/** Running containers come first, and then those that ended last. */
+function byRecency(a: Container, b: Container): number {
+  const endOf = ({ state, endedAt }: Container): number =>
+    state === 'running' || state === 'paused' ? Number.MAX_VALUE : Date.parse(endedAt ?? '') || 0;
+  return endOf(b) - endOf(a);
+}
+
+function qualifiersIn(
+  { node, project, networks }: Container,
+  scope: Reading['scope'],
+): readonly (string | null)[] {
+  switch (scope) {
+    case 'anywhere':
+      return [''];
+    case 'host':
+      return hostNames(node.name);
+    case 'project':
+      return [project];
+    case 'network':
+      return networks.map(({ name }) => name.toLowerCase());
   }
 }
 

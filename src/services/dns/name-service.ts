@@ -1,35 +1,22 @@
-/**
- * The DNS of this host: joins what Docker, the cluster and recent queries say, and keeps the parts that use it up to date.
- * It uses local state, so it works without a quorum.
- */
-import { isDeepStrictEqual } from 'node:util';
+/** The DNS of this host: responds to queries from the catalog, and tells the kernel which to hand over. */
 import type { Problem } from '../../api/status.ts';
-import type { Replica } from '../../cluster/replica.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
-import type { ClusterState } from '../../cluster/state/state.ts';
+import type { NamedContainer } from '../../cluster/state/names.ts';
 import { messageOf } from '../../lib/errors.ts';
+import { NONE } from '../../lib/immutable.ts';
+import type { Log } from '../../lib/log.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
-import { labelProblems } from '../addresses/label-problems.ts';
-import { servicesOf } from '../addresses/services.ts';
-import { Announcer } from '../announce/announcer.ts';
-import { HostContainers, type HostContainersOptions } from '../announce/host-containers.ts';
-import { type LocalContainer, localServices, published } from '../announce/local-containers.ts';
-import { LocalProjectNames, ownedNamesOf } from '../announce/owned-names.ts';
-import { type WatchingReplica, watchAgents } from './agent-watch.ts';
+import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
+import type { Catalog, Feature } from '../catalog/catalog.ts';
+import { projectOfContainer } from '../catalog/local/compose.ts';
+import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { Interceptor } from './intercept/interceptor.ts';
 import { hasTooManyNames, interceptedNames } from './intercept/name-selection.ts';
 import type { Interception } from './intercept/ruleset.ts';
+import { LocalProjectNames } from './local-project-names.ts';
 import * as problems from './problems.ts';
-import {
-  Directory,
-  type HostNames,
-  hostsOf,
-  projectOf,
-  type Service,
-  serviceHost,
-} from './resolve/directory.ts';
+import { Directory } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
 import { Responder } from './resolve/responder.ts';
 import { Attribution } from './senders/attribution.ts';
@@ -38,18 +25,16 @@ import { isLoopback, type ResolverSettings, readResolverSettings } from './upstr
 import { type Resolver, Upstream } from './upstream/upstream.ts';
 import { type FailedLookup, Usage } from './usage.ts';
 
-export interface NameServiceOptions
-  extends Pick<HostContainersOptions, 'engine' | 'subnets' | 'networks' | 'log'> {
-  readonly nodeId: NodeId;
-  /** This host's replica; null while its database is damaged. */
-  readonly replica: () => (WatchingReplica & Pick<Replica, 'propose' | 'clusterTime'>) | null;
-  /** The state to begin with if there is no replica. */
-  readonly lastState: ClusterState | null;
+export interface NameServiceOptions {
+  readonly catalog: Catalog;
+  /** The containers that the previous agent has announced for this host. */
+  readonly announced: readonly NamedContainer[];
+  /** How the runtime forwards queries, and whether it may have a container that the catalog lacks. */
+  readonly engine: Pick<EngineWatcher, 'runtime' | 'state' | 'failure' | 'isCurrent' | 'firstRead'>;
   readonly tables: Pick<NftTables, 'claim'>;
-  /** The hosts whose containers cannot be reached from here. */
-  readonly downPeers: () => ReadonlySet<NodeId>;
-  /** Called when `services` or `containers` may have changed. */
-  readonly onChange: () => void;
+  /** Whether this host has a service of this name whose address is about to be assigned. */
+  readonly awaitsAddress: (name: string) => boolean;
+  readonly log: Log;
 }
 
 /** How soon a change of the resolver settings is seen, and what recent queries have shown expires in the kernel. */
@@ -58,57 +43,44 @@ const TABLE_MS = 60_000;
 /** From this version on, Docker forwards all queries of user-defined networks from the host's network namespace. */
 const DOCKER_FORWARDS_FROM = 28;
 
-export class NameService implements AsyncDisposable {
+export class NameService implements Feature {
   readonly #options: NameServiceOptions;
   readonly #usage = new Usage();
   readonly #upstream = new Upstream();
   readonly #lanNames = new LanNames(this.#upstream);
   readonly #localProjectNames = new LocalProjectNames();
-  readonly #local: HostContainers;
   readonly #attribution: Attribution;
   readonly #responder: Responder;
   readonly #interceptor: Interceptor;
-  readonly #announcer: Announcer;
-  readonly #agents: Worker;
   readonly #recorder: Worker;
   readonly #settingsReader: Worker;
   readonly #usageExpiry: Worker;
   #settings: ResolverSettings = readResolverSettings();
-  /** The last state of the cluster. It stays while the database is damaged. */
-  #state: ClusterState | null = null;
-  #down: ReadonlySet<NodeId> = new Set();
-  #agentsGone: ReadonlySet<NodeId> = new Set();
-  /** This host's names; null before Docker has been read. Until then the log tells them. */
-  #own: HostNames | null = null;
-  #services: readonly Service[] = [];
+  #catalog: Catalog;
+  #containers: readonly LocalContainer[] | null = null;
   #scope: Scope;
   #namingProblems: readonly Problem[] | null = null;
 
   constructor(options: NameServiceOptions) {
-    const { nodeId, replica, engine, tables, log } = options;
+    const { catalog, announced, engine, tables, awaitsAddress, log } = options;
     const onError = (error: unknown): void => log.warn('names-unavailable', messageOf(error));
     const onUsage = (): void => this.#interceptor.wake();
     this.#options = options;
-    this.#state = options.lastState;
-    this.#local = new HostContainers({
-      ...options,
-      hasAnnounced: () => Boolean(this.#state?.names.get(nodeId)?.length),
-      onGone: () => this.#followContainers(),
-      onError,
-    });
+    this.#catalog = catalog;
+    this.#scope = this.#scopeOf(catalog);
     this.#attribution = new Attribution({
       isCurrent: () => engine.isCurrent,
       forwardsRemotely: () => this.#forwardsRemotely(),
-      networks: () => this.#local.networks.named,
+      networks: () => this.#catalog.settings.networks.named,
       hasDnsOnBridges: () => engine.runtime.hasDnsOnBridges,
       onDnsServer: onUsage,
     });
     this.#responder = new Responder({
       scope: () => this.#scope,
       containers: () => this.containers,
-      networks: () => this.#local.networks,
+      networks: () => this.#catalog.settings.networks,
       isDockerStuck: () => engine.failure !== null,
-      awaitsAddress: (name) => this.#announcer.awaitsAddress(name),
+      awaitsAddress,
       attribution: this.#attribution,
       upstream: this.#upstream,
       usage: this.#usage,
@@ -125,59 +97,27 @@ export class NameService implements AsyncDisposable {
       isIdle: () => this.#upstream.isIdle && engine.isCurrent,
       onError,
     });
-    this.#announcer = new Announcer({
-      nodeId,
-      replica,
-      own: () => this.#own,
-      services: () => localServices(this.containers),
-      onError: (error) => log.warn('names-not-shared', messageOf(error)),
-    });
-    this.#agents = watchAgents(replica, (gone) => this.#followAgents(gone), onError);
     this.#recorder = new Worker({ run: async () => this.#record(), onError });
     this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
-    const expire = async (): Promise<void> => {
-      onUsage();
-      // The address of an unused service may have become free.
-      this.#announcer.wake();
-    };
-    this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: expire, onError });
-    this.#scope = this.#makeScope();
-    this.follow();
+    this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: async () => onUsage(), onError });
     // A container that was removed while no agent ran counts as just removed.
-    const announced = (this.#state?.names.get(nodeId) ?? []).filter(({ network }) => network === undefined);
-    const removed = announced.map((container) => ({
-      ...container,
-      project: projectOf({ container }) ?? null,
-    }));
+    const removed = announced
+      .filter(({ network }) => network === undefined)
+      .map((container) => ({ names: container.names, project: projectOfContainer(container) ?? null }));
     this.#localProjectNames.update(removed, performance.now());
-    this.wake();
   }
 
   get scope(): Scope {
     return this.#scope;
   }
 
-  /** False while no state of the cluster has been read, as with a damaged database. */
-  get knowsCluster(): boolean {
-    return this.#state !== null;
-  }
-
-  get services(): readonly Service[] {
-    return this.#services;
-  }
-
-  /** This host's containers; none before Docker has been read. */
+  /** The containers that DNS serves; none before Docker has been read, and while DNS is off. */
   get containers(): readonly LocalContainer[] {
-    return this.#local.list ?? [];
+    return this.#containers ?? NONE;
   }
 
   get failedLookups(): readonly FailedLookup[] {
     return this.#usage.failures.values();
-  }
-
-  /** Whether this host is known to have no containers. */
-  get hasNoContainers(): boolean {
-    return this.#local.list?.length === 0;
   }
 
   /** How many DNS queries were answered here and how many passed on, since the start. */
@@ -186,36 +126,19 @@ export class NameService implements AsyncDisposable {
   }
 
   get problems(): readonly Problem[] {
-    const [unavailable, unshared] = [this.#interceptor.error, this.#announcer.error];
     const { containers } = this;
-    const needsSenders =
-      !this.#options.engine.runtime.hasDnsOnBridges &&
-      containers.some(
-        (each) => each.isRunning && each.usesDockerDns && (each.isOnNetwork || each.networks.length > 0),
-      ) &&
-      (this.#forwardsRemotely() || this.#settings.resolvers.some(isLoopback));
-    const { error: unknownSenders } = this.#attribution;
-    const hasDns = this.#options.subnets().length > 0;
+    const found: Problem[] = [];
+    if (this.#interceptor.error !== null) found.push(problems.unavailable(this.#interceptor.error));
+    if (!this.#catalog.settings.hasDns) return found;
+    if (this.#attribution.error !== null && this.#needsSenders())
+      found.push(problems.sendersUnknown(this.#attribution.error));
     this.#namingProblems ??= problems.namingProblems(this.#scope, containers);
     return [
-      ...(unavailable === null ? [] : [problems.unavailable(unavailable)]),
-      ...(unshared === null ? [] : [problems.notShared(unshared)]),
-      ...labelProblems(containers, {
-        services: this.#services,
-        networks: this.#local.networks.named,
-        isWithheld: this.#announcer.withholdsDetails,
-        hasDns,
-      }),
-      ...(!hasDns
-        ? []
-        : [
-            ...(this.#announcer.withholdsDetails ? [problems.DETAILS_NOT_SHARED] : []),
-            ...(unknownSenders !== null && needsSenders ? [problems.sendersUnknown(unknownSenders)] : []),
-            ...this.#namingProblems,
-            ...problems.usageProblems(this.#usage, containers),
-            ...problems.resolverProblems(containers, this.#settings, this.#lanNames),
-            ...this.#upstream.obstacles.map(problems.resolverUnreached),
-          ]),
+      ...found,
+      ...this.#namingProblems,
+      ...problems.usageProblems(this.#usage, containers),
+      ...problems.resolverProblems(containers, this.#settings, this.#lanNames),
+      ...this.#upstream.obstacles.map(problems.resolverUnreached),
     ];
   }
 
@@ -224,34 +147,19 @@ export class NameService implements AsyncDisposable {
     return this.#interceptor.flush();
   }
 
-  /** To be called when paths to other hosts may have changed. */
-  followPaths(): void {
-    const down = this.#options.downPeers();
-    if (isDeepStrictEqual(down, this.#down)) return;
-    this.#down = down;
-    this.#scope = this.#makeScope();
+  update(catalog: Catalog): void {
+    this.#catalog = catalog;
+    this.#scope = this.#scopeOf(catalog);
+    const containers = catalog.settings.hasDns ? catalog.local : NONE;
+    if (containers !== null && containers !== this.#containers) this.#setContainers(containers);
+    this.#namingProblems = null;
+    this.retryQueries();
+    this.#interceptor.wake();
   }
 
-  /** To be called when the log has changed the cluster's state. */
-  follow(): void {
-    const [state, before] = [this.#options.replica()?.state ?? this.#state, this.#state];
-    this.#state = state;
-    const parts = [
-      'members',
-      'leases',
-      'names',
-      'services',
-      'serviceAddresses',
-      'config',
-      'featureLevel',
-    ] as const;
-    if (parts.some((part) => state?.[part] !== before?.[part])) this.#update();
-  }
-
-  /** To be called when the containers, the subnets or the networks of this host may have changed. */
-  wake(): void {
-    this.#local.update();
-    this.#followContainers();
+  /** Looks again at the queries that wait for Docker to describe their sender. */
+  retryQueries(): void {
+    this.#responder.retry();
   }
 
   /** Begins to record which container sends a query. That blocks for a moment, so the agent calls it once it is ready. */
@@ -261,15 +169,7 @@ export class NameService implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#interceptor.handOver();
-    const parts = [
-      this.#agents,
-      this.#recorder,
-      this.#local,
-      this.#settingsReader,
-      this.#usageExpiry,
-      this.#announcer,
-      this.#interceptor,
-    ];
+    const parts = [this.#recorder, this.#settingsReader, this.#usageExpiry, this.#interceptor];
     const closed = Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
     // Ends the checks of search domains, for which the reader of the settings may be waiting.
     this.#upstream[Symbol.dispose]();
@@ -278,81 +178,50 @@ export class NameService implements AsyncDisposable {
   }
 
   #record(): void {
-    if (this.#options.subnets().length > 0) this.#attribution.start();
+    if (this.#catalog.settings.hasDns) this.#attribution.start();
     else this.#attribution.stop();
   }
 
-  #followAgents(gone: ReadonlySet<NodeId>): void {
-    this.#agentsGone = gone;
-    this.#scope = this.#makeScope();
+  #setContainers(containers: readonly LocalContainer[]): void {
+    const reported = new Set(invalidNamesOf(this.containers));
+    const names = invalidNamesOf(containers).filter((name) => !reported.has(name));
+    const text = 'Some container names are not valid DNS labels and cannot be resolved.';
+    if (names.length > 0) this.#options.log.warn('names-unusable', text, { names });
+
+    this.#containers = containers;
+    this.#attribution.update(containers);
+    const seeingShared = containers.filter(
+      ({ isOnNetwork, networks }) => isOnNetwork || networks.length === 0,
+    );
+    this.#localProjectNames.update(seeingShared, performance.now());
+    this.#settingsReader.wake();
   }
 
-  #followContainers(): void {
-    const { list } = this.#local;
-    if (list !== null) {
-      this.#attribution.update(list);
-      this.#localProjectNames.update(
-        list.filter(({ isOnNetwork, networks }) => isOnNetwork || networks.length === 0),
-        performance.now(),
-      );
-      this.#settingsReader.wake();
-    }
-    this.#update();
-  }
-
-  #update(): void {
-    const { nodeId } = this.#options;
-    const { list, named } = this.#local;
-    if (list !== null) {
-      const others = this.#hosts().filter(({ isOwn }) => !isOwn);
-      const before = this.#own?.ownedNames ?? this.#state?.services.get(nodeId) ?? [];
-      const own = {
-        containers: published(list),
-        ownedNames: ownedNamesOf(
-          before,
-          list,
-          others,
-          named.map(({ id }) => id),
-        ),
-      };
-      if (!isDeepStrictEqual(own, this.#own)) this.#own = own;
-    }
-    this.#scope = this.#makeScope();
-    this.#namingProblems = null;
-    this.#responder.retry();
-    this.#interceptor.wake();
-    this.#announcer.wake();
-  }
-
-  #hosts(): Directory['hosts'] {
-    const { nodeId } = this.#options;
-    if (this.#state !== null) return hostsOf(this.#state, nodeId, this.#down, this.#agentsGone);
-    const unknown = { names: [], addresses: [], containers: [], ownedNames: [] };
-    return [{ ...unknown, nodeId, isOwn: true, isReachable: true, isAgentGone: false }];
-  }
-
-  #makeScope(): Scope {
-    const hosts = this.#hosts().map((host) => (host.isOwn ? { ...host, ...this.#own } : host));
-    this.#services = servicesOf(this.#state?.serviceAddresses ?? [], hosts);
-    this.#options.onChange();
+  #scopeOf({ hosts, services, settings }: Catalog): Scope {
     return {
-      directory: new Directory(
-        this.#services.length > 0 ? [...hosts, serviceHost(this.#services)] : hosts,
-        this.#local.networks.named,
-      ),
+      directory: new Directory(hosts, settings.networks.named, services),
       isLocal: (key) => this.#localProjectNames.has(key, performance.now()),
-      allowsCrossProject: this.#state?.config.CrossProjectNames !== false,
+      allowsCrossProject: settings.allowsCrossProject,
     };
   }
 
+  /** Whether Docker forwards some container's queries in a way that hides their sender. */
+  #needsSenders(): boolean {
+    if (this.#options.engine.runtime.hasDnsOnBridges) return false;
+    const usesDockerDns = this.containers.some(
+      (each) => each.isRunning && each.usesDockerDns && (each.isOnNetwork || each.networks.length > 0),
+    );
+    return usesDockerDns && (this.#forwardsRemotely() || this.#settings.resolvers.some(isLoopback));
+  }
+
   #interception(): Interception | null {
-    const subnets = this.#options.subnets();
-    if (subnets.length === 0) return null;
+    const { subnets, hasDns } = this.#catalog.settings;
+    if (!hasDns) return null;
     const names = interceptedNames(this.#scope.directory, this.containers, this.#usage);
     const foreign = this.containers.flatMap((each) => each.foreign?.addresses ?? []);
     return {
       subnets: [...subnets, ...foreign.map(hostCidr)],
-      networks: this.#local.networks.named,
+      networks: this.#catalog.settings.networks.named,
       names,
       takesAll: hasTooManyNames(this.#scope.directory),
       dnsServers: this.#attribution.dnsServers,
@@ -382,4 +251,8 @@ export class NameService implements AsyncDisposable {
     if (to !== undefined)
       await this.#lanNames.checkDomains({ to, interfaceIndex: 0 }, searchesFirst ? searchDomains : []);
   }
+}
+
+function invalidNamesOf(containers: readonly LocalContainer[]): readonly string[] {
+  return containers.flatMap(({ addresses, invalidNames }) => (addresses.length > 0 ? invalidNames : []));
 }

@@ -1,16 +1,17 @@
 /** The problems of DNS that `status` reports. Pure. */
 
-import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { nameOfKey, projectOfKey } from '../../cluster/state/names.ts';
 import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
-import { messageOf, shortList, TsflannelError } from '../../lib/errors.ts';
+import { errorFacts, shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import type { LocalContainer } from '../announce/local-containers.ts';
-import { type Directory, projectOf } from './resolve/directory.ts';
+import type { LocalContainer } from '../catalog/local/local-container.ts';
+import type { Directory } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
 import { isVisible, resolveShort } from './resolve/network-lookup.ts';
+import { containerOf, projectOf } from './resolve/target.ts';
 import type { Shadow } from './upstream/lan-names.ts';
 import { findNdots, type ResolverSettings } from './upstream/resolver-settings.ts';
 import type { Obstacle } from './upstream/upstream.ts';
@@ -75,13 +76,11 @@ function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): 
   const ownHost = directory.hosts.filter(({ isOwn }) => isOwn);
   const conflicts = clients.flatMap((client) =>
     (ownedNames.get(client.project ?? '.') ?? []).map(nameOfKey).flatMap((name) => {
-      const meant = resolveShort(scope, client, name)?.map(({ container }) => container?.names[0]);
+      const meant = resolveShort(scope, client, name)?.map((target) => containerOf(target)?.names[0]);
       return directory
         .containersNamed(name, ownHost)
-        .filter(
-          (holder) => isVisible(client, holder) && meant?.includes(holder.container?.names[0]) === false,
-        )
-        .map(({ container }) => `"${name}" may resolve to ${container?.names[0]} for ${client.name}`);
+        .filter((holder) => isVisible(client, holder) && meant?.includes(holder.container.names[0]) === false)
+        .map(({ container }) => `"${name}" may resolve to ${container.names[0]} for ${client.name}`);
     }),
   );
   return problemIf(conflicts, (conflicts) => problem('names-network-conflict', { conflicts }));
@@ -122,13 +121,13 @@ function omittedNames(containers: readonly LocalContainer[]): readonly Problem[]
 
 /** The Compose services with data on this host that also run on another. The other host's names tell, so it is not queried. */
 function splitServices(directory: Directory, containers: readonly LocalContainer[]): readonly Problem[] {
-  const others = directory.hosts.filter(({ isOwn, isReachable }) => !isOwn && isReachable);
+  const others = directory.hosts.filter(({ isOwn, liveness }) => !isOwn && liveness !== 'lost');
   const services = containers.flatMap(({ isRunning, statefulService: service, project, attachments }) => {
     if (!isRunning || service === null) return [];
     const hosts = directory
       .containersNamed(service.toLowerCase(), others)
       .filter((twin) => projectOf(twin) === project)
-      .filter(({ container }) => attachments.some(({ network }) => network === container?.network))
+      .filter(({ container }) => attachments.some(({ network }) => network === container.network))
       .flatMap(({ host }) => host.names[0] ?? []);
     return hosts.length === 0
       ? []
@@ -182,12 +181,6 @@ export function unavailable(error: unknown): Problem {
   return problem('names-unavailable', errorFacts(error));
 }
 
-export function notShared(error: unknown): Problem {
-  return problem('names-not-shared', { cause: 'error', ...errorFacts(error) });
-}
-
-export const DETAILS_NOT_SHARED: Problem = problem('names-not-shared', { cause: 'older-hosts' });
-
 export function sendersUnknown(error: unknown): Problem {
   return problem('names-senders-unknown', errorFacts(error));
 }
@@ -203,8 +196,4 @@ function problemIf(
   create: (cases: readonly string[]) => Problem,
 ): readonly Problem[] {
   return cases.length === 0 ? [] : [create(cases)];
-}
-
-function errorFacts(error: unknown): FactsOf<'names-unavailable'> {
-  return { reason: messageOf(error), advice: error instanceof TsflannelError ? error.refusal.fix : null };
 }

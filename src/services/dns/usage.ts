@@ -1,12 +1,15 @@
 /** What recent queries have shown about the cluster's names. The kernel's table and `status` follow from it. */
+
 import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { LOOKUPS_MAX } from '../../cluster/queries/reports.ts';
 import { ExpiringMap } from '../../lib/expiring-map.ts';
-import type { LocalContainer } from '../announce/local-containers.ts';
+import type { LocalContainer } from '../catalog/local/local-container.ts';
+import { isInDomain, splitName } from '../catalog/name-grammar.ts';
 import type { Directory } from './resolve/directory.ts';
-import { foreignProject, isInDomain, type Scope, splitName } from './resolve/lookup.ts';
+import { foreignProject, type Scope } from './resolve/lookup.ts';
 import { isAmbiguous } from './resolve/network-lookup.ts';
 import type { ShortNameResponse } from './resolve/outcome.ts';
+import { networkIdOf } from './resolve/target.ts';
 
 const MINUTE_MS = 60_000;
 const NAMES_MAX = 4_096;
@@ -53,7 +56,7 @@ export class Usage {
     const [name] = splitName(asked);
     if (name !== asked && !isInDomain(asked)) return;
     const parts = [directory, ...client.networks.map((id) => directory.on(id))];
-    const isKnown = parts.some((part) => part.containersNamed(name).length > 0);
+    const isKnown = parts.some((part) => part.holdersOf(name).length > 0);
     if (!isKnown && !directory.shared.projectHas(client.project ?? '', name)) return;
     const key = `${client.name} ${name}`;
     const count = (this.failures.get(key)?.count ?? 0) + 1;
@@ -70,7 +73,7 @@ export class Usage {
     else this.ambiguities.delete(key);
     // Projects that share a named network are meant to use each other's services.
     const onShared = (wasAnswered ? targets : scope.directory.shared.containersNamed(name)).filter(
-      ({ container }) => client.isOnNetwork && container?.network === undefined,
+      (target) => client.isOnNetwork && networkIdOf(target) === undefined,
     );
     const project = foreignProject(client, onShared);
     if (project === null) this.crossings.delete(key);

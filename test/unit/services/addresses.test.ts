@@ -7,21 +7,15 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
-import { labelProblems } from '../../../src/services/addresses/label-problems.ts';
-import { activeReplicas, servicesOf } from '../../../src/services/addresses/services.ts';
-import {
-  localContainers,
-  localServices,
-  published,
-} from '../../../src/services/announce/local-containers.ts';
-import {
-  addressesOf,
-  Directory,
-  type NamedHost,
-  serviceHost,
-} from '../../../src/services/dns/resolve/directory.ts';
+import { labelProblems } from '../../../src/services/announce/service-label-problems.ts';
+import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
+import { localContainers } from '../../../src/services/catalog/local/local-containers.ts';
+import { localServices, published } from '../../../src/services/catalog/local/published.ts';
+import { activeReplicas, servicesOf } from '../../../src/services/catalog/services.ts';
+import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { UNLISTED_CONTAINER } from '../../../src/services/dns/resolve/lookup.ts';
 import { resolveQualified, resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
+import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
 import { node } from '../cluster/state/samples.ts';
 import { named } from './samples.ts';
 
@@ -47,14 +41,19 @@ const ADDRESSES = [assigned(SHOP, 'backend', '10.6.0.7'), assigned(BLOG, 'backen
 const replica = (name: string, address: string, more: Partial<NamedContainer> = {}) =>
   named(name, address, { network: address.startsWith('10.6') ? SHOP : BLOG, service: 'backend', ...more });
 
-function host(n: number, containers: readonly NamedContainer[], more: Partial<NamedHost> = {}): NamedHost {
+function host(
+  n: number,
+  containers: readonly NamedContainer[],
+  more: Partial<CatalogHost> = {},
+): CatalogHost {
   return {
     nodeId: node(n),
     names: [`h${n}`],
     addresses: [],
     isOwn: n === 1,
-    isReachable: true,
-    isAgentGone: false,
+    memberName: `h${n}`,
+    liveness: 'up',
+    groups: [],
     containers,
     ownedNames: [],
     ...more,
@@ -64,15 +63,15 @@ function host(n: number, containers: readonly NamedContainer[], more: Partial<Na
 test('a replica with a drawback gets connections only while no better one exists', () => {
   const hosts = [
     host(1, [replica('good', '10.6.1.2')]),
-    host(2, [replica('unverified', '10.6.2.2')]),
-    host(5, [replica('agentless', '10.6.5.2')], { isAgentGone: true }),
+    host(2, [replica('unverified', '10.6.2.2')], { liveness: 'unverified' }),
+    host(5, [replica('agentless', '10.6.5.2')], { liveness: 'agent-gone' }),
     host(3, [replica('unhealthy', '10.6.3.2', { healthy: false })]),
-    host(4, [replica('unreachable', '10.6.4.2')], { isReachable: false }),
-    host(6, [replica('lost', '10.6.6.2')], { isAgentGone: true }),
+    host(4, [replica('unreachable', '10.6.4.2')], { liveness: 'lost' }),
+    host(6, [replica('lost', '10.6.6.2')], { liveness: 'lost' }),
   ];
   const active = [0, 1, 3, 4, 6].map((first) =>
     servicesOf(ADDRESSES, hosts.slice(first))
-      .flatMap((service) => activeReplicas(service, new Set([node(2), node(6)])))
+      .flatMap(activeReplicas)
       .map(({ container }) => container?.names[0]),
   );
   expect(active).toEqual([['good'], ['unverified', 'agentless'], ['unhealthy'], ['unreachable', 'lost'], []]);
@@ -80,12 +79,12 @@ test('a replica with a drawback gets connections only while no better one exists
 
 describe('the name of a service', () => {
   function resolve(
-    hosts: readonly NamedHost[],
+    hosts: readonly CatalogHost[],
     networks: readonly string[],
     name: string,
     project: string | null = null,
   ) {
-    const directory = new Directory([...hosts, serviceHost(servicesOf(ADDRESSES, hosts))], NETWORKS);
+    const directory = new Directory(hosts, NETWORKS, servicesOf(ADDRESSES, hosts));
     const client = { ...UNLISTED_CONTAINER, isOnNetwork: networks.length === 0, networks, project };
     const scope = { directory, isLocal: () => false, allowsCrossProject: true };
     const targets = name.includes('.')

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
-import { type WatchingReplica, watchAgents } from '../../../src/services/dns/agent-watch.ts';
+import { type WatchingReplica, watchAgents } from '../../../src/services/catalog/liveness/agent-watch.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -17,6 +17,7 @@ function watch(hosts = 3) {
     raft: { leader: 1 },
     state: {
       names: new Map(ids.map((id) => [`host-${id}`, []])),
+      labels: new Map(),
       members: new Map(ids.map((id) => [`host-${id}`, { nodeId: `host-${id}`, replicaId: id }])),
     },
     peers: () => [{ replica: 1, connected: !stopped.has(1) }],

@@ -1,12 +1,15 @@
 /** The announcer against the real state machine, behind a leader that raises the feature level only up to `supported`. */
+
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { checkedBytes } from '../../../src/cluster/leader.ts';
+import type { HostNames } from '../../../src/cluster/lists/host-list.ts';
 import { commandVersion, type Proposal } from '../../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../../src/cluster/state/lease.ts';
 import type { ServiceId } from '../../../src/cluster/state/service-addresses.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { Announcer } from '../../../src/services/announce/announcer.ts';
-import type { HostNames } from '../../../src/services/dns/resolve/directory.ts';
+import { NAME_ANNOUNCEMENT } from '../../../src/services/announce/name-announcement.ts';
+import type { Catalog } from '../../../src/services/catalog/catalog.ts';
 import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 import { named } from './samples.ts';
 
@@ -30,21 +33,23 @@ function announce(own: HostNames, supported: number, services: readonly ServiceI
     const featureLevel = commandVersion(proposal);
     if (featureLevel <= supported) replica.apply({ kind: 'raise-level', featureLevel, time });
     checkedBytes({ ...proposal, time }, replica.state);
+    announcer.update(catalog);
     return {
       kind: 'applied',
       result: replica.apply({ ...proposal, time }),
       index: replica.state.index,
     } as const;
   };
-  const announcer = new Announcer({
+  const announcer: Announcer = new Announcer({
     nodeId: node(1),
     replica: () => ({ state: replica.state, propose, clusterTime: time }),
-    own: () => own,
-    services: () => services,
+    announcement: NAME_ANNOUNCEMENT,
     onError: (error) => expect.unreachable(String(error)),
   });
   onTestFinished(() => announcer[Symbol.asyncDispose]());
-  announcer.wake();
+  const local = services.map(({ name, network }) => ({ service: name, attachments: [{ network }] }));
+  const catalog = { own, local, settings: { hasDns: true } } as unknown as Catalog;
+  announcer.update(catalog);
   const recorded = () => {
     const { featureLevel, names, services } = replica.state;
     return { featureLevel, containers: names.get(node(1)), ownedNames: services.get(node(1)) };
@@ -58,12 +63,12 @@ test('Compose projects are announced if all hosts support them', async () => {
     () => expect(recorded()).toEqual({ featureLevel: 7, containers: [DB], ownedNames: ['db.shop'] }),
     10_000,
   );
-  expect(announcer.withholdsDetails).toBe(false);
+  expect(announcer.isWithholding).toBe(false);
 });
 
 test('only container names are announced while hosts are at feature level 6, and this is reported', async () => {
   const { announcer, recorded } = announce({ containers: [DB], ownedNames: ['db.shop'] }, 6);
-  await vi.waitUntil(() => announcer.withholdsDetails, 10_000);
+  await vi.waitUntil(() => announcer.isWithholding, 10_000);
   expect(recorded()).toEqual({ featureLevel: 6, containers: [plain(DB)] });
 });
 
@@ -78,9 +83,8 @@ const API = named('shop-api-1 api', '10.6.1.2', { project: 'shop', network: BACK
 
 test('a service gets its address and replicas if all hosts support feature level 8', async () => {
   const containers = [{ ...API, service: 'backend' }];
-  const { announcer, recorded, replica } = announce({ containers, ownedNames: [] }, 8, [BACKEND]);
+  const { recorded, replica } = announce({ containers, ownedNames: [] }, 8, [BACKEND]);
   await vi.waitFor(() => {
-    announcer.wake();
     expect(replica.state.serviceAddresses).toMatchObject([{ ...BACKEND, unusedSince: null }]);
   }, 10_000);
   expect(recorded()).toEqual({ featureLevel: 8, containers });
@@ -90,8 +94,7 @@ test('beside hosts of feature level 7, a replica is announced as an ordinary con
   const own = { containers: [{ ...API, service: 'backend' }], ownedNames: [] };
   const { announcer, recorded, replica } = announce(own, 7, [BACKEND]);
   await vi.waitFor(() => {
-    announcer.wake();
-    expect([recorded(), announcer.withholdsDetails]).toEqual([{ featureLevel: 7, containers: [API] }, true]);
+    expect([recorded(), announcer.isWithholding]).toEqual([{ featureLevel: 7, containers: [API] }, true]);
   }, 10_000);
   expect(replica.state.serviceAddresses).toEqual([]);
 });
@@ -102,9 +105,8 @@ test.each([7, 8])(
     const aliased = { ...DB, aliases: ['db.example.org'] };
     const { announcer, recorded } = announce({ containers: [aliased], ownedNames: [] }, featureLevel);
     await vi.waitFor(() => {
-      announcer.wake();
       expect(recorded()).toEqual({ featureLevel, containers: [featureLevel === 8 ? aliased : DB] });
-      expect(announcer.withholdsDetails).toBe(featureLevel === 7);
+      expect(announcer.isWithholding).toBe(featureLevel === 7);
     }, 10_000);
   },
 );

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { LABEL, namedContainers, ownedNameKeys } from '../../../src/cluster/state/names.ts';
 import { NAMES_PER_CONTAINER_MAX, OWNED_NAMES_MAX } from '../../../src/config/limits.ts';
-import { published } from '../../../src/services/announce/local-containers.ts';
-import { ownedNamesOf } from '../../../src/services/announce/owned-names.ts';
+import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
+import { published } from '../../../src/services/catalog/local/published.ts';
 import { locals, named, type Sample } from './samples.ts';
 
 const ID = 'db0123456789'.padEnd(64, 'f');
@@ -102,7 +102,10 @@ test('a paused or unhealthy container is published as not healthy', () => {
 });
 
 test("a container in another container's network namespace queries as a member of that one's networks", () => {
-  const [, sidecar] = locals({ name: 'vpn' }, { name: 'app', project: 'shop', networkOwner: 'vpn' });
+  const [, sidecar] = locals(
+    { name: 'vpn', id: 'abc' },
+    { name: 'app', project: 'shop', networkOwner: 'abc' },
+  );
   expect(sidecar).toMatchObject({
     getsShortNames: true,
     usesDockerDns: true,

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { NamedContainer } from '../../../src/cluster/state/names.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { addressesOf, Directory } from '../../../src/services/dns/resolve/directory.ts';
+import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import {
   type Meaning,
   resolveDotted,
@@ -10,6 +10,7 @@ import {
   UNLISTED_CONTAINER,
 } from '../../../src/services/dns/resolve/lookup.ts';
 import { resolveShort } from '../../../src/services/dns/resolve/network-lookup.ts';
+import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
 import { host, named } from './samples.ts';
 
 const addresses = (meaning: Meaning) => meaning?.flatMap(addressesOf) ?? null;
@@ -120,17 +121,17 @@ describe('the addresses in a DNS response', () => {
   });
 
   test('leave out a host without an agent only while another has a replica that is as healthy', () => {
-    const orphaned: Parameters<typeof host> = ['b', [named('api', '10.2.2.2')], { isAgentGone: true }];
+    const orphaned: Parameters<typeof host> = ['b', [named('api', '10.2.2.2')], { liveness: 'agent-gone' }];
     const healthy = [named('api', '10.2.3.2')];
     expect(replicas(orphaned, ['c', healthy])).toEqual(['10.2.3.2']);
-    expect(replicas(orphaned, ['c', healthy, { isReachable: false }])).toEqual(['10.2.2.2']);
+    expect(replicas(orphaned, ['c', healthy, { liveness: 'lost' }])).toEqual(['10.2.2.2']);
     expect(replicas(orphaned, ['a', [sick]])).toEqual(['10.2.2.2']);
   });
 
   test('leave out an unhealthy container only while a reachable one is healthy', () => {
     const healthy = [named('api', '10.2.2.2')];
     expect(replicas(['a', [sick], { isOwn: true }], ['b', healthy])).toEqual(['10.2.2.2']);
-    expect(replicas(['a', [sick], { isOwn: true }], ['b', healthy, { isReachable: false }])).toEqual([
+    expect(replicas(['a', [sick], { isOwn: true }], ['b', healthy, { liveness: 'lost' }])).toEqual([
       '10.2.1.9',
     ]);
   });

@@ -6,18 +6,16 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
-import type { NetworkWithSlice } from '../../../src/services/announce/container-networks.ts';
-import {
-  type LocalContainer,
-  localContainers,
-  published,
-} from '../../../src/services/announce/local-containers.ts';
-import { ownedNamesOf } from '../../../src/services/announce/owned-names.ts';
+import type { NetworkWithSlice } from '../../../src/services/catalog/container-networks.ts';
+import type { LocalContainer } from '../../../src/services/catalog/local/local-container.ts';
+import { localContainers } from '../../../src/services/catalog/local/local-containers.ts';
+import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
+import { published } from '../../../src/services/catalog/local/published.ts';
 import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
 import { interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { namingProblems } from '../../../src/services/dns/problems.ts';
 import { requireOneOwner } from '../../../src/services/dns/resolve/ambiguous-name.ts';
-import { addressesOf, Directory } from '../../../src/services/dns/resolve/directory.ts';
+import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import {
   readQuestion,
   reverseName,
@@ -27,6 +25,7 @@ import {
 } from '../../../src/services/dns/resolve/message.ts';
 import { targetsOfTypedName } from '../../../src/services/dns/resolve/network-lookup.ts';
 import { Responder } from '../../../src/services/dns/resolve/responder.ts';
+import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
 import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
 import type { Resolver } from '../../../src/services/dns/upstream/upstream.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';

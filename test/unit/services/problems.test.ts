@@ -1,9 +1,10 @@
 import { describe, expect, test } from 'vitest';
 import { parseContainer, parseInspection } from '../../../src/runtime/containers/containers.ts';
-import { published } from '../../../src/services/announce/local-containers.ts';
+import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
+import { published } from '../../../src/services/catalog/local/published.ts';
 import { hasTooManyNames, interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { namingProblems, resolverProblems } from '../../../src/services/dns/problems.ts';
-import { Directory, type NamedHost } from '../../../src/services/dns/resolve/directory.ts';
+import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { parseResolverSettings } from '../../../src/services/dns/upstream/resolver-settings.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
 import { host, locals, named, type Sample } from './samples.ts';
@@ -15,7 +16,7 @@ const service = (project: string, name: string, more: Partial<Sample> = {}): Sam
   ...more,
 });
 
-function problemsOf(samples: readonly Sample[], ...others: readonly NamedHost[]): readonly string[] {
+function problemsOf(samples: readonly Sample[], ...others: readonly CatalogHost[]): readonly string[] {
   const containers = locals(...samples);
   const directory = new Directory([host('a', published(containers), { isOwn: true }), ...others]);
   return namingProblems({ directory, isLocal: () => false, allowsCrossProject: true }, containers).map(
@@ -38,13 +39,13 @@ describe('DNS status', () => {
     ]);
   });
 
-  test.each<[string, Partial<Sample>, NamedHost]>([
+  test.each<[string, Partial<Sample>, CatalogHost]>([
     ['has the label', { labels: { 'io.tsflannel.volumes': 'per-host' } }, remoteDb('shop')],
     ['is stopped', { state: 'stopped' }, remoteDb('shop')],
     ['is a one-off', { labels: { 'com.docker.compose.oneoff': 'True' } }, remoteDb('shop')],
     ['is on another network', { network: 'private' }, remoteDb('shop')],
     ['is of another project', {}, remoteDb('blog')],
-    ['replaces that of a dead host', {}, { ...remoteDb('shop'), isReachable: false }],
+    ['replaces that of a dead host', {}, { ...remoteDb('shop'), liveness: 'lost' }],
   ])('does not warn of a second db with a volume that %s', (_, more, other) => {
     expect(problemsOf([service('shop', 'db', { ...withVolume, ...more })], other).join()).not.toContain(
       'service-data-split',
@@ -69,7 +70,7 @@ describe('DNS status', () => {
     ]);
   });
 
-  test.each<[string, readonly Sample[], readonly NamedHost[]]>([
+  test.each<[string, readonly Sample[], readonly CatalogHost[]]>([
     ['stopped', [service('staging', 'db', { state: 'stopped' })], []],
     ['on another host', [], [remoteDb('staging')]],
     [

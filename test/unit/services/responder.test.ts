@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from 'vitest';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
-import { containerNetworks } from '../../../src/services/announce/container-networks.ts';
+import { containerNetworks } from '../../../src/services/catalog/container-networks.ts';
 import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
 import { interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';

@@ -6,15 +6,24 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../src/runtime/engine/engine.ts';
-import { type LocalContainer, localContainers } from '../../../src/services/announce/local-containers.ts';
-import { hostNames, type NamedHost } from '../../../src/services/dns/resolve/directory.ts';
+import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
+import type { LocalContainer } from '../../../src/services/catalog/local/local-container.ts';
+import { localContainers } from '../../../src/services/catalog/local/local-containers.ts';
+import { hostNames } from '../../../src/services/catalog/name-grammar.ts';
 
 export function host(
   name: string,
   containers: readonly NamedContainer[],
-  more: Partial<NamedHost> = {},
-): NamedHost {
-  const defaults = { addresses: [], isOwn: false, isReachable: true, isAgentGone: false, ownedNames: [] };
+  more: Partial<CatalogHost> = {},
+): CatalogHost {
+  const defaults = {
+    addresses: [],
+    isOwn: false,
+    memberName: name,
+    liveness: 'up',
+    ownedNames: [],
+    groups: [],
+  } as const;
   return { nodeId: name as NodeId, names: hostNames(name), containers, ...defaults, ...more };
 }
 

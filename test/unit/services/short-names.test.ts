@@ -5,15 +5,17 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { ipAdd } from '../../../src/lib/net/ip.ts';
-import { published } from '../../../src/services/announce/local-containers.ts';
-import { LocalProjectNames, ownedNamesOf } from '../../../src/services/announce/owned-names.ts';
-import { addressesOf, Directory } from '../../../src/services/dns/resolve/directory.ts';
+import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
+import { published } from '../../../src/services/catalog/local/published.ts';
+import { LocalProjectNames } from '../../../src/services/dns/local-project-names.ts';
+import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import type { Meaning, Scope } from '../../../src/services/dns/resolve/lookup.ts';
 import {
   resolveShort,
   resolveShortForHost,
   targetsCommonToAll,
 } from '../../../src/services/dns/resolve/network-lookup.ts';
+import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
 import { host, locals } from './samples.ts';
 
 const SERVICES = ['db', 'web', 'cache'];

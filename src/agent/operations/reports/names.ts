@@ -1,15 +1,20 @@
 /** `tsflannel names`: the containers and hosts that have DNS names. */
+
 import type { NameEntry } from '../../../api/answers.ts';
 import type { Params } from '../../../api/protocol.ts';
-import { agentsRunning } from '../../../services/dns/agent-watch.ts';
+import { agentsRunning } from '../../../services/catalog/liveness/agent-watch.ts';
+import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import {
   addressesOf,
-  type Directory,
+  announcedProject,
+  type ContainerTarget,
+  containerOf,
   fullName,
-  serviceOf,
+  hostOf,
+  isReachable,
+  namesOf,
   type Target,
-} from '../../../services/dns/resolve/directory.ts';
-import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
+} from '../../../services/dns/resolve/target.ts';
 import type { RunningAgent } from '../operation.ts';
 import { listServices } from './services.ts';
 
@@ -27,35 +32,29 @@ export async function listNames(
   const { directory } = names.scope;
   // A script may wait for a name to be listed, and then use it.
   await names.flush();
-  const targets = name === null ? allTargets(directory) : targetsOfTypedName(directory, name);
-  const unreachable = withUnreachable ? targets.filter(({ host }) => !host.isReachable) : [];
-  const shown = [...targets.filter(({ host }) => host.isReachable), ...unreachable];
-  const isRemote = (target: Target): boolean =>
-    !target.host.isOwn && target.container !== null && !serviceOf(target);
-  const hosts = new Set(shown.filter(isRemote).map(({ host }) => host.nodeId));
+  const targets = name === null ? directory.targets : targetsOfTypedName(directory, name);
+  const unreachable = withUnreachable ? targets.filter((target) => !isReachable(target)) : [];
+  const shown = [...targets.filter(isReachable), ...unreachable];
+  const hosts = new Set(shown.filter(isRemoteContainer).map(({ host }) => host.nodeId));
   const services = new Map(listServices(agent).map((service) => [service.address, service]));
   const running = replica && (await agentsRunning(replica, [...hosts], signal));
   return shown.map((target) => {
-    const { host, container } = target;
-    const [service] = addressesOf(target).flatMap((address) => services.get(address) ?? []);
+    const service = target.kind === 'service' && services.get(target.service.address);
     return {
       name: fullName(target),
-      kind: service ? 'service' : container === null ? 'host' : 'container',
-      names: [...(container ?? host).names, ...(container?.aliases ?? [])],
-      nodeName: host.names[0] ?? '',
+      kind: target.kind,
+      names: namesOf(target),
+      nodeName: hostOf(target)?.names[0] ?? '',
       addresses: addressesOf(target),
-      project: container?.project ?? null,
+      project: announcedProject(target) ?? null,
       network: directory.networkOf(target),
-      healthy: container?.healthy !== false,
-      confirmed: !isRemote(target) || running?.get(host.nodeId) === true,
+      healthy: containerOf(target)?.healthy !== false,
+      confirmed: !isRemoteContainer(target) || running?.get(target.host.nodeId) === true,
       ...(service && { service }),
     };
   });
 }
 
-function allTargets({ hosts }: Directory): readonly Target[] {
-  return [
-    ...hosts.flatMap((host) => host.containers.map((container) => ({ host, container }))),
-    ...hosts.filter(({ names }) => names.length > 0).map((host) => ({ host, container: null })),
-  ];
+function isRemoteContainer(target: Target): target is ContainerTarget {
+  return target.kind === 'container' && !target.host.isOwn;
 }

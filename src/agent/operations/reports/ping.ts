@@ -3,6 +3,7 @@
  * in a named network, so it takes the path that
  * packets of containers take, and the answer names that path.
  */
+
 import type { PingAnswer } from '../../../api/answers.ts';
 import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import { relayInUse } from '../../../api/relayed.ts';
@@ -16,8 +17,8 @@ import { cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { pingOnce } from '../../../linux/icmp/ping.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
-import { addressesOf } from '../../../services/dns/resolve/directory.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
+import { addressesOf, announcedProject, isReachable } from '../../../services/dns/resolve/target.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
@@ -105,9 +106,9 @@ function containerAddress({ names, replica }: RunningAgent, target: string): Ip 
   const holders = targetsOfTypedName(directory, target);
   requireOneOwner(
     target,
-    holders.map((each) => ({ network: directory.networkOf(each), project: each.container?.project })),
+    holders.map((each) => ({ network: directory.networkOf(each), project: announcedProject(each) })),
   );
-  const holder = holders.find(({ host }) => host.isReachable) ?? holders[0];
+  const holder = holders.find(isReachable) ?? holders[0];
   return holder && addressesOf(holder)[0];
 }
 

@@ -1,7 +1,7 @@
 /** Finds out what a container of this host would get for a DNS name, without sending a query. */
 import type { Ip } from '../../../lib/net/ip.ts';
-import { containerNetworks } from '../../../services/announce/container-networks.ts';
-import type { LocalContainer } from '../../../services/announce/local-containers.ts';
+import { containerNetworks } from '../../../services/catalog/container-networks.ts';
+import type { LocalContainer } from '../../../services/catalog/local/local-container.ts';
 import { decide } from '../../../services/dns/resolve/decide.ts';
 import { TYPE } from '../../../services/dns/resolve/message.ts';
 import type { RunningAgent } from '../operation.ts';
@@ -19,7 +19,9 @@ export function resolveAs(
     network === undefined ? client.hasDockerNames : client.networks.includes(network);
   const neighbours = containers
     .flatMap(({ attachments }) => attachments)
-    .flatMap((each) => (each.names.includes(name) && isKnownToDocker(each.network) ? each.addresses : []));
+    .flatMap((each) =>
+      [...each.names, ...each.aliases].includes(name) && isKnownToDocker(each.network) ? each.addresses : [],
+    );
   if (neighbours.length > 0) return neighbours;
   const outcome = decide(
     { origin: 'container', from, to: from },

@@ -1,20 +1,30 @@
 /** The services of the cluster as commands show them. */
-import type { ServiceEntry } from '../../../api/networks.ts';
-import { activeReplicas } from '../../../services/addresses/services.ts';
-import { nodeRef, type RunningAgent } from '../operation.ts';
 
-export function listServices({ names, dataPlane, replica }: RunningAgent): readonly ServiceEntry[] {
-  if (!names?.services.length) return [];
-  const unverified = dataPlane.peersIn('unproven');
+import type { ServiceEntry } from '../../../api/networks.ts';
+import type { Service } from '../../../services/catalog/catalog.ts';
+import { activeReplicas } from '../../../services/catalog/services.ts';
+import type { RunningAgent } from '../operation.ts';
+
+export function listServices({ services, dataPlane }: RunningAgent): readonly ServiceEntry[] {
   const networks = new Map(dataPlane.snapshot?.networks?.list.map(({ id, name }) => [id, name]));
-  return names.services.map((service) => {
+  return (services?.catalog.services ?? []).map((service) => {
     const { name, network, address, project } = service;
-    const active = new Set(activeReplicas(service, unverified));
-    const replicas = service.replicas.flatMap((target) => {
-      const { names: [name = ''] = [], addresses = [] } = target.container ?? {};
-      const node = nodeRef(replica, target.host.nodeId);
-      return addresses.map((address) => ({ node, name, address, active: active.has(target) }));
-    });
-    return { name, network: networks.get(network) ?? network, address, project, replicas };
+    return {
+      name,
+      network: networks.get(network) ?? network,
+      address,
+      project,
+      replicas: replicasOf(service),
+    };
+  });
+}
+
+function replicasOf(service: Service): ServiceEntry['replicas'] {
+  const active = new Set(activeReplicas(service));
+  return service.replicas.flatMap((replica) => {
+    const { host, container } = replica;
+    const node = { id: host.nodeId, name: host.memberName };
+    const [name = ''] = container.names;
+    return container.addresses.map((address) => ({ node, name, address, active: active.has(replica) }));
   });
 }

@@ -1,6 +1,6 @@
 /** Chooses the names that the kernel hands to the agent, and what happens to each while no agent runs. Pure. */
 import { isShortId, nameOfKey, networkOfKey, projectOfKey } from '../../../cluster/state/names.ts';
-import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { LocalContainer } from '../../catalog/local/local-container.ts';
 import type { Directory } from '../resolve/directory.ts';
 import { listDockerNames } from '../resolve/docker-names.ts';
 import { resolveDotted } from '../resolve/lookup.ts';
@@ -15,8 +15,10 @@ const NAME_LENGTH_MAX = 253;
 const LISTED_CONTAINERS_MAX = 2_048;
 
 /** Whether the cluster has too many names to list. The agent then takes every query, and only those in use are listed. */
-export function hasTooManyNames({ hosts }: Directory): boolean {
-  return hosts.reduce((sum, { containers }) => sum + containers.length, 0) > LISTED_CONTAINERS_MAX;
+export function hasTooManyNames({ hosts, services }: Directory): boolean {
+  return (
+    hosts.reduce((sum, { containers }) => sum + containers.length, services.length) > LISTED_CONTAINERS_MAX
+  );
 }
 
 export function interceptedNames(
@@ -37,7 +39,8 @@ export function interceptedNames(
       list.map((each) => [`${each.getsShortNames} ${each.isOnNetwork} ${each.networks}`, each]),
     ).values(),
   ];
-  const [forwardedKinds, allKinds] = [kinds(forwarded), kinds(containers)];
+  const forwardedKinds = kinds(forwarded);
+  const allKinds = kinds(containers);
   const servesOthers = (name: string): boolean =>
     forwardedKinds.some((each) => !each.getsShortNames || !isOn(each, name));
   /** Whether a name is only on named networks that no container of this host is on. */
@@ -71,21 +74,26 @@ export function interceptedNames(
       if (!name.includes('.') || resolveDotted(directory, name)) hold(name, false);
     return names;
   }
+  const addName = (name: string, dotted: readonly string[]): void => {
+    if (isForeign(name)) for (const each of [name, ...dotted].filter(isWanted)) names.set(each, 'released');
+    else {
+      hold(name, servesOthers(name));
+      for (const each of dotted) addDotted(each);
+    }
+  };
   for (const host of directory.hosts) {
     for (const container of host.containers)
       for (const name of container.names) {
         const hasDottedForm = !isShortId(name) || name === container.names[0];
-        const dotted = hasDottedForm ? host.names.map((hostName) => `${name}.${hostName}`) : [];
-        if (isForeign(name))
-          for (const each of [name, ...dotted].filter(isWanted)) names.set(each, 'released');
-        else {
-          hold(name, servesOthers(name));
-          for (const each of dotted) addDotted(each);
-        }
+        addName(name, hasDottedForm ? host.names.map((hostName) => `${name}.${hostName}`) : []);
       }
     for (const name of host.names) name.includes('.') ? addDotted(name) : hold(name, true);
     for (const { addresses } of [host, ...host.containers])
       for (const ip of addresses) names.set(reverseName(ip), 'released');
+  }
+  for (const { name, address } of directory.services) {
+    addName(name, []);
+    names.set(reverseName(address), 'released');
   }
   for (const name of listDockerNames(directory, containers))
     if (!names.has(name) && name.length <= NAME_LENGTH_MAX) names.set(name, 'released');
@@ -96,6 +104,7 @@ export function interceptedNames(
 function networksByName({
   hosts,
   networks,
+  services,
 }: Directory): ReadonlyMap<string, ReadonlySet<string | undefined>> {
   const byName = new Map<string, Set<string | undefined>>();
   const add = (name: string, network: string | undefined): void =>
@@ -104,6 +113,7 @@ function networksByName({
     for (const { names, network } of containers) for (const name of names) add(name, network);
     for (const key of ownedNames) add(nameOfKey(key), networkOfKey(key));
   }
+  for (const { name, network } of services) add(name, network);
   return byName;
 }
 

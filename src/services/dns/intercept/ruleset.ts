@@ -21,7 +21,7 @@ import {
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS, hex } from '../../../linux/firewall/nft-text.ts';
-import type { NetworkWithSlice } from '../../announce/container-networks.ts';
+import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import { acceptOthers, type Match, matchDomain, matchNames, TYPES_SET } from './query-match.ts';
 

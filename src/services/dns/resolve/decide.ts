@@ -2,22 +2,14 @@
  * Decides what to do with a DNS query. There is one function for each kind of name, and its cases follow the tables of
  * docs/reference/dns.md. What a name means to one container is in network-lookup.ts. Pure.
  */
-import { type ContainerNetworks, mayPassOn, networkAt } from '../../announce/container-networks.ts';
-import type { LocalContainer } from '../../announce/local-containers.ts';
+import { type ContainerNetworks, mayPassOn, networkAt } from '../../catalog/container-networks.ts';
+import { neighbourAddresses } from '../../catalog/local/foreign-networks.ts';
+import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
+import { isInDomain, splitName } from '../../catalog/name-grammar.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import { type Sender, unlistedClient } from '../senders/attribution.ts';
-import { neighbourAddresses } from '../senders/foreign-networks.ts';
-import { addressesOf, fullName, serviceOf, type Target } from './directory.ts';
 import { isDockerName, namesAtNetworks, resolveDockerName } from './docker-names.ts';
-import {
-  type Client,
-  isInDomain,
-  type Meaning,
-  type Scope,
-  splitName,
-  targetsToOffer,
-  UNLISTED_CONTAINER,
-} from './lookup.ts';
+import { type Meaning, type Scope, targetsToOffer, UNLISTED_CONTAINER } from './lookup.ts';
 import { type Answer, type Question, reverseAddress, TYPE } from './message.ts';
 import {
   hasNamesBelow,
@@ -38,6 +30,7 @@ import {
   type UpstreamFirst,
   WAIT,
 } from './outcome.ts';
+import { addressesOf, fullName, type Target } from './target.ts';
 
 export interface Facts {
   readonly scope: Scope;
@@ -122,7 +115,7 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
   const targets = targetsCommonToAll(sender.clients.map((each) => resolveShort(scope, each, name)));
   if (targets === null || type === TYPE.ptr) return PASS_ON;
   if (sender.kind === 'unknown') return upstreamFirst(targets, facts, 'silence');
-  const checksLan = targets.some(({ container }) => container !== null);
+  const checksLan = targets.some(({ kind }) => kind !== 'host');
   return { kind: 'respond to short name', answer: answerWith(targets, facts), targets, client, checksLan };
 }
 
@@ -150,7 +143,7 @@ function reverseName(owner: Target, facts: Facts): Outcome {
     if (targets === null || wouldBeCached(facts)) return PASS_ON;
     if (targets.length === 0) return NXDOMAIN;
     const answer: Answer = { kind: 'name', name: fullName(owner) };
-    if (owner.container !== null || facts.isUnknownUpstream) return { kind: 'respond', answer };
+    if (owner.kind !== 'host' || facts.isUnknownUpstream) return { kind: 'respond', answer };
     return { ...upstreamFirst(targets, facts, 'denial'), answer };
   });
 }
@@ -175,7 +168,7 @@ function dottedName(name: string, facts: Facts): Outcome {
   return forAnySender(facts, meaningFor, (targets) => {
     if (targets === null || wouldBeCached(facts)) return PASS_ON;
     if (facts.isUnknownUpstream) return { kind: 'respond', answer: answerWith(targets, facts) };
-    const isHost = targets.some(({ container }) => container === null);
+    const isHost = targets.some(({ kind }) => kind === 'host');
     return upstreamFirst(targets, facts, isHost ? 'denial' : 'silence');
   });
 }
@@ -188,7 +181,11 @@ function answerWith(targets: readonly Target[], { random }: Facts): Answer {
   if (targets.length === 0) return { kind: 'no such name' };
   const addresses = targetsToOffer(targets, random).flatMap(addressesOf);
   if (addresses.length === 0) return { kind: 'failure' };
-  return { kind: 'addresses', addresses, ...(targets.every(serviceOf) && { isStable: true }) };
+  return {
+    kind: 'addresses',
+    addresses,
+    ...(targets.every(({ kind }) => kind === 'service') && { isStable: true }),
+  };
 }
 
 /** Whether a resolver on this host would cache the cluster's response and serve it to containers of other networks. */

@@ -2,12 +2,14 @@
  * The names with a dot that Docker resolves within one host: network aliases such as `auth.example.org`, and NAME.NETWORK.
  * They may be public too, so they count only for containers on that network, and only while their container runs. Pure.
  */
+
 import { isShortId } from '../../../cluster/state/names.ts';
 import { NETWORK_NAME } from '../../../runtime/names.ts';
-import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import type { Directory } from './directory.ts';
-import { type Client, type Meaning, orNull, type Scope } from './lookup.ts';
+import { type Meaning, orNull, type Scope } from './lookup.ts';
 import { resolveQualified, resolveShort, running } from './network-lookup.ts';
+import { namesOf } from './target.ts';
 
 /** A network's id, which the shared one lacks, and the end of its NAME.NETWORK names. */
 type Suffix = { readonly id?: string; readonly suffix: string };
@@ -16,7 +18,7 @@ type Suffix = { readonly id?: string; readonly suffix: string };
 export function resolveDockerName(scope: Scope, client: Client, name: string): Meaning {
   const networks = dockerNetworks(scope.directory, [client]);
   const byHost = resolveQualified(scope.directory, client, name);
-  const isNameAtHost = byHost?.every(({ container }) => container !== null);
+  const isNameAtHost = byHost?.every(({ kind }) => kind !== 'host');
   if (networks.length === 0 || isNameAtHost) return null;
   const find = (asked: string, isOnNetwork: boolean, ids: readonly string[]): Meaning =>
     orNull(running(resolveShort(scope, { ...client, isOnNetwork, networks: ids }, asked) ?? []));
@@ -45,15 +47,11 @@ export function listDockerNames(directory: Directory, clients: readonly LocalCon
   const services = clients.flatMap((each) =>
     each.service ? namesAtNetworks(directory, [each], each.service) : [],
   );
-  const known = dockerNetworks(directory, clients).flatMap(({ id, suffix }) =>
-    directory
-      .on(id)
-      .hosts.flatMap(({ containers }) => containers.filter(({ addresses }) => addresses.length > 0))
-      .flatMap(({ names, aliases = [] }) => [
-        ...aliases,
-        ...[...names.filter((name) => !isShortId(name)), ...aliases].map((name) => name + suffix),
-      ]),
-  );
+  const known = dockerNetworks(directory, clients).flatMap(({ id, suffix }) => {
+    const names = running(directory.on(id).targets).flatMap(namesOf);
+    const aliases = names.filter((name) => name.includes('.'));
+    return [...aliases, ...names.filter((name) => !isShortId(name)).map((name) => name + suffix)];
+  });
   return [...known, ...services];
 }
 

@@ -4,27 +4,11 @@
  */
 
 import { type OwnedNameKey, ownedNameKey } from '../../../cluster/state/names.ts';
-import { DOMAIN } from '../../../config/domain.ts';
-import { type Directory, projectOf, type Target } from './directory.ts';
-
-export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;
-
-/** What the rules need to know of a container that sends a query. */
-export interface Client {
-  readonly project: string | null;
-  /** Whether it is attached to the shared network, or would be if it ran. */
-  readonly isOnNetwork: boolean;
-  /** The ids of its named networks. */
-  readonly networks: readonly string[];
-  /** Whether it is on internal named networks only, and so must not reach a resolver. */
-  readonly isInternal: boolean;
-  /** False outside the cluster's networks, and for a DNS server, which would cache the response for others. */
-  readonly getsShortNames: boolean;
-  /** Whether Docker resolves the names of this host's containers for it, as on the network `tsflannel`. */
-  readonly hasDockerNames: boolean;
-  /** The container names that its `--link` aliases stand for. */
-  readonly links: ReadonlyMap<string, string>;
-}
+import { hasAgent } from '../../catalog/liveness/liveness.ts';
+import type { Client } from '../../catalog/local/local-container.ts';
+import { DOMAIN_SUFFIX, qualifiersOf, splitName } from '../../catalog/name-grammar.ts';
+import type { Directory } from './directory.ts';
+import { announcedProject, containerOf, hostOf, isReachable, projectOf, type Target } from './target.ts';
 
 /** A container in this host's subnet that the runtime does not know, such as one of a CNI plugin. */
 export const UNLISTED_CONTAINER: Client = {
@@ -58,7 +42,7 @@ export function resolveShortOnShared(scope: Scope, client: Client, name: string)
   const targets = directory.containersNamed(name);
   if (project !== null && directory.projectHas(project, name)) {
     const own = inProject(targets, project);
-    const local = own.filter(({ host }) => host.isOwn);
+    const local = own.filter((target) => hostOf(target)?.isOwn);
     // Projects on other hosts may have the same name by accident, so a service that has stopped here does not fail over to
     // them. A query that Docker forwards shows that it has stopped, even before its event has arrived.
     const staysLocal =
@@ -89,26 +73,20 @@ export function resolveInDomain(
 ): readonly Target[] {
   const name = asked.slice(0, -DOMAIN_SUFFIX.length);
   const [label, rest] = splitName(name);
-  const targets = directory.containersNamed(label);
+  const targets = directory.holdersOf(label);
   if (rest === '') return targets.length > 0 ? targets : hostTargets(directory, name);
-  const ofProject = (project: string): readonly Target[] =>
-    targets.filter((each) => projectOf(each) === project);
   const byHost = resolveDotted(directory, name) ?? [];
-  if (directory.hostsNamed(rest).length === 0)
-    return byHost.length > 0 ? byHost : ofProject(rest.replace(/\.project$/, ''));
+  if (directory.hostsNamed(rest).length === 0) {
+    const [project] = qualifiersOf(asked, 'project');
+    return byHost.length > 0 ? byHost : targets.filter((each) => projectOf(each) === project);
+  }
   const meansProject = directory.projectHas(rest, label) && askingProject() === rest;
   return meansProject ? inProject(byHost, rest) : byHost;
 }
 
-export function isInDomain(name: string): boolean {
-  return name === DOMAIN || name.endsWith(DOMAIN_SUFFIX);
-}
-
 /** The projects of these targets, as far as they are known. Null stands for the containers without a project. */
 export function projectsOf(targets: readonly Target[]): readonly (string | null)[] {
-  return [...new Set(targets.map(({ container }) => container?.project))].filter(
-    (project) => project !== undefined,
-  );
+  return [...new Set(targets.map(announcedProject))].filter((project) => project !== undefined);
 }
 
 /** The project of these targets if it is another than the client's own; null otherwise, and if either has none. */
@@ -126,10 +104,10 @@ export function foreignProject({ project }: Client, targets: readonly Target[]):
 export function targetsToOffer(targets: readonly Target[], random: () => number): readonly Target[] {
   const preferring = (all: readonly Target[], isGood: (target: Target) => boolean): readonly Target[] =>
     all.some(isGood) ? all.filter(isGood) : all;
-  const reachable = targets.filter(({ host }) => host.isReachable);
-  const healthy = preferring(reachable, ({ container }) => container?.healthy !== false);
-  return preferring(healthy, ({ host }) => !host.isAgentGone)
-    .map((target) => ({ target, rank: Number(!target.host.isOwn) + random() }))
+  const reachable = targets.filter(isReachable);
+  const healthy = preferring(reachable, (target) => containerOf(target)?.healthy !== false);
+  return preferring(healthy, (target) => target.kind === 'service' || hasAgent(target.host.liveness))
+    .map((target) => ({ target, rank: Number(!hostOf(target)?.isOwn) + random() }))
     .sort((a, b) => a.rank - b.rank)
     .map(({ target }) => target);
 }
@@ -141,12 +119,7 @@ function inProject(targets: readonly Target[], project: string): readonly Target
 }
 
 function hostTargets(directory: Directory, name: string): readonly Target[] {
-  return directory.hostsNamed(name).map((host) => ({ host, container: null }));
-}
-
-export function splitName(name: string): readonly [label: string, rest: string] {
-  const dot = name.indexOf('.');
-  return dot < 0 ? [name, ''] : [name.slice(0, dot), name.slice(dot + 1)];
+  return directory.hostsNamed(name).map((host) => ({ kind: 'host', host }));
 }
 
 export function orNull(targets: readonly Target[]): Meaning {

@@ -2,20 +2,29 @@
  * What a name means to a container, given the networks that it is on; lookup.ts has the rules within one network. A name
  * belongs to a named network also while its container is stopped, so it never falls over to another network. Pure.
  */
-import { type Directory, projectsIn, serviceOf, type Target } from './directory.ts';
+import { NETWORK_NAME } from '../../../runtime/names.ts';
+import type { HostedContainer } from '../../catalog/catalog.ts';
+import type { Client } from '../../catalog/local/local-container.ts';
 import {
-  type Client,
   DOMAIN_SUFFIX,
   isInDomain,
+  normaliseName,
+  parseName,
+  qualifiersOf,
+  type Reading,
+  splitName,
+} from '../../catalog/name-grammar.ts';
+import { type Directory, projectsIn } from './directory.ts';
+import {
   type Meaning,
   orNull,
   resolveDotted,
   resolveInDomain,
   resolveShortOnShared,
   type Scope,
-  splitName,
   UNLISTED_CONTAINER,
 } from './lookup.ts';
+import { addressesOf, announcedProject, networkIdOf, type Target } from './target.ts';
 
 /** What a short name means to one container. */
 export function resolveShort(scope: Scope, client: Client, asked: string): Meaning {
@@ -26,15 +35,21 @@ export function resolveShort(scope: Scope, client: Client, asked: string): Meani
     client,
     name,
   );
-  return choose(scope.directory, client, name, shared, (network) => network.containersNamed(name));
+  return choose(scope.directory, client, name, shared, (network) => network.holdersOf(name));
 }
 
 /** What a name means if any of several clients may have sent the query: the targets that are right for all of them. */
 export function targetsCommonToAll([first = null, ...others]: readonly Meaning[]): Meaning {
   if (others.length === 0) return first;
-  const isAmong = (meaning: Meaning, { host, container }: Target): boolean =>
-    meaning?.some((other) => other.host.nodeId === host.nodeId && other.container === container) ?? false;
+  const isAmong = (meaning: Meaning, target: Target): boolean =>
+    meaning?.some((other) => identityOf(other) === identityOf(target)) ?? false;
   return orNull(first?.filter((target) => others.every((meaning) => isAmong(meaning, target))) ?? []);
+}
+
+/** The same value for a target in each part of a directory. */
+function identityOf(target: Target): object | string {
+  if (target.kind === 'service') return target.service;
+  return target.kind === 'host' ? target.host.nodeId : target.container;
 }
 
 /**
@@ -54,10 +69,10 @@ export function resolveShortForHost(scope: Scope, containers: readonly Client[],
 
 /** What a name with a dot means to one container. A name in our domain is always ours. */
 export function resolveQualified(directory: Directory, client: Client, name: string): Meaning {
-  const [label, rest] = splitName(name);
+  const [label] = splitName(name);
   const inDomain = isInDomain(name);
-  const named = inDomain ? networksMeant(directory, client.networks, rest) : [];
-  if (named.length > 0) return running(common(named.map((id) => directory.on(id).containersNamed(label))));
+  const named = inDomain ? networksMeant(directory, client.networks, name) : [];
+  if (named.length > 0) return running(common(named.map((id) => directory.on(id).holdersOf(label))));
   const find = (network: Directory): readonly Target[] =>
     inDomain ? resolveInDomain(network, name, () => client.project) : (resolveDotted(network, name) ?? []);
   const meaning = choose(directory, client, label, orNull(find(sharedPart(directory, client))), find);
@@ -66,7 +81,7 @@ export function resolveQualified(directory: Directory, client: Client, name: str
 
 /** A program of the host is on the networks `accessible` for `NAME.NETWORK.tsflannel.internal`, and for no other name. */
 export function hostClientFor(directory: Directory, accessible: readonly string[], name: string): Client {
-  return { ...UNLISTED_CONTAINER, networks: networksMeant(directory, accessible, splitName(name)[1]) };
+  return { ...UNLISTED_CONTAINER, networks: networksMeant(directory, accessible, name) };
 }
 
 /** Whether a name in our domain lies above a name that a container sees. Denying it would deny those too (RFC 8020). */
@@ -74,9 +89,14 @@ export function hasNamesBelow(directory: Directory, client: Client, name: string
   const onNamed = client.networks.flatMap((id) => directory.on(id).hosts);
   const hosts = [...sharedPart(directory, client).hosts, ...onNamed.filter((host) => host.containers.length)];
   const networks = directory.networks.filter(({ id }) => client.networks.includes(id));
+  const services = client.networks.flatMap((id) => directory.on(id).services);
+  const projects = [
+    ...hosts.flatMap(({ containers }) => projectsIn(containers)),
+    ...services.flatMap(({ project }) => project ?? []),
+  ];
   const parents = [
     ...hosts.flatMap(({ names }) => names),
-    ...hosts.flatMap(({ containers }) => projectsIn(containers)).flatMap((each) => [each, `${each}.project`]),
+    ...projects.flatMap((each) => [each, `${each}.project`]),
     ...networks.flatMap((each) => [each.name, `${each.name}.network`]),
   ];
   const asked = `.${name}`.slice(0, -DOMAIN_SUFFIX.length);
@@ -84,14 +104,15 @@ export function hasNamesBelow(directory: Directory, client: Client, name: string
 }
 
 /** Whether a container can reach a target, and so may learn its name. */
-export function isVisible(client: Client, { container }: Target): boolean {
-  if (container === null) return !client.isInternal;
-  return container.network === undefined ? seesShared(client) : client.networks.includes(container.network);
+export function isVisible(client: Client, target: Target): boolean {
+  if (target.kind === 'host') return !client.isInternal;
+  const network = networkIdOf(target);
+  return network === undefined ? seesShared(client) : client.networks.includes(network);
 }
 
 /** Whether a container gets no address for a short name although it runs, because several of its networks have the name. */
 export function isAmbiguous(scope: Scope, client: Client, name: string): boolean {
-  const having = client.networks.map((id) => scope.directory.on(id).containersNamed(name));
+  const having = client.networks.map((id) => scope.directory.on(id).holdersOf(name));
   return (
     ownOrAll(client, having).length > 1 &&
     running(having.flat()).length > 0 &&
@@ -101,19 +122,29 @@ export function isAmbiguous(scope: Scope, client: Client, name: string): boolean
 
 /** The targets, in all projects and on all networks, of a name of any form that a person has typed. */
 export function targetsOfTypedName(directory: Directory, typed: string): readonly Target[] {
-  const lowerCase = typed.toLowerCase().replace(/\.$/, '');
+  const lowerCase = normaliseName(typed);
+  const withAlias = parseName(lowerCase).flatMap((reading) => aliasHolders(directory, reading));
+  if (withAlias.length > 0) return withAlias;
   const name = isInDomain(lowerCase) ? lowerCase : `${lowerCase}${DOMAIN_SUFFIX}`;
-  const withAlias = directory.containersNamed(lowerCase);
-  if (lowerCase.includes('.') && withAlias.length > 0) return withAlias;
-  const [label, rest] = splitName(name);
+  const [label] = splitName(name);
   const ids = directory.networks.map(({ id }) => id);
-  const named = networksMeant(directory, ids, rest);
-  const inNamed = running(named.flatMap((id) => directory.on(id).containersNamed(label)));
+  const named = networksMeant(directory, ids, name);
+  const inNamed = running(named.flatMap((id) => directory.on(id).holdersOf(label)));
   if (inNamed.length > 0) return inNamed;
   // Unless a network was meant, a project may have its name.
   const others =
     named.length > 0 ? [] : ids.flatMap((id) => running(resolveInDomain(directory.on(id), name)));
   return [...resolveInDomain(directory.shared, name), ...others];
+}
+
+/** The containers that a reading means as one of Docker's own names: ALIAS, ALIAS.NETWORK or NAME.tsflannel. */
+function aliasHolders(directory: Directory, { name, scope, qualifier }: Reading): readonly Target[] {
+  const isOnShared = scope === 'network' && qualifier === NETWORK_NAME;
+  if (isOnShared) return directory.shared.containersNamed(name);
+  const holders = name.includes('.') ? directory.containersNamed(name) : [];
+  return holders.filter(
+    (each) => scope === 'anywhere' || directory.networkOf(each)?.toLowerCase() === qualifier,
+  );
 }
 
 /** Chooses between what a name means on the shared network and what `find` finds on each named network of a client. */
@@ -126,7 +157,7 @@ function choose(
 ): Meaning {
   const found = ownOrAll(
     client,
-    client.networks.map((id) => find(directory.on(id)).filter(({ container }) => container !== null)),
+    client.networks.map((id) => find(directory.on(id)).filter(({ kind }) => kind !== 'host')),
   );
   const { project } = client;
   const isOwnOnShared =
@@ -143,7 +174,7 @@ function ownOrAll(client: Client, byNetwork: readonly (readonly Target[])[]): re
 }
 
 function hasOwn({ project }: Client, targets: readonly Target[]): boolean {
-  return project !== null && targets.some(({ container }) => container?.project === project);
+  return project !== null && targets.some((target) => announcedProject(target) === project);
 }
 
 /** The containers that hold a name on all of several networks, with their addresses on the first. Any other would be a guess. */
@@ -155,25 +186,27 @@ function common([first = [], ...others]: readonly (readonly Target[])[]): readon
 
 /** Whether targets on two networks are one container, or services with a common replica. */
 function isSame(a: Target, b: Target): boolean {
-  const [ofA, ofB] = [serviceOf(a)?.replicas, serviceOf(b)?.replicas];
-  if (ofA && ofB) return ofA.some((replica) => ofB.some((other) => isSame(replica, other)));
-  return a.host.nodeId === b.host.nodeId && a.container?.names[0] === b.container?.names[0];
+  if (a.kind === 'service' && b.kind === 'service')
+    return a.service.replicas.some((one) => b.service.replicas.some((other) => isSameContainer(one, other)));
+  return a.kind === 'container' && b.kind === 'container' && isSameContainer(a, b);
+}
+
+function isSameContainer(a: HostedContainer, b: HostedContainer): boolean {
+  return a.host.nodeId === b.host.nodeId && a.container.names[0] === b.container.names[0];
 }
 
 /** Leaves out hosts, and the names that a network only remembers. */
 export function running(targets: readonly Target[]): readonly Target[] {
-  return targets.filter(({ container }) => container !== null && container.addresses.length > 0);
+  return targets.filter((target) => target.kind !== 'host' && addressesOf(target).length > 0);
 }
 
-/** Those of the networks `ids` that `NETWORK.tsflannel.internal` means, unless a host has that name, or `NETWORK.network.tsflannel.internal`. */
-function networksMeant(directory: Directory, ids: readonly string[], domain: string): readonly string[] {
-  const asked = domain.slice(0, -DOMAIN_SUFFIX.length);
-  if (ids.length === 0 || directory.hostsNamed(asked).length > 0) return [];
+/** Those of the networks `ids` that a name in our domain refers to. A host of the same name comes first. */
+function networksMeant(directory: Directory, ids: readonly string[], name: string): readonly string[] {
+  if (ids.length === 0) return [];
+  if (qualifiersOf(name, 'host').some((host) => directory.hostsNamed(host).length > 0)) return [];
+  const meant = qualifiersOf(name, 'network');
   return directory.networks
-    .filter(
-      ({ id, name }) =>
-        ids.includes(id) && [name, `${name}.network`].some((each) => each.toLowerCase() === asked),
-    )
+    .filter((network) => ids.includes(network.id) && meant.includes(network.name.toLowerCase()))
     .map(({ id }) => id);
 }
 

@@ -1,10 +1,11 @@
 /** What the agent can do with a DNS query, and what follows from the upstream resolver's reaction to one. Pure. */
 import { ipToBytes } from '../../../lib/net/ip.ts';
-import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import type { Sender } from '../senders/attribution.ts';
-import { addressesOf, type Directory, type Target } from './directory.ts';
-import { type Client, resolveDotted } from './lookup.ts';
+import type { Directory } from './directory.ts';
+import { resolveDotted } from './lookup.ts';
 import { type Answer, deniesName, hasRecords, type Question, saysNameExists, TYPE } from './message.ts';
+import { addressesOf, type Target } from './target.ts';
 
 export type Outcome =
   /** Decide again when Docker has described the sender, or the service has its address. */
@@ -66,7 +67,7 @@ export function outcomeAfterUpstream(
   const shared = (isOnNamed && question && resolveDotted(directory.shared, question.name)) || [];
   const leadsElsewhere = hasAddressOf(
     response,
-    shared.filter(({ container }) => container !== null),
+    shared.filter(({ kind }) => kind !== 'host'),
   );
   if (asked.kind !== 'upstream first' || question === null) {
     if (response === null) return DROP;

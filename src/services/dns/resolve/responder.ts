@@ -1,12 +1,12 @@
 /** Carries out what decide.ts and outcome.ts choose for each query that the kernel hands over. */
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
+import { isInDomain } from '../../catalog/name-grammar.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import type { Attribution } from '../senders/attribution.ts';
 import type { Upstream } from '../upstream/upstream.ts';
 import type { Usage } from '../usage.ts';
 import { bestKnownSender, decide, type Facts } from './decide.ts';
-import { isInDomain } from './lookup.ts';
 import { type Answer, type Question, readQuestion, TYPE, writeAnswer } from './message.ts';
 import { isFailure, type Outcome, outcomeAfterUpstream } from './outcome.ts';
 

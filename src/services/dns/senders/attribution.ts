@@ -5,10 +5,10 @@
 import { readFileSync } from 'node:fs';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { type NetworkWithSlice, networkAt } from '../../announce/container-networks.ts';
-import type { LocalContainer } from '../../announce/local-containers.ts';
+import { type NetworkWithSlice, networkAt } from '../../catalog/container-networks.ts';
+import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import type { Query } from '../intercept/interceptor.ts';
-import { type Client, UNLISTED_CONTAINER } from '../resolve/lookup.ts';
+import { UNLISTED_CONTAINER } from '../resolve/lookup.ts';
 import { QuerySenders } from './query-senders.ts';
 
 export type Sender =

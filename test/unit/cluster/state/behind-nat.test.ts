@@ -1,4 +1,5 @@
 /** An address behind NAT is not an identity: it takes nothing from other hosts, and gives no rights. */
+
 import { describe, expect, it } from 'vitest';
 import { addressError } from '../../../../src/cluster/admission/join-address.ts';
 import type { RequestOf } from '../../../../src/cluster/rpc.ts';
@@ -6,7 +7,7 @@ import { claimsOf } from '../../../../src/cluster/state/address-claims.ts';
 import { matchMember } from '../../../../src/cluster/state/member-match.ts';
 import { view } from '../../../../src/cluster/state/state.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
-import { hostsOf } from '../../../../src/services/dns/resolve/directory.ts';
+import { catalogOf } from '../../services/shop.ts';
 import { acquireCommand, attributes, cluster, joinCommand, member, node, profile } from './samples.ts';
 
 const ROUTER = toIp('198.51.100.7');
@@ -51,7 +52,7 @@ it("a removed host's subnet goes to its reinstallation, not to its neighbour", (
 it('the name of a host behind NAT does not lead to its router', () => {
   const log = cluster(1);
   const { subnet } = addBehindNat(log, 2, ROUTER, LOCAL).lease;
-  expect(hostsOf(log.state, node(1), new Set())[1]?.addresses).toEqual([subnet?.replace('/24', '')]);
+  expect(catalogOf(log.state, null).hosts[1]?.addresses).toEqual([subnet?.replace('/24', '')]);
 });
 
 it("the firewall does not count a router's address as a member's", () => {

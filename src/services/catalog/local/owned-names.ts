@@ -3,6 +3,7 @@
  * its own container is stopped, removed or on a lost host. Reads no clock and does no I/O.
  */
 
+import type { HostNames } from '../../../cluster/lists/host-list.ts';
 import {
   isShortId,
   nameOfKey,
@@ -10,17 +11,16 @@ import {
   type OwnedNameKey,
   ownedNameKey,
   projectOfKey,
-} from '../../cluster/state/names.ts';
-import { OWNED_NAMES_MAX } from '../../config/limits.ts';
-import { type HostNames, namesOn, projectOf } from '../dns/resolve/directory.ts';
-import { isOwnable, type LocalContainer } from './local-containers.ts';
+} from '../../../cluster/state/names.ts';
+import { OWNED_NAMES_MAX } from '../../../config/limits.ts';
+import { namesOn } from '../hosts.ts';
+import { isOwnable, projectOfContainer } from './compose.ts';
+import type { LocalContainer } from './local-container.ts';
 
 /** How many owned names a host remembers of projects that have no container on it any more, and of removed containers on named networks. */
 const FORMER_OWNED_NAMES_MAX = 128;
 /** The part of a host's owned names that named networks may take. */
 const NETWORK_OWNED_NAMES_MAX: number = OWNED_NAMES_MAX / 2;
-/** How long a removed container keeps its names on this host: long enough for Compose to recreate it. */
-const RECREATION_MS = 10_000;
 
 /** The owned names that this host announces, given those that it knew `before` and the ids of the named `networks`. */
 export function ownedNamesOf(
@@ -92,7 +92,7 @@ function projectOwnedNames(
   const present = new Set([
     ...containers.flatMap(({ project, projectNames }) => keysOf(project, projectNames)),
     ...others.flatMap((host) =>
-      host.containers.flatMap((container) => keysOf(projectOf({ container }), container.names)),
+      host.containers.flatMap((container) => keysOf(projectOfContainer(container), container.names)),
     ),
   ]);
   const all = [
@@ -104,24 +104,4 @@ function projectOwnedNames(
     [...new Set([...present, ...all.filter(isCurrent), ...former])].slice(0, OWNED_NAMES_MAX),
   );
   return all.filter((key) => kept.has(key));
-}
-
-/** The names of which each project has a container on this host, or had one a moment ago. */
-export class LocalProjectNames {
-  /** When each name's last container was removed; infinite while one exists. */
-  readonly #goneAtMs = new Map<OwnedNameKey, number>();
-
-  update(containers: readonly Pick<LocalContainer, 'project' | 'names'>[], nowMs: number): void {
-    for (const [key, goneAtMs] of this.#goneAtMs) {
-      if (goneAtMs + RECREATION_MS < nowMs) this.#goneAtMs.delete(key);
-      else this.#goneAtMs.set(key, Math.min(goneAtMs, nowMs));
-    }
-    for (const { project, names } of containers)
-      if (project !== null)
-        for (const name of names) this.#goneAtMs.set(ownedNameKey(project, name), Number.POSITIVE_INFINITY);
-  }
-
-  has(key: OwnedNameKey, nowMs: number): boolean {
-    return (this.#goneAtMs.get(key) ?? Number.NEGATIVE_INFINITY) + RECREATION_MS > nowMs;
-  }
 }

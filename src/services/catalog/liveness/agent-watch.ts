@@ -1,12 +1,12 @@
 /** Finds the hosts whose agent has stopped. Their containers may have changed addresses without anybody announcing it. */
 
-import type { Replica } from '../../cluster/replica.ts';
-import { ADDRESS_LOOKUPS_MAX } from '../../cluster/rpc.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
-import { deadline } from '../../lib/deadline.ts';
-import { Worker } from '../../lib/worker.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import { ADDRESS_LOOKUPS_MAX } from '../../../cluster/rpc.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { Worker } from '../../../lib/worker.ts';
 
-export type WatchingReplica = Pick<Replica, 'id' | 'state' | 'raft' | 'peers' | 'ask'>;
+export type WatchingReplica = Pick<Replica, 'id' | 'state' | 'raft' | 'peers' | 'connectedAgents' | 'ask'>;
 
 const LEADER_MS = 2_000;
 const CHECK_MS = 5_000;
@@ -23,14 +23,16 @@ export function watchAgents(
   let gone: readonly NodeId[] = [];
   let nextCheckMs = 0;
   async function run(signal: AbortSignal): Promise<void> {
-    const [current, nowMs, before] = [replica(), performance.now(), gone.join()];
-    if (current === null || nowMs < nextCheckMs) return;
-    const hosts = [...(current.state?.names.keys() ?? [])];
+    const current = replica();
+    const nowMs = performance.now();
+    if (!current?.state || nowMs < nextCheckMs) return;
+    const hosts = [...new Set([...current.state.names.keys(), ...current.state.labels.keys()])];
     // Every learner asks about every other, so the leader's load stays the same only if the pause grows with the square.
     nextCheckMs = nowMs + CHECK_MS * ((hosts.length / ADDRESS_LOOKUPS_MAX) ** 2 - 1);
     const running = await agentsRunning(current, hosts, signal);
     const missing = hosts.filter((host) => running.get(host) === false);
     goneAtMs = new Map(missing.map((host) => [host, goneAtMs.get(host) ?? nowMs + RESTART_MS]));
+    const before = gone.join();
     gone = [...goneAtMs].flatMap(([host, atMs]) => (atMs <= nowMs ? host : []));
     if (gone.join() !== before) onChange(new Set(gone));
   }

@@ -5,9 +5,9 @@ import { isShortId, LABEL } from '../../cluster/state/names.ts';
 import { serviceCapacity } from '../../cluster/state/service-addresses.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import type { NetworkWithSlice } from '../announce/container-networks.ts';
-import type { LocalContainer } from '../announce/local-containers.ts';
-import type { Service } from '../dns/resolve/directory.ts';
+import type { Service } from '../catalog/catalog.ts';
+import type { NetworkWithSlice } from '../catalog/container-networks.ts';
+import type { LocalContainer } from '../catalog/local/local-container.ts';
 
 type Cause = FactsOf<'service-label-unusable'>['cause'];
 

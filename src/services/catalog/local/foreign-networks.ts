@@ -7,7 +7,7 @@
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { EngineContainer, EngineEndpoint } from '../../../runtime/containers/containers.ts';
 import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
-import type { LocalContainer } from '../../announce/local-containers.ts';
+import type { LocalContainer } from './local-container.ts';
 
 /**
  * Adds `foreign` to those of the `local` containers that are on one of the `foreign` networks. `containers` are the same

@@ -1,0 +1,48 @@
+/** Where the connections to each service address go, and which conntrack entries contradict that. Pure. */
+import { compareIp, type Ip } from '../../lib/net/ip.ts';
+import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
+import type { HostedContainer, Service } from '../catalog/catalog.ts';
+import { activeReplicas } from '../catalog/services.ts';
+
+export interface Destinations {
+  /** The service's address. */
+  readonly address: Ip;
+  /** The replicas that get new connections. */
+  readonly active: readonly Ip[];
+  /** All replicas that can still be reached. */
+  readonly reachable: readonly Ip[];
+}
+
+export function destinationsOf(service: Service): Destinations {
+  const reachable = service.replicas.filter(({ host }) => host.liveness !== 'lost');
+  return {
+    address: service.address,
+    active: addressesOf(activeReplicas(service)),
+    reachable: addressesOf(reachable),
+  };
+}
+
+/** Whether a change may leave conntrack entries that lead nowhere. A new address has no `before`. */
+export function mayStrand(before: Destinations | undefined, now: Destinations): boolean {
+  if (before === undefined) return true;
+  const hasLostActive = before.active.some((ip) => !now.active.includes(ip));
+  const hasLostReachable = before.reachable.some((ip) => !now.reachable.includes(ip));
+  return hasLostActive || hasLostReachable;
+}
+
+/** Whether an entry ties a client to a withdrawn replica. Without it, the next packet chooses again. */
+export function isStranded(
+  byAddress: ReadonlyMap<Ip, Destinations>,
+  { original, reply, status }: Pick<ConntrackEntry, 'original' | 'reply' | 'status'>,
+): boolean {
+  const destinations = byAddress.get(original.dst);
+  if (destinations === undefined || destinations.active.includes(reply.src)) return false;
+  if ((status & CT_STATUS.seenReply) === 0) return true;
+  // An established TCP connection may outlast an outage, and no other replica could continue it.
+  if (original.protocol === IP_PROTOCOL.tcp) return false;
+  return !destinations.reachable.includes(reply.src);
+}
+
+function addressesOf(replicas: readonly HostedContainer[]): readonly Ip[] {
+  return replicas.flatMap(({ container }) => container.addresses).sort(compareIp);
+}

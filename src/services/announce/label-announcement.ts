@@ -1,0 +1,57 @@
+/** Announces what proxies may know of this host's containers. Pure. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { loggedList } from '../../cluster/lists/host-list.ts';
+import type { Proposal } from '../../cluster/state/command.ts';
+import { sizeOf } from '../../cluster/state/digest.ts';
+import { hasLabelChanges, labelChanges } from '../../cluster/state/label-changes.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import { allowedGroups, type LabelGroup } from '../../cluster/state/shared-labels.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { messageOf } from '../../lib/errors.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import type { Catalog } from '../catalog/catalog.ts';
+import type { Omission } from '../catalog/local/shared-groups.ts';
+import type { Announcement, Plan, Progress } from './announcer.ts';
+import { groupsAtLevel, sharedSidecars } from './levels.ts';
+
+/** Writing a list of this size whole costs little, and is no reason to end the chance of a downgrade. */
+const SMALL_LIST_BYTES = 8 << 10;
+
+export const LABEL_ANNOUNCEMENT: Announcement = { plan, problems };
+
+function plan(nodeId: NodeId, catalog: Catalog, state: ClusterState): Plan {
+  if (catalog.sharing === null) return { proposals: [], withheld: null };
+  const logged = loggedList(state, nodeId).groups;
+  const change = changeLabels(nodeId, state, catalog.sharing.groups);
+  if (change === null) return { proposals: [], withheld: null };
+  if (state.featureLevel >= 9) return { proposals: [change], withheld: null };
+
+  const groups = allowedGroups(state, nodeId, groupsAtLevel(catalog, state.featureLevel));
+  const isOutdated = hasLabelChanges(labelChanges(logged, groups));
+  const needsLevel9 = sharedSidecars(catalog).length > 0 || sizeOf(groups) > SMALL_LIST_BYTES;
+  return {
+    proposals: isOutdated ? [{ kind: 'set-labels', nodeId, groups }] : [],
+    withheld: needsLevel9 ? change : null,
+  };
+}
+
+/** The announcement of what the log lacks and would accept; null if nothing. */
+function changeLabels(nodeId: NodeId, state: ClusterState, own: readonly LabelGroup[]): Proposal | null {
+  const { groups, gone } = labelChanges(loggedList(state, nodeId).groups, own);
+  const changes = { groups: allowedGroups(state, nodeId, groups), gone };
+  return hasLabelChanges(changes) ? { kind: 'change-labels', nodeId, ...changes } : null;
+}
+
+function problems(catalog: Catalog, { error, isWithholding }: Progress): readonly Problem[] {
+  const withheld = isWithholding ? sharedSidecars(catalog) : [];
+  const omissions = [
+    ...(catalog.sharing?.leftOut ?? []),
+    ...withheld.map(({ name }): Omission => ({ name, cause: 'older-hosts' })),
+  ];
+  const found = [...groupBy(omissions, ({ cause }) => cause)].map(([cause, cases]) =>
+    problem('labels-not-shared', { cause, containers: [...new Set(cases.map(({ name }) => name))] }),
+  );
+  if (error !== null) found.push(problem('labels-not-stored', { reason: messageOf(error) }));
+  return found;
+}

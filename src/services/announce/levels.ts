@@ -1,0 +1,44 @@
+/** The part of this host's list that hosts of a feature level understand. Pure. */
+import { EMPTY_LIST, type HostList, type HostNames } from '../../cluster/lists/host-list.ts';
+import { withContainers } from '../../cluster/state/label-changes.ts';
+import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/names.ts';
+import type { LabelGroup } from '../../cluster/state/shared-labels.ts';
+import { CONTAINER_NAMES_MAX } from '../../config/limits.ts';
+import { cached, NONE } from '../../lib/immutable.ts';
+import type { Catalog } from '../catalog/catalog.ts';
+
+/** Null before Docker has been read. */
+export function listAtLevel(catalog: Catalog, level: number): HostList | null {
+  return catalog.own && { ...namesAtLevel(catalog.own, level), groups: groupsAtLevel(catalog, level) };
+}
+
+/** Projects and health need level 7. Services and aliases with a dot need level 8. */
+export function namesAtLevel(own: HostNames, level: number): HostNames {
+  const isOverLimit = own.containers.length > CONTAINER_NAMES_MAX;
+  const containers = isOverLimit ? own.containers.slice(0, CONTAINER_NAMES_MAX) : own.containers;
+  if (level >= 8) return { containers, ownedNames: own.ownedNames };
+  if (level === 7) return { containers: containers.map(atLevel7), ownedNames: own.ownedNames };
+  return { containers: containers.map(atLevel6), ownedNames: NONE };
+}
+
+const atLevel7 = cached(({ service, aliases, ...others }: NamedContainer): NamedContainer => others);
+
+const atLevel6 = cached(
+  ({ names, addresses }: NamedContainer): NamedContainer => ({
+    names: names.slice(0, LEVEL_6_NAMES_MAX),
+    addresses,
+  }),
+);
+
+/** Sidecars need level 9. */
+export function groupsAtLevel(catalog: Catalog, level: number): readonly LabelGroup[] {
+  const { groups } = catalog.own ?? EMPTY_LIST;
+  const withheld = new Set(level >= 9 ? [] : sharedSidecars(catalog).map(({ id }) => id));
+  if (withheld.size === 0) return groups;
+  return groups.flatMap((group) => withContainers(group, ({ id }) => !withheld.has(id)));
+}
+
+export function sharedSidecars({ local, own }: Catalog): LabelGroup['containers'] {
+  const sidecars = new Set(local?.filter(({ listing }) => listing.isSidecar).map(({ id }) => id));
+  return own?.groups.flatMap(({ containers }) => containers.filter(({ id }) => sidecars.has(id))) ?? [];
+}

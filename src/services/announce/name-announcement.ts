@@ -1,0 +1,79 @@
+/** Announces the names of this host's containers, and requests addresses for their services. Pure. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { type HostNames, loggedList, nameChanges } from '../../cluster/lists/host-list.ts';
+import type { Proposal } from '../../cluster/state/command.ts';
+import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/names.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import { assignAddresses, type ServiceId, serviceKey } from '../../cluster/state/service-addresses.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { SERVICES_MAX } from '../../config/limits.ts';
+import { errorFacts } from '../../lib/errors.ts';
+import type { Catalog } from '../catalog/catalog.ts';
+import { localServices } from '../catalog/local/published.ts';
+import type { Announcement, Plan, Progress } from './announcer.ts';
+import { namesAtLevel } from './levels.ts';
+import { labelProblems } from './service-label-problems.ts';
+
+export const NAME_ANNOUNCEMENT: Announcement = { plan, problems };
+
+/** Whether a local service of this name has no address yet, and would get one. */
+export function lacksAddress(catalog: Catalog, state: ClusterState, name: string): boolean {
+  const services = servicesOn(catalog).filter((each) => each.name === name);
+  return services.length > 0 && withoutAddress(state, services).length > 0;
+}
+
+function plan(nodeId: NodeId, catalog: Catalog, state: ClusterState): Plan {
+  const { own } = catalog;
+  if (own === null) return { proposals: [], withheld: null };
+  const level = state.featureLevel;
+  const services = withoutAddress(state, servicesOn(catalog));
+  const request: Proposal | null =
+    services.length > 0 ? { kind: 'assign-addresses', nodeId, services } : null;
+  const names = setNames(nodeId, state, namesAtLevel(own, level));
+  const proposals = [level >= 8 ? request : null, names].filter((each) => each !== null);
+  if (level >= 8) return { proposals, withheld: null };
+  const higherLevel = nextLevelFor(own, level);
+  const withheld = higherLevel === null ? request : setNames(nodeId, state, namesAtLevel(own, higherLevel));
+  return { proposals, withheld };
+}
+
+function problems(
+  { local, settings, services }: Catalog,
+  { error, isWithholding }: Progress,
+): readonly Problem[] {
+  const { hasDns, networks } = settings;
+  const found: Problem[] = [];
+  if (error !== null) found.push(problem('names-not-shared', { cause: 'error', ...errorFacts(error) }));
+  found.push(
+    ...labelProblems(local ?? [], { services, networks: networks.named, isWithheld: isWithholding, hasDns }),
+  );
+  if (hasDns && isWithholding) found.push(problem('names-not-shared', { cause: 'older-hosts' }));
+  return found;
+}
+
+/** The announcement of what the log lacks; null if nothing. */
+function setNames(nodeId: NodeId, state: ClusterState, own: HostNames): Proposal | null {
+  const changes = nameChanges(loggedList(state, nodeId), own);
+  const isEmpty = changes.containers.length === 0 && changes.gone.length === 0 && !changes.services;
+  return isEmpty ? null : { kind: 'set-names', nodeId, ...changes };
+}
+
+/** For a cluster below level 8, the next level at which there is more to say; null if there is none. */
+function nextLevelFor({ containers, ownedNames }: HostNames, level: number): 7 | 8 | null {
+  const needsLevel7 = ({ names, project, healthy }: NamedContainer): boolean =>
+    Boolean(project) || healthy === false || names.length > LEVEL_6_NAMES_MAX;
+  if (level < 7 && (ownedNames.length > 0 || containers.some(needsLevel7))) return 7;
+  return containers.some(({ service, aliases }) => service ?? aliases) ? 8 : null;
+}
+
+function servicesOn({ local, settings }: Catalog): readonly ServiceId[] {
+  return settings.hasDns ? localServices(local ?? []) : [];
+}
+
+/** The services that lack an address; none if no address is left for any of them. */
+function withoutAddress(state: ClusterState, services: readonly ServiceId[]): readonly ServiceId[] {
+  const known = new Set(state.serviceAddresses.map(serviceKey));
+  const missing = services.filter((each) => !known.has(serviceKey(each))).slice(0, SERVICES_MAX);
+  return assignAddresses(state, missing) === state.serviceAddresses ? [] : missing;
+}

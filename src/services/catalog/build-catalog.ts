@@ -1,0 +1,100 @@
+/** Builds the catalog from what is known. An input that is missing holds up nothing else. Pure. */
+import { EMPTY_LIST, type HostList, loggedList } from '../../cluster/lists/host-list.ts';
+import type { Member } from '../../cluster/state/member.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import { roomFor } from '../../cluster/state/shared-labels.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { HOST_LABELS_BYTES_MAX } from '../../config/limits.ts';
+import { NONE, reuse } from '../../lib/immutable.ts';
+import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
+import { hostAddresses } from './hosts.ts';
+import type { Liveness } from './liveness/liveness.ts';
+import type { LocalContainer } from './local/local-container.ts';
+import { ownedNamesOf } from './local/owned-names.ts';
+import { published } from './local/published.ts';
+import { chooseShared, lacksLabels, type Sharing } from './local/shared-groups.ts';
+import { hostNames } from './name-grammar.ts';
+import { servicesOf } from './services.ts';
+
+export interface CatalogInputs {
+  readonly nodeId: NodeId;
+  readonly isCaughtUp: boolean;
+  readonly settings: CatalogSettings;
+  /** The last state of the log; null if none has been read. */
+  readonly state: ClusterState | null;
+  /** The most recent lists of other hosts. The log stands in for any that is missing. */
+  readonly lists: ReadonlyMap<NodeId, HostList>;
+  /** A host without an entry is up. */
+  readonly liveness: ReadonlyMap<NodeId, Liveness>;
+  readonly local: readonly LocalContainer[] | null;
+}
+
+/** Returns `previous` itself if nothing has changed. */
+export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog {
+  const { state, isCaughtUp, settings, local } = inputs;
+  const announced = announcedHosts(inputs);
+  const sharing = sharingOf(inputs, previous);
+  const own = local && ownList(inputs, local, announced, sharing, previous?.own ?? undefined);
+
+  const hostsBefore = new Map(previous?.hosts.map((host) => [host.nodeId, host]));
+  const hosts = reuse(
+    previous?.hosts,
+    announced.map((host) => reuse(hostsBefore.get(host.nodeId), host.isOwn ? { ...host, ...own } : host)),
+  );
+  const services = reuse(previous?.services, servicesOf(state?.serviceAddresses ?? [], hosts));
+  const knowsCluster = state !== null;
+  return reuse(previous, { knowsCluster, isCaughtUp, settings, local, own, sharing, hosts, services });
+}
+
+/** The members with the lists that they have announced. */
+function announcedHosts({ nodeId: ownId, state, lists, liveness }: CatalogInputs): readonly CatalogHost[] {
+  if (state === null) {
+    const unnamed = { memberName: '', names: NONE, addresses: NONE };
+    return [{ nodeId: ownId, ...unnamed, isOwn: true, liveness: 'up', ...EMPTY_LIST }];
+  }
+  const describe = (member: Member): CatalogHost => ({
+    nodeId: member.nodeId,
+    memberName: member.name,
+    names: hostNames(member.name),
+    addresses: hostAddresses(state, member),
+    isOwn: member.nodeId === ownId,
+    liveness: liveness.get(member.nodeId) ?? 'up',
+    ...(lists.get(member.nodeId) ?? loggedList(state, member.nodeId)),
+  });
+  return [...state.members.values()].map(describe);
+}
+
+function sharingOf({ nodeId, state, settings, local }: CatalogInputs, previous?: Catalog): Sharing | null {
+  const networks = settings.sharingNetworks;
+  const before = previous?.sharing ?? null;
+  // Leaving out the containers whose labels are still being read would make proxies drop their routes.
+  if (local === null || lacksLabels(local, networks)) return null;
+  const roomBytes = state === null ? HOST_LABELS_BYTES_MAX : roomFor(state.labels, nodeId);
+  const isUnchanged =
+    local === previous?.local && settings === previous.settings && roomBytes === before?.roomBytes;
+  return isUnchanged ? before : chooseShared(local, networks, roomBytes, before?.groups ?? NONE);
+}
+
+function ownList(
+  { nodeId, state, settings }: CatalogInputs,
+  local: readonly LocalContainer[],
+  hosts: readonly CatalogHost[],
+  sharing: Sharing | null,
+  previous: HostList | undefined,
+): HostList {
+  const before = previous ?? loggedList(state, nodeId);
+  const groups = sharing?.groups ?? before.groups;
+  if (!settings.hasDns) return reuseList(previous, { ...EMPTY_LIST, groups });
+  const others = hosts.filter(({ isOwn }) => !isOwn);
+  const networks = settings.networks.named.map(({ id }) => id);
+  const ownedNames = ownedNamesOf(before.ownedNames, local, others, networks);
+  return reuseList(previous, { containers: published(local), ownedNames, groups });
+}
+
+function reuseList(before: HostList | undefined, list: HostList): HostList {
+  return reuse(before, {
+    containers: reuse(before?.containers, list.containers),
+    ownedNames: reuse(before?.ownedNames, list.ownedNames),
+    groups: reuse(before?.groups, list.groups),
+  });
+}

@@ -1,0 +1,168 @@
+/**
+ * Reads the catalog's inputs, and rebuilds it when one has changed. That happens at once, because Docker may
+ * give a lost address to another container within milliseconds.
+ */
+import type { HostList } from '../../cluster/lists/host-list.ts';
+import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import { reuse } from '../../lib/immutable.ts';
+import { Worker } from '../../lib/worker.ts';
+import { buildCatalog, type CatalogInputs } from './build-catalog.ts';
+import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
+import type { WatchingReplica } from './liveness/agent-watch.ts';
+import { HostWatch, type HostWatchOptions, type Paths } from './liveness/host-watch.ts';
+import { HostContainers, type HostContainersOptions } from './local/host-containers.ts';
+import { catalogSettings, type SettingsInputs } from './settings.ts';
+
+export interface CatalogKeeperOptions extends Pick<HostWatchOptions, 'responds' | 'onError'> {
+  readonly nodeId: NodeId;
+  /** The replica, even if a disk fault has halted it; null while the database is damaged. */
+  readonly replica: () => (WatchingReplica & Pick<Replica, 'readBarrier'>) | null;
+  readonly lists: Pick<ListExchange, 'newerThanLog' | 'versionOf'>;
+  readonly engine: HostContainersOptions['engine'];
+  readonly dataPlane: {
+    readonly snapshot: SettingsInputs['snapshot'];
+    readonly networks: Pick<SettingsInputs, 'routed'>;
+    readonly paths: { readonly current: Paths };
+  };
+  readonly wantsDns: boolean;
+  /** Gets each catalog after the first. */
+  readonly onCatalog: (catalog: Catalog) => void;
+}
+
+/** How long a starting agent waits for the log, Docker and the other hosts, before it uses what it has. */
+const CATCH_UP_MS = 2_000;
+/** The parts of the replicated state that the catalog depends on. */
+const STATE_PARTS = ['members', 'leases', 'names', 'services', 'labels', 'serviceAddresses'] as const;
+
+export class CatalogKeeper implements AsyncDisposable {
+  readonly #options: CatalogKeeperOptions;
+  readonly #local: HostContainers;
+  readonly #hosts: HostWatch;
+  readonly #logReader: Worker;
+  readonly #catchUpTimer: NodeJS.Timeout;
+  #inputs: CatalogInputs | undefined;
+  #catalog: Catalog;
+  /** The last state of the log. It stays while there is no replica. */
+  #state: ClusterState | null = null;
+  #engineInputs: readonly unknown[] = [];
+  #hasReadLog = false;
+  #isCaughtUp = false;
+  #isClosed = false;
+
+  constructor(options: CatalogKeeperOptions) {
+    const { nodeId, engine, onError } = options;
+    const refresh = (): void => this.refresh();
+    const hasAnnounced = (): boolean =>
+      Boolean(this.#state?.names.has(nodeId) || this.#state?.labels.has(nodeId));
+    this.#options = options;
+    this.#local = new HostContainers({ engine, hasAnnounced, onGone: refresh, onError });
+    this.#hosts = new HostWatch({ ...options, onChange: refresh });
+    this.#logReader = new Worker({ run: (signal) => this.#readLog(signal), onError });
+    this.#logReader.wake();
+    this.#catchUpTimer = setTimeout(() => this.#endCatchUp(), CATCH_UP_MS);
+    this.#inputs = this.#readInputs();
+    this.#catalog = buildCatalog(this.#inputs);
+  }
+
+  get catalog(): Catalog {
+    return this.#catalog;
+  }
+
+  /** The other hosts whose containers are in use here, and whose lists arrive only through the log. */
+  get hostsWithoutList(): readonly CatalogHost[] {
+    return this.#hostsInUse().filter(({ nodeId }) => this.#options.lists.versionOf(nodeId) === null);
+  }
+
+  /** Follows a change of any input: the log, received lists, leases, paths or Docker. Cheap without one. */
+  refresh(): void {
+    if (this.#isClosed) return;
+    const inputs = this.#readInputs();
+    const before = this.#catalog;
+    if (this.#inputs === undefined || !areSame(inputs, this.#inputs))
+      this.#catalog = buildCatalog(inputs, before);
+    this.#inputs = inputs;
+    if (this.#catalog !== before) this.#options.onCatalog(this.#catalog);
+    if (!this.#isCaughtUp && this.#hasReadAll()) this.#endCatchUp();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isClosed = true;
+    clearTimeout(this.#catchUpTimer);
+    await Promise.all([this.#local, this.#hosts, this.#logReader].map((part) => part[Symbol.asyncDispose]()));
+  }
+
+  #readInputs(): CatalogInputs {
+    const { nodeId, replica, engine, dataPlane, wantsDns } = this.#options;
+    const { snapshot, networks, paths } = dataPlane;
+    const { hasDnsOnBridges } = engine.runtime;
+    this.#state = replica()?.state ?? this.#state;
+    const settings = reuse(
+      this.#inputs?.settings,
+      catalogSettings({ snapshot, routed: networks.routed, wantsDns, hasDnsOnBridges }),
+    );
+    return {
+      nodeId,
+      isCaughtUp: this.#isCaughtUp,
+      settings,
+      state: this.#state,
+      lists: this.#readLists(),
+      liveness: this.#hosts.read(snapshot?.peers ?? [], paths.current),
+      local: this.#readLocal(settings),
+    };
+  }
+
+  #readLocal(settings: CatalogSettings): Catalog['local'] {
+    const { state, containers, isCurrent } = this.#options.engine;
+    const inputs = [settings, state, containers, isCurrent];
+    if (inputs.some((input, place) => input !== this.#engineInputs[place])) this.#local.update(settings);
+    this.#engineInputs = inputs;
+    return this.#local.list;
+  }
+
+  #readLists(): ReadonlyMap<NodeId, HostList> {
+    const lists = this.#state === null ? new Map() : this.#options.lists.newerThanLog(this.#state);
+    return reuse(this.#inputs?.lists, lists);
+  }
+
+  async #readLog(signal: AbortSignal): Promise<void> {
+    try {
+      await this.#options.replica()?.readBarrier(deadline(CATCH_UP_MS, signal));
+    } catch (error) {
+      // Without a quorum, the local log is the best there is.
+      if (!(error instanceof TsflannelError)) throw error;
+    }
+    this.#hasReadLog = true;
+    this.refresh();
+  }
+
+  #hasReadAll(): boolean {
+    if (!this.#hasReadLog || this.#catalog.sharing === null) return false;
+    const isUndecided = this.#hostsInUse().some(({ liveness }) => liveness === 'unknown');
+    return !isUndecided && this.hostsWithoutList.length === 0;
+  }
+
+  #hostsInUse(): readonly CatalogHost[] {
+    return this.#catalog.hosts.filter(
+      ({ isOwn, liveness, containers, groups }) =>
+        !isOwn && liveness !== 'lost' && containers.length + groups.length > 0,
+    );
+  }
+
+  #endCatchUp(): void {
+    clearTimeout(this.#catchUpTimer);
+    this.#isCaughtUp = true;
+    this.refresh();
+  }
+}
+
+function areSame(a: CatalogInputs, b: CatalogInputs): boolean {
+  const others = ['isCaughtUp', 'settings', 'lists', 'liveness', 'local'] as const;
+  return (
+    others.every((key) => a[key] === b[key]) && STATE_PARTS.every((key) => a.state?.[key] === b.state?.[key])
+  );
+}

@@ -1,0 +1,79 @@
+/**
+ * The catalog: the containers of all hosts, one liveness for each host, and the services, as this host knows
+ * them at one moment. It is immutable, and parts that have not changed keep their identity.
+ */
+import type { Problem } from '../../api/status.ts';
+import type { HostList } from '../../cluster/lists/host-list.ts';
+import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import type { NamedContainer } from '../../cluster/state/names.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { ServiceId } from '../../cluster/state/service-addresses.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { ContainerNetworks } from './container-networks.ts';
+import type { Liveness } from './liveness/liveness.ts';
+import type { LocalContainer } from './local/local-container.ts';
+import type { Sharing } from './local/shared-groups.ts';
+
+export interface Catalog {
+  /** False while no state of the cluster has been read, as with a damaged database. */
+  readonly knowsCluster: boolean;
+  /** False for up to two seconds after the start, while the agent may know less than the one before it. */
+  readonly isCaughtUp: boolean;
+  readonly settings: CatalogSettings;
+  /** This host's containers; null before Docker has been read. Until then the log tells its list. */
+  readonly local: readonly LocalContainer[] | null;
+  /** What this host has to tell the cluster; null while `local` is. */
+  readonly own: HostList | null;
+  /** Which local containers proxies see; null before their labels have been read. */
+  readonly sharing: Sharing | null;
+  /** All members, this host among them. */
+  readonly hosts: readonly CatalogHost[];
+  readonly services: readonly Service[];
+}
+
+/** What the cluster's configuration and the agent's options mean for this host. */
+export interface CatalogSettings {
+  /** This host's subnets of the shared network, including those that it is moving away from. */
+  readonly subnets: readonly Cidr[];
+  readonly networks: ContainerNetworks;
+  /** The ids of the named networks that have services and are routed here. */
+  readonly balancedNetworks: readonly string[];
+  readonly sharingNetworks: readonly NamedNetwork[];
+  readonly hasDns: boolean;
+  readonly allowsCrossProject: boolean;
+}
+
+export interface CatalogHost extends HostList {
+  readonly nodeId: NodeId;
+  readonly memberName: string;
+  /** Its DNS names. */
+  readonly names: readonly string[];
+  /** The addresses at which containers reach the host itself. */
+  readonly addresses: readonly Ip[];
+  readonly isOwn: boolean;
+  readonly liveness: Liveness;
+}
+
+export interface HostedContainer {
+  readonly host: CatalogHost;
+  readonly container: NamedContainer;
+}
+
+/** The containers with one value of the label `io.tsflannel.service` on one named network. */
+export interface Service extends ServiceId {
+  readonly address: Ip;
+  /** Its running containers. */
+  readonly replicas: readonly HostedContainer[];
+  /** The Compose project of its containers; null if they have none, or several. */
+  readonly project: string | null;
+  /** Whether a running container has the service's name, which then resolves to that container. */
+  readonly isShadowed: boolean;
+}
+
+/** A part of the agent that follows the catalog: DNS, the balancer, discovery, or an announcer. */
+export interface Feature extends AsyncDisposable {
+  /** Gets each new catalog. Slow work belongs into the background, so that it delays no other feature. */
+  update(catalog: Catalog): void;
+  readonly problems: readonly Problem[];
+}

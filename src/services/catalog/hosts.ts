@@ -1,0 +1,33 @@
+/** The names and addresses of hosts, and the parts of a host's list. Pure. */
+import type { HostNames } from '../../cluster/lists/host-list.ts';
+import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import { subnetsOf } from '../../cluster/state/lease.ts';
+import type { Member } from '../../cluster/state/member.ts';
+import { networkOfKey } from '../../cluster/state/names.ts';
+import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { cached, NONE } from '../../lib/immutable.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+
+/** A host's public addresses. Behind NAT those lead to a router, so the host's addresses in its own subnets are given. */
+export function hostAddresses(state: ClusterState, { nodeId, address, behindNat }: Member): readonly Ip[] {
+  const lease = ownLease(state, nodeId);
+  if (behindNat) return lease === undefined ? [] : subnetsOf(lease).map(cidrBase);
+  const { publicIp, publicIpv6 } = lease?.attributes ?? {};
+  return [...new Set([publicIp ?? address, publicIpv6 ?? address])].filter((ip) => !isPlaceholder(ip));
+}
+
+/** The part of a host's names that is on one network; undefined stands for the shared network. */
+export function namesOn({ containers, ownedNames }: HostNames, network: string | undefined): HostNames {
+  return {
+    containers: containersByNetwork(containers).get(network) ?? NONE,
+    ownedNames: ownedNamesByNetwork(ownedNames).get(network) ?? NONE,
+  };
+}
+
+const containersByNetwork = cached((containers: HostNames['containers']) =>
+  groupBy(containers, ({ network }) => network),
+);
+
+const ownedNamesByNetwork = cached((keys: HostNames['ownedNames']) => groupBy(keys, networkOfKey));

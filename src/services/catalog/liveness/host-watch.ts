@@ -1,0 +1,129 @@
+/** Gathers the evidence for each host's liveness: paths, sessions, the leader's view, and a direct query. */
+import type { ListExchange } from '../../../cluster/lists/list-exchange.ts';
+import { type Lease, subnetsOf } from '../../../cluster/state/lease.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { memberByReplica } from '../../../cluster/state/state.ts';
+import type { PeerPath } from '../../../dataplane/paths/peer-paths.ts';
+import { reuse } from '../../../lib/immutable.ts';
+import type { Cidr } from '../../../lib/net/cidr.ts';
+import { Worker } from '../../../lib/worker.ts';
+import { type WatchingReplica, watchAgents } from './agent-watch.ts';
+import { type HostEvidence, type Liveness, LivenessTracker, type PathEvidence } from './liveness.ts';
+
+export type Paths = ReadonlyMap<Cidr, Pick<PeerPath, 'state' | 'isProbing'>>;
+
+export interface HostWatchOptions {
+  readonly replica: () => WatchingReplica | null;
+  readonly lists: Pick<ListExchange, 'versionOf'>;
+  /** Whether a host's agent responds to a query now. */
+  readonly responds: (host: NodeId, signal: AbortSignal) => Promise<boolean>;
+  /** Called when `read` has a new result for the same leases and paths. */
+  readonly onChange: () => void;
+  readonly onError: (error: unknown) => void;
+}
+
+/** Nearly all hosts have replied to a probe by then, and need no query. */
+const FIRST_QUERY_MS = 500;
+const QUERIES_AT_ONCE = 16;
+/** The pause before a host is queried again, for each hundred hosts of the cluster. */
+const QUERY_PAUSE_MS = 5_000;
+
+export class HostWatch implements AsyncDisposable {
+  readonly #options: HostWatchOptions;
+  readonly #tracker = new LivenessTracker();
+  readonly #agents: Worker;
+  readonly #querier: Worker;
+  readonly #timer: Worker;
+  readonly #confirmed = new Set<NodeId>();
+  #gone: ReadonlySet<NodeId> = new Set();
+  /** The hosts that have neither replied to a probe nor been confirmed, with the time of their next query. */
+  #doubtful = new Map<NodeId, number>();
+  #queryPauseMs = QUERY_PAUSE_MS;
+  #liveness: ReadonlyMap<NodeId, Liveness> = new Map();
+
+  constructor(options: HostWatchOptions) {
+    const { replica, onChange, onError } = options;
+    this.#options = options;
+    const onGone = (gone: ReadonlySet<NodeId>): void => {
+      this.#gone = gone;
+      onChange();
+    };
+    this.#agents = watchAgents(replica, onGone, onError);
+    this.#querier = new Worker({ run: (signal) => this.#query(signal), onError });
+    this.#timer = new Worker({ run: async () => onChange(), onError });
+  }
+
+  /** The liveness of the peers that are not up; the same map while nothing changes. */
+  read(peers: readonly Lease[], paths: Paths): ReadonlyMap<NodeId, Liveness> {
+    const nowMs = performance.now();
+    const connected = this.#connectedHosts();
+    const evidence = new Map<NodeId, HostEvidence>();
+    for (const lease of peers) {
+      const { nodeId: host } = lease;
+      if (lease.state === 'draining' && evidence.has(host)) continue;
+      const listVersion = this.#options.lists.versionOf(host);
+      const agent = this.#agentEvidence(host, connected.has(host), listVersion !== null);
+      evidence.set(host, { path: pathEvidence(lease, paths), agent, listVersion });
+    }
+    for (const host of this.#confirmed) if (!evidence.has(host)) this.#confirmed.delete(host);
+    this.#planQueries(evidence, nowMs);
+    this.#liveness = reuse(this.#liveness, this.#tracker.update(evidence, nowMs));
+    this.#timer.wake(this.#tracker.nextChangeMs - nowMs);
+    return this.#liveness;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([this.#agents.close(), this.#querier.close(), this.#timer.close()]);
+  }
+
+  #connectedHosts(): ReadonlySet<NodeId> {
+    const replica = this.#options.replica();
+    return new Set(
+      replica?.connectedAgents().flatMap((id) => memberByReplica(replica.state, id)?.nodeId ?? []),
+    );
+  }
+
+  /** A voter's word does not confirm an agent, because its session outlasts a power cut by many seconds. */
+  #agentEvidence(host: NodeId, isConnected: boolean, sendsList: boolean): HostEvidence['agent'] {
+    if (this.#gone.has(host) && !isConnected && !sendsList) {
+      this.#confirmed.delete(host);
+      return 'gone';
+    }
+    if (isConnected) this.#confirmed.add(host);
+    return this.#confirmed.has(host) ? 'confirmed' : 'unconfirmed';
+  }
+
+  #planQueries(evidence: ReadonlyMap<NodeId, HostEvidence>, nowMs: number): void {
+    const before = this.#doubtful;
+    this.#doubtful = new Map();
+    for (const [host, { path, agent }] of evidence) {
+      const lacksReply = path === 'probing' || path === 'never-replied';
+      if (lacksReply && agent === 'unconfirmed')
+        this.#doubtful.set(host, before.get(host) ?? nowMs + FIRST_QUERY_MS);
+    }
+    this.#queryPauseMs = QUERY_PAUSE_MS * Math.ceil(evidence.size / 100);
+    this.#querier.wake(Math.min(...this.#doubtful.values()) - nowMs);
+  }
+
+  async #query(signal: AbortSignal): Promise<void> {
+    const { responds, onChange } = this.#options;
+    const nowMs = performance.now();
+    const due = [...this.#doubtful].filter(([, atMs]) => atMs <= nowMs).slice(0, QUERIES_AT_ONCE);
+    const queries = due.map(async ([host]) => {
+      this.#doubtful.set(host, nowMs + this.#queryPauseMs);
+      if (!(await responds(host, signal))) return;
+      this.#confirmed.add(host);
+      onChange();
+    });
+    await Promise.all(queries);
+    this.#querier.wake(Math.min(...this.#doubtful.values()) - performance.now());
+  }
+}
+
+/** One working address family is enough. */
+function pathEvidence(lease: Lease, paths: Paths): PathEvidence {
+  const all = subnetsOf(lease).map((subnet) => paths.get(subnet));
+  if (all.every((path) => path?.state === 'down')) return 'down';
+  if (all.some((path) => path && path.state !== 'down' && path.state !== 'unproven')) return 'up';
+  return all.some((path) => path === undefined || path.isProbing) ? 'probing' : 'never-replied';
+}

@@ -1,0 +1,62 @@
+/** What the labels and names from Docker Compose say about a container. Pure. */
+import { createHash } from 'node:crypto';
+import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/names.ts';
+import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
+
+const COMPOSE = 'com.docker.compose';
+export const COMPOSE_SERVICE: string = `${COMPOSE}.service`;
+
+/** Whether a project should keep a name after its container is gone. No other project will get a name that was generated. */
+export function isOwnable(project: string | null, name: string): boolean {
+  return (
+    project !== null &&
+    !isShortId(name) &&
+    !(name.startsWith(project) && /[-_](\d+|[0-9a-f]{12})$/.test(name))
+  );
+}
+
+export interface Compose {
+  readonly project: string | null;
+  /** Null for a container of `compose run`, which does not stand in for its service. */
+  readonly service: string | null;
+  readonly dependencies: readonly string[];
+}
+
+export function composeOf(labels: EngineContainer['labels']): Compose {
+  const oneOff = labels[`${COMPOSE}.oneoff`];
+  // An image that Compose has built passes its project and service on to the containers of a plain `docker run`.
+  const isInherited = oneOff === undefined && labels[`${COMPOSE}.version`] !== undefined;
+  if (isInherited) return { project: null, service: null, dependencies: [] };
+  const project = labels[COMPOSE_PROJECT];
+  return {
+    project: project ? projectLabel(project) : null,
+    service: isOneOff(labels) ? null : (labels[COMPOSE_SERVICE] ?? null),
+    // The label reads "db:service_started:false,cache:service_healthy:true".
+    dependencies: (labels[`${COMPOSE}.depends_on`] ?? '').split(',').map((each) => each.replace(/:.*/, '')),
+  };
+}
+
+export function isOneOff(labels: EngineContainer['labels']): boolean {
+  return labels[`${COMPOSE}.oneoff`]?.toLowerCase() === 'true';
+}
+
+/** A project's name as a DNS label. Other names are shortened, and get a hash that keeps them apart. */
+function projectLabel(project: string): string {
+  const name = project.toLowerCase();
+  if (LABEL.test(name)) return name;
+  const hash = createHash('sha256').update(project).digest('hex').slice(0, 8);
+  return `${name.replace(/[^a-z0-9]/g, '_').slice(0, 54)}-${hash}`;
+}
+
+/**
+ * A container's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects only from feature
+ * level 7 on. Until then the project is guessed from the name that Compose gives a container, PROJECT-SERVICE-NUMBER. That is
+ * good enough to keep a project with its own containers, but not to call a name ambiguous.
+ */
+export function projectOfContainer(container: NamedContainer): string | null | undefined {
+  if (container.project !== undefined) return container.project;
+  const [own = '', ...others] = container.names;
+  const [, stem = ''] = /^(.+)[-_]\d+$/.exec(own) ?? [];
+  const service = others.find((name) => stem.endsWith(`-${name}`) || stem.endsWith(`_${name}`));
+  return service === undefined ? undefined : stem.slice(0, -service.length - 1);
+}

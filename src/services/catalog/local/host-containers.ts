@@ -1,0 +1,96 @@
+/** Keeps the list of this host's containers, also while Docker does not respond. */
+import { isDeepStrictEqual } from 'node:util';
+import { bridgeOf } from '../../../cluster/state/named-network.ts';
+import { NONE, reuse } from '../../../lib/immutable.ts';
+import { Worker } from '../../../lib/worker.ts';
+import { leaseContainers } from '../../../runtime/containers/lease-containers.ts';
+import type { EngineState } from '../../../runtime/engine/engine.ts';
+import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
+import { NETWORK_DEVICE } from '../../../runtime/names.ts';
+import type { CatalogSettings } from '../catalog.ts';
+import { endpointKinds } from './endpoint-kinds.ts';
+import { withForeignNetworks } from './foreign-networks.ts';
+import type { LocalContainer } from './local-container.ts';
+import { type Describer, describer } from './local-containers.ts';
+import { lacksLabels } from './shared-groups.ts';
+
+export interface HostContainersOptions {
+  readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'runtime' | 'isCurrent' | 'refresh'>;
+  /** Whether the log lists containers of this host. */
+  readonly hasAnnounced: () => boolean;
+  /** Called when the containers are found to have gone with their runtime. */
+  readonly onGone: () => void;
+  readonly onError: (error: unknown) => void;
+}
+
+/** How often it is checked whether containers still run without Docker, which takes longer to start again. */
+const DEPARTURE_MS = 200;
+
+export class HostContainers implements AsyncDisposable {
+  /** Null before Docker has been read. */
+  list: readonly LocalContainer[] | null = null;
+  readonly #options: HostContainersOptions;
+  readonly #departures: Worker;
+  #settings: CatalogSettings | null = null;
+  #describer: { readonly inputs: Parameters<typeof endpointKinds>; readonly describe: Describer } | null =
+    null;
+
+  constructor(options: HostContainersOptions) {
+    this.#options = options;
+    this.#departures = new Worker({ run: () => this.#clear(), onError: options.onError });
+  }
+
+  /** Follows a change of the runtime's containers or of the settings. */
+  update(settings: CatalogSettings): void {
+    const { engine, hasAnnounced } = this.#options;
+    this.#settings = settings;
+    if (engine.state !== null) {
+      this.list = reuse(this.list ?? undefined, this.#describe(engine.state, settings));
+      if (lacksLabels(this.list, settings.sharingNetworks)) void engine.refresh();
+      return;
+    }
+    const mayHaveContainers = this.list === null ? hasAnnounced() : this.list.length > 0;
+    if (mayHaveContainers) this.#departures.wake();
+    else if (engine.isCurrent) this.list = NONE;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#departures.close();
+  }
+
+  /**
+   * Forgets the containers once no runtime responds and the bridges have no ports left, before the next
+   * start of Docker gives their addresses to others. Until then they are stopping, or run on (live-restore).
+   */
+  async #clear(): Promise<void> {
+    const { engine, onGone } = this.#options;
+    if (this.#settings === null) return;
+    const { subnets, networks } = this.#settings;
+    const ranges = networks.named.map(({ range }) => range);
+    const left =
+      (await leaseContainers(subnets)) ?? (await leaseContainers(ranges, networks.named.map(bridgeOf)));
+    if (engine.state !== null) return;
+    if (left !== null) return this.#departures.wake(DEPARTURE_MS);
+    this.list = NONE;
+    onGone();
+  }
+
+  #describe({ networks }: EngineState, settings: CatalogSettings): readonly LocalContainer[] {
+    const { containers, runtime } = this.#options.engine;
+    const { named } = settings.networks;
+    const layout = networks.map(({ id, name, subnets, device }) => ({ id, name, subnets, device }));
+    const local = this.#describerFor(layout, settings.subnets, named)(containers);
+    if (!runtime.hasDnsOnBridges) return local;
+    const bridges = [NETWORK_DEVICE, ...named.map(bridgeOf)];
+    const foreign = networks.filter(
+      ({ name, device }) => name !== runtime.defaultNetwork && !bridges.includes(device ?? ''),
+    );
+    return withForeignNetworks(local, containers, foreign);
+  }
+
+  #describerFor(...inputs: Parameters<typeof endpointKinds>): Describer {
+    if (this.#describer === null || !isDeepStrictEqual(inputs, this.#describer.inputs))
+      this.#describer = { inputs, describe: describer(endpointKinds(...inputs)) };
+    return this.#describer.describe;
+  }
+}

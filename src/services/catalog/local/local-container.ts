@@ -1,0 +1,83 @@
+/** What the catalog knows of a container of this host. */
+import type { SharedContainer } from '../../../cluster/state/shared-labels.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import type { ContainerDetails } from '../../../runtime/containers/containers.ts';
+
+/** What DNS needs to know of a container that sends a query. */
+export interface Client {
+  readonly project: string | null;
+  /** Whether it is attached to the shared network, or would be if it ran. */
+  readonly isOnNetwork: boolean;
+  /** The ids of its named networks. */
+  readonly networks: readonly string[];
+  /** Whether it is on internal named networks only, and so must not reach a resolver. */
+  readonly isInternal: boolean;
+  /** False outside the cluster's networks, and for a DNS server, which would cache the response for others. */
+  readonly getsShortNames: boolean;
+  /** Whether Docker resolves the names of this host's containers for it, as on the network `tsflannel`. */
+  readonly hasDockerNames: boolean;
+  /** The container names that its `--link` aliases stand for. */
+  readonly links: ReadonlyMap<string, string>;
+}
+
+/** What decides whether and how proxies see a container. */
+export interface Listing {
+  /** True while it runs, and neither it nor the owner of its network namespace is stopping. */
+  readonly isServing: boolean;
+  /** Its address on each named network, by the network's id. A sidecar has those of its owner. */
+  readonly addresses: ReadonlyMap<string, Ip>;
+  readonly isSidecar: boolean;
+  readonly usesHostNetwork: boolean;
+  readonly health: SharedContainer['health'];
+  readonly labelPrefixes: readonly string[];
+  /** Null for a container that was not inspected. */
+  readonly details: Pick<ContainerDetails, 'labels' | 'exposedPorts'> | null;
+}
+
+/** A container on one network of the cluster. */
+export interface Attachment {
+  /** The id of a named network; left out for the shared network. */
+  readonly network?: string;
+  /** Its addresses there; none while it is stopped. */
+  readonly addresses: readonly Ip[];
+  /** Its names there that are valid DNS labels, its own name first. */
+  readonly names: readonly string[];
+  /** Its names there that have a dot. */
+  readonly aliases: readonly string[];
+}
+
+export interface LocalContainer extends Client {
+  readonly id: string;
+  readonly name: string;
+  readonly isRunning: boolean;
+  /** Whether its queries go through Docker's embedded DNS server, as on every user-defined network. */
+  readonly usesDockerDns: boolean;
+  readonly attachments: readonly Attachment[];
+  /** Its own addresses on all networks of the cluster. */
+  readonly addresses: readonly Ip[];
+  /** The names that it has, or would have, on the shared network. */
+  readonly names: readonly string[];
+  /** Its names that are not valid DNS labels. */
+  readonly invalidNames: readonly string[];
+  /** The names that it shows to belong to its project: its aliases, and the Compose services that it depends on. */
+  readonly projectNames: readonly string[];
+  /** The value of its label `io.tsflannel.service`; null without one, and for a container of `compose run`. */
+  readonly serviceLabel: string | null;
+  /** The service of which it is a replica on its named networks; null unless that label can work. */
+  readonly service: string | null;
+  /** Its Compose service, if it writes to a named volume of this host, and no label says that each host should have its own. */
+  readonly statefulService: string | null;
+  readonly isHealthy: boolean;
+  readonly isPublished: boolean;
+  /** Its first process; 0 if that is unknown. */
+  readonly pid: number;
+  readonly dnsOptions: readonly string[];
+  readonly listing: Listing;
+  /** Set as foreign-networks.ts describes. */
+  readonly foreign?: {
+    /** Its addresses on foreign networks; none unless it is also on a network of the cluster. */
+    readonly addresses: readonly Ip[];
+    /** For each of those networks, the addresses of its containers by name. */
+    readonly neighbours: readonly ReadonlyMap<string, readonly Ip[]>[];
+  };
+}

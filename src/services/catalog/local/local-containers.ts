@@ -1,0 +1,112 @@
+/** Turns what Docker reports about this host's containers into the catalog's local containers. Pure. */
+import { isShortId, LABEL } from '../../../cluster/state/names.ts';
+import { cached } from '../../../lib/immutable.ts';
+import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import type { EngineContainer } from '../../../runtime/containers/containers.ts';
+import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
+import type { NetworkWithSlice } from '../container-networks.ts';
+import { composeOf, isOneOff } from './compose.ts';
+import { namesOf } from './container-names.ts';
+import { type EndpointKinds, endpointKinds } from './endpoint-kinds.ts';
+import { parseLabels } from './labels.ts';
+import type { Attachment, Client, Listing, LocalContainer } from './local-container.ts';
+
+export type Describer = (containers: readonly EngineContainer[]) => readonly LocalContainer[];
+
+export function localContainers(
+  containers: readonly EngineContainer[],
+  networks: readonly EngineNetwork[],
+  subnets: readonly Cidr[],
+  namedNetworks: readonly NetworkWithSlice[] = [],
+): readonly LocalContainer[] {
+  return describer(endpointKinds(networks, subnets, namedNetworks))(containers);
+}
+
+/** Returns a function that describes a container again only after it has changed. */
+export function describer(kinds: EndpointKinds): Describer {
+  const describeAlone = cached((container: EngineContainer) => describe(container, container, kinds));
+  return (containers) => {
+    const byId = new Map(containers.map((container) => [container.id, container]));
+    return containers.map((container) => {
+      const owner = byId.get(container.networkOwner ?? '');
+      return owner === undefined ? describeAlone(container) : describe(container, owner, kinds);
+    });
+  };
+}
+
+/** `owner` has the container's network namespace. It is the container itself, except for a sidecar. */
+function describe(container: EngineContainer, owner: EngineContainer, kinds: EndpointKinds): LocalContainer {
+  const { id, name, labels, details, state } = container;
+  const compose = composeOf(labels);
+  const settings = parseLabels(labels);
+  const names = namesOf(container, compose, kinds);
+
+  const serviceLabel = isOneOff(labels) ? null : settings.service;
+  const service = settings.isPublished ? usableService(serviceLabel, names.attachments) : null;
+  const isWithdrawn = service !== null && container.isStopping === true;
+  const hasLocalData = Boolean(details?.volumes.length) && !settings.hasVolumesPerHost;
+  return {
+    id,
+    name,
+    project: compose.project,
+    ...names,
+    ...clientOf(container, owner, kinds),
+    addresses: names.attachments.flatMap(({ addresses }) => addresses),
+    isRunning: state !== 'stopped',
+    usesDockerDns: owner.endpoints.some(kinds.isUserDefined),
+    serviceLabel,
+    service,
+    statefulService: hasLocalData ? compose.service : null,
+    isHealthy: state === 'running' && details?.isHealthy !== false && !isWithdrawn,
+    isPublished: settings.isPublished,
+    pid: details?.pid ?? 0,
+    dnsOptions: details?.dnsOptions ?? [],
+    listing: listingOf(container, owner, kinds),
+  };
+}
+
+function clientOf(
+  { details }: EngineContainer,
+  { endpoints }: EngineContainer,
+  kinds: EndpointKinds,
+): Omit<Client, 'project' | 'links'> {
+  const onShared = endpoints.filter(kinds.isShared);
+  const named = endpoints.map(kinds.namedNetworkOf);
+  const networks = named.flatMap((network) => network?.id ?? []).sort();
+  const isInCluster = onShared.length > 0 || networks.length > 0;
+  const isDnsServer = details?.exposedPorts.includes('53/udp') === true;
+  return {
+    isOnNetwork: onShared.length > 0,
+    networks,
+    isInternal: networks.length > 0 && named.every((network) => network?.internal),
+    hasDockerNames: onShared.some(kinds.isUserDefined),
+    getsShortNames: isInCluster && !isDnsServer,
+  };
+}
+
+function listingOf(container: EngineContainer, owner: EngineContainer, kinds: EndpointKinds): Listing {
+  const addresses = new Map<string, Ip>();
+  for (const endpoint of owner.endpoints) {
+    const network = kinds.namedNetworkOf(endpoint);
+    const address = network && endpoint.addresses.find((ip) => cidrContains(network.slice, ip));
+    if (network && address) addresses.set(network.id, address);
+  }
+  return {
+    isServing: container.state === 'running' && !container.isStopping && !owner.isStopping,
+    addresses,
+    isSidecar: owner !== container,
+    usesHostNetwork: owner.endpoints.some(kinds.isHost),
+    health: container.summary?.health ?? null,
+    labelPrefixes: container.labelPrefixes,
+    details: container.details,
+  };
+}
+
+/** Docker resolves a container's own names itself, so a service cannot have one of them. */
+function usableService(label: string | null, attachments: readonly Attachment[]): string | null {
+  const name = label?.toLowerCase() ?? '';
+  const named = attachments.filter(({ network }) => network !== undefined);
+  if (!LABEL.test(name) || isShortId(name) || named.length === 0) return null;
+  return named.some(({ names }) => names.includes(name)) ? null : name;
+}

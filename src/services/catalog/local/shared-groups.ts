@@ -1,0 +1,134 @@
+/** Chooses what proxies see of this host's containers. Nothing about one container harms another. Pure. */
+import type { FactsOf } from '../../../api/problems/catalogue.ts';
+import { sizeOf } from '../../../cluster/state/digest.ts';
+import { groupKey } from '../../../cluster/state/label-changes.ts';
+import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
+import {
+  fitsContainer,
+  hasPrefix,
+  type LabelGroup,
+  type SharedContainer,
+  selectLabels,
+  sharedContainer,
+} from '../../../cluster/state/shared-labels.ts';
+import { SHARED_PORTS_MAX, SIDECARS_MAX } from '../../../config/limits.ts';
+import { cached, reuse } from '../../../lib/immutable.ts';
+import { accepts } from '../../../lib/strict-json.ts';
+import type { LocalContainer } from './local-container.ts';
+
+export type SharingNetwork = Pick<NamedNetwork, 'id' | 'shareLabels'>;
+type Cause = FactsOf<'labels-not-shared'>['cause'];
+
+export interface Omission {
+  readonly name: string;
+  readonly cause: Cause;
+}
+
+export interface Sharing {
+  readonly groups: readonly LabelGroup[];
+  /** The running containers that proxies do not see, although a user would expect it. */
+  readonly leftOut: readonly Omission[];
+  /** The room in the log for which this choice was made. */
+  readonly roomBytes: number;
+}
+
+/** One container on one network. */
+interface Entry {
+  readonly common: Omit<LabelGroup, 'containers'>;
+  readonly container: SharedContainer;
+  /** What it adds to the list's JSON as the first of its group, and as a further one. */
+  readonly firstBytes: number;
+  readonly furtherBytes: number;
+}
+
+/** Containers that were inspected before any network shared labels lack them until Docker is read again. */
+export function lacksLabels(local: readonly LocalContainer[], networks: readonly SharingNetwork[]): boolean {
+  const wasReadWithout = ({ listing: { details } }: LocalContainer): boolean =>
+    details !== null && details.labels === undefined;
+  return networks.length > 0 && local.some(wasReadWithout);
+}
+
+/** Groups that are the same as `before` keep their identity. */
+export function chooseShared(
+  local: readonly LocalContainer[],
+  networks: readonly SharingNetwork[],
+  roomBytes: number,
+  before: readonly LabelGroup[],
+): Sharing {
+  const list = new GroupList(roomBytes);
+  const leftOut: Omission[] = [];
+  const entriesOf = entriesOn(networks);
+  // Docker lists the newest first. A new container must not take the room of an older one.
+  for (const container of local.toReversed()) {
+    for (const entry of entriesOf(container)) {
+      const cause = typeof entry === 'string' ? entry : list.add(entry, container.listing.isSidecar);
+      if (cause !== null) leftOut.push({ name: container.name, cause });
+    }
+  }
+  const groupsBefore = new Map(before.map((group) => [groupKey(group), group]));
+  const groups = [...list.groups].map(([key, group]) => reuse(groupsBefore.get(key), group));
+  return { groups, leftOut, roomBytes };
+}
+
+class GroupList {
+  readonly groups = new Map<string, LabelGroup & { readonly containers: SharedContainer[] }>();
+  #freeBytes: number;
+  #sidecars = 0;
+
+  constructor(roomBytes: number) {
+    this.#freeBytes = roomBytes - '[]'.length;
+  }
+
+  /** Returns why the entry does not fit; null if it was added. */
+  add({ common, container, firstBytes, furtherBytes }: Entry, isSidecar: boolean): Cause | null {
+    const group = this.groups.get(groupKey(common));
+    const bytes = group === undefined ? firstBytes : furtherBytes;
+    if (bytes > this.#freeBytes) return 'too-large';
+    if (isSidecar && this.#sidecars >= SIDECARS_MAX) return 'too-many-sidecars';
+    this.#freeBytes -= bytes;
+    if (isSidecar) this.#sidecars += 1;
+    if (group === undefined) this.groups.set(groupKey(common), { ...common, containers: [container] });
+    else group.containers.push(container);
+    return null;
+  }
+}
+
+/** A container's entries, or why it lacks one. */
+const entriesOn = cached((networks: readonly SharingNetwork[]) =>
+  cached((local: LocalContainer): readonly (Entry | Cause)[] => {
+    if (!local.listing.isServing) return [];
+    const attached = networks.filter(({ id }) => local.networks.includes(id));
+    if (attached.length > 0) return attached.flatMap((network) => entryOf(local, network) ?? []);
+    if (!local.isPublished || !networks.some((network) => asksForProxy(local, network))) return [];
+    return [local.listing.usesHostNetwork ? 'host-network' : 'other-network'];
+  }),
+);
+
+function entryOf(local: LocalContainer, network: SharingNetwork): Entry | Cause | null {
+  const { id, name, listing } = local;
+  const { details, health } = listing;
+  const address = listing.addresses.get(network.id);
+  if (!local.isPublished) return asksForProxy(local, network) ? 'hidden' : null;
+  if (address === undefined) return asksForProxy(local, network) ? 'no-address' : null;
+  const container = { id, name, address, health };
+  if (details === null || !accepts(sharedContainer, container)) return 'unreadable';
+  if (!details.labels) return 'too-large';
+  const common = {
+    network: network.id,
+    labels: selectLabels(details.labels, network.shareLabels ?? []),
+    ports: details.exposedPorts.slice(0, SHARED_PORTS_MAX).sort(),
+  };
+  if (!fitsContainer(common)) return 'too-large';
+  const firstBytes = bytesInList({ ...common, containers: [container] });
+  return { common, container, firstBytes, furtherBytes: bytesInList(container) };
+}
+
+function bytesInList(item: object): number {
+  return sizeOf([item]) - '[]'.length + ','.length;
+}
+
+/** Whether a container has labels that a network shares, and none such as `traefik.enable=false`. */
+function asksForProxy({ listing }: LocalContainer, { shareLabels = [] }: SharingNetwork): boolean {
+  const isDisabled = (prefix: string): boolean => listing.details?.labels?.[`${prefix}.enable`] === 'false';
+  return listing.labelPrefixes.some((prefix) => hasPrefix(prefix, shareLabels) && !isDisabled(prefix));
+}

@@ -1,0 +1,37 @@
+/** Derives the catalog's settings from the leases that the data plane uses. Pure. */
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
+import { sharesLabels } from '../../cluster/state/named-network.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import type { CatalogSettings } from './catalog.ts';
+import { containerNetworks } from './container-networks.ts';
+
+export interface SettingsInputs {
+  /** It is never older than the replica's state, and exists without a replica. */
+  readonly snapshot: LeaseSnapshot<NetworkConfig> | null;
+  /** The named networks that are in use on this host. The range of another may belong to its LAN. */
+  readonly routed: { has(id: string): boolean };
+  /** The agent's option `--names`. */
+  readonly wantsDns: boolean;
+  /** Whether the container runtime has a DNS server on each gateway, as Podman does. */
+  readonly hasDnsOnBridges: boolean;
+}
+
+export function catalogSettings({
+  snapshot,
+  routed,
+  wantsDns,
+  hasDnsOnBridges,
+}: SettingsInputs): CatalogSettings {
+  const { config, own = null, draining = [], networks: named } = snapshot ?? {};
+  const isRouting = own !== null && config?.Backend.Type !== 'alloc';
+  const networks = containerNetworks(snapshot);
+  return {
+    subnets: isRouting ? [own, ...draining].flatMap(subnetsOf) : [],
+    // A DNS server on another network's gateway would respond to a passed-on query with that network's names.
+    networks: hasDnsOnBridges ? { ...networks, gateways: [] } : networks,
+    balancedNetworks: named?.withServices?.filter((id) => routed.has(id)) ?? [],
+    sharingNetworks: named?.list.filter(sharesLabels) ?? [],
+    hasDns: isRouting && wantsDns && config?.Names !== false,
+    allowsCrossProject: config?.CrossProjectNames !== false,
+  };
+}

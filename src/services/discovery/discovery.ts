@@ -1,0 +1,63 @@
+/** Discovery for proxies: serves the catalog as a Docker API for each network that shares labels. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { messageOf } from '../../lib/errors.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { Catalog, Feature } from '../catalog/catalog.ts';
+import type { DiscoverySockets, DiscoverySocketsOptions } from './sockets.ts';
+import { type VisibleContainers, visibleContainers } from './visible-containers.ts';
+
+export type DiscoveryOptions = Pick<DiscoverySocketsOptions, 'runDir' | 'onError'>;
+
+export class Discovery implements Feature {
+  readonly #options: DiscoveryOptions;
+  readonly #worker: Worker;
+  /** Resolves when the sockets have a catalog that is caught up. An older one could lack routes. */
+  readonly #informed: Promise<void>;
+  #markInformed: () => void = () => undefined;
+  #catalog: Catalog | null = null;
+  #visible: VisibleContainers | undefined;
+  /** Null until a network shares labels, so that other agents never load an HTTP server. */
+  #sockets: DiscoverySockets | null = null;
+
+  constructor(options: DiscoveryOptions) {
+    this.#options = options;
+    this.#worker = new Worker({ run: () => this.#serve(), onError: options.onError });
+    this.#informed = new Promise((resolve) => {
+      this.#markInformed = resolve;
+    });
+  }
+
+  get problems(): readonly Problem[] {
+    const error = this.#worker.error ?? this.#sockets?.error ?? null;
+    return error === null ? [] : [problem('discovery-unavailable', { reason: messageOf(error) })];
+  }
+
+  update(catalog: Catalog): void {
+    this.#catalog = catalog;
+    this.#worker.wake();
+  }
+
+  /** Resolves when the sockets exist and serve the last catalog, or `problems` says why not. */
+  async flush(): Promise<void> {
+    await this.#worker.finish();
+    await this.#sockets?.flush();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#worker.close();
+    await this.#sockets?.[Symbol.asyncDispose]();
+  }
+
+  async #serve(): Promise<void> {
+    if (this.#sockets === null && this.#catalog?.settings.sharingNetworks.length) {
+      const { DiscoverySockets } = await import('./sockets.ts');
+      this.#sockets = new DiscoverySockets({ ...this.#options, informed: this.#informed });
+    }
+    if (this.#sockets === null || this.#catalog === null) return;
+    const { hosts, settings, knowsCluster, isCaughtUp } = this.#catalog;
+    this.#visible = visibleContainers(hosts, this.#visible);
+    this.#sockets.update(settings.sharingNetworks, knowsCluster ? this.#visible.containers : null);
+    if (isCaughtUp) this.#markInformed();
+  }
+}

@@ -1,0 +1,67 @@
+/** Chooses the containers of the catalog that proxies see, each with an id of its own. Pure. */
+import { createHash } from 'node:crypto';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { LabelGroup } from '../../cluster/state/shared-labels.ts';
+import type { CatalogHost } from '../catalog/catalog.ts';
+import { isRunning } from '../catalog/liveness/liveness.ts';
+import { type Container, containersOf } from './documents.ts';
+
+export interface VisibleContainers {
+  readonly containers: readonly Container[];
+  /** The host whose container is listed under each id that Docker has given. */
+  readonly idOwners: ReadonlyMap<string, NodeId>;
+}
+
+/**
+ * Cloned machines have containers with the same id, and a host could repeat another's on purpose. The id
+ * then stays with the host that had it first, and the other container is listed under a new one.
+ */
+export function visibleContainers(
+  hosts: readonly CatalogHost[],
+  previous?: VisibleContainers,
+): VisibleContainers {
+  const idOwners = chooseIdOwners(hosts, previous);
+  const containers: Container[] = [];
+  for (const { nodeId, memberName, groups, liveness } of hosts) {
+    if (!isRunning(liveness)) continue;
+    for (const container of groups.flatMap((group) => expand(group, memberName))) {
+      const ownsId = idOwners.get(container.id) === nodeId;
+      containers.push(ownsId ? container : { ...container, id: freeId(nodeId, container.id, idOwners) });
+    }
+  }
+  return { containers, idOwners };
+}
+
+/** This host's own containers come first, because its Docker vouches for them. */
+function chooseIdOwners(
+  hosts: readonly CatalogHost[],
+  previous?: VisibleContainers,
+): VisibleContainers['idOwners'] {
+  const owners = new Map<string, NodeId>();
+  for (const { nodeId, isOwn, groups } of hosts.toSorted((a, b) => Number(a.isOwn) - Number(b.isOwn))) {
+    for (const { id } of groups.flatMap(({ containers }) => containers)) {
+      if (isOwn || !owners.has(id) || previous?.idOwners.get(id) === nodeId) owners.set(id, nodeId);
+    }
+  }
+  return owners;
+}
+
+function freeId(host: NodeId, id: string, taken: VisibleContainers['idOwners']): string {
+  let free = id;
+  while (taken.has(free)) free = createHash('sha256').update(`${host} ${free}`).digest('hex');
+  return free;
+}
+
+const expanded = new WeakMap<
+  LabelGroup,
+  { readonly host: string; readonly containers: readonly Container[] }
+>();
+
+/** The containers of an unchanged group keep their identity, so that the sockets need not compare them. */
+function expand(group: LabelGroup, host: string): readonly Container[] {
+  const known = expanded.get(group);
+  if (known?.host === host) return known.containers;
+  const containers = containersOf([group], host);
+  expanded.set(group, { host, containers });
+  return containers;
+}
