@@ -159,6 +159,7 @@ export default defineConfig({
           'restarts',
           'traefik',
           'stopped-docker',
+          'stopping',
         ),
       }),
       project('scenarios', 180_000, {

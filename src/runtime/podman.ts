@@ -56,6 +56,7 @@ export const PODMAN: Runtime = {
   eventNames: ['died', 'remove'],
   // Podman 4.3 has no events for the creation and removal of networks.
   announcesPrune: false,
+  announcesStop: false,
   networksDirectory: NETWORKS_DIRECTORY,
   defaultNetwork: DEFAULT_NETWORK,
   hasDnsOnBridges: true,

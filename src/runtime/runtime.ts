@@ -53,6 +53,8 @@ export interface Runtime extends RuntimeTerms {
   readonly eventNames: readonly string[];
   /** Whether an event tells the removal of a network by a prune from a deliberate one. */
   readonly announcesPrune: boolean;
+  /** Whether an event tells of a container's stop signal. Otherwise its list shows the state `stopping`. */
+  readonly announcesStop: boolean;
   /** A directory that changes with its networks, if not every change has an event. */
   readonly networksDirectory: string | null;
   /** The name of its default network, which has no DNS server. */

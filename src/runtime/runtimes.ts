@@ -22,6 +22,7 @@ export const DOCKER: Runtime = {
   bootUnit: 'docker.service',
   eventNames: [],
   announcesPrune: true,
+  announcesStop: true,
   networksDirectory: null,
   defaultNetwork: DEFAULT_BRIDGE,
   hasDnsOnBridges: false,

@@ -229,6 +229,23 @@ describe.each([
     await expect.poll(() => podman('network', 'ls', '--quiet'), { timeout: 60_000 }).not.toContain('blog');
   });
 
+  test('a replica gets no connections while it is stopping, and still resolves names', async () => {
+    const label = '--label=io.tsflannel.service=backend';
+    await runOnPodman('p-drains', 'shop', label);
+    await runOnDocker('d-stays', 'shop', label);
+    await reaches('d-shop', 'backend', 'p-drains');
+    await root.shell('setsid -f podman stop --time=600 p-drains >/dev/null 2>&1');
+    const table = (): Promise<string> => peer.host.run(['nft', 'list table ip tsflannel-services']);
+    await expect.poll(table, { timeout: 30_000 }).not.toContain(addressOf('p-drains'));
+    const pid = (await podman('inspect', '--format={{.State.Pid}}', 'p-drains')).trim();
+    const gateway = addressOf('p-drains').replace(/\d+$/, '1');
+    expect(await root.shell(`nsenter -t ${pid} -n busybox nslookup -type=a db. ${gateway}`)).toContain(
+      addressOf('d-shop'),
+    );
+    await root.shell(`kill -KILL ${pid}; podman wait p-drains`);
+    await docker.docker(['rm', '--force', 'd-stays']);
+  });
+
   test('the agent follows Podman again after its API service has stopped', async () => {
     const found = (): Promise<string> =>
       root.shell('journalctl --quiet --unit=tsflannel | grep -c engine-found');

@@ -23,6 +23,9 @@ export interface FakeContainer {
   readonly networks: readonly string[];
   readonly Image?: string;
   readonly running?: boolean;
+  /** Replaces the state in the list. */
+  readonly State?: string;
+  readonly NetworkMode?: string;
   /** The container's address on each of its networks. */
   readonly address?: string;
   readonly aliases?: readonly string[];
@@ -161,18 +164,21 @@ export class FakeEngine implements AsyncDisposable {
   #containers(all: boolean): unknown {
     return this.containers
       .filter(({ running = true }) => all || running)
-      .map(({ Id, Names, Image, networks, address = '', Labels = {}, running = true }) => ({
-        State: running ? 'running' : 'exited',
-        Id,
-        Names,
-        Image,
-        Labels,
-        NetworkSettings: {
-          Networks: Object.fromEntries(
-            networks.map((id) => [id, { NetworkID: id, IPAddress: running ? address : '' }]),
-          ),
-        },
-      }));
+      .map(
+        ({ Id, Names, Image, State, NetworkMode, networks, address = '', Labels = {}, running = true }) => ({
+          State: State ?? (running ? 'running' : 'exited'),
+          HostConfig: { NetworkMode },
+          Id,
+          Names,
+          Image,
+          Labels,
+          NetworkSettings: {
+            Networks: Object.fromEntries(
+              networks.map((id) => [id, { NetworkID: id, IPAddress: running ? address : '' }]),
+            ),
+          },
+        }),
+      );
   }
 
   #inspect(id: string | undefined): readonly [status: number, document: unknown] {

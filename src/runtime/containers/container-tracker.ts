@@ -6,17 +6,15 @@
 import { constants } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
 import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
-import { DecodeError, Fields } from '../../lib/strict-json.ts';
 import type { EngineNetwork, UnreadableObject } from '../engine/engine.ts';
 import { type EngineClient, EngineError, isAbsent } from '../engine/engine-client.ts';
-import { optionalField, section, word } from '../engine/engine-fields.ts';
+import type { EngineEvent } from '../engine/engine-event.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
 import {
   COMPOSE_PROJECT,
   type EngineContainer,
   type ListedContainer,
   parseInspection,
-  signalNumber,
 } from './containers.ts';
 
 /** What the events since the last read say about one container. */
@@ -32,16 +30,19 @@ interface Inspection {
 
 /** The most changed containers to remember while the engine does not respond. Beyond that, the list shows the changes. */
 const CHANGES_MAX = 65_536;
-/** How long a container counts as stopping at least, also with a stop timeout of zero. */
-const STOPPING_MS_MIN = 5_000;
+/** The events after which a container's earlier signals no longer count. */
+const END_OF_RUN: readonly string[] = ['die', 'start', 'destroy', 'remove'];
 
 export class ContainerTracker {
   readonly #client: EngineClient;
-  #containers: readonly EngineContainer[] = [];
+  /** In the order of Docker's list. */
+  #byId = new Map<string, EngineContainer>();
+  /** The values of `#byId`; null after a change, until they are needed. */
+  #list: readonly EngineContainer[] | null = null;
   readonly #inspections = new Map<string, Inspection>();
   readonly #changes = new Map<string, Change>();
-  /** When the stop timeout of each container that has got its stop signal ends. */
-  readonly #stopsByMs = new Map<string, number>();
+  /** The signals that Docker has sent to each container in its current run. */
+  readonly #signals = new Map<string, Set<number>>();
   #isReadingChanges = false;
   #keepsLabels = false;
 
@@ -49,16 +50,10 @@ export class ContainerTracker {
     this.#client = client;
   }
 
+  /** The list and each container keep their identity until they change. */
   get containers(): readonly EngineContainer[] {
-    const isStopping = (id: string): boolean => (this.#stopsByMs.get(id) ?? 0) > performance.now();
-    return this.#containers.map((each) => (isStopping(each.id) ? { ...each, isStopping: true } : each));
-  }
-
-  /** The time until the next container outlives its stop timeout, and counts as running again; infinite if none is stopping. */
-  get nextTimeoutMs(): number {
-    const now = performance.now();
-    for (const [id, byMs] of this.#stopsByMs) if (byMs <= now) this.#stopsByMs.delete(id);
-    return Math.min(...this.#stopsByMs.values()) - now;
+    this.#list ??= [...this.#byId.values()];
+    return this.#list;
   }
 
   /** True if `containers` reflects every event about a container. */
@@ -66,20 +61,34 @@ export class ContainerTracker {
     return this.#changes.size === 0 && !this.#isReadingChanges;
   }
 
+  /** Takes constant time, because a prune sends thousands of events. */
   noteEvent(event: EngineEvent | undefined): void {
     // An event that cannot be read may concern any container.
     if (event === undefined) this.#inspections.clear();
-    if (event?.action === 'kill') this.#noteSignal(event.actor, event.signal);
-    if (event?.action === 'die') this.#stopsByMs.delete(event.actor);
-    if (event?.container == null || this.#changes.size >= CHANGES_MAX) return;
-    const change = this.#changes.get(event.container) ?? { hasStopped: false, leftNetworks: new Set() };
-    this.#changes.set(event.container, change);
+    if (event?.container == null) return;
+    const id = event.container;
+    this.noteSignals(event);
+
+    const change = this.#changes.get(id) ?? { hasStopped: false, leftNetworks: new Set() };
+    if (this.#changes.size < CHANGES_MAX) this.#changes.set(id, change);
     if (event.action === 'die') change.hasStopped = true;
-    else if (event.action === 'disconnect') change.leftNetworks.add(event.actor);
-    else return;
-    this.#containers = this.#containers.map((each) =>
-      each.id === event.container ? changed(each, change) : each,
-    );
+    if (event.action === 'disconnect') change.leftNetworks.add(event.actor);
+
+    const before = this.#byId.get(id);
+    if (before === undefined) return;
+    const after = this.#withEvents(before, change);
+    if (after === before) return;
+    this.#byId.set(id, after);
+    this.#list = null;
+  }
+
+  /** Notes only what no read would show, which is all that matters of an event before the first read. */
+  noteSignals({ action, actor, signal }: EngineEvent): void {
+    if (END_OF_RUN.includes(action)) this.#signals.delete(actor);
+    if (action === 'kill' && signal > 0 && this.#signals.size < CHANGES_MAX) {
+      const signals = this.#signals.get(actor) ?? new Set();
+      this.#signals.set(actor, signals.add(signal));
+    }
   }
 
   /** To be called before the list is requested: it will reflect the events up to now. */
@@ -100,7 +109,7 @@ export class ContainerTracker {
     readonly networks: readonly EngineNetwork[];
   }): Promise<readonly UnreadableObject[]> {
     // A container that has stopped since keeps its names, and tells how it has ended.
-    const known = this.#containers.flatMap(({ id, details }) => (details === null ? [] : id));
+    const known = this.containers.flatMap(({ id, details }) => (details === null ? [] : id));
     const wanted = new Set([...worthInspecting(list.containers, list.networks), ...known]);
     const containers: EngineContainer[] = [];
     const unreadable: UnreadableObject[] = [];
@@ -119,17 +128,24 @@ export class ContainerTracker {
         });
       }
     }
-    this.#containers = containers.map((each) => changed(each, this.#changes.get(each.id)));
+    this.#replace(containers.map((each) => this.#withEvents(each, this.#changes.get(each.id))));
     this.#isReadingChanges = false;
     return unreadable;
   }
 
-  /** Other signals, such as the SIGHUP that reloads nginx, do not end a container. */
-  #noteSignal(id: string, signal: number): void {
-    const { stop } =
-      this.#containers.find((each) => each.id === id && each.state !== 'stopped')?.details ?? {};
-    if (stop !== undefined && signal > 0 && (signal === stop.signal || signal === constants.signals.SIGKILL))
-      this.#stopsByMs.set(id, performance.now() + Math.max(stop.timeoutMs, STOPPING_MS_MIN));
+  #replace(containers: readonly EngineContainer[]): void {
+    const before = this.containers;
+    const isSame = containers.length === before.length && containers.every((each, at) => each === before[at]);
+    if (isSame) return;
+    this.#byId = new Map(containers.map((each) => [each.id, each]));
+    this.#list = containers;
+  }
+
+  /** Applies the events to a container. Returns the known object if the result equals it. */
+  #withEvents(container: EngineContainer, change: Change | undefined): EngineContainer {
+    const result = withSignals(changed(container, change), this.#signals.get(container.id));
+    const known = this.#byId.get(container.id);
+    return known !== undefined && isDeepStrictEqual(known, result) ? known : result;
   }
 
   async #inspect(listed: ListedContainer): Promise<EngineContainer> {
@@ -173,6 +189,20 @@ function worthInspecting(
   return wanted;
 }
 
+/**
+ * A container is stopping from its stop signal until it ends: no event tells the timeout of `docker stop -t`.
+ * Other signals, such as the SIGHUP that reloads nginx, do not count.
+ */
+function withSignals(container: EngineContainer, signals: ReadonlySet<number> | undefined): EngineContainer {
+  if (container.state === 'stopped') {
+    const { isStopping, ...stopped } = container;
+    return isStopping ? stopped : container;
+  }
+  if (signals === undefined || container.details === null) return container;
+  const hasStopSignal = signals.has(container.details.stopSignal) || signals.has(constants.signals.SIGKILL);
+  return hasStopSignal ? { ...container, isStopping: true } : container;
+}
+
 function changed(container: EngineContainer, change: Change | undefined): EngineContainer {
   if (change === undefined) return container;
   const { hasStopped, leftNetworks } = change;
@@ -183,35 +213,4 @@ function changed(container: EngineContainer, change: Change | undefined): Engine
       hasStopped || leftNetworks.has(endpoint.network) ? { ...endpoint, addresses: [] } : endpoint,
     ),
   };
-}
-
-export interface EngineEvent {
-  readonly type: string;
-  readonly action: string;
-  /** The id of the container or network that the event is about. */
-  readonly actor: string;
-  /** The actor's name; empty if the event has none. */
-  readonly name: string;
-  /** The id of the container that is affected; null if there is none. */
-  readonly container: string | null;
-  /** The signal of a `kill` event; otherwise 0. */
-  readonly signal: number;
-}
-
-/** Undefined if the event cannot be read. */
-export function parseEvent(json: string): EngineEvent | undefined {
-  try {
-    const fields = new Fields(JSON.parse(json));
-    const actorFields = section(fields, 'Actor');
-    const actor = optionalField(actorFields, 'ID', word) ?? '';
-    const attributes = section(actorFields, 'Attributes');
-    const type = fields.get('Type', word);
-    const container = (type === 'container' ? actor : optionalField(attributes, 'container', word)) || null;
-    const name = optionalField(attributes, 'name', word) ?? '';
-    const signal = signalNumber(optionalField(attributes, 'signal', word) ?? '');
-    return { type, action: fields.get('Action', word), actor, name, container, signal };
-  } catch (error) {
-    if (error instanceof DecodeError || error instanceof SyntaxError) return undefined;
-    throw error;
-  }
 }

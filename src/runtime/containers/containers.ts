@@ -12,6 +12,8 @@ export interface ListedContainer {
   readonly name: string;
   /** A container that is created or waits for its restart counts as stopped. */
   readonly state: 'running' | 'paused' | 'stopped';
+  /** Set from its stop signal until it has ended. */
+  readonly isStopping?: true;
   /** Only the labels of Docker and of tsflannel. */
   readonly labels: Readonly<Record<string, string>>;
   /** The distinct first components of all its label keys, in lower case, such as `traefik`. */
@@ -43,8 +45,6 @@ export interface EngineEndpoint {
 export interface EngineContainer extends ListedContainer {
   /** Null for a container that was not inspected. */
   readonly details: ContainerDetails | null;
-  /** Set from its stop signal until its stop timeout. */
-  readonly isStopping?: true;
 }
 
 export interface ContainerDetails {
@@ -61,15 +61,13 @@ export interface ContainerDetails {
   readonly labels?: Readonly<Record<string, string>> | null;
   /** The values of `--dns-option`. */
   readonly dnsOptions: readonly string[];
-  /** The number of the signal with which `docker stop` begins, and how long it then waits. */
-  readonly stop: { readonly signal: number; readonly timeoutMs: number };
+  /** The number of the signal with which `docker stop` begins. */
+  readonly stopSignal: number;
 }
 
 export const COMPOSE_PROJECT = 'com.docker.compose.project';
-/** Docker's default stop timeout, and the longest that counts: a container may also have none. */
-const STOP_SECONDS = 10;
-const STOP_SECONDS_MAX = 86_400;
 const SIGRTMIN = 34;
+const SIGRTMAX = 64;
 const LABELS_CHARACTERS_MAX = 256 << 10;
 const LABEL_PREFIXES_MAX = 64;
 /** Matches no first component of more than 80 characters, which is too long to be shared. */
@@ -87,7 +85,7 @@ export function parseContainer(value: unknown): ListedContainer {
   return {
     id,
     name: name.replace(/^\//, ''),
-    state: optionalField(fields, 'State', parseState) ?? 'running',
+    ...(optionalField(fields, 'State', parseState) ?? { state: 'running' }),
     labels: dictionary(labels),
     labelPrefixes: prefixesOf(Object.keys(labels)),
     networkOwner: /^container:(.+)$/.exec(networkMode)?.[1] ?? null,
@@ -109,10 +107,9 @@ export function parseInspection(
   const state = section(fields, 'State');
   const config = section(fields, 'Config');
   const health = optionalField(section(state, 'Health'), 'Status', word);
-  const timeout = optionalField(config, 'StopTimeout', number) ?? STOP_SECONDS;
   return {
     ...listed,
-    state: optionalField(state, 'Status', parseState) ?? listed.state,
+    ...optionalField(state, 'Status', parseState),
     endpoints: parseEndpoints(fields),
     ...(listed.summary && { summary: inspectedSummary(listed.summary, value) }),
     details: {
@@ -123,10 +120,7 @@ export function parseInspection(
       volumes: optionalField(fields, 'Mounts', array(localVolume))?.flat() ?? [],
       ...(keepsLabels && { labels: allLabels(config) }),
       dnsOptions: optionalField(section(fields, 'HostConfig'), 'DnsOptions', array(word)) ?? [],
-      stop: {
-        signal: signalNumber(optionalField(config, 'StopSignal', stopSignal) || 'SIGTERM'),
-        timeoutMs: 1000 * (timeout < 0 ? STOP_SECONDS_MAX : Math.min(timeout, STOP_SECONDS_MAX)),
-      },
+      stopSignal: signalNumber(optionalField(config, 'StopSignal', stopSignal) || 'SIGTERM'),
     },
   };
 }
@@ -145,6 +139,7 @@ function allLabels(config: Fields): Readonly<Record<string, string>> | null {
 export function signalNumber(signal: string): number {
   const name = `SIG${signal.toUpperCase().replace(/^SIG/, '')}`;
   if (name.startsWith('SIGRTMIN')) return SIGRTMIN + Number(name.slice('SIGRTMIN'.length));
+  if (name.startsWith('SIGRTMAX')) return SIGRTMAX + Number(name.slice('SIGRTMAX'.length));
   return Number(signal) || (Object.entries(constants.signals).find(([known]) => known === name)?.[1] ?? 0);
 }
 
@@ -160,9 +155,11 @@ function stopSignal(value: unknown): string {
   return typeof value === 'number' ? String(value) : word(value);
 }
 
-function parseState(value: unknown): ListedContainer['state'] {
+/** Only Podman has the state `stopping`. */
+function parseState(value: unknown): Pick<ListedContainer, 'state' | 'isStopping'> {
   const state = word(value);
-  return state === 'running' || state === 'paused' ? state : 'stopped';
+  if (state === 'stopping') return { state: 'running', isStopping: true };
+  return { state: state === 'running' || state === 'paused' ? state : 'stopped' };
 }
 
 function parseEndpoints(container: Fields): readonly EngineEndpoint[] {

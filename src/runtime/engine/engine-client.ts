@@ -43,10 +43,12 @@ const VERSION: RegExp = /^[\x21-\x7e]{1,64}$/;
 
 export class EngineClient implements Disposable {
   /**
-   * Resolves when Docker has closed either of the two connections; we then close the other. An engine that is stopping
-   * may keep sending events while its containers end. With Podman only the connection for events counts.
+   * Resolves when Docker has closed either of the two connections, and takes no more requests. With Podman
+   * only the connection for events counts.
    */
   readonly ended: Promise<void>;
+  /** May resolve later than `ended`: a stopping engine sends events while its containers end. */
+  readonly eventsEnded: Promise<unknown>;
   readonly socketPath: string;
   readonly #signal: AbortSignal;
   #calls: Agent;
@@ -78,7 +80,8 @@ export class EngineClient implements Disposable {
     this.#calls = calls;
     this.#events = new Connection(socketPath, signal, { keepAlive: false });
     const callsEnded = calls.ended.then(() => (this.#calls === calls ? undefined : this.#events.ended));
-    this.ended = Promise.race([callsEnded, this.#events.ended]).then(() => this[Symbol.dispose]());
+    this.ended = Promise.race([callsEnded, this.#events.ended]).then(() => this.#calls.destroy());
+    this.eventsEnded = this.#events.ended;
   }
 
   [Symbol.dispose](): void {
@@ -130,14 +133,16 @@ export class EngineClient implements Disposable {
 
   /**
    * Calls `onEvent` with the JSON text of each event that passes the filter, cut to EVENT_CHARACTERS_MAX. Resolves when the
-   * event stream has begun. May be called once for each client.
+   * event stream has begun. May be called once for each client. With `sinceMs`, past events come first.
    */
   async follow(
     filter: Readonly<Record<'type' | 'event', readonly string[]>>,
     onEvent: (json: string) => void,
+    sinceMs?: number,
   ): Promise<void> {
     const filters = encodeURIComponent(JSON.stringify(filter));
-    const path = this.#versioned(`/events?filters=${filters}`);
+    const since = sinceMs === undefined ? '' : `&since=${Math.max(1, Math.floor(sinceMs / 1_000))}`;
+    const path = this.#versioned(`/events?filters=${filters}${since}`);
     const response = await this.#head(this.#events, 'GET', path);
     if (response.statusCode !== 200)
       throw new EngineError(`it rejected the request for events (${response.statusCode})`);

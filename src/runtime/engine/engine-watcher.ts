@@ -4,22 +4,15 @@
  * starts on demand is connected to again.
  * An engine that is absent, hangs or answers nonsense blocks nothing; it only shows in `state` and `failure`.
  */
-import { stat } from 'node:fs/promises';
-import { isDeepStrictEqual } from 'node:util';
 import type { Log } from '../../lib/log.ts';
-import { Worker } from '../../lib/worker.ts';
-import { ContainerTracker, type EngineEvent, parseEvent } from '../containers/container-tracker.ts';
+import type { Worker } from '../../lib/worker.ts';
 import type { EngineContainer } from '../containers/containers.ts';
 import type { Runtime } from '../runtime.ts';
 import { runtimeOf } from '../runtimes.ts';
-import {
-  type EngineInfo,
-  type EngineState,
-  readEngineInfo,
-  readNetworksAndContainers,
-  readStranded,
-} from './engine.ts';
+import type { EngineState } from './engine.ts';
 import { EngineClient, EngineError, isAbsent } from './engine-client.ts';
+import type { EngineEvent } from './engine-event.ts';
+import { EngineSession, repeat, STOP_LIMIT_MS } from './engine-session.ts';
 import { accepts, type EngineSocket, type EngineStart, isAnotherStart, lastStart } from './engine-socket.ts';
 
 interface EngineWatcherOptions {
@@ -39,45 +32,10 @@ const POLL_MS = 500;
 const RECONNECT_MS = 3_000;
 /** How long a starting engine may take to answer. It starts its containers first, hundreds on some hosts. */
 const START_LIMIT_MS = 300_000;
-/** How long an engine may take to end after it has closed its API. It waits for its containers first. */
-const STOP_LIMIT_MS = 120_000;
 /** How long a running engine may take to answer. */
 const ANSWER_LIMIT_MS = 10_000;
-/** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
-const SETTLE_MS = 100;
-/**
- * The pause after a read of Docker's state is READ_GAP_FACTOR times as long as the read took, within these bounds.
- * Unless the upper bound applies, a busy engine thus spends at most 5% of its time listing its state for us.
- * The upper bound lets DNS follow a change within two seconds.
- */
-const READ_GAP_MS_MIN = 250;
-const READ_GAP_MS_MAX = 1_000;
-const READ_GAP_FACTOR = 20;
-/** The interval of reads without an event. They keep the connection open: engines close it after five idle minutes. */
-const READ_ANYWAY_MS = 60_000;
-/**
- * The Docker events that trigger a read: changes to networks and their containers, and a reload of the daemon's
- * configuration. `start` is needed as well as `connect`, because a container is connected before it counts as running.
- * `docker exec` and health checks that change nothing are left out.
- */
-const EVENTS = {
-  type: ['network', 'container', 'daemon'],
-  event: [
-    'create',
-    'destroy',
-    'prune',
-    'connect',
-    'disconnect',
-    'start',
-    'kill',
-    'die',
-    'pause',
-    'unpause',
-    'health_status',
-    'rename',
-    'reload',
-  ],
-} as const;
+
+const NO_CONTAINERS: readonly EngineContainer[] = [];
 
 export class EngineWatcher implements AsyncDisposable {
   /** Resolves when the engine has been read for the first time, or was found to be absent or unreadable. */
@@ -92,21 +50,17 @@ export class EngineWatcher implements AsyncDisposable {
   #leftAtMs = Number.POSITIVE_INFINITY;
   #connectedRuntime: Runtime | null = null;
   #state: EngineState | null = null;
-  #containers: readonly EngineContainer[] = [];
+  #containers = NO_CONTAINERS;
   #failure: string | null = null;
   #isCurrent = false;
-  #session: { readonly client: EngineClient; readonly refresh: () => Promise<void> } | null = null;
+  #session: EngineSession | null = null;
 
   constructor(options: EngineWatcherOptions) {
     this.#options = options;
     this.firstRead = new Promise((resolve) => {
       this.#markRead = resolve;
     });
-    this.#watching = new Worker({
-      run: (signal) => this.#poll(signal),
-      intervalMs: POLL_MS,
-      onError: rethrow,
-    });
+    this.#watching = repeat(POLL_MS, (signal) => this.#poll(signal));
     this.#watching.wake();
   }
 
@@ -115,12 +69,12 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#connectedRuntime ?? runtimeOf(this.#options.socket());
   }
 
-  /** The engine's version and networks; null while no engine answers. */
+  /** The engine's version and networks; null while no engine runs. It remains while one stops its containers. */
   get state(): EngineState | null {
     return this.#state;
   }
 
-  /** All containers, stopped ones too. */
+  /** All containers, stopped ones too. The list and each container keep their identity until they change. */
   get containers(): readonly EngineContainer[] {
     return this.#containers;
   }
@@ -160,7 +114,8 @@ export class EngineWatcher implements AsyncDisposable {
         this.#failure ?? 'it keeps running, but has closed the connection; restart the agent to reconnect',
       );
     const isDue = performance.now() >= this.#reconnectAtMs;
-    if (found === null || !(isDue || isAnotherStart(found, this.#known))) return this.#set(null, [], true);
+    if (found === null || !(isDue || isAnotherStart(found, this.#known)))
+      return this.#set(null, NO_CONTAINERS, true);
     this.#isCurrent = false;
     const answer = await accepts(found);
     if (answer === 'not yet') return;
@@ -169,7 +124,7 @@ export class EngineWatcher implements AsyncDisposable {
     this.#leftAtMs = performance.now();
     this.#reconnectAtMs =
       performance.now() + (this.runtime.startsOnDemand ? RECONNECT_MS : Number.POSITIVE_INFINITY);
-    this.#set(null, [], true);
+    this.#set(null, NO_CONTAINERS, true);
   }
 
   /** Follows one run of an engine, from the connection to its end. Throws EngineError. */
@@ -178,74 +133,34 @@ export class EngineWatcher implements AsyncDisposable {
     using client = await this.#reportIfLate(EngineClient.connect(socket.path, signal), START_LIMIT_MS);
     const runtime = runtimeOf({ ...socket, runtime: client.runtime });
     this.#connectedRuntime = runtime;
-    const tracker = new ContainerTracker(client);
-    let info: EngineInfo | undefined;
-    let notBeforeMs = 0;
-    let isUrgent = false;
-    const read = async (): Promise<void> => {
-      const beganMs = performance.now();
-      notBeforeMs = beganMs + READ_GAP_MS_MIN;
-      if (info === undefined) {
-        info = await readEngineInfo(client);
-        log.info('engine-found', `Connected to ${runtime.name} ${info.version} at ${socket.path}.`, {
-          ...info,
-        });
-      }
-      tracker.beginRead(this.#options.keepsLabels?.());
-      const listed = await readNetworksAndContainers(client);
-      const stranded = await readStranded(client, listed);
-      const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - beganMs));
-      notBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
-      const unreadable = [...listed.unreadable, ...(await tracker.finishRead(listed))];
-      this.#set(
-        { ...info, networks: listed.networks, stranded, unreadable },
-        tracker.containers,
-        tracker.isCurrent,
-      );
-      this.#fail(null);
-      reader.wake(tracker.nextTimeoutMs);
-    };
-    await using reader: Worker = new Worker({
-      run: async (closing) => {
-        const waitMs = notBeforeMs - performance.now();
-        if (waitMs > 0 && !isUrgent) return reader.wake(waitMs);
-        isUrgent = false;
-        const limitMs = this.#state === null ? START_LIMIT_MS : ANSWER_LIMIT_MS;
-        await this.#try(this.#reportIfLate(read(), limitMs), closing);
+    await using session: EngineSession = new EngineSession({
+      client,
+      runtime,
+      keepsLabels: () => this.#options.keepsLabels?.() ?? false,
+      isReplaced: () => this.#options.socket().path !== socket.path,
+      supervise: (read, closing) => this.#try(this.#awaitRead(read), closing),
+      onConnect: (info) => {
+        const text = `Connected to ${runtime.name} ${info.version} at ${socket.path}.`;
+        log.info('engine-found', text, { ...info });
       },
-      intervalMs: READ_ANYWAY_MS,
-      onError: rethrow,
+      onEvent: (event) => {
+        this.#isCurrent &&= session.isCurrent;
+        this.#options.onEvent?.(event);
+      },
+      onUpdate: (state, containers, isCurrent) => this.#set(state, containers, isCurrent),
     });
-    // Subscribes to events before the first read, so that no change between the two is missed.
-    await client.follow({ ...EVENTS, event: [...EVENTS.event, ...runtime.eventNames] }, (json) => {
-      const event = parseEvent(json);
-      tracker.noteEvent(event);
-      if (event !== undefined) this.#options.onEvent?.(event);
-      this.#set(this.#state, tracker.containers, this.#isCurrent && tracker.isCurrent);
-      reader.wake(SETTLE_MS);
-    });
-    let modifiedMs: number | undefined;
-    const { networksDirectory } = runtime;
-    const checkFiles = async (directory: string): Promise<void> => {
-      // Docker was installed meanwhile.
-      if (this.#options.socket().path !== socket.path) return client[Symbol.dispose]();
-      const before = modifiedMs;
-      modifiedMs = (await stat(directory).catch(() => null))?.mtimeMs;
-      if (modifiedMs !== before) reader.wake();
-    };
-    await using _files =
-      networksDirectory === null
-        ? null
-        : new Worker({ run: () => checkFiles(networksDirectory), intervalMs: POLL_MS, onError: rethrow });
-    reader.wake();
-    const refresh = (): Promise<void> => {
-      isUrgent = true;
-      return reader.finish();
-    };
-    this.#session = { client, refresh };
-    await client.ended;
-    this.#session = null;
+    this.#session = session;
+    try {
+      await session.run();
+    } finally {
+      this.#session = null;
+    }
     if (!signal.aborted) log.info('engine-ended', `${runtime.name} ${client.version} has ended.`);
+  }
+
+  async #awaitRead(read: Promise<void>): Promise<void> {
+    await this.#reportIfLate(read, this.#state === null ? START_LIMIT_MS : ANSWER_LIMIT_MS);
+    this.#fail(null);
   }
 
   /** Awaits `answer` without a timeout, but sets `failure` once it has taken longer than `limitMs`. */
@@ -267,9 +182,10 @@ export class EngineWatcher implements AsyncDisposable {
   #set(state: EngineState | null, containers: readonly EngineContainer[], isCurrent: boolean): void {
     const hasCaughtUp = isCurrent && !this.#isCurrent;
     this.#isCurrent = isCurrent;
-    const isSame = isDeepStrictEqual([state, containers], [this.#state, this.#containers]);
-    if (!isSame) [this.#state, this.#containers] = [state, containers];
-    if (!isSame || hasCaughtUp) this.#options.onChange();
+    const hasChanged = state !== this.#state || containers !== this.#containers;
+    this.#state = state;
+    this.#containers = containers;
+    if (hasChanged || hasCaughtUp) this.#options.onChange();
     if (state !== null || isCurrent) this.#markRead();
   }
 
@@ -280,8 +196,4 @@ export class EngineWatcher implements AsyncDisposable {
     this.#markRead();
     this.#options.log.warn('engine-unreadable', `${this.runtime.name} cannot be asked: ${failure}.`);
   }
-}
-
-function rethrow(error: unknown): never {
-  throw error;
 }

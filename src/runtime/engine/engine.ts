@@ -15,7 +15,7 @@ import { type EngineClient, OBJECT_BYTES_MAX } from './engine-client.ts';
 import { dictionary, ID, optionalField, word } from './engine-fields.ts';
 import type { JsonItem } from './json-items.ts';
 
-/** The properties of an engine that stay the same while it runs. */
+/** The properties of an engine that stay the same until it reloads its configuration. */
 export interface EngineInfo {
   /** Left out for Docker. */
   readonly runtime?: RuntimeName;
@@ -25,6 +25,8 @@ export interface EngineInfo {
   readonly apiVersion: string;
   readonly firewallBackend: 'iptables' | 'nftables';
   readonly isRootless?: true;
+  /** Set if containers run on while the engine is stopped. */
+  readonly hasLiveRestore?: true;
   /** The pools from which the engine takes subnets for networks made without one; null for its built-in pools. */
   readonly addressPools: readonly Cidr[] | null;
 }
@@ -128,6 +130,13 @@ export async function readStranded(
     .sort();
 }
 
+/** The ids of the containers in Podman's state `stopping`, which Docker lacks. */
+export async function readStopping(client: EngineClient): Promise<ReadonlySet<string>> {
+  const filters = JSON.stringify({ status: ['stopping'] });
+  const { objects } = await readContainers(client, `?all=1&filters=${encodeURIComponent(filters)}`);
+  return new Set(objects.filter(({ isStopping }) => isStopping).map(({ id }) => id));
+}
+
 interface Listing<T> {
   readonly objects: readonly T[];
   readonly unreadable: readonly UnreadableObject[];
@@ -184,7 +193,7 @@ function namesOn(
 }
 
 /** Parses the answer of /info. Unknown fields are ignored, because each version of the engine adds some. */
-function parseInfo(value: unknown): Pick<EngineInfo, 'firewallBackend' | 'isRootless' | 'addressPools'> {
+function parseInfo(value: unknown): Omit<EngineInfo, 'runtime' | 'version' | 'apiVersion'> {
   const fields = new Fields(value);
   const backend = optionalField(fields, 'FirewallBackend', (each) => new Fields(each).get('Driver', word));
   const pool = (each: unknown): Cidr => new Fields(each).get('Base', anyCidr);
@@ -194,6 +203,7 @@ function parseInfo(value: unknown): Pick<EngineInfo, 'firewallBackend' | 'isRoot
     ...(optionalField(fields, 'SecurityOptions', array(word))?.includes('name=rootless') && {
       isRootless: true,
     }),
+    ...(optionalField(fields, 'LiveRestoreEnabled', boolean) && { hasLiveRestore: true }),
     addressPools: optionalField(fields, 'DefaultAddressPools', array(pool)) ?? null,
   };
 }

@@ -75,7 +75,7 @@ export function locals(...samples: readonly Sample[]): readonly LocalContainer[]
         exposedPorts: [],
         volumes: [],
         dnsOptions: [],
-        stop: { signal: 15, timeoutMs: 10_000 },
+        stopSignal: 15,
         ...sample.details,
       },
     };

@@ -59,6 +59,11 @@ const aliases = () => watcher.containers.map(({ endpoints }) => endpoints.flatMa
 const found = () => until(() => watcher.state !== null);
 const lost = () => until(() => watcher.state === null);
 
+/** The clock stands still, so no timeout can be the cause. */
+async function lostAtOnce(): Promise<void> {
+  while (watcher.state !== null) await new Promise(setImmediate);
+}
+
 test('the watcher detects a Docker that starts later, its changes, its stop and its restart', async () => {
   await engine.stop();
   startWatcher();
@@ -190,6 +195,8 @@ describe('a container on the network', () => {
     Actor: { ID: SHOP.Id, Attributes: { container: 'web' } },
   });
   const die = { Type: 'container', Action: 'die', Actor: { ID: 'web' } };
+  const kill = { Type: 'container', Action: 'kill', Actor: { ID: 'web', Attributes: { signal: '15' } } };
+  const isStopping = (): boolean => watcher.containers[0]?.isStopping === true;
 
   beforeEach(async () => {
     engine.networks.push({ ...SHOP, Name: 'tsflannel' });
@@ -223,6 +230,87 @@ describe('a container on the network', () => {
       expect(addresses()).toEqual([]);
     },
   );
+
+  test('has its sidecars inspected, which name it by its id', async () => {
+    engine.containers.push({ Id: 'app', Names: ['/app'], networks: [], NetworkMode: 'container:/web' });
+    await watcher.refresh();
+    expect(watcher.containers[1]).toMatchObject({ networkOwner: 'web', details: { isHealthy: true } });
+  });
+
+  test('keeps its identity while it does not change, and so does the list', async () => {
+    const before = watcher.containers;
+    engine.networks.push({ ...SHOP, Id: 'other' });
+    engine.emit(onNetwork('connect'));
+    await until(() => names()?.length === 2);
+    expect(watcher.containers).toBe(before);
+    engine.containers.push({ Id: 'job', Names: ['/job'], networks: [] });
+    await watcher.refresh();
+    expect(watcher.containers[0]).toBe(before[0]);
+  });
+
+  test('sees one change for a burst of exits, and one for a prune', async () => {
+    const ids = Array.from({ length: 100 }, (_, place) => `job-${place}`);
+    engine.containers.push(...ids.map((Id) => ({ Id, Names: [`/${Id}`], networks: [] })));
+    await watcher.refresh();
+    changes = 0;
+    engine.containers = [WEB];
+    for (const Action of ['die', 'destroy']) {
+      for (const ID of ids) engine.emit({ Type: 'container', Action, Actor: { ID } });
+    }
+    await until(() => watcher.containers.length === 1);
+    expect(changes).toBe(2);
+  });
+
+  test('is followed to its end after Docker has closed its API', async () => {
+    engine.closeIdle();
+    await until(() => watcher.client === null);
+    vi.advanceTimersByTime(30_000);
+    engine.emit(kill);
+    await until(() => isStopping() || watcher.state === null);
+    expect([isStopping(), watcher.isCurrent]).toEqual([true, true]);
+    engine.emit(die);
+    await lostAtOnce();
+    expect(engine.connections).toBe(2);
+  });
+
+  test('is not waited for once a reload has switched live-restore on', async () => {
+    engine.info = { LiveRestoreEnabled: true };
+    engine.emit({ Type: 'daemon', Action: 'reload' });
+    await until(() => watcher.state?.hasLiveRestore === true);
+    engine.closeIdle();
+    await lostAtOnce();
+  });
+
+  test.each([
+    { past: [die, kill], expected: true },
+    { past: [kill, die], expected: false },
+  ])(
+    'is stopping for a new agent if its last past event is the signal: $expected',
+    async ({ past, expected }) => {
+      await watcher[Symbol.asyncDispose]();
+      const lines = past.map((event) => `${JSON.stringify({ ...event, timeNano: 1e9 })}\n`);
+      engine.answers.set('/events', (response) => void response.write(lines.join('')));
+      startWatcher();
+      await found();
+      expect([isStopping(), addresses()]).toEqual([expected, [WEB.address]]);
+      expect(engine.requests.findLast(({ path }) => path.includes('/events'))?.path).toMatch(/&since=\d+$/);
+    },
+  );
+
+  test('is polled for Podman\'s state "stopping" only if it is a replica, and keeps its address then', async () => {
+    await watcher[Symbol.asyncDispose]();
+    engine.version = PODMAN_VERSION;
+    startWatcher();
+    await found();
+    await idle();
+    expect(engine.requests.filter(({ path }) => path.includes('stopping'))).toEqual([]);
+    const replica = { ...WEB, Labels: { 'io.tsflannel.service': 'backend' } };
+    engine.containers = [replica];
+    await watcher.refresh();
+    engine.containers = [{ ...replica, State: 'stopping' }];
+    await idle();
+    expect([isStopping(), addresses()]).toEqual([true, [WEB.address]]);
+  });
 
   test('stays stopped although the list of Docker 20.10 lags behind', async () => {
     const listed = [

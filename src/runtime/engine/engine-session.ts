@@ -1,0 +1,251 @@
+/** Follows one run of an engine over one client: reads its state after events, until it has stopped. */
+import { stat } from 'node:fs/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { SERVICE_LABEL } from '../../config/domain.ts';
+import { deadline, untilAborted } from '../../lib/deadline.ts';
+import { Worker } from '../../lib/worker.ts';
+import { ContainerTracker } from '../containers/container-tracker.ts';
+import type { EngineContainer } from '../containers/containers.ts';
+import type { Runtime } from '../runtime.ts';
+import {
+  type EngineInfo,
+  type EngineState,
+  readEngineInfo,
+  readNetworksAndContainers,
+  readStopping,
+  readStranded,
+} from './engine.ts';
+import { type EngineClient, EngineError } from './engine-client.ts';
+import { type EngineEvent, parseEvent } from './engine-event.ts';
+
+interface EngineSessionOptions {
+  readonly client: EngineClient;
+  readonly runtime: Runtime;
+  readonly keepsLabels: () => boolean;
+  /** Whether the host has another runtime by now. */
+  readonly isReplaced: () => boolean;
+  /** Awaits a read, and reports it if it fails or is late. */
+  readonly supervise: (read: Promise<void>, signal: AbortSignal) => Promise<void>;
+  readonly onConnect: (info: EngineInfo) => void;
+  readonly onEvent: (event: EngineEvent) => void;
+  /** The state and the containers keep their identity until they change. */
+  readonly onUpdate: (state: EngineState, containers: readonly EngineContainer[], isCurrent: boolean) => void;
+}
+
+/** How long an engine may take to end after it has closed its API. It waits for its containers first. */
+export const STOP_LIMIT_MS = 120_000;
+/** The intervals of the checks for changes that have no event. */
+const FILES_POLL_MS = 500;
+const STOPS_POLL_MS = 1_000;
+/** How far back events are requested, to learn of stops that began before this agent. Docker keeps 256. */
+const REPLAY_MS = 3_600_000;
+/** The pause after an event, so that a burst, such as the four events of one container, causes one read. */
+const SETTLE_MS = 100;
+/**
+ * The pause after a read of Docker's state is READ_GAP_FACTOR times as long as the read took, within these bounds.
+ * Unless the upper bound applies, a busy engine thus spends at most 5% of its time listing its state for us.
+ * The upper bound lets DNS follow a change within two seconds.
+ */
+const READ_GAP_MS_MIN = 250;
+const READ_GAP_MS_MAX = 1_000;
+const READ_GAP_FACTOR = 20;
+/** The interval of reads without an event. They keep the connection open: engines close it after five idle minutes. */
+const READ_ANYWAY_MS = 60_000;
+/**
+ * The Docker events that trigger a read: changes to networks and their containers, and a reload of the daemon's
+ * configuration. `start` is needed as well as `connect`, because a container is connected before it counts as running.
+ * `docker exec` and health checks that change nothing are left out.
+ */
+const EVENTS = {
+  type: ['network', 'container', 'daemon'],
+  event: [
+    'create',
+    'destroy',
+    'prune',
+    'connect',
+    'disconnect',
+    'start',
+    'kill',
+    'die',
+    'pause',
+    'unpause',
+    'health_status',
+    'rename',
+    'reload',
+  ],
+} as const;
+
+export class EngineSession implements AsyncDisposable {
+  readonly #options: EngineSessionOptions;
+  readonly #tracker: ContainerTracker;
+  readonly #reader: Worker;
+  readonly #pollers: Worker[] = [];
+  readonly #beganAtMs = Date.now();
+  #info: EngineInfo | null = null;
+  #wasReloaded = false;
+  #state: EngineState | null = null;
+  #readNotBeforeMs = 0;
+  #isReadUrgent = false;
+  #networksModifiedMs: number | undefined;
+  #plannedUpdate: NodeJS.Immediate | undefined;
+  /** `stopping` once the engine has closed its API, and only sends events. */
+  #phase: 'subscribing' | 'running' | 'stopping' | 'closed' = 'subscribing';
+
+  constructor(options: EngineSessionOptions) {
+    this.#options = options;
+    this.#tracker = new ContainerTracker(options.client);
+    this.#reader = repeat(READ_ANYWAY_MS, (signal) => this.#readWhenDue(signal));
+  }
+
+  /** Null unless the engine takes requests. */
+  get client(): EngineClient | null {
+    return this.#phase === 'running' ? this.#options.client : null;
+  }
+
+  /** A stopping engine starts no container, so none can be missing then. */
+  get isCurrent(): boolean {
+    return this.#phase === 'stopping' || this.#tracker.isCurrent;
+  }
+
+  /** Resolves when the engine has nothing more to report. Throws EngineError. */
+  async run(): Promise<void> {
+    const { client, runtime } = this.#options;
+    const filter = { ...EVENTS, event: [...EVENTS.event, ...runtime.eventNames] };
+    const sinceMs = runtime.announcesStop ? this.#beganAtMs - REPLAY_MS : undefined;
+    // Subscribes before the first read, so that no change between the two is missed.
+    await client.follow(filter, (json) => this.#noteEvent(parseEvent(json)), sinceMs);
+    this.#phase = 'running';
+    this.#reader.wake();
+    this.#startPollers();
+
+    await client.ended;
+    this.#phase = 'stopping';
+    await this.#closeWorkers();
+    this.#update();
+    await untilAborted(client.eventsEnded, deadline(STOP_LIMIT_MS));
+    this.#update();
+  }
+
+  /** Reads the engine's state now, without the usual pause. */
+  async refresh(): Promise<void> {
+    if (this.#phase !== 'running') return;
+    this.#isReadUrgent = true;
+    await this.#reader.finish();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#phase = 'closed';
+    await this.#closeWorkers();
+  }
+
+  #startPollers(): void {
+    const { networksDirectory, announcesStop } = this.#options.runtime;
+    if (networksDirectory !== null) {
+      this.#pollers.push(repeat(FILES_POLL_MS, () => this.#checkFiles(networksDirectory)));
+    }
+    if (!announcesStop) this.#pollers.push(repeat(STOPS_POLL_MS, () => this.#checkStops()));
+  }
+
+  async #closeWorkers(): Promise<void> {
+    await Promise.all([this.#reader, ...this.#pollers].map((worker) => worker.close()));
+  }
+
+  #noteEvent(event: EngineEvent | undefined): void {
+    // After the first read, an earlier time means that the clock was set back.
+    const isReplayed = this.#state === null && event?.atMs !== undefined && event.atMs < this.#beganAtMs;
+    if (isReplayed) {
+      this.#tracker.noteSignals(event);
+      return;
+    }
+    this.#tracker.noteEvent(event);
+    if (event?.action === 'reload') this.#wasReloaded = true;
+    if (event !== undefined) this.#options.onEvent(event);
+    // An update costs time for every container, so all events that have arrived together share one.
+    this.#plannedUpdate ??= setImmediate(() => this.#update());
+    this.#reader.wake(SETTLE_MS);
+  }
+
+  #update(): void {
+    clearImmediate(this.#plannedUpdate);
+    this.#plannedUpdate = undefined;
+    if (this.#phase === 'closed') return;
+    const { client, onUpdate } = this.#options;
+    if (this.#state !== null) onUpdate(this.#state, this.#tracker.containers, this.isCurrent);
+    // An open event stream would delay Docker's exit by five seconds.
+    if (this.#phase === 'stopping' && !this.#hasContainersToStop()) client[Symbol.dispose]();
+  }
+
+  #hasContainersToStop(): boolean {
+    if (this.#info?.hasLiveRestore) return false;
+    return this.#tracker.containers.some(({ state, details }) => state !== 'stopped' && details !== null);
+  }
+
+  async #readWhenDue(signal: AbortSignal): Promise<void> {
+    const waitMs = this.#readNotBeforeMs - performance.now();
+    if (waitMs > 0 && !this.#isReadUrgent) return this.#reader.wake(waitMs);
+    this.#isReadUrgent = false;
+    await this.#options.supervise(this.#read(), signal);
+  }
+
+  async #read(): Promise<void> {
+    const { client, keepsLabels } = this.#options;
+    const beganMs = performance.now();
+    this.#readNotBeforeMs = beganMs + READ_GAP_MS_MIN;
+    const info = await this.#readInfo();
+
+    this.#tracker.beginRead(keepsLabels());
+    const listed = await readNetworksAndContainers(client);
+    const stranded = await readStranded(client, listed);
+    const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - beganMs));
+    this.#readNotBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
+
+    const uninspected = await this.#tracker.finishRead(listed);
+    const unreadable = [...listed.unreadable, ...uninspected];
+    const state = { ...info, networks: listed.networks, stranded, unreadable };
+    if (!isDeepStrictEqual(state, this.#state)) this.#state = state;
+    this.#update();
+  }
+
+  async #readInfo(): Promise<EngineInfo> {
+    if (this.#info !== null && !this.#wasReloaded) return this.#info;
+    this.#wasReloaded = false;
+    const info = await readEngineInfo(this.#options.client);
+    if (this.#info === null) this.#options.onConnect(info);
+    this.#info = info;
+    return info;
+  }
+
+  async #checkFiles(directory: string): Promise<void> {
+    if (this.#options.isReplaced()) return this.#options.client[Symbol.dispose]();
+    const modifiedMs = (await stat(directory).catch(() => null))?.mtimeMs;
+    if (modifiedMs !== this.#networksModifiedMs) this.#reader.wake();
+    this.#networksModifiedMs = modifiedMs;
+  }
+
+  /** Sends no request unless a container may be in use by a service address or a proxy. */
+  async #checkStops(): Promise<void> {
+    const { client, keepsLabels } = this.#options;
+    const sharesLabels = keepsLabels();
+    const replicas = this.#tracker.containers
+      .filter(({ state, details, isStopping }) => state === 'running' && details !== null && !isStopping)
+      .filter(({ labels }) => sharesLabels || SERVICE_LABEL in labels);
+    if (replicas.length === 0) return;
+    try {
+      const stopping = await readStopping(client);
+      if (replicas.some(({ id }) => stopping.has(id))) this.#reader.wake();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      // A full read shows the stops too, or reports the failure.
+      this.#reader.wake();
+    }
+  }
+}
+
+/** A task that expects no error, so that one ends the process. */
+export function repeat(intervalMs: number, run: (signal: AbortSignal) => Promise<void>): Worker {
+  return new Worker({ run, intervalMs, onError: rethrow });
+}
+
+function rethrow(error: unknown): never {
+  throw error;
+}
