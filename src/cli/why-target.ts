@@ -1,4 +1,5 @@
 /** Runs `why` for an address or name with an optional TCP port, and adds what the state of the container explains. */
+
 import type { WhyAnswer } from '../api/answers.ts';
 import type { Container } from '../api/applications.ts';
 import { addressesOf } from '../api/connections.ts';
@@ -9,6 +10,7 @@ import { ContainerIndex, commonNetwork } from '../diagnose/connections/container
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
+import { normaliseName } from '../services/catalog/name-grammar.ts';
 import { requireOneOwner } from '../services/dns/resolve/ambiguous-name.ts';
 import type { Context } from './context.ts';
 import { usageError } from './usage-errors.ts';
@@ -33,7 +35,8 @@ export async function askWhy(
   node?: string,
 ): Promise<WhyReport> {
   const { name, port } = parseTarget(text);
-  const [literal, fromIp] = [parseIp(name), parseIp(source ?? '')];
+  const literal = parseIp(name);
+  const fromIp = parseIp(source ?? '');
   let caveat = '';
   const listed = await context.ask('applications', { withConnections: false }).catch((error: Error) => {
     // Without the list of containers the network can still be examined, but no sender can be found by its name.
@@ -61,7 +64,9 @@ export async function askWhy(
     : context.ask('why', params));
   if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
     throw new TsflannelError(agentTooOld());
-  const conclusion = withContainerState(index, answer, client);
+  const conclusion =
+    misdirection(index, literal ? null : name, answer) ?? withContainerState(index, answer, client);
+  if (!literal && conclusion.kind === 'works') caveat += unconfirmedNote(index, answer.facts.ip);
   if (!literal && source === null) caveat += namesakeNote(index, name, answer.facts.ip);
   return { ...answer, conclusion: { ...conclusion, text: conclusion.text + caveat } };
 }
@@ -95,6 +100,23 @@ function senderNamed(index: ContainerIndex, name: string, node?: string): Contai
     `--from: No running container on the cluster's networks is named "${name}". ${fault?.text ?? ''}`.trim(),
     'List the containers with "tsflannel ps".',
   );
+}
+
+/** Compares where a name or service has led with what the containers' own hosts say. */
+function misdirection(
+  index: ContainerIndex,
+  name: string | null,
+  { facts, service }: WhyAnswer,
+): Conclusion | null {
+  if (service === undefined) return name === null ? null : index.misdirection(name, [facts.ip]);
+  const active = service.replicas.filter((replica) => replica.active).map(({ address }) => address);
+  return index.misdirection(service.name, active);
+}
+
+function unconfirmedNote(index: ContainerIndex, ip: Ip): string {
+  const [holder] = index.find(ip);
+  if (!holder?.stale) return '';
+  return ` ${holder.node.name} has not confirmed that ${holder.name} still has this address.`;
 }
 
 /** A fault of the container replaces its symptom. A paused one even accepts connections. Other faults are mentioned. */
@@ -148,7 +170,7 @@ function parseTarget(text: string): { readonly name: string; readonly port?: num
   const literal = parseIp(name);
   if (literal === undefined && (bracketed !== undefined || /^[\d.]+$/.test(name)))
     throw usageError(`"${name}" is not a valid IP address.`, 'Example: "tsflannel why 10.5.42.7".');
-  return { name: literal ?? name.toLowerCase().replace(/\.$/, ''), ...(port && { port }) };
+  return { name: literal ?? normaliseName(name), ...(port && { port }) };
 }
 
 /** The addresses of the container with this name, or else the first address of each subnet of the host. */

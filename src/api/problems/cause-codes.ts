@@ -30,6 +30,7 @@ export const CAUSE_CODES = {
   'nobody-here': 'no container on this host has the address',
   'nobody-there': 'no container on the other host has it',
   'name-unresolved': 'the address is reachable, but the container of `--from` cannot resolve the name',
+  'name-outdated': 'the name or service leads to an address that another container has taken',
   'container-stopped': 'the container has exited, has run out of memory, or was never started',
   'container-restarting': 'the container is in a crash loop',
   'container-removed': 'the container was removed',

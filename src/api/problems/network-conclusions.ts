@@ -38,6 +38,12 @@ export const NETWORK_CAUSES = {
       `${client} can reach ${ip}, but cannot resolve the name ${name}.`,
       `Use the full name that "tsflannel names ${name} --json" shows, or check "tsflannel status".`,
     ),
+  outdated: (name: string, ip: string, holder: string, host: string): Conclusion =>
+    cause(
+      'name-outdated',
+      `${name} leads to ${ip}, which now belongs to ${holder} on ${host}. The list of that host's containers is outdated here.`,
+      `Run "tsflannel status" here and on ${host}, and fix what it reports about the quorum, disks or versions.`,
+    ),
   noSlice: (ip: string, network: string): Conclusion =>
     cause(
       'no-lease',

@@ -7,6 +7,7 @@ import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { groupBy } from '../../lib/group-by.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import { hostNames, normaliseName, parseName, type Reading } from '../../services/catalog/name-grammar.ts';
 
 export class ContainerIndex {
@@ -67,6 +68,18 @@ export class ContainerIndex {
     const text = `${name} is on ${node.name}, which is not responding.`;
     const silent = cause('peer-silent', text, `Check that ${node.name} and its agent are running.`);
     return this.#unreachable.has(node.id) ? silent : containerFault(server);
+  }
+
+  /** The conclusion if a name has led to these addresses, and a container without that name has one now. */
+  misdirection(name: string, addresses: readonly Ip[]): Conclusion | null {
+    const meant = this.find(name);
+    if (meant.length === 0) return null;
+    for (const ip of addresses) {
+      const holder = this.find(ip).find((one) => !one.stale && addressesOf(one).includes(ip));
+      if (holder && !meant.includes(holder))
+        return NETWORK_CAUSES.outdated(name, ip, holder.name, holder.node.name);
+    }
+    return null;
   }
 
   /** The conclusion for a service without a running container, with what became of the last one. */

@@ -85,3 +85,44 @@ test('a container on an unreachable host is explained by its host', () => {
   const fault = new ContainerIndex({ hosts, containers: [] }).faultOf(db({ stale: true }));
   expect(fault).toMatchObject({ code: 'peer-silent', text: 'db-1 is on host-b, which is not responding.' });
 });
+
+test('a running container comes before stopped ones of its name, and of those the one that ended last', () => {
+  const older = { ...stopped, endedAt: ago(900) };
+  const index = new ContainerIndex({ hosts: [], containers: [older, stopped, db()] });
+  expect(index.find('db')).toEqual([db(), stopped, older]);
+  expect(index.on(node.id, 'db-1')).toEqual(db());
+});
+
+test('a stopped container is found under every form of name that DNS accepts, and no other', () => {
+  const networks = [{ ...on('Shop'), names: ['db', 'db.example.test'] }];
+  const container = { ...stopped, node: { id: 'b', name: 'host-b.lan' }, project: 'app', networks };
+  const index = new ContainerIndex({ hosts: [], containers: [container] });
+  const qualified = [
+    'db',
+    'db.shop',
+    'db.shop.network',
+    'db.app',
+    'db.app.project',
+    'db.host-b',
+    'db.host-b.lan',
+  ];
+  const right = [
+    ...qualified,
+    ...qualified.map((name) => `${name}.tsflannel.internal.`),
+    'DB.example.test',
+    'db.example.test.shop',
+  ];
+  const wrong = ['db.app.network', 'db.shop.project', 'db.blog', 'db.example.test.blog'];
+  expect([...right, ...wrong].filter((name) => index.find(name).length > 0)).toEqual(right);
+});
+
+test("a name or service that leads to another application's container is a fault", () => {
+  const admin = db({ name: 'admin', networks: [{ ...on('shop', '10.6.2.3'), names: ['admin'] }] });
+  const index = new ContainerIndex({ hosts: [], containers: [db({ replicaOf: 'store' }), admin] });
+  for (const name of ['db', 'store']) {
+    expect(index.misdirection(name, [toIp('10.6.2.2')])).toBeNull();
+    expect(index.misdirection(name, ['10.6.2.2', '10.6.2.3'].map(toIp))?.text).toContain(
+      '10.6.2.3, which now belongs to admin',
+    );
+  }
+});
