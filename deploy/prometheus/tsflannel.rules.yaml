@@ -59,6 +59,14 @@ groups:
         annotations:
           summary: "{{ $value }} routes are missing on {{ $labels.instance }}."
           description: "List them with \"tsflannel routes\"; foreign routes may have replaced them."
+      - alert: TsflannelContainersStale
+        expr: tsflannel_problems{code="containers-stale"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} gets no updates about the containers of other hosts."
+          description: "Requests may reach the wrong container. \"tsflannel status\" on that host names the other hosts; restart no container there."
       - alert: TsflannelContested
         expr: sum by (instance) (increase(tsflannel_reconciler_repairs_total[10m])) > 20
         for: 10m

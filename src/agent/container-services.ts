@@ -88,14 +88,6 @@ export class ContainerServices {
     return this.#parts.problems;
   }
 
-  /** The names of the running hosts whose changes of containers reach this one by no way at all. */
-  get staleHosts(): readonly string[] {
-    const { replica } = this.#agent;
-    const followsLog = replica !== null && replica.raft.leader !== null;
-    if (followsLog || !this.catalog.isCaughtUp) return [];
-    return this.#keeper.hostsWithoutList.map(({ memberName }) => memberName);
-  }
-
   /** Follows a change of the leases, the paths, or the lists that other hosts have sent. */
   refresh(): void {
     this.#keeper.refresh();
@@ -140,8 +132,12 @@ export class ContainerServices {
     return failure !== 'unreachable';
   }
 
+  /** Names the running hosts whose changes reach this one neither directly nor through the log. */
   #staleProblem(): Problem | null {
-    const hosts = this.staleHosts;
+    const { replica } = this.#agent;
+    const followsLog = replica !== null && replica.raft.leader !== null;
+    if (followsLog || !this.catalog.isCaughtUp) return null;
+    const hosts = this.#keeper.hostsWithoutList.map(({ memberName }) => memberName);
     return hosts.length === 0 ? null : problem('containers-stale', { hosts });
   }
 }

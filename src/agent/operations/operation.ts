@@ -45,8 +45,8 @@ export interface RunningAgent {
   readonly kernel: NetlinkKernel;
   readonly keys: WireguardKeys;
   readonly watcher: InterfaceWatcher;
-  /** The catalog of containers, and the hosts of which it may be outdated; null before it is built. */
-  readonly services: { readonly catalog: Catalog; readonly staleHosts: readonly string[] } | null;
+  /** The catalog of containers; null before it is built. */
+  readonly services: { readonly catalog: Catalog } | null;
   /** The name service; null before it has started. */
   readonly names: NameService | null;
   /** The state for DNS and discovery while the disk keeps the replica from running. */
