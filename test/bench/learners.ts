@@ -1,9 +1,10 @@
 /**
  * Runs many learners in one process, so that a cluster of hundreds fits on one machine. Each has its own address,
- * identity, transport and state machine. They join and take a lease as hosts do, but have no disk and program no
+ * identity, transport, state machine and list exchange. They join and take a lease as hosts do, but have no disk and program no
  * kernel. fleet.ts starts this file as `learners.js TOKEN VOTERS FIRST COUNT`. Whenever all learners know of the same
  * number of leases, the process prints a line `{leases, atMs}`.
  */
+
 import { randomUUID } from 'node:crypto';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
@@ -11,6 +12,8 @@ import { joinCluster } from '../../src/cluster/admission/admission-request.ts';
 import { type JoinToken, parseToken } from '../../src/cluster/admission/token.ts';
 import { createIdentity } from '../../src/cluster/certificates/identity.ts';
 import { LeaseHolder } from '../../src/cluster/lease-holder.ts';
+import { EMPTY_LIST } from '../../src/cluster/lists/host-list.ts';
+import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
 import { Replica } from '../../src/cluster/replica.ts';
 import { DEFAULT_PORT } from '../../src/config/limits.ts';
 import { vtepMac } from '../../src/dataplane/tunnels/vxlan.ts';
@@ -86,6 +89,13 @@ async function startLearner(
     process.stdout.write(`${JSON.stringify(line)}\n`);
   });
   const { nodeId } = identity;
+  const lists = new ListExchange({
+    nodeId,
+    onChange: () => undefined,
+    onError: (error) => fail('lists', String(error)),
+  });
+  lists.attach(replica);
+  lists.publish(EMPTY_LIST);
   new LeaseHolder({
     replica,
     nodeId,

@@ -62,6 +62,10 @@ export const listDigest: (list: HostList) => string = cached(({ containers, owne
   digestOf([namesDigest(containers), recordDigest(ownedNames), groupsDigest(groups)]),
 );
 
+export function isEmpty({ containers, ownedNames, groups }: HostList): boolean {
+  return containers.length === 0 && ownedNames.length === 0 && groups.length === 0;
+}
+
 export function listBytes({ containers, ownedNames, groups }: HostList): number {
   return sizeOf(containers) + sizeOf(ownedNames) + sizeOf(groups);
 }

@@ -12,7 +12,7 @@ import type { Replica } from '../replica.ts';
 import type { RpcAnswer } from '../rpc.ts';
 import type { NodeId } from '../state/node-id.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
-import { type HostList, isWithinLimits } from './host-list.ts';
+import { type HostList, isEmpty, isWithinLimits, loggedList } from './host-list.ts';
 import { ListFeed } from './list-feed.ts';
 import { ListPoll } from './list-poll.ts';
 import { OwnList } from './own-list.ts';
@@ -21,6 +21,8 @@ import { ReceivedLists } from './received-lists.ts';
 
 /** Up to this many learners each poll all voters, so that the silent loss of one voter delays nothing. */
 const FEW_LEARNERS_MAX = 32;
+/** How long news of hosts without containers gathers in a larger cluster. */
+const IDLE_HOST_MS = 10_000;
 
 export type ExchangingReplica = Pick<
   Replica,
@@ -55,6 +57,8 @@ export class ListExchange {
   readonly #polls = new Map<ReplicaId, ListPoll>();
   /** The waiting request of each peer. */
   readonly #readers = new Map<ReplicaId, Reader>();
+  /** The members whose lists have not always been empty. */
+  readonly #withContainers = new Set<NodeId>();
   readonly #pollUpdater: Worker;
   /** Tells the readers and `onChange`, once for all changes of a turn of the event loop. */
   readonly #notifier: Worker;
@@ -130,7 +134,16 @@ export class ListExchange {
   }
 
   #offer(host: NodeId, offer: Offer | null): void {
-    if (this.#feed.set(host, offer)) this.#notifier.wake();
+    if (offer !== null && !isEmpty(offer.list)) this.#withContainers.add(host);
+    if (this.#feed.set(host, offer)) this.#notifier.wake(this.#canWait(host) ? IDLE_HOST_MS : 0);
+  }
+
+  /** Hundreds of learners need not be woken for each host that joins, and has no containers yet. */
+  #canWait(host: NodeId): boolean {
+    const replica = this.#replica;
+    if (replica === null || replica.raft.configuration.learners.length <= FEW_LEARNERS_MAX) return false;
+    if (host === this.#options.nodeId || this.#withContainers.has(host)) return false;
+    return isEmpty(loggedList(replica.state, host));
   }
 
   #notify(): void {
@@ -146,7 +159,9 @@ export class ListExchange {
 
   #prune(): void {
     const state = this.#replica?.state;
-    if (state) this.#received.prune(state);
+    if (!state) return;
+    this.#received.prune(state);
+    for (const host of this.#withContainers) if (!state.members.has(host)) this.#withContainers.delete(host);
   }
 
   async #updatePolls(): Promise<void> {

@@ -83,14 +83,19 @@ export class HostWatch implements AsyncDisposable {
     );
   }
 
-  /** A voter's word does not confirm an agent, because its session outlasts a power cut by many seconds. */
+  /**
+   * A voter's session outlasts a power cut by many seconds. So its word is enough only for a host without
+   * containers, which attracts no requests.
+   */
   #agentEvidence(host: NodeId, isConnected: boolean, sendsList: boolean): HostEvidence['agent'] {
     if (this.#gone.has(host) && !isConnected && !sendsList) {
       this.#confirmed.delete(host);
       return 'gone';
     }
     if (isConnected) this.#confirmed.add(host);
-    return this.#confirmed.has(host) ? 'confirmed' : 'unconfirmed';
+    const state = this.#options.replica()?.state;
+    const hasContainers = state?.names.has(host) || state?.labels.has(host);
+    return this.#confirmed.has(host) || (sendsList && !hasContainers) ? 'confirmed' : 'unconfirmed';
   }
 
   #planQueries(evidence: ReadonlyMap<NodeId, HostEvidence>, nowMs: number): void {
