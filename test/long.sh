@@ -37,7 +37,7 @@ pieces=(
 # These take every file that no piece above names, so that nothing which leaves the everyday run can be forgotten.
 named=$(printf '%s\n' "${pieces[@]}" | grep -o 'test/[^ ]*')
 rest() { find "$@" -name '*.test.ts' | grep -vF "$named" | sort | xargs; }
-pieces+=("scenarios $(rest test/scenarios)" "upgrade $(rest test/upgrade)" "others $(rest test/{unit,lab,ui,released} test/sim/{checker,subnet}.test.ts)")
+pieces+=("scenarios $(rest test/scenarios)" "upgrade $(rest test/upgrade)" "others $(rest test/{unit,lab,ui,released} test/sim/{catalog,checker,subnet}.test.ts)")
 # The data plane and isolation once more, with the fast path on in every agent.
 pieces+=("fast-path $(echo test/scenarios/{address-change,agent-death,allowed-sources,checksum-offload,foreign,ipv6,leave-down,mixed-mtu,path-proofs,paths,renumbering}.test.ts test/docker/{flush,isolation}.test.ts)")
 for part in {1..10}; do pieces+=("simulator-$part --project sim test/sim/raft.test.ts"); done

@@ -184,6 +184,7 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
       'network-update',
       fc.record({ id, hostAccess: fc.oneof(fc.constant('all'), fc.array(nodeId)) }),
     ),
+    weighted(1, 'change-labels', fc.record({ nodeId, groups: fc.constant([]), gone: fc.constant([]) })),
     weighted(1, 'set-labels', fc.record({ nodeId, groups: fc.constant([]) })),
     weighted(1, 'network-remove', fc.record({ id })),
     weighted(1, 'network-confirm-removal', fc.record({ id, nodeId })),

@@ -11,6 +11,7 @@ const FOR_ITSELF = [
   'release',
   'set-names',
   'set-labels',
+  'change-labels',
   'assign-addresses',
   'network-confirm-removal',
   'member-update',

@@ -1,0 +1,258 @@
+/**
+ * Hosts with the real catalog, list exchange and announcers, under fake timers. Docker, sessions and the log
+ * are simulated: the log commits while a majority of voters can write, and each host applies it by itself.
+ */
+import { type ReplicaId, toReplicaId } from '../../raft/index.ts';
+import type { Random } from '../../raft/sim/random.ts';
+import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
+import type { Replica } from '../../src/cluster/replica.ts';
+import {
+  encodeRpc,
+  parseRpcAnswer,
+  parseRpcRequest,
+  type RpcAnswer,
+  type RpcRequest,
+} from '../../src/cluster/rpc.ts';
+import type { ListServer } from '../../src/cluster/rpc-server.ts';
+import type { Proposal } from '../../src/cluster/state/command.ts';
+import { leaseKey } from '../../src/cluster/state/lease.ts';
+import { type ClusterState, view } from '../../src/cluster/state/state.ts';
+import { untilAborted } from '../../src/lib/deadline.ts';
+import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
+import type { EngineContainer } from '../../src/runtime/containers/containers.ts';
+import { Announcer } from '../../src/services/announce/announcer.ts';
+import { LABEL_ANNOUNCEMENT } from '../../src/services/announce/label-announcement.ts';
+import { NAME_ANNOUNCEMENT } from '../../src/services/announce/name-announcement.ts';
+import { CatalogKeeper } from '../../src/services/catalog/catalog-keeper.ts';
+import { node } from '../unit/cluster/state/samples.ts';
+import { container, DOCKER_NETWORKS, ROUTED, SHOP, shopCluster } from '../unit/services/shop.ts';
+
+export const APPLICATIONS = ['site', 'admin'] as const;
+
+export class World {
+  readonly hosts: readonly SimulatedHost[];
+  readonly voters: readonly SimulatedHost[];
+  readonly shop: ReturnType<typeof shopCluster>;
+  readonly states: ClusterState[];
+  /** The pairs of hosts whose agents cannot connect. Their containers still can. */
+  readonly cuts = new Set<string>();
+  readonly errors: unknown[] = [];
+  readonly random: Random;
+
+  constructor(random: Random, voters: number, learners: number) {
+    this.random = random;
+    this.shop = shopCluster(voters + learners, 9);
+    const services = APPLICATIONS.map((name) => ({ network: SHOP, name: `${name}-service` }));
+    this.shop.apply({ kind: 'assign-addresses', nodeId: node(1), services });
+    this.states = [this.shop.log.state];
+    this.hosts = Array.from({ length: voters + learners }, (_, place) => new SimulatedHost(this, place + 1));
+    this.voters = this.hosts.slice(0, voters);
+  }
+
+  areConnected(a: SimulatedHost, b: SimulatedHost): boolean {
+    const hasVoter = this.voters.includes(a) || this.voters.includes(b);
+    return a.agent !== null && b.agent !== null && hasVoter && !this.cuts.has(pairOf(a, b));
+  }
+
+  /** The leader, if this host reaches one. */
+  leaderOf(host: SimulatedHost): SimulatedHost | null {
+    const able = this.voters.filter(({ canWrite }) => canWrite);
+    const hasMajority = (one: SimulatedHost) =>
+      able.filter((each) => this.areConnected(one, each)).length > this.voters.length / 2;
+    const leader = able.find(hasMajority);
+    return leader && this.areConnected(host, leader) ? leader : null;
+  }
+
+  /** Lets the agents notice a fault, and apply some of the log. */
+  tick(): void {
+    for (const { agent } of this.hosts) agent?.tick();
+  }
+
+  latency(): Promise<void> {
+    return new Promise((resolve) => setTimeout(resolve, this.random.integer(1, 60)));
+  }
+}
+
+export function pairOf(a: SimulatedHost, b: SimulatedHost): string {
+  return [a.id, b.id].sort().join();
+}
+
+export class SimulatedHost {
+  readonly id: ReplicaId;
+  readonly engine = {
+    state: { networks: DOCKER_NETWORKS },
+    containers: [] as EngineContainer[],
+    runtime: {},
+    isCurrent: true,
+  };
+  agent: SimulatedAgent | null = null;
+  isOn = true;
+  canWrite = true;
+  /** The place of its state in the world's. */
+  applied = 0;
+  /** The application at each address. */
+  running = new Map<string, string>();
+  readonly #world: World;
+
+  constructor(world: World, id: number) {
+    this.#world = world;
+    this.id = toReplicaId(id);
+  }
+
+  /** Like Docker, gives the lowest addresses out in the order of the starts. */
+  run(applications: readonly string[]): void {
+    this.running = new Map(applications.map((name, place) => [`10.6.${this.id}.${place + 2}`, name]));
+    this.engine.containers = [...this.running].map(([address, name]) =>
+      container(name, address, { labels: { ...ROUTED, 'io.tsflannel.service': `${name}-service` } }),
+    );
+    this.agent?.keeper.refresh();
+  }
+
+  startAgent(): void {
+    this.agent ??= new SimulatedAgent(this.#world, this);
+  }
+
+  async stopAgent(): Promise<void> {
+    const { agent } = this;
+    this.agent = null;
+    await agent?.close();
+  }
+}
+
+/** The parts of an agent, and the replica that they see. */
+class SimulatedAgent {
+  readonly id: ReplicaId;
+  readonly keeper: CatalogKeeper;
+  readonly clusterTime = 0;
+  listServer: ListServer | null = null;
+  readonly #world: World;
+  readonly #host: SimulatedHost;
+  readonly #lists: ListExchange;
+  readonly #announcers: readonly Announcer[];
+  readonly #listeners: (() => void)[] = [];
+  readonly #sessions = new Map<SimulatedAgent, AbortController>();
+  readonly #paths = new Map();
+  #seen = '';
+
+  constructor(world: World, host: SimulatedHost) {
+    this.id = host.id;
+    this.#world = world;
+    this.#host = host;
+    const nodeId = node(host.id);
+    const replica = () => this as unknown as Replica;
+    const onError = (error: unknown) => void (error instanceof TsflannelError || world.errors.push(error));
+    this.#lists = new ListExchange({ nodeId, onChange: () => this.keeper.refresh(), onError });
+    this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT].map(
+      (announcement) => new Announcer({ nodeId, replica, announcement, onError }),
+    );
+    this.keeper = new CatalogKeeper({
+      nodeId,
+      replica,
+      lists: this.#lists,
+      engine: Object(host.engine),
+      dataPlane: {
+        snapshot: view(this.state, nodeId),
+        networks: { routed: new Set([SHOP]) },
+        paths: { current: this.#paths },
+      },
+      wantsDns: true,
+      responds: async () => false,
+      onCatalog: () => this.#announce(),
+      onError,
+    });
+    this.#lists.attach(replica());
+  }
+
+  get state(): ClusterState {
+    return this.#world.states[this.#host.applied] as ClusterState;
+  }
+
+  get raft() {
+    const voters = this.#world.voters.map(({ id }) => id);
+    return { leader: this.#world.leaderOf(this.#host)?.id ?? null, configuration: { voters, learners: [] } };
+  }
+
+  connectedAgents = () => [...this.#sessions.keys()].map(({ id }) => id);
+  reachesAgent = (id: ReplicaId) => this.connectedAgents().includes(id);
+  peers = () => this.connectedAgents().map((replica) => ({ replica, connected: true }));
+  onChange = (listener: () => void) => this.#listeners.push(listener);
+  onSessionChange = this.onChange;
+
+  async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
+    const [peer, session] = [...this.#sessions].find(([{ id }]) => id === to) ?? [];
+    const parsed = parseRpcRequest(encodeRpc(request));
+    if (!peer || !session || parsed?.method !== 'lists') return undefined;
+    const exchange = async () => {
+      await this.#world.latency();
+      const response = await peer.listServer?.(this.id, parsed);
+      await this.#world.latency();
+      return response && parseRpcAnswer(encodeRpc(response));
+    };
+    return await untilAborted(untilAborted(exchange(), session.signal), signal);
+  }
+
+  /** A host whose disk has stalled can still propose. */
+  async propose(proposal: Proposal, signal: AbortSignal) {
+    const { shop, states } = this.#world;
+    await this.#reachLeader(signal);
+    const result = shop.apply(proposal);
+    states.push(shop.log.state);
+    return { result, index: shop.log.index };
+  }
+
+  async readBarrier(signal: AbortSignal): Promise<void> {
+    const committed = this.#world.states.length - 1;
+    do await this.#reachLeader(signal);
+    while (this.#host.applied < committed);
+  }
+
+  tick(): void {
+    const world = this.#world;
+    const host = this.#host;
+    const peers = world.hosts.flatMap(
+      (each) => (each !== host && world.areConnected(host, each) && each.agent) || [],
+    );
+    for (const [peer, session] of this.#sessions)
+      if (!peers.includes(peer) && this.#sessions.delete(peer)) session.abort();
+    for (const peer of peers) if (!this.#sessions.has(peer)) this.#sessions.set(peer, new AbortController());
+    if (host.canWrite && world.leaderOf(host))
+      host.applied = world.random.integer(host.applied, world.states.length - 1);
+
+    const seen = `${host.applied} ${this.connectedAgents()} ${world.hosts.map(({ isOn }) => isOn)}`;
+    if (seen === this.#seen) return;
+    this.#seen = seen;
+    this.#probe();
+    for (const listener of this.#listeners) listener();
+    this.keeper.refresh();
+    this.#announce();
+  }
+
+  async close(): Promise<void> {
+    await this.#lists.close();
+    for (const part of [this.keeper, ...this.#announcers]) await part[Symbol.asyncDispose]();
+  }
+
+  /** A path that has never worked does not go down. */
+  #probe(): void {
+    for (const [place, lease] of [...this.state.leases.values()].entries()) {
+      const before = this.#paths.get(leaseKey(lease))?.state ?? 'unproven';
+      const failed = before === 'unproven' ? before : 'down';
+      this.#paths.set(leaseKey(lease), {
+        state: this.#world.hosts[place]?.isOn ? 'direct' : failed,
+        isProbing: false,
+      });
+    }
+  }
+
+  #announce(): void {
+    const { catalog } = this.keeper;
+    if (catalog.own !== null) this.#lists.publish(catalog.own);
+    for (const announcer of this.#announcers) announcer.update(catalog);
+  }
+
+  async #reachLeader(signal: AbortSignal): Promise<void> {
+    await untilAborted(this.#world.latency(), signal);
+    if (signal.aborted || this.#world.leaderOf(this.#host) === null)
+      throw TsflannelError.of('no-quorum', EXIT.noQuorum, 'No quorum.', 'Wait.');
+  }
+}
