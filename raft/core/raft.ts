@@ -245,6 +245,11 @@ export class RaftCore {
     return this.#replica.takeEffects();
   }
 
+  /** The end of the log on this replica's own disk. */
+  get durableIndex(): LogIndex {
+    return this.#replica.journal.stable;
+  }
+
   /** The current hard state, for writing the commit index alone. Valid only while no other write is waiting. */
   get hardState(): HardState {
     return this.#replica.hardState;

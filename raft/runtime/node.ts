@@ -157,6 +157,11 @@ export class RaftNode<Result> implements AsyncDisposable {
     return this.#core.status;
   }
 
+  /** The end of the log on this replica's own disk. The other voters can commit entries beyond it. */
+  get durableIndex(): LogIndex {
+    return this.#core.durableIndex;
+  }
+
   /**
    * Proposes a command, which is copied, so `payload` may be reused after the call. Resolves when the command is applied
    * here, or when its outcome can no longer be known. Rejects only with a TypeError, for anything but bytes.
@@ -340,7 +345,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     this.#writing = this.#persist(batch, members);
   }
 
-  /** Saves the disk positions of the peers. Raft's own writes do not wait for this one. */
+  /** Saves the disk positions of the peers. No vote or acknowledgement depends on this write. */
   async #remember(seen: PeerPositions): Promise<void> {
     if (this.#isStopped) return;
     try {

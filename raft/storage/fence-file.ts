@@ -2,7 +2,6 @@
  * The file that holds the fence of a database (fence.ts). Decides when the file is synced: at once for a new term or
  * vote, which must never be forgotten, otherwise after some writes or some time.
  */
-import { writeSync } from 'node:fs';
 import { type FileHandle, open, rename } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { FENCE_SYNC_MS, FENCE_SYNC_WRITES } from '../limits.ts';
@@ -62,15 +61,15 @@ export class FenceFile {
 
   /**
    * Writes the fence. When this resolves, the fence survives a crash of the process; if it has a new term or vote, it
-   * also survives a power cut.
+   * also survives a power cut. One call at a time.
    */
   async record(fence: Fence): Promise<void> {
     const before = this.#newest;
     const number = nextSlot(before?.number ?? 0, this.#synced === this.#written);
     this.#newest = { number, fence };
     const bytes = encodeSlot(this.#newest);
-    // Write synchronously: this only copies into the page cache, which is faster than a detour through the thread pool.
-    const bytesWritten = writeSync(this.#handle.fd, bytes, 0, bytes.length, slotOffset(number));
+    // Not synchronously: on a stalled disk, even a write to the page cache can block.
+    const { bytesWritten } = await this.#handle.write(bytes, 0, bytes.length, slotOffset(number));
     if (bytesWritten !== bytes.length) throw new Error('the fence file was only partly written');
     this.#written += 1;
     const isPromise = fence.term !== before?.fence.term || fence.vote !== before.fence.vote;

@@ -38,6 +38,8 @@ export class LevelStorage implements RaftStorage {
   #writing = false;
   /** The queue of background writes (snapshot chunks, peers' disk positions), which run one at a time. Never rejects. */
   #background: Promise<void> = Promise.resolve();
+  /** The last write that `#inTurn` has queued. Never rejects. */
+  #lastTurn: Promise<void> = Promise.resolve();
   #failure: Error | null = null;
 
   private constructor(directory: string, identity: StorageIdentity, files: Files) {
@@ -108,9 +110,7 @@ export class LevelStorage implements RaftStorage {
       await this.#durably(async () => {
         const to = this.#files.database.batch();
         const durable = this.#loaded().stage(batch, to);
-        await to.write({ sync: true });
-        this.#fence = { ...this.#fence, ...durable };
-        await this.#files.fence.record(this.#fence);
+        await this.#commit(to, durable);
       });
     } finally {
       this.#writing = false;
@@ -120,7 +120,7 @@ export class LevelStorage implements RaftStorage {
   async stageSnapshot(snapshot: Snapshot): Promise<void> {
     await this.#inBackground(async () => {
       for (const [key, value] of this.#loaded().stageSnapshot(snapshot)) {
-        await this.#durably(() => this.#files.database.put(key, value, { sync: true }));
+        await this.#inTurn(() => this.#files.database.put(key, value, { sync: true }));
       }
     });
   }
@@ -130,9 +130,7 @@ export class LevelStorage implements RaftStorage {
       this.#durably(async () => {
         const to = this.#files.database.batch();
         const seenSequence = this.#loaded().remember(seen, to);
-        await to.write({ sync: true });
-        this.#fence = { ...this.#fence, seenSequence };
-        await this.#files.fence.record(this.#fence);
+        await this.#commit(to, { seenSequence });
       }),
     );
   }
@@ -146,6 +144,22 @@ export class LevelStorage implements RaftStorage {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
+  }
+
+  /** Writes a batch, and then the fence with these changes. */
+  #commit(batch: ReturnType<Database['batch']>, changes: Partial<Fence>): Promise<void> {
+    return this.#inTurn(async () => {
+      await batch.write({ sync: true });
+      this.#fence = { ...this.#fence, ...changes };
+      await this.#files.fence.record(this.#fence);
+    });
+  }
+
+  /** Runs one write at a time. LevelDB would queue them too, but each in a thread of Node's small pool. */
+  #inTurn(work: () => Promise<void>): Promise<void> {
+    const done = this.#lastTurn.then(() => this.#durably(work));
+    this.#lastTurn = done.catch(() => {});
+    return done;
   }
 
   async #inBackground(work: () => Promise<void>): Promise<void> {

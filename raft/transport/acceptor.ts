@@ -56,12 +56,8 @@ export interface AcceptorOptions {
   readonly authenticate: (certificate: X509Certificate, claimed: ReplicaId) => boolean;
   /** False closes the connection of an authentic replica without a refusal, so that it tries again. */
   readonly mayConnect: (replica: ReplicaId, address: string) => boolean;
-  /** Takes over the stream after our hello was sent. `replica` is null for an anonymous caller. */
-  readonly open: (
-    stream: FrameStream,
-    replica: ReplicaId | null,
-    certificate: X509Certificate | null,
-  ) => void;
+  /** Takes over the stream after our hello was sent. `hello` is the caller's. */
+  readonly open: (stream: FrameStream, hello: Hello, certificate: X509Certificate | null) => void;
   /** True if a peer uses this address. Its connections are not limited. */
   readonly isPeerAddress: (address: string) => boolean;
   readonly log: TransportLog;
@@ -161,17 +157,21 @@ export class Acceptor {
       const hello = decodeHello(body);
       const certificate = socket.getPeerX509Certificate() ?? null;
       const refusal = this.#evaluate(hello, certificate, unproven.seen);
+      const own = this.#options.hello();
+      const { halted, ...forAnonymous } = own;
       if (refusal === null) {
         const address = canonicalAddress(socket.remoteAddress ?? '');
         if (hello.replica !== null && !this.#options.mayConnect(hello.replica, address))
           return stream.destroy(null);
         clearTimeout(timer);
         this.#release(from, unproven);
-        stream.write(FRAME.hello, encodeHello(this.#options.hello()));
-        this.#options.open(stream, hello.replica, certificate);
+        stream.write(FRAME.hello, encodeHello(hello.replica === null ? forAnonymous : own));
+        this.#options.open(stream, hello, certificate);
         return;
       }
       this.#options.log('session-refused', { from, claimed: hello.replica, ...explain(hello, refusal) });
+      // A halted replica misses new members, and must not make them believe that they were removed.
+      if (halted !== undefined && refusal.reason === 'identity') return stream.destroy(null);
       stream.write(FRAME.refused, encodeRefusal(refusal));
       stream.onFrame = () => undefined;
       stream.end();

@@ -11,7 +11,7 @@ import { TokenBucket } from '../token-bucket.ts';
 import { type AcceptorOptions, contextOptions, type TlsIdentity } from './acceptor.ts';
 import { dial } from './dial.ts';
 import { RolledBackError, TransportError } from './errors.ts';
-import type { Refusal } from './frame.ts';
+import { encodeHalted, FRAME, type Hello, type Refusal } from './frame.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
 import { Redialer } from './redial.ts';
 import { describeRollback, isBehind, type SeenPositions } from './rollback-detection.ts';
@@ -27,7 +27,12 @@ export interface ConnectorOwner
   extends Pick<AcceptorOptions, 'hello' | 'authenticate' | 'mayConnect' | 'log'> {
   readonly seen: SeenPositions;
   /** Takes over the stream after both hellos. */
-  readonly open: (stream: FrameStream, replica: ReplicaId, certificate: X509Certificate) => void;
+  readonly open: (
+    stream: FrameStream,
+    replica: ReplicaId,
+    certificate: X509Certificate,
+    hello: Hello,
+  ) => void;
   /** Called when a peer proves that this replica's disk was rolled back. */
   readonly onRolledBack: (error: RolledBackError) => void;
 }
@@ -84,11 +89,15 @@ export class Connector {
     // Read the peer's known disk position before connecting. Its hello is written later, so a lower position in the
     // hello proves a rollback.
     const seen = owner.seen.entries().get(replica);
+    let sent: Hello | undefined;
     await dial({
       endpoint,
       secureContext: this.#secureContext,
       localAddress: host === '0.0.0.0' || host === '::' ? undefined : host,
-      hello: owner.hello,
+      hello: () => {
+        sent = owner.hello();
+        return sent;
+      },
       trust: (certificate) =>
         owner.authenticate(certificate, replica) && owner.mayConnect(replica, endpoint.host),
       open: (stream, hello, certificate) => {
@@ -99,8 +108,11 @@ export class Connector {
           throw new TransportError('unreachable', 'new sessions are not accepted right now');
         if (seen !== undefined && isBehind(hello.position, seen))
           throw new TransportError('untrusted', describeRollback(replica, hello.position, seen));
-        owner.seen.observe(replica, hello.position);
-        owner.open(stream, replica, certificate);
+        // A failing disk may show a write that it has not stored, and that was never acknowledged.
+        if (hello.halted === undefined) owner.seen.observe(replica, hello.position);
+        const { halted } = owner.hello();
+        if (halted !== sent?.halted) stream.write(FRAME.halted, encodeHalted(halted));
+        owner.open(stream, replica, certificate, hello);
       },
       onRefusal: (refusal) => this.#onRefusal(replica, refusal),
       signal,

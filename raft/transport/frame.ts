@@ -14,6 +14,7 @@ export const FRAME = {
   response: 5,
   ping: 6,
   pong: 7,
+  halted: 8,
 } as const;
 export type FrameType = (typeof FRAME)[keyof typeof FRAME];
 
@@ -94,14 +95,35 @@ export interface Hello {
   readonly contextHash: Uint8Array;
   /** The position of the disk of `replica`. */
   readonly position: DiskPosition;
+  /** Why the replica is halted, if it is. Versions without halted replicas reject such a hello. */
+  readonly halted?: string;
+}
+
+const HALT_REASON = /^[ -~]{1,64}$/;
+
+/** Encodes why a replica is halted; no bytes if it runs. Throws RangeError. */
+export function encodeHalted(reason: string | undefined): Uint8Array {
+  if (reason !== undefined && !HALT_REASON.test(reason))
+    throw new RangeError('the reason for a halt must have 1 to 64 printable ASCII characters');
+  return Buffer.from(reason ?? '');
+}
+
+/** Throws DecodeError. */
+export function decodeHalted(bytes: Uint8Array): string | undefined {
+  if (bytes.length === 0) return undefined;
+  const reason = Buffer.from(bytes).toString('latin1');
+  if (!HALT_REASON.test(reason)) throw new DecodeError('the reason for a halt is malformed');
+  return reason;
 }
 
 export function encodeHello(hello: Hello): Uint8Array {
-  const to = new ByteWriter(1 + 8 + CONTEXT_HASH_BYTES + 16);
+  const halted = encodeHalted(hello.halted);
+  const to = new ByteWriter(1 + 8 + CONTEXT_HASH_BYTES + 16 + halted.length);
   to.u8(PROTOCOL_VERSION);
   to.u64(hello.replica ?? 0);
   to.raw(hello.contextHash);
   encodePosition(to, hello.position);
+  to.raw(halted);
   return to.finish();
 }
 
@@ -113,8 +135,13 @@ export function decodeHello(bytes: Uint8Array): Hello {
   const replica = from.u64();
   const contextHash = from.copy(CONTEXT_HASH_BYTES);
   const position = decodePosition(from);
-  from.end();
-  return { replica: replica === 0 ? null : toReplicaId(replica), contextHash, position };
+  const halted = decodeHalted(from.raw(from.remaining));
+  return {
+    replica: replica === 0 ? null : toReplicaId(replica),
+    contextHash,
+    position,
+    ...(halted && { halted }),
+  };
 }
 
 /** The answer to a hello that is not accepted. */

@@ -51,6 +51,11 @@ export class PairSessions {
     this.#standby = null;
   }
 
+  sendHalted(reason: string | undefined): void {
+    this.#current?.session.sendHalted(reason);
+    this.#standby?.session.sendHalted(reason);
+  }
+
   closeAll(): void {
     this.#standby?.session.destroy(null);
     this.#standby = null;

@@ -23,6 +23,8 @@ export interface PeerStatus {
   readonly replica: ReplicaId;
   /** True if a session is open. Datagrams may continue without one. */
   readonly connected: boolean;
+  /** Why a connected peer takes no part in Raft; see `PeerTransport.setHalted`. */
+  readonly halted?: string;
   /** Milliseconds since the last authentic message; null if there was none. */
   readonly lastHeardMs: number | null;
   /** The destination of datagrams; null before the first session. */
@@ -90,6 +92,7 @@ export class PeerLink {
     return {
       replica,
       connected: session !== undefined,
+      ...(session?.halted && { halted: session.halted }),
       lastHeardMs: heard < 0 ? null : nowMs - heard,
       endpoint: address === null ? null : { host: address.address, port: address.port },
       datagrams,
@@ -123,6 +126,10 @@ export class PeerLink {
     const { session } = this;
     if (message.kind === 'snapshot-chunk') session?.sendBulk(bytes);
     else if (!this.#sendDatagram(message, bytes)) session?.sendMessage(bytes);
+  }
+
+  sendHalted(reason: string | undefined): void {
+    this.#sessions.sendHalted(reason);
   }
 
   tick(nowMs: number, silenceMsMax: number | undefined): void {

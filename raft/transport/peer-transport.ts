@@ -16,7 +16,7 @@ import { AnonymousSessions } from './anonymous.ts';
 import { Connector } from './connector.ts';
 import { DatagramKeys } from './datagram-keys.ts';
 import type { RolledBackError } from './errors.ts';
-import type { Hello } from './frame.ts';
+import { encodeHalted, type Hello } from './frame.ts';
 import { decodeMessage } from './message-codec.ts';
 import { notAPeer, PeerLink, type PeerStatus } from './peer-link.ts';
 import type { PeerTransportOptions } from './peer-transport-options.ts';
@@ -51,6 +51,7 @@ export class PeerTransport implements Transport {
   #port = 0;
   /** When the replica started; infinity before that. */
   #startedMs = Number.POSITIVE_INFINITY;
+  #halted: string | undefined;
   #hasPeers = false;
   #hasWarned = false;
   #isClosed = false;
@@ -64,7 +65,7 @@ export class PeerTransport implements Transport {
       seen: this.#seen,
       authenticate: (certificate, claimed) => this.#authenticate(certificate, claimed),
       mayConnect: (replica, address) => this.#mayConnect(replica, address),
-      open: (stream, replica, certificate) => this.#adopt(stream, replica, certificate, true),
+      open: (stream, replica, certificate, hello) => this.#adopt(stream, replica, certificate, hello, true),
       onRolledBack: (error) => this.onRolledBack(error),
       log: this.#log,
     });
@@ -74,7 +75,7 @@ export class PeerTransport implements Transport {
       tls: options.tls,
       authenticate: (certificate, claimed) => this.#authenticate(certificate, claimed),
       mayConnect: (replica, address) => this.#mayConnect(replica, address),
-      open: (stream, replica, certificate) => this.#accept(stream, replica, certificate),
+      open: (stream, hello, certificate) => this.#accept(stream, hello, certificate),
       isPeerAddress: (address) => this.#isPeerAddress(address),
       log: this.#log,
     });
@@ -82,7 +83,8 @@ export class PeerTransport implements Transport {
       rekeyMs: options.rekeyMs,
       log: this.#log,
       onMessage: (sender, bytes) => this.#deliver(sender, bytes),
-      writeSequence: () => this.position().writeSequence,
+      // Peers must not remember the position of a failing disk; connector.ts says why.
+      writeSequence: () => (this.#isRunning ? this.position().writeSequence : 0),
       onSeen: (peer, writeSequence) => this.#seen.observe(peer, { ...NO_POSITION, writeSequence }),
     });
   }
@@ -127,8 +129,25 @@ export class PeerTransport implements Transport {
     for (const peer of wanted) this.#linkOf(peer).keepConnected();
   }
 
+  /**
+   * Halts this replica, as when its disk takes no writes, or resumes it with `undefined`. Meanwhile no Raft
+   * message is sent or delivered, requests still work, and peers see the reason, which has up to 64 ASCII
+   * characters. Peers of version 0.3.0 or older would take the replica for a working one, and get no session.
+   */
+  setHalted(reason: string | undefined): void {
+    if (reason === this.#halted) return;
+    encodeHalted(reason); // throws now rather than in the next handshake
+    this.#halted = reason;
+    for (const link of this.#links.values()) link.sendHalted(reason);
+  }
+
+  /** Why a replica is halted; undefined if it runs or is not connected. */
+  haltOf(replica: ReplicaId): string | undefined {
+    return replica === this.#options.self ? this.#halted : this.#links.get(replica)?.session?.halted;
+  }
+
   send(message: Message): void {
-    if (this.#isClosed) return;
+    if (!this.#isRunning) return;
     const link = this.#links.get(message.to);
     if (link !== undefined) link.send(message);
     else if (!this.#hasPeers && performance.now() >= this.#startedMs + SETUP_MS)
@@ -239,11 +258,15 @@ export class PeerTransport implements Transport {
     process.emitWarning(error);
   }
 
+  get #isRunning(): boolean {
+    return !this.#isClosed && this.#halted === undefined;
+  }
+
   #deliver(sender: ReplicaId, bytes: Uint8Array): void {
     const message = decodeMessage(bytes);
     if (message.from !== sender || message.to !== this.#options.self)
       throw new DecodeError(`replica ${sender} sent a message from ${message.from} to ${message.to}`);
-    if (!this.#isClosed) this.onMessage(message);
+    if (this.#isRunning) this.onMessage(message);
   }
 
   /**
@@ -289,14 +312,20 @@ export class PeerTransport implements Transport {
   }
 
   #hello(): Hello {
-    return { replica: this.#options.self, contextHash: this.#contextHash, position: this.position() };
+    return {
+      replica: this.#options.self,
+      contextHash: this.#contextHash,
+      position: this.position(),
+      ...(this.#halted && { halted: this.#halted }),
+    };
   }
 
-  #accept(stream: FrameStream, replica: ReplicaId | null, certificate: X509Certificate | null): void {
+  #accept(stream: FrameStream, hello: Hello, certificate: X509Certificate | null): void {
+    const { replica } = hello;
     if (this.#isClosed) stream.destroy(null);
     else if (replica === null || certificate === null)
       this.#anonymous.add(stream, () => this.#newSession(stream, null, certificate, false));
-    else this.#adopt(stream, replica, certificate, false);
+    else this.#adopt(stream, replica, certificate, hello, false);
   }
 
   #newSession(
@@ -323,8 +352,15 @@ export class PeerTransport implements Transport {
   }
 
   /** Adds a new session with a member, whoever dialled. */
-  #adopt(stream: FrameStream, replica: ReplicaId, certificate: X509Certificate, dialled: boolean): void {
+  #adopt(
+    stream: FrameStream,
+    replica: ReplicaId,
+    certificate: X509Certificate,
+    hello: Hello,
+    dialled: boolean,
+  ): void {
     const session = this.#newSession(stream, replica, certificate, dialled);
+    session.halted = hello.halted;
     const keys = DatagramKeys.derive(session, this.#options.context, this.#options.self, replica);
     this.#linkOf(replica).adopt({ session, keys });
   }
@@ -348,7 +384,7 @@ export class PeerTransport implements Transport {
 
   #tick(): void {
     const nowMs = performance.now();
-    const news = this.#seen.takeNews(nowMs);
+    const news = this.#isRunning ? this.#seen.takeNews(nowMs) : null;
     if (news !== null) this.onSeen(news);
     this.#anonymous.tick(nowMs);
     for (const link of this.#links.values()) link.tick(nowMs, this.silenceMsMax);

@@ -19,7 +19,7 @@ import {
 } from '../limits.ts';
 import { ByteReader, ByteWriter, DecodeError } from '../storage/bytes.ts';
 import { TransportError } from './errors.ts';
-import { FRAME, FRAME_OVERHEAD_BYTES } from './frame.ts';
+import { decodeHalted, encodeHalted, FRAME, FRAME_OVERHEAD_BYTES } from './frame.ts';
 import type { FrameStream } from './stream.ts';
 
 /** The other side of a session, as the handler of its requests sees it. */
@@ -71,6 +71,8 @@ export class Session {
   readonly openedMs: number = performance.now();
   /** The local IP address, without a `::ffff:` prefix. */
   readonly localAddress: string;
+  /** Why the replica at the other end is halted; undefined while it runs. */
+  halted: string | undefined;
   onClose: (error: Error | null) => void = () => undefined;
   readonly #stream: FrameStream;
   readonly #options: SessionOptions;
@@ -142,6 +144,11 @@ export class Session {
   sendMessage(bytes: Uint8Array): void {
     const fits = bytes.length + FRAME_OVERHEAD_BYTES + WRITE_SEQUENCE_BYTES <= MAX_FRAME_BYTES;
     if (fits && this.#stream.queuedBytes <= SESSION_QUEUE_BYTES_MAX) this.#writeMessage(bytes);
+  }
+
+  /** Tells the other side why this replica is halted, or that it runs again. */
+  sendHalted(reason: string | undefined): void {
+    this.#stream.write(FRAME.halted, encodeHalted(reason));
   }
 
   /** Sends a snapshot chunk when nothing else is waiting, so that heartbeats are not delayed. */
@@ -236,6 +243,10 @@ export class Session {
         this.#reply(FRAME.pong);
         return;
       case FRAME.pong:
+        return;
+      case FRAME.halted:
+        if (this.replica === null) throw new DecodeError('a halt of an anonymous caller');
+        this.halted = decodeHalted(body);
         return;
       default:
         throw new DecodeError(`frame type ${type} is not known or not allowed here`);
