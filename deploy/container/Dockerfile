@@ -15,6 +15,8 @@ COPY --from=package /package/usr/bin/tsflannel /usr/bin/
 COPY --from=package /package/usr/lib/tsflannel /usr/lib/tsflannel
 COPY --from=package /package/usr/share/tsflannel /usr/share/tsflannel
 COPY --from=package /package/usr/share/doc/tsflannel/copyright /usr/share/doc/tsflannel/
+# As in the systemd unit: threads must be left when writes to a stalled disk hold some.
+ENV UV_THREADPOOL_SIZE=6
 VOLUME /var/lib/tsflannel
 # Unhealthy while the agent is not ready; a quorum or a peer that is missing does not count.
 HEALTHCHECK --interval=10s --timeout=10s --start-period=60s CMD ["tsflannel", "status", "--wait", "ready", "--timeout", "5s"]

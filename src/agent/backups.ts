@@ -5,7 +5,7 @@
  * clocks may be wrong.
  */
 
-import { mkdir, readdir, rm } from 'node:fs/promises';
+import { readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { RaftStatus } from '../../raft/index.ts';
 import { problem } from '../api/problems/catalogue.ts';
@@ -110,8 +110,8 @@ export class Backups implements AsyncDisposable {
 
   async #write(state: ClusterState): Promise<void> {
     const { directory, replica, nodeId } = this.#options;
-    await mkdir(directory, { recursive: true, mode: 0o700 });
-    const names = (await readdir(directory)).filter((name) => BACKUP_FILE.test(name)).sort(byBackupAge);
+    const entries = await readdir(directory).catch((): string[] => []); // the write creates the directory
+    const names = entries.filter((name) => BACKUP_FILE.test(name)).sort(byBackupAge);
     const index = String(state.index).padStart(INDEX_DIGITS, '0');
     const name = `epoch-${state.epoch}-index-${index}.snapshot`;
     if (names.includes(name)) return;
@@ -124,7 +124,7 @@ export class Backups implements AsyncDisposable {
       voters: configuration.voters,
       state: { ...state, time: replica.clusterTime },
     });
-    await writeFileAtomic(join(directory, name), bytes, { mode: 0o600 });
+    await writeFileAtomic(join(directory, name), bytes, { mode: 0o600, parentMode: 0o700 });
     // Old copies are deleted only after the new one is on the disk.
     for (const old of [...names, name].sort(byBackupAge).slice(0, -KEPT))
       await rm(join(directory, old), { force: true });

@@ -5,15 +5,22 @@
  * not the temporary one.
  */
 import { randomBytes } from 'node:crypto';
-import { constants } from 'node:fs';
+import { constants, type Stats } from 'node:fs';
 import { mkdir, open, rename, stat, unlink } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
+import { type Serial, serial } from './serial.ts';
 
 export interface AtomicWriteOptions {
   readonly mode: number;
   /** The mode for missing parent directories. Without it a missing directory is an error. */
   readonly parentMode?: number;
 }
+
+/**
+ * One queue for each file system. A write to a stalled disk holds a thread of Node's small pool, and a few of
+ * them would stop all file access and name lookups of the process.
+ */
+const queues = new Map<number | undefined, Serial>();
 
 export async function writeFileAtomic(
   path: string,
@@ -23,10 +30,21 @@ export async function writeFileAtomic(
   if (await isSpecialFile(path))
     throw Object.assign(new Error('not a regular file'), { code: 'EINVAL', syscall: 'rename', path });
   const directory = dirname(path);
-  if (options.parentMode !== undefined) await mkdir(directory, { recursive: true, mode: options.parentMode });
+  const inspect = (): Promise<Stats | null> => stat(directory).catch(() => null); // the write reports errors
+  // On a frozen file system, mkdir hangs even if the directory exists.
+  if (options.parentMode !== undefined && !(await inspect())?.isDirectory())
+    await mkdir(directory, { recursive: true, mode: options.parentMode });
+  const device = (await inspect())?.dev;
+  const enqueue = queues.get(device) ?? serial();
+  queues.set(device, enqueue);
+  await enqueue(() => replaceFile(path, data, options.mode));
+}
+
+async function replaceFile(path: string, data: string | Uint8Array, mode: number): Promise<void> {
+  const directory = dirname(path);
   const temporary = join(directory, `.${basename(path)}.${randomBytes(6).toString('hex')}`);
   try {
-    await writeSynced(temporary, data, options.mode);
+    await writeSynced(temporary, data, mode);
     await rename(temporary, path);
   } catch (error) {
     await unlink(temporary).catch(() => undefined); // it may not exist; report the first error

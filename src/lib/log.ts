@@ -1,11 +1,12 @@
 /**
  * The log of an agent: structured events on stderr, as JSON or as one readable line each. The name of an event
- * (`event`) is stable; the sentence beside it is for people and may change. Lines are written on the main thread,
+ * (`event`) is stable; the sentence beside it is for people and may change. Lines are formatted on the main thread,
  * because a worker thread would cost 20 MB. As a safety net, fields that are named like secrets are removed.
  */
 import { pino } from 'pino';
 import { TsflannelError } from './errors.ts';
 import { LOG_LEVELS, type LogFormat, type LogLevel } from './log-level.ts';
+import { type LineSink, nonBlockingSink } from './log-sink.ts';
 import { printable, printableLines } from './printable.ts';
 
 export type LogFields = Readonly<Record<string, unknown>>;
@@ -21,10 +22,6 @@ export interface Log {
 export interface ProcessLog extends Log {
   /** The lowest level that is written. It can be changed at any time. */
   level: LogLevel;
-}
-
-interface LineSink {
-  write(line: string): unknown;
 }
 
 interface LogOptions {
@@ -46,8 +43,9 @@ export function reportTo(log: Pick<Log, 'error'>, event: string, text: string): 
 
 const SECRET_FIELDS = ['secret', 'token', 'caKey', 'privateKey', 'key'];
 
-/** Creates the log. Writing is synchronous, so that the last line before an exit is not lost. */
-export function createLog(options: LogOptions, sink: LineSink): ProcessLog {
+/** Creates the log. Writing never waits for a disk. */
+export function createLog(options: LogOptions, stream: LineSink): ProcessLog {
+  const sink = nonBlockingSink(stream);
   const logger = pino(
     {
       level: options.level,

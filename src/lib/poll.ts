@@ -1,0 +1,20 @@
+/** Waits for conditions that have no event. */
+import { setTimeout as delay } from 'node:timers/promises';
+
+/** Waits for `ms`, or until the signal aborts. Never rejects. */
+export async function pause(ms: number, signal: AbortSignal): Promise<void> {
+  await delay(ms, undefined, { signal }).catch(() => undefined);
+}
+
+/** Checks now, after each interval, and a last time when the signal aborts. False if no check has passed. */
+export async function pollUntil(
+  isMet: () => boolean | Promise<boolean>,
+  intervalMs: number,
+  signal: AbortSignal,
+): Promise<boolean> {
+  while (!(await isMet())) {
+    if (signal.aborted) return false;
+    await pause(intervalMs, signal);
+  }
+  return true;
+}
