@@ -47,6 +47,7 @@ const RARE_SCENARIOS = [
   'cluster-time',
   'damaged-database',
   'dial-out-hosts',
+  'disk-faults',
   'exhaustion',
   'fast-path-differential',
   'first-contact',

@@ -25,7 +25,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} voters of {{ $labels.job }} are unreachable."
+          summary: "{{ $value }} voters of {{ $labels.job }} are unreachable or cannot write."
           description: "Another failure may cost the quorum. Find the voter with \"tsflannel status\" and start its agent, or replace the host."
       - alert: TsflannelDatabaseDamaged
         expr: tsflannel_raft_running == 0
@@ -83,6 +83,14 @@ groups:
         annotations:
           summary: "{{ $value }} subnets are left for new hosts ({{ $labels.family }})."
           description: "Remove hosts that are gone with \"tsflannel member remove --yes\", or give the network a wider range."
+      - alert: TsflannelDiskStalled
+        expr: tsflannel_disk_stalled == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Writes to the disk of {{ $labels.instance }} hang."
+          description: "The host does not vote, and misses changes to the cluster. Look for the cause in its kernel log, and leave the agent running."
       - alert: TsflannelSlowDisk
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(tsflannel_raft_disk_write_duration_seconds_bucket[5m]))) > 0.5
         for: 10m

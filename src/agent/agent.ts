@@ -18,7 +18,7 @@ import { Replica } from '../cluster/replica.ts';
 import type { LeaseSnapshot } from '../cluster/state/lease.ts';
 import { sharesLabels } from '../cluster/state/named-network.ts';
 import type { NodeId } from '../cluster/state/node-id.ts';
-import { type ClusterState, view } from '../cluster/state/state.ts';
+import { view } from '../cluster/state/state.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../config/network-config.ts';
 import { DataPlane } from '../dataplane/data-plane.ts';
@@ -41,7 +41,7 @@ import { keepClock } from './clock-keeper.ts';
 import { ContainerServices } from './container-services.ts';
 import { serveControl } from './control/server.ts';
 import { DiskFault } from './disk-fault.ts';
-import { DiskRecovery, readStoredState } from './disk-recovery.ts';
+import { DiskRecovery } from './disk-recovery.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
 import { HostChecks } from './host-checks.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
@@ -52,7 +52,7 @@ import { dataFiles, forgetMembership } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import { type LifeState, runningState } from './membership/life.ts';
 import { leaseHolderOptions, loadKeys } from './membership/own-lease.ts';
-import type { StartedMember } from './membership/replica-start.ts';
+import { type StartedMember, startHalted } from './membership/replica-start.ts';
 import { Sightings } from './membership/sightings.ts';
 import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
@@ -86,7 +86,6 @@ export class Agent implements RunningAgent {
   readonly survey: RunningAgent['survey'];
   readonly respond: RunningAgent['respond'];
   membership: Membership;
-  replica: Replica | null = null;
   connectedReplica: Replica | null = null;
   backups: Backups | null = null;
   services: ContainerServices | null = null;
@@ -102,7 +101,6 @@ export class Agent implements RunningAgent {
   readonly #copyCheck: CopyCheck;
   readonly #diskRecovery: DiskRecovery;
   #damagedDatabase: DamagedDatabase | null = null;
-  lastState: ClusterState | null = null;
   readonly #lists: ListExchange;
   #holder: LeaseHolder | null = null;
   #hasNames = false;
@@ -208,7 +206,7 @@ export class Agent implements RunningAgent {
         clusterId: member.membership.clusterId,
         engine,
         wanted: () => wantedNetworks(dataPlane),
-        replica: () => this.replica,
+        replica: () => this.connectedReplica,
         markerPath: files.dockerNetworks,
         log,
       }),
@@ -229,8 +227,8 @@ export class Agent implements RunningAgent {
     this.survey = this.#parts.add(new OnDemand(survey, VIEWER_IDLE_MS));
     this.respond = queryResponder(this, start);
     this.#cache = this.#parts.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
-    this.#parts.add({ close: () => this.replica?.close() });
-    if (member.replica instanceof Replica) this.replica = member.replica;
+    this.#parts.add({ close: () => this.connectedReplica?.close() });
+    if (member.replica instanceof Replica) this.connectedReplica = member.replica;
     this.#lists = this.#parts.add(
       new ListExchange({
         nodeId,
@@ -243,6 +241,7 @@ export class Agent implements RunningAgent {
     this.#diskRecovery = new DiskRecovery({
       resources,
       contacts: member.contacts,
+      replica: () => this.connectedReplica,
       detach: () => this.#detach(),
       attach: (restarted) => this.#adopt(restarted),
     });
@@ -251,11 +250,15 @@ export class Agent implements RunningAgent {
       new CopyCheck({
         resources,
         member,
-        replica: () => this.replica,
+        replica: () => this.connectedReplica,
         leases: () => dataPlane.snapshot,
         onChange: () => this.#followInterface(),
       }),
     );
+  }
+
+  get replica(): Replica | null {
+    return this.connectedReplica?.diskFault === null ? this.connectedReplica : null;
   }
 
   get names(): NameService | null {
@@ -277,7 +280,7 @@ export class Agent implements RunningAgent {
   }
 
   get #state(): LifeState {
-    return runningState(this.replica, this.hasLeft);
+    return runningState(this.connectedReplica, this.hasLeft);
   }
 
   async #start(member: StartedMember): Promise<void> {
@@ -292,19 +295,16 @@ export class Agent implements RunningAgent {
       });
       this.#parts.add(health);
     }
-    if (member.replica instanceof DiskFault)
-      this.lastState = await readStoredState(this.#resources.start, this.membership).catch((err: unknown) => {
-        this.log.warn('names-unavailable', 'Cannot read the DNS names of other hosts from the database.', {
-          err,
-        });
-        return null;
-      });
+    if (member.replica instanceof DiskFault) {
+      const halted = await startHalted(this.#resources, member, member.replica);
+      if (halted !== null) this.#connect(halted);
+    }
     const cached = await this.#cache.read();
     if (cached !== null) this.#setLeases(cached);
     this.#resources.onDiskFault = (fault) => this.#diskRecovery.begin(fault);
     this.#adopt(member);
     watcher.onChange(() => {
-      this.replica?.readdress(watcher.addresses);
+      this.connectedReplica?.readdress(watcher.addresses);
       this.#followInterface();
     });
   }
@@ -313,20 +313,18 @@ export class Agent implements RunningAgent {
   #adopt({ replica, ...member }: StartedMember): void {
     if (replica instanceof Replica) this.#attach(replica, member.membership);
     else if (replica instanceof DiskFault) this.#diskRecovery.begin(replica);
-    else this.#damagedDatabase = new DamagedDatabase(this.#resources, member, replica);
+    else {
+      this.connectedReplica = null;
+      this.#damagedDatabase = new DamagedDatabase(this.#resources, member, replica);
+    }
     if (this.replica === null && this.#stopping === null) this.#followInterface();
   }
 
-  /** Closes a replica that a disk error has stopped, and the parts that need it. */
+  /** Closes the parts that need a running replica. */
   async #detach(): Promise<void> {
-    const { replica } = this;
-    if (replica === null) return;
-    this.lastState = replica.state;
-    this.connectedReplica = null;
-    this.replica = this.backups = this.#holder = null;
+    this.backups = this.#holder = null;
     this.#damagedDatabase = null;
-    this.#followInterface();
-    await this.#replicaParts.close().finally(() => replica.close());
+    await this.#replicaParts.close();
   }
 
   /** Passes the interface on to the parts that use it, as far as the copy check allows. */
@@ -338,7 +336,7 @@ export class Agent implements RunningAgent {
     if (state === 'unconfirmed' && this.watcher.isGone) this.#readiness.stopWaiting();
     if (state !== 'passed') return;
     this.#holder?.wake();
-    if (this.replica === null)
+    if (this.connectedReplica === null)
       this.#damagedDatabase?.start((replica, membership) => this.#attach(replica, membership));
   }
 
@@ -351,7 +349,7 @@ export class Agent implements RunningAgent {
 
   /** Starts the parts that need a replica. */
   #attach(replica: Replica, membership: Membership): void {
-    this.replica = replica;
+    this.connectedReplica = replica;
     this.membership = membership;
     if (this.#stopping !== null) return; // the stop closes the replica as well
     const { nodeId, log } = this;
@@ -428,7 +426,7 @@ export class Agent implements RunningAgent {
   /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */
   #membershipProblem(): Problem | null {
     if (this.#state === 'damaged') return this.#damagedDatabase?.problem ?? null;
-    const removedBy = this.replica?.removedBy ?? null;
+    const removedBy = this.connectedReplica?.removedBy ?? null;
     return removedBy === null ? null : problem('removed', { by: removedBy });
   }
 

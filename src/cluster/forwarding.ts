@@ -17,7 +17,7 @@ const FORWARD_MS = 15_000;
 
 export interface ForwardingReplica extends Pick<Asker, 'id' | 'ask'> {
   readonly raft: Pick<RaftStatus, 'configuration'>;
-  hears(replica: ReplicaId): boolean;
+  reachesAgent(replica: ReplicaId): boolean;
 }
 
 export class Forwarder {
@@ -32,7 +32,7 @@ export class Forwarder {
   /** Resolves with the response of the member `to`, or with the error `no-answer` if there is none. */
   async forward(sender: ReplicaId | null, { to, query }: RequestOf<'forward'>): Promise<RpcAnswer> {
     const replica = this.#replica;
-    if (!replica.raft.configuration.voters.includes(replica.id) || !replica.hears(to))
+    if (!replica.raft.configuration.voters.includes(replica.id) || !replica.reachesAgent(to))
       return refused(notResponding());
     const ofSender = [...this.#open].filter((open) => open.sender === sender).length;
     if (ofSender >= FORWARDS_PER_SENDER_MAX || this.#open.size >= FORWARDS_MAX) return refused(tooMany());

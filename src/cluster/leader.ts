@@ -3,11 +3,12 @@
  * own. A request is a command for the log, a read index (for reads that must show every acknowledged write), or a
  * transfer of leadership. rpc-server.ts has checked beforehand that the sender may make the request.
  */
-import { setTimeout as delay } from 'node:timers/promises';
 import type { RaftNode, RaftStatus, ReplicaId, Term, TransferOutcome } from '../../raft/index.ts';
 import { deadline, untilAborted } from '../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { type Log, reportTo } from '../lib/log.ts';
+import { pause, pollUntil } from '../lib/poll.ts';
+import { serial } from '../lib/serial.ts';
 import { Worker } from '../lib/worker.ts';
 import { handOverAddresses } from './admission/address-handover.ts';
 import type { ClusterClock } from './cluster-clock.ts';
@@ -29,6 +30,7 @@ import { type ClusterState, memberByReplica } from './state/state.ts';
 import { checkToken } from './state/token.ts';
 import { attemptConnections, type Witness } from './voting/connect-attempts.ts';
 import type { Blocked } from './voting/connectivity.ts';
+import { isMajority, quorumError } from './voting/quorum-guard.ts';
 import { type ObservingReplica, VoterChanges } from './voting/voter-changes.ts';
 
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
@@ -49,6 +51,8 @@ const RETRY_MS = 50;
  * timeout, because another host may have become the leader by then.
  */
 const ATTEMPT_MS = 2_000;
+/** How long the remaining voters have to store an entry before a voter is removed. Less than ATTEMPT_MS. */
+const WRITE_PROOF_MS = 1_000;
 /** The minimum pause before an agent's own proposal causes another attempt to raise the level, which asks all members. */
 const RAISE_PAUSE_MS = 10_000;
 /** The polling interval of the leader's duties, for changes without an event: a learner catches up, a lease expires. */
@@ -69,7 +73,7 @@ export async function askLeader<K extends RpcAnswer['kind']>(
     const answer = await askOnce(asker, request, deadline(ATTEMPT_MS, signal));
     if (isAnswer(answer, kind)) return answer;
     if (answer?.kind === 'refused') throw new TsflannelError(answer.refusal);
-    await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
+    await pause(RETRY_MS, signal);
   }
   throw new TsflannelError(asker.noQuorum());
 }
@@ -117,7 +121,7 @@ export class Leadership {
   /** Members whose removal is under way. They must not become voters or learners again. */
   readonly #leaving = new Set<NodeId>();
   #raisingTo: number | null = null;
-  #raises: Promise<unknown> = Promise.resolve();
+  readonly #raises = serial();
   /** For each feature level, the earliest `performance.now` time at which the members may be asked for it again. */
   readonly #raiseAgainAtMs = new Map<number, number>();
   /** The last term in which this replica led, and the cluster time at which it took up its duties. */
@@ -238,9 +242,7 @@ export class Leadership {
     if (isAboveLevel(proposal, this.#replica.state)) {
       const isRequested = requestedFeature(proposal) !== null;
       // Hosts often need a new level at the same moment. Each waits for the attempt before it, which may succeed.
-      const raised = this.#raises.then(() => this.#raiseLevel(commandVersion(proposal), isRequested));
-      this.#raises = raised.catch(() => undefined);
-      const obstacles = await raised;
+      const obstacles = await this.#raises(() => this.#raiseLevel(commandVersion(proposal), isRequested));
       if (isRequested && obstacles.length > 0) throw new TsflannelError(levelError(proposal, obstacles));
       // No host is in the way, so a change of leader has interrupted the attempt.
       if (isRequested && isAboveLevel(proposal, this.#replica.state)) return { kind: 'uncertain' };
@@ -295,6 +297,7 @@ export class Leadership {
   async #remove(
     proposal: Proposal & { readonly kind: 'member-remove' },
   ): Promise<AnswerOf<'applied' | 'uncertain'>> {
+    if (!(await this.#canWriteWithout(proposal.nodeId))) return { kind: 'uncertain' };
     const { id, configuration } = this.#node.status();
     const target = this.#replica.state?.members.get(proposal.nodeId)?.replicaId;
     // To remove this host itself, transfer leadership and let the next leader do it. If no other voter takes over, this
@@ -312,6 +315,27 @@ export class Leadership {
     } finally {
       this.#leaving.delete(proposal.nodeId);
     }
+  }
+
+  /**
+   * True if a majority of the voters other than this member stores a new entry. In an idle cluster nobody has
+   * noticed a failed disk yet. Throws TsflannelError once it is known that too few voters would remain.
+   */
+  async #canWriteWithout(nodeId: NodeId): Promise<boolean> {
+    const { id, state } = this.#replica;
+    const raft = this.#node.status();
+    const { voters } = raft.configuration;
+    const member = state?.members.get(nodeId);
+    if (!state || !member || !voters.includes(member.replicaId) || voters.length === 1) return true;
+    const error = quorumError({ id, raft, hears: (voter) => this.#replica.hears(voter) }, member);
+    if (error !== null) throw new TsflannelError(error);
+    const barrier = await this.#append({ kind: 'raise-level', featureLevel: state.featureLevel });
+    if (barrier.kind !== 'applied') return false;
+    const storedBy = (voter: ReplicaId): number =>
+      voter === id ? this.#node.durableIndex : (this.#node.status().progress.get(voter)?.match ?? 0);
+    const hasStored = (voter: ReplicaId): boolean => storedBy(voter) >= barrier.index;
+    const others = voters.filter((voter) => voter !== member.replicaId);
+    return await pollUntil(() => isMajority(others, hasStored), RETRY_MS, deadline(WRITE_PROOF_MS));
   }
 
   async #readIndex(): Promise<RpcAnswer> {
@@ -403,7 +427,7 @@ function transferTimedOut(name: string): UserError {
     'transfer-timed-out',
     EXIT.timeout,
     `Leadership transfer to host ${name} timed out; the leader is unchanged.`,
-    'Check that the host is up ("tsflannel members"), or choose another voter.',
+    'Check that the host is up and can write ("tsflannel status"), or choose another voter.',
   );
 }
 

@@ -8,7 +8,7 @@ import { type Log, reportTo } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
 import { changeMembership, type KnownMember } from './cluster-file.ts';
 import type { Asker } from './leader.ts';
-import { ADDRESS_LOOKUPS_MAX, type AnswerOf } from './rpc.ts';
+import { ADDRESS_LOOKUPS_MAX, type AnswerOf, agentsIn } from './rpc.ts';
 import { type ClusterState, memberByReplica } from './state/state.ts';
 
 const INTERVAL_MS = 1_000;
@@ -82,7 +82,7 @@ export class AddressSearch implements AsyncDisposable {
     const request = { method: 'whereabouts', replicas } as const;
     const answer = await this.#replica.ask(asked.replica, request, deadline(ASK_MS, signal));
     if (answer?.kind !== 'whereabouts') return; // the session has just ended
-    for (const { replica, endpoint } of answer.known)
+    for (const { replica, endpoint } of agentsIn(answer))
       if (replicas.includes(replica) && !this.isPreferred(replica)) this.#found.set(replica, endpoint);
   }
 }
@@ -92,13 +92,16 @@ export function addressesHeard(
   replica: { readonly state: ClusterState | null; peers(): readonly PeerStatus[] },
   asked: readonly ReplicaId[],
 ): AnswerOf<'whereabouts'> {
-  const known = replica.peers().flatMap(({ replica: id, connected, endpoint }) => {
-    if (!connected || endpoint === null || !asked.includes(id)) return [];
+  const known: { replica: ReplicaId; endpoint: Endpoint }[] = [];
+  const halted: typeof known = [];
+  for (const peer of replica.peers()) {
+    if (!peer.connected || peer.endpoint === null || !asked.includes(peer.replica)) continue;
     // A session shows the address that a peer connects from; the port that it listens on is in its record.
-    const port = memberByReplica(replica.state, id)?.port ?? endpoint.port;
-    return [{ replica: id, endpoint: { host: endpoint.host, port } }];
-  });
-  return { kind: 'whereabouts', known };
+    const port = memberByReplica(replica.state, peer.replica)?.port ?? peer.endpoint.port;
+    const list = peer.halted === undefined ? known : halted;
+    list.push({ replica: peer.replica, endpoint: { host: peer.endpoint.host, port } });
+  }
+  return { kind: 'whereabouts', known, ...(halted.length > 0 && { halted }) };
 }
 
 /** Keeps the addresses of the voters in cluster.json up to date until the worker is closed. */

@@ -88,7 +88,7 @@ interface Responder {
   readonly identity: Identity;
   readonly state: ClusterState | null;
   readonly isHeld: boolean;
-  hears(replica: ReplicaId): boolean;
+  reachesAgent(replica: ReplicaId): boolean;
   ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
 }
 
@@ -137,7 +137,7 @@ export class PresenceServer {
     if (state === null || member === undefined) return 'nothing';
     // The sender has closed its own sessions, so a session that still works leads to another machine.
     const [response, isUp] = await Promise.all([
-      replica.hears(member.replicaId)
+      replica.reachesAgent(member.replicaId)
         ? replica.ask(member.replicaId, { method: 'probe' }, deadline(RESPONSE_MS))
         : undefined,
       pingsSubnet && isSubnetUp(state, replica.identity.nodeId, nodeId),

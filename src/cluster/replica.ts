@@ -31,6 +31,7 @@ import { MemberLevels } from './member-levels.ts';
 import { PresenceServer } from './presence.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
 import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
+import { STALLED, watchForStalls } from './stall-watch.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
 import type { ClusterTime } from './state/lease.ts';
 import type { Location } from './state/member.ts';
@@ -49,6 +50,10 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly contacts?: readonly Endpoint[];
   /** True starts the replica as after `hold`. */
   readonly isHeld?: boolean;
+  /** Starts the replica as after `halt` with this reason. */
+  readonly diskFault?: string;
+  /** A halted replica that has the port. It is closed as late as possible, and only if the storage loads. */
+  readonly predecessor?: Replica | null;
   /** Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. */
   readonly onFatal: (error: Error) => void;
 }
@@ -97,11 +102,14 @@ export class Replica implements AsyncDisposable {
   #onContact: ((address: string) => void) | null;
   /** When this replica last knew a leader. */
   #leaderSeenAtMs: number = performance.now();
+  /** Set once Raft and the storage are being closed. */
+  #stoppingRaft: Promise<void> | null = null;
+  #closing: Promise<void> | null = null;
 
   /**
    * Starts the replica. Rejects with StorageDamagedError for a damaged database, TsflannelError if the port is taken.
    */
-  static async start(options: ReplicaOptions): Promise<Replica> {
+  static async start({ predecessor, ...options }: ReplicaOptions): Promise<Replica> {
     const machine = new ClusterStateMachine();
     const credentials = new Credentials(options.identity, options.membership, options.caKey);
     // Assigned later: the transport's callbacks need the replica, which is constructed after the transport and the
@@ -135,15 +143,19 @@ export class Replica implements AsyncDisposable {
     });
     const node = await RaftNode.start<CommandResult>({
       id: options.membership.replicaId,
-      storage: options.storage,
+      storage: watchForStalls(options.storage, (isStalled) => {
+        if (replica !== undefined) replica.#stalled(isStalled);
+      }),
       transport,
       stateMachine: machine,
       ...MANY_HOSTS,
-      onFatal: options.onFatal,
+      onFatal: options.diskFault === undefined ? options.onFatal : () => undefined,
     });
     const reading = (await options.loadClock?.()) ?? NO_READING;
     replica = new Replica(options, credentials, machine, transport, node, reading);
     try {
+      await predecessor?.close();
+      if (options.diskFault !== undefined) await replica.halt(options.diskFault);
       await transport.listen();
     } catch (error) {
       await replica.close();
@@ -200,8 +212,25 @@ export class Replica implements AsyncDisposable {
     return this.clock.reading.time;
   }
 
+  /** While its disk has a fault, a replica neither leads nor knows a leader. */
   get raft(): RaftStatus {
-    return this.#node.status();
+    const status = this.#node.status();
+    if (this.diskFault === null) return status;
+    const role = status.role === 'learner' ? 'learner' : 'follower';
+    return { ...status, role, leader: null, leaderSince: null, progress: new Map() };
+  }
+
+  /** Why this replica takes no part in Raft, after `halt` or while a write hangs; otherwise null. */
+  get diskFault(): string | null {
+    return this.#transport.haltOf(this.id) ?? null;
+  }
+
+  /** Stops Raft for good and closes the storage. Sessions, requests and the last state stay until `close`. */
+  async halt(diskFault: string): Promise<void> {
+    this.#setDiskFault(diskFault);
+    // On a failed disk even closing may fail, which must not prevent the recovery.
+    this.#stoppingRaft ??= this.#stopRaft().catch(() => undefined);
+    await this.#stoppingRaft;
   }
 
   /** The counters of the Raft node since the replica started. */
@@ -214,8 +243,8 @@ export class Replica implements AsyncDisposable {
   }
 
   /**
-   * Calls `listener` whenever the state, the role, the leader, the configuration or `removedBy` may have changed.
-   * Returns a function that removes the listener.
+   * Calls `listener` whenever the state, the role, the leader, the configuration, `diskFault` or `removedBy`
+   * may have changed. Returns a function that removes the listener.
    */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
@@ -383,11 +412,11 @@ export class Replica implements AsyncDisposable {
     const { state } = this;
     if (state !== null && isRetired(state, this.id)) return 'the log';
     // If the member that rejected this replica is connected again, it had only been missing this replica's record.
-    if (this.#disownedBy === null || this.hears(this.#disownedBy)) return null;
+    if (this.#disownedBy === null || this.reachesAgent(this.#disownedBy)) return null;
     return this.nameOf(this.#disownedBy);
   }
 
-  /** Voters that this replica has no contact with. */
+  /** Voters that this replica has no contact with, or that cannot write. */
   missingVoters(): readonly NodeRef[] {
     return this.#voters()
       .filter((voter) => voter !== this.id && !this.hears(voter))
@@ -399,9 +428,9 @@ export class Replica implements AsyncDisposable {
     return this.#refOf(replica).name;
   }
 
-  /** True if this host is connected to the replica. */
+  /** True if the replica is connected and can write, so that it can vote. Compare `reachesAgent`. */
   hears(replica: ReplicaId): boolean {
-    return this.peers().some((peer) => peer.replica === replica && peer.connected);
+    return this.reachesAgent(replica) && this.#transport.haltOf(replica) === undefined;
   }
 
   /** The peers that are reached over TCP only, because UDP to them is blocked. */
@@ -420,6 +449,16 @@ export class Replica implements AsyncDisposable {
 
   /** The refusal for a change that needs a quorum. It names the missing voters. */
   noQuorum(): UserError {
+    const halted = this.#voters().find((voter) => this.#transport.haltOf(voter) !== undefined);
+    if (halted !== undefined)
+      return userError(
+        'no-quorum',
+        EXIT.noQuorum,
+        'Cannot make changes because the cluster has no quorum ' +
+          `(on ${this.nameOf(halted)}, ${this.#transport.haltOf(halted)}).`,
+        'Free or repair that disk; "tsflannel status" shows whether more voters are missing. ' +
+          'Containers are not affected.',
+      );
     const missing = this.missingVoters();
     const detail =
       missing.length === 0
@@ -434,17 +473,46 @@ export class Replica implements AsyncDisposable {
     );
   }
 
-  async close(): Promise<void> {
+  /** Idempotent. */
+  close(): Promise<void> {
+    this.#closing ??= this.#shutDown();
+    return this.#closing;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
+  async #shutDown(): Promise<void> {
     await this.leaderSearch[Symbol.asyncDispose]();
     if (this.#lingerTimer !== null) clearTimeout(this.#lingerTimer);
     await this.#addressSearch[Symbol.asyncDispose]();
     await this.#node.close();
     await this.#transport.close();
+    this.#stoppingRaft ??= this.#stopRaft();
+    await this.#stoppingRaft;
+  }
+
+  async #stopRaft(): Promise<void> {
+    await this.#node.close();
     await this.#options.storage.close();
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.close();
+  /** To Raft a stall is a partition, so the replica simply continues afterwards. */
+  #stalled(isStalled: boolean): void {
+    if (this.#stoppingRaft !== null) return;
+    const { log } = this.#options;
+    if (isStalled) log.error('disk-stalled', 'Writes to the data directory hang. This host does not vote.');
+    else log.info('disk-recovered', 'Writes to the data directory complete again.');
+    this.#setDiskFault(isStalled ? STALLED : null);
+  }
+
+  #setDiskFault(reason: string | null): void {
+    if (reason === this.diskFault || this.#closing !== null) return;
+    if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
+    this.#transport.setHalted(reason ?? undefined);
+    // Before `listen`, this would start to dial.
+    if (this.#transport.port !== 0) this.#changed();
   }
 
   #changed(): void {

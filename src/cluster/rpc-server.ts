@@ -44,7 +44,10 @@ export type HostViewer = (query: HostQuery) => Promise<object>;
 export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Promise<RpcAnswer>;
 
 /** The part of a replica that the server uses. */
-interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'until' | 'endpointsOf'> {
+interface ServingReplica
+  extends AdmittingReplica,
+    ForwardingReplica,
+    Pick<Witness, 'hears' | 'until' | 'endpointsOf'> {
   readonly raft: RaftStatus;
   readonly leadership: Leadership;
   readonly levels: MemberLevels;

@@ -125,6 +125,8 @@ const REQUESTS = {
   'member-levels': { replicas: list(replicaId, MEMBERS_MAX) },
 };
 
+const addressList = list(openObject({ replica: replicaId, endpoint: ipEndpoint }), ADDRESS_LOOKUPS_MAX);
+
 const ANSWERS = {
   probe: {
     /**
@@ -168,7 +170,9 @@ const ANSWERS = {
   'host-view': { view: anyObject },
   'not-leader': { leader: nullable(replicaId) },
   whereabouts: {
-    known: list(openObject({ replica: replicaId, endpoint: ipEndpoint }), ADDRESS_LOOKUPS_MAX),
+    known: addressList,
+    /** The connected members that cannot write. They are not in `known`, whose voters count as able to vote. */
+    halted: optional(addressList),
   },
   'try-connect': {
     results: list(openObject({ replica: replicaId, succeeded: boolean }), CONNECT_TARGETS_MAX),
@@ -204,6 +208,11 @@ export function isAnswer<K extends RpcAnswer['kind']>(
   kind: K,
 ): answer is AnswerOf<K> {
   return answer?.kind === kind;
+}
+
+/** The members whose agents the responder is connected to, whether or not they can write. */
+export function agentsIn({ known, halted = [] }: AnswerOf<'whereabouts'>): AnswerOf<'whereabouts'>['known'] {
+  return [...known, ...halted];
 }
 
 /** Shortens a text that lists many hosts, because the receiver would discard the whole response. */

@@ -156,6 +156,7 @@ describe('a cluster of five', () => {
     await fill();
     expect(await one.sh('systemctl start tsflannel')).toMatch(/cannot\s+be\s+written/);
     await resolvesOtherHost();
+    await isNamedBy(machine('host-a'), 'the disk is full');
     const missed = await createToken(machine('host-a'));
     await typed('The disk is full');
     expect((await one.ask('tokenList', {})).data.map(({ id }) => id)).toContain(missed.id);
@@ -172,11 +173,8 @@ describe('a cluster of five', () => {
     );
     await failsToWrite(one, machine('host-a'), 'the file system is read-only');
     expect(one.log()).toMatch(/has stopped: cannot write the Raft database .*[Rr]ead-only file system/);
-    const { code, stderr } = await one.type('systemctl restart tsflannel');
-    expect([code, stderr]).toEqual([
-      1,
-      expect.stringMatching(/cannot be written: the file system is read-only/),
-    ]);
+    expect(await one.sh('systemctl restart tsflannel')).toMatch(/file\s+system\s+is\s+read-only/);
+    await isNamedBy(machine('host-a'), 'the file system is read-only');
     await typed('The file system is read-only');
     expect((await one.status()).raft.voters).toBe(5);
   });
@@ -246,7 +244,7 @@ describe('a cluster of five', () => {
   });
 });
 
-/** Has `writer` add entries to the log until the agent of `one`, which cannot store them, has closed its replica. */
+/** Has `writer` add entries to the log until the agent of `one`, which cannot store them, has halted its replica. */
 async function failsToWrite(one: Machine, writer: Machine, reason: string): Promise<void> {
   await passes(`${one.name} names its disk`, async () => {
     await createToken(writer);
@@ -255,5 +253,16 @@ async function failsToWrite(one: Machine, writer: Machine, reason: string): Prom
       `/var/lib/tsflannel cannot be written: ${reason}`,
     );
     expect(raft.role).toBeNull();
+  });
+  await isNamedBy(writer, reason);
+}
+
+/** Waits until another of the five voters reports the disk of host-b, and does not count on its vote. */
+async function isNamedBy(other: Machine, reason: string): Promise<void> {
+  await passes(`${other.name} names the disk of host-b`, async () => {
+    const { raft, problems } = await other.status();
+    const texts = problems.map(({ text }) => text);
+    expect(texts).toContain(`The agent on host-b is running, but cannot vote: ${reason}.`);
+    expect(raft.failureTolerance).toBe(1);
   });
 }

@@ -34,7 +34,7 @@ export class ContainerReader {
 
   /** The report for a member in this role, who already has the version `known`. */
   report(role: 'voter' | 'learner', known: string | null): ContainerReport {
-    const { engine, replica } = this.#agent;
+    const { engine, connectedReplica: replica } = this.#agent;
     this.update();
     this.#listings[role] ??= listing(role === 'voter' ? this.#all : forLearners(this.#all));
     const { version, containers, truncated } = this.#listings[role];

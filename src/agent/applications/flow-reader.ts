@@ -137,7 +137,12 @@ async function hidesBridgeTraffic({ engine }: RunningAgent): Promise<boolean> {
   return isShared === true && (await procSysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
 }
 
-async function hostAddresses({ dataPlane, engine, kernel, replica }: RunningAgent): Promise<HostAddresses> {
+async function hostAddresses({
+  dataPlane,
+  engine,
+  kernel,
+  connectedReplica: replica,
+}: RunningAgent): Promise<HostAddresses> {
   const { snapshot } = dataPlane;
   const leases = [snapshot?.own ?? [], snapshot?.draining ?? []].flat();
   const slices = dataPlane.networks.list.flatMap(({ slice }) => slice ?? []);

@@ -83,7 +83,7 @@ export class CopyCheck implements AsyncDisposable {
   readonly #contacted = new Set<string>();
   #state: CopyCheckState = 'checking';
   /** The addresses and the replica to which `#state` applies. */
-  #subject: string | null = null;
+  #subject: { readonly addresses: string; readonly replica: Replica | null } | null = null;
   /** Aborted when the subject changes. A round that began earlier may have met this host's own sessions. */
   #outdated = new AbortController();
   /** True until a host behind NAT has passed its first check. */
@@ -124,14 +124,9 @@ export class CopyCheck implements AsyncDisposable {
   update(): void {
     const { resources, replica } = this.#options;
     const { selection } = resources.watcher;
-    const subject = [
-      selection?.publicIp,
-      selection?.publicIpv6,
-      selection?.host.address,
-      replica()?.id,
-    ].join();
-    if (subject === this.#subject) return;
-    this.#subject = subject;
+    const addresses = [selection?.publicIp, selection?.publicIpv6, selection?.host.address].join();
+    if (addresses === this.#subject?.addresses && replica() === this.#subject.replica) return;
+    this.#subject = { addresses, replica: replica() };
     this.#outdated.abort();
     this.#outdated = new AbortController();
     this.#contacted.clear();

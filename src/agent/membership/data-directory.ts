@@ -82,7 +82,12 @@ export function foundFile(runDir: string): string {
  */
 export async function lockDirectory(dataDir: string): Promise<AsyncDisposable> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 });
-  const file = await open(join(dataDir, LOCK_FILE), 'a', 0o600);
+  const path = join(dataDir, LOCK_FILE);
+  const file = await open(path, 'a', 0o600).catch((error: NodeJS.ErrnoException) => {
+    if (error.code !== 'EROFS') throw error;
+    // An agent also runs on a read-only disk, and flock needs no write access.
+    return open(path, 'r').catch(() => Promise.reject(error));
+  });
   const flock = koffi.load('libc.so.6').func('int flock(int fd, int operation)');
   if (flock(file.fd, LOCK_EX | LOCK_NB) === 0) return file;
   await file.close();

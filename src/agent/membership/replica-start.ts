@@ -8,11 +8,12 @@ import {
   type Endpoint,
   type InitialState,
   LevelStorage,
+  type RaftStorage,
   RolledBackError,
   StorageDamagedError,
 } from '../../../raft/index.ts';
 import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
-import { Replica } from '../../cluster/replica.ts';
+import { Replica, type ReplicaOptions } from '../../cluster/replica.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
@@ -23,6 +24,7 @@ import { requireOriginal } from './copy-marker.ts';
 import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
+import { readOnlyDatabase } from './read-only-database.ts';
 
 const BIND_V6_ONLY = '/proc/sys/net/ipv6/bindv6only';
 /** The replica listens on all interfaces, because the addresses of a running host may change. */
@@ -42,6 +44,7 @@ export async function resumeMember(
   resources: HostResources,
   { identity, membership }: StoredMember,
   given: readonly Endpoint[] = [],
+  predecessor: Replica | null = null,
 ): Promise<StartedMember> {
   const { dataDir, log } = resources.start;
   const member = { identity, membership, contacts: [...given, ...(membership.contacts ?? [])] };
@@ -50,7 +53,10 @@ export async function resumeMember(
   const caKey = await loadCaKey(dataDir, membership.epoch);
   try {
     const storage = await openDatabase(dataDir, membership);
-    return { ...member, replica: await startReplica(resources, { ...member, caKey, storage, isHeld }) };
+    return {
+      ...member,
+      replica: await startReplica(resources, { ...member, caKey, storage, isHeld, predecessor }),
+    };
   } catch (error) {
     // Without a lease on the disk, an agent without a replica would have nothing to do.
     const fault = resources.lastLease && !(error instanceof StorageDamagedError) ? diskFault(error) : null;
@@ -58,6 +64,23 @@ export async function resumeMember(
     if (!(error instanceof StorageDamagedError)) throw error;
     log.error('database-damaged', 'The Raft database of this host is unusable.', { err: error });
     return { ...member, replica: error };
+  }
+}
+
+/** Starts a halted replica on a disk that takes no writes; null if even that fails. */
+export async function startHalted(
+  resources: HostResources,
+  { identity, membership, contacts = [] }: StartedMember,
+  { reason: diskFault }: DiskFault,
+): Promise<Replica | null> {
+  try {
+    const storage = await readOnlyDatabase(resources.start, membership);
+    const isHeld = mayBeCopy(resources);
+    return await startReplica(resources, { identity, membership, contacts, storage, isHeld, diskFault });
+  } catch (err) {
+    const text = 'Cannot read the database or connect to other hosts, so their DNS names are unknown.';
+    resources.start.log.warn('names-unavailable', text, { err });
+    return null;
   }
 }
 
@@ -85,8 +108,8 @@ export async function createDatabase(
   return await LevelStorage.create(path, { cluster: clusterId, replica: replicaId }, state);
 }
 
-interface ReplicaStart extends StoredMember {
-  readonly storage: LevelStorage;
+interface ReplicaStart extends StoredMember, Pick<ReplicaOptions, 'diskFault' | 'predecessor'> {
+  readonly storage: RaftStorage;
   /** The key of the CA, which only voters have. */
   readonly caKey?: string | null;
   /** The hosts in `init --peers`; set only while this host creates a cluster. */

@@ -38,6 +38,10 @@ export const METRICS = {
     'tsflannel_raft_running',
     '1 while the Raft replica of this host is running; 0 if its database is damaged or cannot be written.',
   ),
+  diskStalled: gauge(
+    'tsflannel_disk_stalled',
+    '1 while a write to the Raft database has been hanging for over five seconds.',
+  ),
   raftRole: gauge(
     'tsflannel_raft_role',
     '1 for the current role of this replica: leader, follower, candidate or learner.',

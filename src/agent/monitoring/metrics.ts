@@ -104,6 +104,7 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     ]),
 
     raftRunning: raft !== null,
+    diskStalled: agent.problems.some(({ code }) => code === 'disk-stalled'),
     raftRole: raft && RAFT_ROLES.map((role) => [role, Number(role === raft.role)]),
     raftHasLeader: raft && raft.leader !== null,
     raftStale: raft && raft.staleMs / 1000,

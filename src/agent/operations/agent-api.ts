@@ -34,15 +34,21 @@ import { why } from './reports/why.ts';
 import { leaveCluster } from './teardown/leave.ts';
 
 export function agentApi(agent: RunningAgent): AgentApi {
-  const requireReplica = (): Replica => {
-    if (agent.replica === null) throw new TsflannelError(noReplica(agent));
-    return agent.replica;
+  const requireReplica = (replica: Replica | null = agent.replica): Replica => {
+    if (replica === null) throw new TsflannelError(noReplica(agent));
+    return replica;
   };
   const read = <T>(what: (replica: Replica, state: ClusterState) => T): LocalRead<T> => {
-    const replica = requireReplica();
+    const replica = requireReplica(agent.connectedReplica);
     return { data: what(replica, localState(replica)), staleMs: replica.staleMs() };
   };
   const asMember = ({ signal }: Call): Operation => ({ agent, replica: requireReplica(), signal });
+  /** For queries to other hosts, which need no disk. */
+  const asReader = ({ signal }: Call): Operation => ({
+    agent,
+    replica: requireReplica(agent.connectedReplica),
+    signal,
+  });
   const asVoter = (call: Call): Operation => {
     requireVoter(requireReplica());
     return asMember(call);
@@ -61,10 +67,10 @@ export function agentApi(agent: RunningAgent): AgentApi {
     routes: () => listRoutes(agent),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
-    hostWhy: async (params, call) => whyOnHost(asMember(call), params),
-    hostChecks: async ({ node }, call) => hostChecks(asMember(call), node),
+    hostWhy: async (params, call) => whyOnHost(asReader(call), params),
+    hostChecks: async ({ node }, call) => hostChecks(asReader(call), node),
     applications: async ({ withConnections }) =>
-      (await agent.survey.get()).applications(requireReplica(), withConnections),
+      (await agent.survey.get()).applications(requireReplica(agent.connectedReplica), withConnections),
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),
     configSet: async (params, call) => setConfig(await afterBackup(call), params),

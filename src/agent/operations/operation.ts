@@ -36,7 +36,7 @@ export interface RunningAgent {
   readonly options: AgentOptions;
   readonly nodeId: NodeId;
   readonly membership: Membership;
-  /** This host's replica; null while its database is damaged. */
+  /** This host's replica; null while its database is damaged or its disk takes no writes. */
   readonly replica: Replica | null;
   /** The replica that has the sessions with other members: `replica`, or one that a disk fault has halted. */
   readonly connectedReplica: Replica | null;
@@ -49,8 +49,6 @@ export interface RunningAgent {
   readonly services: { readonly catalog: Catalog } | null;
   /** The name service; null before it has started. */
   readonly names: NameService | null;
-  /** The state for DNS and discovery while the disk keeps the replica from running. */
-  readonly lastState: ClusterState | null;
   /** The copies of the cluster's state on this disk; null while there is no replica. */
   readonly backups: { readonly ageMs: number | null; take(): Promise<void> } | null;
   /** Diagnoses the peers to which no path works; see outages.ts. */

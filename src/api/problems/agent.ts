@@ -95,9 +95,19 @@ export const AGENT_PROBLEMS = {
     check: 'D13',
     examples: [{ dataDir: '/var/lib/tsflannel', reason: 'the disk is full' }],
     text: ({ dataDir, reason }) =>
-      `The data directory ${dataDir} cannot be written: ${reason}. This host does not vote, and its routes and DNS names miss all changes.`,
+      `The data directory ${dataDir} cannot be written: ${reason}. This host does not vote, and misses changes to hosts, networks and settings.`,
     fix: ({ dataDir }) =>
       `Free up space on the file system that "df -h ${dataDir}" shows, or repair it. The agent then catches up by itself.`,
+  }),
+  'disk-stalled': define({
+    title: 'Disk is not completing writes',
+    severity: 'error',
+    check: 'D13',
+    examples: [{ dataDir: '/var/lib/tsflannel', seconds: 5 }],
+    text: ({ dataDir, seconds }) =>
+      `A write to the data directory ${dataDir} has been hanging for over ${seconds} seconds. This host does not vote, and misses changes to hosts, networks and settings.`,
+    fix: () =>
+      'Look for a failing, overloaded or frozen disk in "dmesg" and "iostat -x". Leave the agent running; it catches up by itself.',
   }),
   'disk-read-only': define({
     title: 'Data directory is read-only',

@@ -15,7 +15,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Raft replica is not running',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['database-damaged', 'disk-unwritable', 'removed', 'no-interface'],
+    explainedBy: ['database-damaged', 'disk-unwritable', 'disk-stalled', 'removed', 'no-interface'],
     examples: [{}],
     text: () =>
       "The Raft replica of this host is not running, so the host's view of the cluster may be outdated.",
@@ -26,7 +26,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Cluster has no leader',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['removed', 'newer-epoch', 'no-interface', 'mtu-stall'],
+    explainedBy: ['removed', 'newer-epoch', 'no-interface', 'mtu-stall', 'peer-disk-unwritable'],
     peers: ({ missing }) => missing,
     examples: [{ voters: 3, missing: ['db-1', 'db-2'] as readonly string[] }],
     text: ({ voters, missing }) =>
@@ -38,13 +38,26 @@ export const CLUSTER_PROBLEMS = {
     title: 'Voter is unreachable',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['peer-down', 'tcp-blocked', 'mtu-stall'],
+    explainedBy: ['peer-down', 'tcp-blocked', 'mtu-stall', 'peer-disk-unwritable'],
     examples: [{ voters: 3, missing: ['db-1'] as readonly string[], areHostsUp: true as boolean }],
     peers: ({ missing }) => missing,
     text: ({ voters, missing }) =>
       `No contact with ${missing.length} of ${voters} voters; missing: ${missing.join(', ')}.`,
     fix: ({ areHostsUp }) =>
       `${areHostsUp ? 'Container traffic still works, but containers there cannot resolve names on other hosts. Their own DNS names may be outdated, so replicas on other hosts are preferred. ' : ''}Start the agent there. If it is running, "tsflannel doctor" shows whether its port is blocked.`,
+  }),
+  'peer-disk-unwritable': define({
+    title: 'Another host cannot write to its disk',
+    severity: ({ isVoter }) => (isVoter ? 'error' : 'warning'),
+    check: 'D18',
+    examples: [
+      { name: 'db-1', reason: 'the disk is full', isVoter: true as boolean },
+      { name: 'web-1', reason: 'writes to the disk hang', isVoter: false },
+    ],
+    peers: ({ name }) => [name],
+    text: ({ name, reason, isVoter }) =>
+      `The agent on ${name} is running, but ${isVoter ? 'cannot vote' : 'misses changes to the cluster'}: ${reason}.`,
+    fix: ({ name }) => `Free or repair the disk of ${name}; "tsflannel status" there names the directory.`,
   }),
   'voters-disconnected': define({
     title: 'Two voters cannot reach each other',

@@ -26,7 +26,7 @@ export interface AdmittingReplica {
   readonly credentials: Pick<Credentials, 'authority' | 'certify'>;
   readonly leadership: Pick<Leadership, 'propose' | 'raisingTo'>;
   readonly levels: Pick<MemberLevels, 'observe'>;
-  hears(replica: ReplicaId): boolean;
+  reachesAgent(replica: ReplicaId): boolean;
   knownVoters(): readonly KnownMember[];
 }
 
@@ -47,7 +47,7 @@ export async function answerSigned(
     return member === undefined ? await releaseKept(replica, state, nodeId) : refused(stillMember(member));
   if (member === undefined) return refused(noMember(nodeId));
   // If the member's replica is still connected, the request comes from a second host with a copy of its data directory.
-  if (replica.hears(member.replicaId)) return refused(stillRuns(member));
+  if (replica.reachesAgent(member.replicaId)) return refused(stillRuns(member));
   return await admit(replica, { kind: 'rejoin', requestId, nodeId, retired: request.retired });
 }
 

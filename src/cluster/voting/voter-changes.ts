@@ -13,6 +13,7 @@ import type { NodeId } from '../state/node-id.ts';
 import type { ClusterState } from '../state/state.ts';
 import { candidatesOf, desiredConfiguration } from '../state/voters.ts';
 import type { Blocked } from './connectivity.ts';
+import { isMajority } from './quorum-guard.ts';
 import { VoterChecks, type VoterChecksOptions } from './voter-checks.ts';
 
 /** A voter that has not responded for this long is taken to be down, even if its session still looks open. */
@@ -77,6 +78,11 @@ export class VoterChanges {
 
     const target = desiredConfiguration({ ...input, blocked: new Set(checks.blockedLearners.keys()) });
     if (target === null) return null;
+    if (!isMajority(target.voters, (voter) => voter === id || isActive(voter))) {
+      // Demotions wait while they would cost the quorum. Hosts are still added and removed.
+      const undecided = members.map((member) => ({ ...member, wantsVoter: null }));
+      return desiredConfiguration({ ...input, members: undecided, blocked: learners });
+    }
     const staying = target.voters.filter((voter) => !learners.has(voter));
     const added = target.voters.filter((voter) => learners.has(voter));
     // While a promotion is being checked, hosts are still added and removed.

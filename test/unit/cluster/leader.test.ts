@@ -135,6 +135,7 @@ function leading({
       configuration: { voters, outgoing: [], learners: [] },
       progress: new Map(voters.map((n) => [n, { match: 10 * n }])),
     }),
+    durableIndex: 8,
     propose: async (bytes: Uint8Array) => {
       done.push(decodeCommand(bytes));
       return { kind: 'applied', index: 8, result: { kind: 'ca-set' } };
@@ -142,7 +143,7 @@ function leading({
     changeConfiguration: async (target: object) => {
       done.push(target);
       // The duties run meanwhile, and must not add a member that is being removed as a learner.
-      if (done.length === 1) {
+      if (voters.includes(2)) {
         voters = [1, 3];
         await leadership.performDuties();
       }
@@ -198,16 +199,21 @@ describe('the leader', () => {
     const removal = { kind: 'member-remove', nodeId: nodeId(2), keepsLease: true } as const;
     const { leadership, done } = leading();
     await leadership.propose(removal);
-    expect(done).toEqual([
-      { voters: [1, 3], learners: [] },
-      { ...removal, time: 99 },
-    ]);
+    const barrier = expect.objectContaining({ kind: 'raise-level' });
+    expect(done).toEqual([barrier, { voters: [1, 3], learners: [] }, { ...removal, time: 99 }]);
     // The state of this test keeps the member, so the duties take it in again once the removal has ended.
     await leadership.performDuties();
     expect(done.at(-1)).toEqual({ voters: [1, 3], learners: [2] });
     const own = leading();
     expect(await own.leadership.propose({ ...removal, nodeId: nodeId(1) })).toEqual({ kind: 'uncertain' });
-    expect(own.done).toEqual([3]);
+    expect(own.done).toEqual([barrier, 3]);
+  });
+
+  it('keeps a voter without which too few could vote', async () => {
+    const { leadership, done } = leading({ connected: [2] });
+    const removal = { kind: 'member-remove', nodeId: nodeId(2), keepsLease: true } as const;
+    await expect(leadership.propose(removal)).rejects.toThrow('would have no quorum');
+    expect(done).toEqual([]);
   });
 
   it('renews a lease that expired before its term, and marks one that expires later as absent', async () => {

@@ -32,7 +32,7 @@ async function ask(
   const replica = {
     id: toReplicaId(VOTER),
     state,
-    hears: () => true,
+    reachesAgent: () => true,
     ask: async () => served,
     raft: { role: 'leader', configuration: { voters: [toReplicaId(VOTER)] } },
     leadership: { serve: async () => served },

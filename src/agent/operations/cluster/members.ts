@@ -20,11 +20,11 @@ import type { Member } from '../../../cluster/state/member.ts';
 import { memberToChange } from '../../../cluster/state/member-match.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
 import { roleProspect } from '../../../cluster/state/voters.ts';
+import { quorumError } from '../../../cluster/voting/quorum-guard.ts';
 import { formatAddress, parseContact } from '../../../config/user-input.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
 import { change, localState, newestState, type Operation } from '../operation.ts';
-import { quorumError } from '../teardown/leave.ts';
 import { learnersWithClosedPorts } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {

@@ -127,7 +127,7 @@ export async function viewOfPeer(
   { isTunnelled, ...query }: PacketQuery,
   signal: AbortSignal,
 ): Promise<PeerAnswer> {
-  const { replica, dataPlane } = agent;
+  const { connectedReplica: replica, dataPlane } = agent;
   const request = {
     method: 'host-view',
     version: 1,
@@ -171,7 +171,7 @@ export function packetViewer(agent: RunningAgent): (request: QueryOf<'host-view'
 
 /** Forwards a `host-view` request to the learner whose lease contains the destination address. */
 async function forwardToHolder(
-  { replica }: RunningAgent,
+  { connectedReplica: replica }: RunningAgent,
   snapshot: HostLeases,
   request: QueryOf<'host-view'>,
 ): Promise<object> {

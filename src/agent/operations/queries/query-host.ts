@@ -44,7 +44,7 @@ export async function queryHost<Q extends HostQuery>(
   const parse = definition.response as Parser<ResponseTo<Q['method']>>;
   if (host === agent.nodeId) return { failure: null, response: parse(await agent.respond(query)) };
   if (definition.allowed === 'voter' && !isVoter(agent)) return { failure: 'voters-only' };
-  const { replica } = agent;
+  const { connectedReplica: replica } = agent;
   const target = replica?.state?.members.get(host)?.replicaId;
   if (replica === null || target === undefined) return { failure: 'unreachable' };
   const ask = definition.needsOpenSession ? askOverOpenSessions : askMember;
@@ -70,6 +70,6 @@ export async function queryAll<H, T>(
   return results;
 }
 
-function isVoter({ replica }: RunningAgent): boolean {
+function isVoter({ connectedReplica: replica }: RunningAgent): boolean {
   return replica?.raft.configuration.voters.includes(replica.id) === true;
 }

@@ -11,7 +11,7 @@ import type { RpcAnswer } from '../../../cluster/rpc.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 
-type AskingReplica = Pick<Replica, 'id' | 'raft' | 'hears' | 'ask'>;
+type AskingReplica = Pick<Replica, 'id' | 'raft' | 'reachesAgent' | 'ask'>;
 
 /**
  * Resolves with the response of `target`, which must be another member; undefined if it is not responding. The error
@@ -23,7 +23,7 @@ export async function askMember(
   query: HostQuery,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
-  const wasConnected = replica.hears(target);
+  const wasConnected = replica.reachesAgent(target);
   const response = await askOverOpenSessions(replica, target, query, signal);
   if (wasConnected || (response !== undefined && errorOf(response) !== 'not-understood')) return response;
   // A session with the target may be about to open. Between two learners this fails at once.
@@ -37,7 +37,7 @@ export async function askOverOpenSessions(
   query: HostQuery,
   signal: AbortSignal,
 ): Promise<RpcAnswer | undefined> {
-  if (replica.hears(target)) return await replica.ask(target, query, signal);
+  if (replica.reachesAgent(target)) return await replica.ask(target, query, signal);
   let outdated: RpcAnswer | undefined;
   for (const voter of connectedVoters(replica)) {
     const response = await askThrough(replica, voter, target, query, signal);
@@ -69,7 +69,7 @@ async function askThrough(
 function connectedVoters(replica: AskingReplica): readonly ReplicaId[] {
   const { configuration, leader } = replica.raft;
   return configuration.voters
-    .filter((voter) => replica.hears(voter))
+    .filter((voter) => replica.reachesAgent(voter))
     .toSorted((a, b) => Number(b === leader) - Number(a === leader));
 }
 

@@ -13,7 +13,10 @@ import type { RunningAgent } from '../operation.ts';
 
 const EXAMINED_MAX = 4;
 
-export async function mtuStalls({ replica, dataPlane }: RunningAgent): Promise<readonly Problem[]> {
+export async function mtuStalls({
+  connectedReplica: replica,
+  dataPlane,
+}: RunningAgent): Promise<readonly Problem[]> {
   const { snapshot, host } = dataPlane;
   const apart = new Set(replica?.peers().flatMap((peer) => (peer.connected ? [] : peer.replica)));
   if (replica === null || snapshot === null || host === null || apart.size === 0) return [];

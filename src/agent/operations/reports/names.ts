@@ -27,7 +27,7 @@ export async function listNames(
   { name, withUnreachable }: Params<'names'>,
   signal: AbortSignal,
 ): Promise<readonly NameEntry[]> {
-  const { names, replica } = agent;
+  const { names, connectedReplica: replica } = agent;
   if (names === null) return [];
   const { directory } = names.scope;
   // A script may wait for a name to be listed, and then use it.

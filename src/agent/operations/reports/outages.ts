@@ -3,10 +3,12 @@
  * agents see each other, and what both firewalls do. This costs processes on both hosts, so it happens only when a user
  * runs `status`, `doctor` or `why`, and results are reused for a moment.
  */
+
 import type { RelayCandidate } from '../../../api/problems/nat-fault.ts';
 import type { PeerFault } from '../../../api/problems/peer-fault.ts';
 import { isPathUp, tunnelStatus } from '../../../api/status.ts';
 import type { Replica } from '../../../cluster/replica.ts';
+import { agentsIn } from '../../../cluster/rpc.ts';
 import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { diagnoseOutage, type PathEnd, type PeerEvidence } from '../../../diagnose/peers/diagnosis.ts';
@@ -51,7 +53,7 @@ export class Outages {
 
   /** The diagnosis from what is known now. */
   diagnose({ lease, subnet, paths }: DeadSubnet): PeerFault {
-    const { dataPlane, options, replica } = this.#agent;
+    const { dataPlane, options, connectedReplica: replica } = this.#agent;
     const tunnel = dataPlane.snapshot && tunnelOf(dataPlane.snapshot.config);
     const family = tunnel?.outerFamily(cidrFamily(subnet)) ?? cidrFamily(subnet);
     const states = subnetsOf(lease).map((each) =>
@@ -99,7 +101,10 @@ function pathEnd(host: string, lease: Lease | null, family: Family): PathEnd {
 }
 
 /** The other hosts that accept connections. A voter does so even behind NAT, as on a cloud's floating address. */
-function relayCandidates({ dataPlane, replica }: RunningAgent, target: Lease): readonly RelayCandidate[] {
+function relayCandidates(
+  { dataPlane, connectedReplica: replica }: RunningAgent,
+  target: Lease,
+): readonly RelayCandidate[] {
   const voters = replica?.raft.configuration.voters ?? [];
   return (dataPlane.snapshot?.peers ?? []).flatMap((lease): RelayCandidate | [] => {
     const { nodeId, attributes, state } = lease;
@@ -126,7 +131,7 @@ async function collectEvidence(
   if (snapshot === null || own == null) return null;
   const isTunnelled = tunnelStatus(paths).path?.state !== 'impossible';
   const probe = { src: cidrBase(own), dst: cidrBase(subnet), isTunnelled };
-  const { agentResponds, ownAt, peerAt } = await lookUpAddresses(agent.replica, lease, signal);
+  const { agentResponds, ownAt, peerAt } = await lookUpAddresses(agent.connectedReplica, lease, signal);
   const [view, response] = await Promise.all([
     viewOfThisHost(agent, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
     agentResponds ? viewOfPeer(agent, lease, { ...probe, ...(peerAt && { seenAt: peerAt }) }, signal) : null,
@@ -158,12 +163,12 @@ async function lookUpAddresses(
   const hop = firstHop(replica, peer);
   if (hop === null) return unknown;
   const request = { method: 'whereabouts', replicas: [replica.id, peer] } as const;
-  const response = replica.hears(hop)
+  const response = replica.reachesAgent(hop)
     ? await replica.ask(hop, request, deadline(ADDRESS_LOOKUP_MS, signal))
     : undefined;
   if (response?.kind !== 'whereabouts')
     return hop === peer ? { ...unknown, agentResponds: response !== undefined } : unknown;
-  const known = hop === peer ? [...response.known, ...replica.peers()] : response.known;
+  const known = hop === peer ? [...agentsIn(response), ...replica.peers()] : agentsIn(response);
   const addressOf = (id: number): Ip | null =>
     parseIp(known.find((each) => each.replica === id)?.endpoint?.host ?? '') ?? null;
   const peerAt = addressOf(peer);

@@ -99,7 +99,10 @@ function destination(agent: RunningAgent, target: string): Destination {
 }
 
 /** The address of the named container; undefined if there is none, or if a host has that name: hosts come first. */
-function containerAddress({ names, replica }: RunningAgent, target: string): Ip | undefined {
+function containerAddress(
+  { names, connectedReplica: replica }: RunningAgent,
+  target: string,
+): Ip | undefined {
   const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
   if (isHost || names === null) return undefined;
   const { directory } = names.scope;
@@ -121,7 +124,7 @@ function replicaBehind(agent: RunningAgent, ip: Ip | undefined): Ip | undefined 
   throw TsflannelError.of('no-replica', EXIT.failed, text, fix);
 }
 
-function refOf({ replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {
+function refOf({ connectedReplica: replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {
   return lease.nodeId === nodeId ? { id: nodeId, name: options.name } : nodeRef(replica, lease.nodeId);
 }
 

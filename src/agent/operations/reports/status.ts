@@ -42,7 +42,7 @@ const EXAMINATION_WAIT_MS = 1_000;
 /** How long a learner may be disconnected before that is reported, so that a restart is not. */
 const LEARNER_GRACE_MS = 10_000;
 
-type PathSource = Pick<RunningAgent, 'dataPlane' | 'replica'>;
+type PathSource = Pick<RunningAgent, 'dataPlane' | 'connectedReplica'>;
 
 /** The status, after a brief examination of the peers to which no path works. */
 export async function examinedStatus(agent: RunningAgent): Promise<Status> {
@@ -90,6 +90,7 @@ export function agentState(agent: RunningAgent): AgentState {
       ...agent.problems,
       ...dataPlane.problems.map((one) => inTermsOf(agent.engine.runtime, one)),
       ...interfaceProblems(agent.watcher),
+      ...peerDiskProblems(agent.connectedReplica),
     ],
   };
 }
@@ -186,11 +187,12 @@ function deadSubnet(
 }
 
 function peerState(
-  { dataPlane, replica, outages }: RunningAgent,
+  agent: RunningAgent,
   paths: ReadonlyMap<Cidr, DetailedPath>,
   lease: Lease,
   disconnectedMs = 0,
 ): AgentPeerState {
+  const { dataPlane, connectedReplica: replica, outages } = agent;
   const subnets = subnetsOf(lease);
   // A peer with two subnets is described by its IPv4 path, unless only its IPv6 path is down.
   const known = subnets.map((subnet) => paths.get(subnet)).filter((one) => one !== undefined);
@@ -198,7 +200,7 @@ function peerState(
   const used = path === undefined || path.kind === null ? null : path.byKind[path.kind];
   const family = path === known[0] ? '' : ' (in IPv6 only)';
   const awaited = awaitedAddress(lease);
-  const dead = deadSubnet({ dataPlane, replica }, paths, lease);
+  const dead = deadSubnet(agent, paths, lease);
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
   return {
     id: lease.nodeId,
@@ -220,9 +222,7 @@ function peerState(
     loss: used?.loss ?? null,
     mtu: path === undefined || path.kind === null ? null : (path.mtus[path.kind] ?? null),
     reason: path?.reason == null ? null : path.reason + family,
-    ...(path === undefined
-      ? { direct: null, vxlan: null }
-      : pathStatuses({ dataPlane, replica }, lease, path)),
+    ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(agent, lease, path)),
   };
 }
 
@@ -234,7 +234,7 @@ export function pathsToPeer(agent: PathSource, lease: Lease, path: DetailedPath)
 
 /** The status of each path to the host of a lease, as the fields of `status --json`. */
 function pathStatuses(
-  { dataPlane: { snapshot, endpoints }, replica }: PathSource,
+  { dataPlane: { snapshot, endpoints }, connectedReplica: replica }: PathSource,
   lease: Lease,
   { byKind }: DetailedPath,
 ): Pick<PathsToPeer, PathKind> {
@@ -252,6 +252,15 @@ function pathStatuses(
     vxlan,
     ...(wireguard && { wireguard: { ...wireguard, ...endpoint } }),
   };
+}
+
+function peerDiskProblems(replica: Replica | null): readonly Problem[] {
+  if (replica === null) return [];
+  return replica.peers().flatMap(({ replica: id, halted: reason }) => {
+    if (reason === undefined) return [];
+    const isVoter = replica.raft.configuration.voters.includes(id);
+    return problem('peer-disk-unwritable', { name: replica.nameOf(id), reason, isVoter });
+  });
 }
 
 function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): readonly Problem[] {
@@ -309,7 +318,10 @@ function notReached({ replica, watcher, dataPlane, problems }: RunningAgent, tar
 }
 
 /** `routes`: our routes as they are in the kernel now, each with the name of the host that it leads to. */
-export async function listRoutes({ dataPlane, replica }: RunningAgent): Promise<readonly RouteEntry[]> {
+export async function listRoutes({
+  dataPlane,
+  connectedReplica: replica,
+}: RunningAgent): Promise<readonly RouteEntry[]> {
   const peers = dataPlane.snapshot?.peers ?? [];
   const names = new Map<string, string>(
     peers.flatMap((peer) => subnetsOf(peer).map((subnet) => [subnet, nodeRef(replica, peer.nodeId).name])),

@@ -20,7 +20,7 @@ export const CONNECT_MS = 2_000;
 
 /** The command that gives this host access to a network; null if it has access. */
 export function hostAccessCommand(
-  { replica, nodeId, options }: RunningAgent,
+  { connectedReplica: replica, nodeId, options }: RunningAgent,
   network: NamedNetwork,
 ): string | null {
   const { hostAccess = [], name } = network;

@@ -195,7 +195,11 @@ async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObser
   };
 }
 
-function ownerOf({ replica }: RunningAgent, { config, own, peers }: HostLeases, ip: Ip): Owner {
+function ownerOf(
+  { connectedReplica: replica }: RunningAgent,
+  { config, own, peers }: HostLeases,
+  ip: Ip,
+): Owner {
   const networks = networkFamilies(config).flatMap((family) => subnetRange(config, family)?.network ?? []);
   const holds = (lease: Lease): Cidr | undefined =>
     subnetsOf(lease).find((subnet) => cidrContains(subnet, ip));
@@ -215,7 +219,12 @@ function ownerOf({ replica }: RunningAgent, { config, own, peers }: HostLeases, 
 }
 
 /** The host whose slice of a named network contains the address. */
-function sliceOwner({ replica }: RunningAgent, snapshot: HostLeases, on: NetworkOnHost, ip: Ip): Owner {
+function sliceOwner(
+  { connectedReplica: replica }: RunningAgent,
+  snapshot: HostLeases,
+  on: NetworkOnHost,
+  ip: Ip,
+): Owner {
   const length = sliceLength(on.network.range);
   const subnet = cidrOf(maskIp(ip, length), length);
   if (subnet === on.slice) return { kind: 'own', subnet, state: 'active' };
@@ -231,10 +240,15 @@ function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: 
   return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, ...nat, subnet, state, reserved };
 }
 
-export function pathsToSubnet({ dataPlane, replica }: RunningAgent, subnet: Cidr): PathsToPeer | null {
+export function pathsToSubnet(
+  { dataPlane, connectedReplica: replica }: RunningAgent,
+  subnet: Cidr,
+): PathsToPeer | null {
   const path = dataPlane.paths.detailed.get(subnet);
   const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
-  return path === undefined || lease === undefined ? null : pathsToPeer({ dataPlane, replica }, lease, path);
+  return path === undefined || lease === undefined
+    ? null
+    : pathsToPeer({ dataPlane, connectedReplica: replica }, lease, path);
 }
 
 function noNetwork(): UserError {

@@ -9,9 +9,9 @@ import { returnLeases } from '../../../cluster/admission/admission-request.ts';
 import { knownEndpoints } from '../../../cluster/member-endpoints.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import { leaseKey, subnetsOf } from '../../../cluster/state/lease.ts';
-import type { Member } from '../../../cluster/state/member.ts';
 import { bridgeOf } from '../../../cluster/state/named-network.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { quorumError } from '../../../cluster/voting/quorum-guard.ts';
 import { ownAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
@@ -102,26 +102,6 @@ async function leaveError(nodeId: NodeId, replica: Replica, signal: AbortSignal)
   if (state?.members.size === 1) return lastMember();
   const member = state?.members.get(nodeId);
   return member === undefined ? null : quorumError(replica, member);
-}
-
-/**
- * The refusal if the cluster would lose its quorum without this member, else null. A voter counts as alive if it is
- * this host or is connected to this host.
- */
-export function quorumError(replica: Replica, { replicaId, name }: Member): UserError | null {
-  const { voters } = replica.raft.configuration;
-  if (!voters.includes(replicaId)) return null;
-  const others = voters.filter((voter) => voter !== replicaId);
-  const alive = others.filter((voter) => voter === replica.id || replica.hears(voter)).length;
-  if (others.length > 0 && alive > others.length / 2) return null;
-  return userError(
-    'costs-the-quorum',
-    EXIT.failed,
-    `Without ${name} the cluster would have no quorum: ${alive} of ${others.length} other voters are reachable.`,
-    others.length === 0
-      ? 'Add voters until there are three ("tsflannel token create --role voter").'
-      : 'Start the unreachable voters first, or add new ones.',
-  );
 }
 
 function lastMember(): UserError {

@@ -1,7 +1,7 @@
 /** Finds the hosts whose agent has stopped. Their containers may have changed addresses without anybody announcing it. */
 
 import type { Replica } from '../../../cluster/replica.ts';
-import { ADDRESS_LOOKUPS_MAX } from '../../../cluster/rpc.ts';
+import { ADDRESS_LOOKUPS_MAX, agentsIn } from '../../../cluster/rpc.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { Worker } from '../../../lib/worker.ts';
@@ -58,7 +58,7 @@ export async function agentsRunning(
     const replicas = others.splice(0, ADDRESS_LOOKUPS_MAX);
     const response = await replica.ask(leader, { method: 'whereabouts', replicas }, limit);
     if (response?.kind !== 'whereabouts') break;
-    const connected = new Set(response.known.map((known) => known.replica));
+    const connected = new Set(agentsIn(response).map((known) => known.replica));
     for (const id of replicas) running.set(id, connected.has(id));
   }
   const known = members.filter(({ replicaId }) => running.has(replicaId));

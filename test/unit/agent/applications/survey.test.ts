@@ -54,14 +54,14 @@ function cluster() {
     raft: { configuration: { voters } },
     state: { members: new Map(members.map((member) => [member.nodeId, member])), names: new Map() },
     peers: () => [...heardAtMs].map(([host, atMs]) => ({ replica: host, lastHeardMs: Date.now() - atMs })),
-    hears: () => true,
+    reachesAgent: () => true,
     ask,
   } as unknown as Replica;
   const agent = {
     engine: { containers: [], state: { networks: [] }, failure: null },
     dataPlane: { snapshot: null },
     options: { names: false },
-    replica,
+    connectedReplica: replica,
     nodeId: nodeIdOf(1),
     respond: async () => reader.report('voter', null),
   } as unknown as RunningAgent;

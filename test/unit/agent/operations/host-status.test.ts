@@ -19,13 +19,13 @@ function agentOf(id: number, answer?: RpcAnswer): { readonly asked: number[]; re
     id,
     state: { members: new Map(members.map((member) => [member.nodeId, member])) },
     raft: { configuration: { voters: [VOTER], learners: [LEARNER, OTHER] }, leader: VOTER },
-    hears: (other: number) => other !== id && (id === VOTER || other === VOTER),
+    reachesAgent: (other: number) => other !== id && (id === VOTER || other === VOTER),
     ask: async (to: number) => {
       asked.push(to);
       return answer;
     },
   };
-  return { asked, agent: { nodeId: `host-${id}`, replica } as unknown as RunningAgent };
+  return { asked, agent: { nodeId: `host-${id}`, connectedReplica: replica } as unknown as RunningAgent };
 }
 
 const status = buildStatus(healthy);

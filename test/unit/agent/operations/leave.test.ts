@@ -1,9 +1,9 @@
 /** Which hosts the cluster can do without. */
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import { quorumError } from '../../../../src/agent/operations/teardown/leave.ts';
 import type { Replica } from '../../../../src/cluster/replica.ts';
 import type { Member } from '../../../../src/cluster/state/member.ts';
+import { quorumError } from '../../../../src/cluster/voting/quorum-guard.ts';
 
 test.each<[string, number, number[], number[], string | null]>([
   ['the quorum check of leave for a learner', 4, [1, 2, 3], [], null],

@@ -28,16 +28,17 @@ const raft = { configuration: { voters: [1, 2, 3], learners: [4, 5] }, leader: 2
 async function route(from: number, sessions: string, query: HostQuery, old: readonly number[] = []) {
   const steps: string[] = [];
   const replicaOf = (id: number) => {
-    const hears = (other: number): boolean => sessions.split(' ').includes([id, other].sort().join(''));
+    const reachesAgent = (other: number): boolean =>
+      sessions.split(' ').includes([id, other].sort().join(''));
     const ask = async (to: ReplicaId, request: RpcRequest): Promise<RpcAnswer | undefined> => {
-      if (!hears(to)) return undefined;
+      if (!reachesAgent(to)) return undefined;
       steps.push(`${id}>${to} ${request.method}`);
       if (request.method !== 'forward') return view;
       return old.includes(to)
         ? notUnderstood
         : new Forwarder(replicaOf(to)).forward(toReplicaId(id), request);
     };
-    return Object({ id, raft, hears, ask });
+    return Object({ id, raft, reachesAgent, ask });
   };
   return { response: await askMember(replicaOf(from), TARGET, query, signal), steps };
 }
@@ -73,9 +74,9 @@ test('a query about named networks is forwarded too, and does not wait for a hos
       ? { kind: 'host-view', view: { ranges: [{ range, by: 'a route' }] } }
       : refused(notResponding());
   };
-  const replica = { id: 1, raft, state, ask, hears: (id: number) => id === 2 };
+  const replica = { id: 1, raft, state, ask, reachesAgent: (id: number) => id === 2 };
   const found = await queryRangesInUse(
-    Object({ agent: { nodeId: node(1), replica }, replica, signal }),
+    Object({ agent: { nodeId: node(1), connectedReplica: replica }, replica, signal }),
     state,
     range,
   );
@@ -89,7 +90,7 @@ test('only a voter forwards, and only a limited number of queries at a time', as
     respond = resolve;
   });
   const forwarderOn = (id: number) =>
-    new Forwarder(Object({ id, raft, hears: () => true, ask: () => response }));
+    new Forwarder(Object({ id, raft, reachesAgent: () => true, ask: () => response }));
   const send = (forwarder: Forwarder, sender: number) =>
     forwarder.forward(toReplicaId(sender), { method: 'forward', to: TARGET, query: status });
   expect(await send(forwarderOn(4), 1)).toMatchObject({ refusal: { code: 'no-answer' } });

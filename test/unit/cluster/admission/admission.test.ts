@@ -59,7 +59,7 @@ async function ask(request: SignedRequest, { from = caller, ...change }: Setup) 
   const leader: AdmittingReplica = {
     credentials: { authority: () => ({ caCert: '', caKey: '' }), certify: () => null },
     knownVoters: () => [],
-    hears: () => false,
+    reachesAgent: () => false,
     levels: { observe: () => undefined },
     leadership: { raisingTo: null, propose },
     ...change,
@@ -118,11 +118,13 @@ describe('a join', () => {
 describe('a rejoin', () => {
   const retired = toReplicaId(2);
   const rejoin = { ...signed('rejoin'), retired };
-  const hears = (replica: ReplicaId): boolean => replica === retired;
+  const reachesAgent = (replica: ReplicaId): boolean => replica === retired;
 
   it('needs the key of the member and no token, from any address, while other replicas run', async () => {
     const from = { ...caller, remoteAddress: '10.0.0.99' };
-    expect(await ask(rejoin, { state: joined, from, hears: (replica) => !hears(replica) })).toMatchObject({
+    expect(
+      await ask(rejoin, { state: joined, from, reachesAgent: (replica) => !reachesAgent(replica) }),
+    ).toMatchObject({
       proposed: [{ kind: 'rejoin', requestId, nodeId, retired }],
     });
   });
@@ -132,9 +134,9 @@ describe('a rejoin', () => {
     ['no-proof', {}, { from: otherSession }],
     ['no-proof', { proof: signed('join').proof }, {}],
     ['not-a-member', {}, { state: before }],
-    ['still-running', {}, { hears }],
+    ['still-running', {}, { reachesAgent }],
     // The request comes from an old copy of the data directory, while the member runs from the newer one.
-    ['still-running', { retired: toReplicaId(1) }, { hears }],
+    ['still-running', { retired: toReplicaId(1) }, { reachesAgent }],
   ])('is rejected as %s (%#)', async (code, change, setup) => {
     expect(await ask({ ...rejoin, ...change }, { state: joined, ...setup })).toBe(code);
   });

@@ -18,6 +18,7 @@ function leader(
 ) {
   const members = Array.from({ length: hosts }, (_, at) => member(at + 1, { wantsVoter }));
   const ids = members.map(({ replicaId }) => replicaId);
+  const silent = new Set<number>();
   const attempts: Attempt[] = [];
   const attempt = async (witnesses: readonly ReplicaId[], targets: readonly ReplicaId[]) => {
     const succeeds = (from: number, to: number) =>
@@ -32,7 +33,10 @@ function leader(
   const step = (): void => {
     const configuration = { voters, outgoing: [], learners: ids.filter((id) => !voters.includes(id)) };
     const progress = new Map(
-      ids.map((id) => [id, { state: 'replicate', match: 1, lastActive: performance.now() }]),
+      ids.map((id) => [
+        id,
+        { state: 'replicate', match: 1, lastActive: performance.now() - (silent.has(id) ? 5_000 : 0) },
+      ]),
     );
     const raft = { id: toReplicaId(1), term: 1, commit: 1, leaderSince: 0, configuration, progress };
     voters = changes.next(Object(raft), members, [])?.voters ?? voters;
@@ -46,7 +50,7 @@ function leader(
     }
     return voters;
   };
-  return { after, attempts, blocked: () => Object.fromEntries(changes.blocked(toTerm(1))) };
+  return { after, members, silent, attempts, blocked: () => Object.fromEntries(changes.blocked(toTerm(1))) };
 }
 
 test('reachable hosts are promoted as soon as the check ends, and an idle cluster is rarely checked', async () => {
@@ -56,6 +60,15 @@ test('reachable hosts are promoted as soon as the check ends, and an idle cluste
   attempts.length = 0;
   await after(590);
   expect(attempts).toEqual([]);
+});
+
+test('demotions wait while the remaining voters would have no quorum', async () => {
+  const { after, members, silent } = leader(5, [1, 2, 3, 4, 5], []);
+  members.splice(3, 2, member(4, { wantsVoter: false }), member(5, { wantsVoter: false }));
+  silent.add(2).add(3);
+  expect(await after(5)).toEqual([1, 2, 3, 4, 5]);
+  silent.delete(2);
+  expect(await after(0)).toEqual([1, 2, 3]);
 });
 
 test('hosts that accept no connections are passed over for later ones', async () => {
