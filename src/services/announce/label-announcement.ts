@@ -49,6 +49,8 @@ function problems(catalog: Catalog, { error, isWithholding }: Progress): readonl
     ...(catalog.sharing?.leftOut ?? []),
     ...withheld.map(({ name }): Omission => ({ name, cause: 'older-hosts' })),
   ];
+  // Hiding a container is probably meant, so the other causes come first.
+  omissions.sort((a, b) => Number(a.cause === 'hidden') - Number(b.cause === 'hidden'));
   const found = [...groupBy(omissions, ({ cause }) => cause)].map(([cause, cases]) =>
     problem('labels-not-shared', { cause, containers: [...new Set(cases.map(({ name }) => name))] }),
   );
