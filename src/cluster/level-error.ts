@@ -4,8 +4,6 @@ import { newestSetting } from '../config/setting-levels.ts';
 import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
 import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from './state/command.ts';
 
-const NAMED_MAX = 10;
-
 /** A member that is outdated, not responding, or both: it was outdated when it was last seen. */
 export interface LevelObstacle {
   readonly name: string;
@@ -59,5 +57,5 @@ export function levelError(proposal: Proposal, obstacles: readonly LevelObstacle
 
 function listOf(obstacles: readonly LevelObstacle[]): string {
   const names = obstacles.map(({ name, isResponding }) => (isResponding ? name : `${name} (not responding)`));
-  return shortList(names.sort(), NAMED_MAX);
+  return shortList(names.sort());
 }

@@ -71,7 +71,7 @@ export function userError(code: string, exitCode: ExitCode, text: string, fix: s
 }
 
 /** Lists the first `max` items for a message, and counts the rest: `a, b and 3 more`. */
-export function shortList(items: readonly string[], max: number): string {
+export function shortList(items: readonly string[], max = 10): string {
   const first = items.slice(0, max).join(', ');
   return items.length > max ? `${first} and ${items.length - max} more` : first;
 }

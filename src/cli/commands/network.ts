@@ -52,7 +52,6 @@ const SHARE_LABELS: OptionSpec<readonly string[]> = {
 };
 const QUIET = { ...switchOption('quiet', 'print only the ids'), short: 'q' };
 const FORCE = { ...switchOption('force', 'do not fail if a network does not exist'), short: 'f' };
-const NAMED_MAX = 10;
 
 const create: CommandSpec = {
   usage: 'create <name>',
@@ -263,7 +262,7 @@ function hostRemarks(
     const text = reason ?? STATE_REASONS[state] ?? 'Still in progress.';
     byReason.set(text, [...(byReason.get(text) ?? []), node.name]);
   }
-  return [...byReason].map(([reason, names]) => `${subject} on ${shortList(names, NAMED_MAX)}: ${reason}`);
+  return [...byReason].map(([reason, names]) => `${subject} on ${shortList(names)}: ${reason}`);
 }
 
 /** The JSON document has the same facts. */

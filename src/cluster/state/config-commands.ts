@@ -36,7 +36,7 @@ export function raiseLevel(state: ClusterState, command: CommandOf<'raise-level'
 /** The refusal (exit 9) that names the hosts whose subnets would move. */
 export function movesLeases({ members }: ClusterState, moving: readonly Lease[]): UserError {
   const names = moving.map((lease) => members.get(lease.nodeId)?.name ?? lease.nodeId).sort();
-  const shown = shortList(names, 10);
+  const shown = shortList(names);
   return userError(
     'config-moves-leases',
     EXIT.unsafe,

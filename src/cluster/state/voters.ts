@@ -134,7 +134,6 @@ export function roleProspect(change: RoleChange): RoleProspect {
 
 /** The step by which the number of voters changes, so that it stays odd. */
 const PAIR = 2;
-const NAMED_MAX = 5;
 
 /**
  * True if the member would get the role, assuming that all present hosts are healthy. Simulates the leader's
@@ -166,7 +165,7 @@ function blockedText({ state, blocked }: RoleChange): string {
   const names = [...state.members.values()]
     .filter((one) => blocked.has(one.replicaId))
     .map(({ name }) => name);
-  return names.length === 0 ? '' : ` The voters cannot connect to ${shortList(names, NAMED_MAX)}.`;
+  return names.length === 0 ? '' : ` The voters cannot connect to ${shortList(names)}.`;
 }
 
 function waits(text: string): RoleProspect {

@@ -15,8 +15,6 @@ import { change, newestState, nodeRef, type Operation } from '../operation.ts';
 import { hostStatus } from '../queries/host-status.ts';
 import { queryAll, queryHost } from '../queries/query-host.ts';
 
-const NAMED_MAX = 10;
-
 /**
  * Asks all hosts before a configuration changes how packets are encrypted. Throws TsflannelError with the names of the hosts
  * that cannot have WireGuard (exit 7), or that do not answer (exit 9, unless `yes` accepts that they are cut off).
@@ -93,7 +91,7 @@ function refuseSilent(operation: Operation, silent: readonly NodeId[]): void {
 
 function namesOf({ replica }: Operation, hosts: readonly NodeId[]): string {
   const names = hosts.map((host) => nodeRef(replica, host).name).sort();
-  return shortList(names, NAMED_MAX);
+  return shortList(names);
 }
 
 function noKey(): UserError {

@@ -5,7 +5,6 @@ import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import type { Operation, RunningAgent } from '../operation.ts';
 
-const NAMED_MAX = 10;
 const APPLY_TIMEOUT_MS = 5_000;
 /** The warnings that stand for the refused rules of a feature. The other features have `DataPlane.failures`. */
 const FEATURE_WARNINGS: readonly string[] = [
@@ -19,10 +18,7 @@ export function checkNetworkRules(name: string, hosts: readonly NetworkHost[]): 
   const refusing = hosts.filter(({ rulesRefused }) => rulesRefused);
   const [first] = refusing;
   if (first === undefined) return;
-  const names = shortList(
-    refusing.map(({ node }) => node.name),
-    NAMED_MAX,
-  );
+  const names = shortList(refusing.map(({ node }) => node.name));
   throw refused(
     `Network ${name} was created, but does not work on ${names}. ${first.reason}`,
     `Follow the advice of "tsflannel status" there; the network then becomes ready by itself. Or remove it with "tsflannel network rm ${name}".`,

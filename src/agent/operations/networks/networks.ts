@@ -42,7 +42,6 @@ import { listServices } from '../reports/services.ts';
 import type { RangeInUse } from './network-ranges.ts';
 
 const POLL_MS = 100;
-const NAMED_MAX = 10;
 /** A shorter prefix is more likely a name, such as `db`, and must not select a network to remove by chance. */
 const ID_PREFIX_MIN = 6;
 
@@ -204,7 +203,7 @@ function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes
     return userError(
       'network-has-containers',
       EXIT.conflict,
-      `Network ${name} is in use by ${shortList(users(true), NAMED_MAX)}.`,
+      `Network ${name} is in use by ${shortList(users(true))}.`,
       `Remove these containers, or run "docker network disconnect ${name} CONTAINER" on their hosts.`,
     );
   const unknown = hosts
@@ -215,9 +214,9 @@ function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes
     );
   const risks = [
     users(false).length > 0 &&
-      `These stopped containers use network ${name} and cannot start without it: ${shortList(users(false), NAMED_MAX)}.`,
+      `These stopped containers use network ${name} and cannot start without it: ${shortList(users(false))}.`,
     unknown.length > 0 &&
-      `Containers on ${shortList(unknown, NAMED_MAX)} may still use network ${name}. Each of these hosts removes it when it is back and no running container uses it; until then the range stays reserved.`,
+      `Containers on ${shortList(unknown)} may still use network ${name}. Each of these hosts removes it when it is back and no running container uses it; until then the range stays reserved.`,
   ].filter((text) => text !== false);
   if (yes || risks.length === 0) return null;
   return userError('needs-yes', EXIT.unsafe, risks.join(' '), 'Add --yes to remove the network anyway.');

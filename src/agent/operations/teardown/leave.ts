@@ -26,7 +26,6 @@ import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
 
 /** The timeout for a removed host to release its lease. */
 const RETURN_MS = 5_000;
-const NAMED_MAX = 5;
 
 export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
   const { nodeId, dataPlane } = agent;
@@ -135,5 +134,5 @@ async function namedNetworkUsers({ snapshot }: RunningAgent['dataPlane']): Promi
     .filter((one) => used.has(bridgeOf(one)))
     .map(({ name }) => name);
   if (names.length === 0) return null;
-  return `Containers on this host use the ${names.length === 1 ? 'network' : 'networks'} ${shortList(names, NAMED_MAX)}`;
+  return `Containers on this host use the ${names.length === 1 ? 'network' : 'networks'} ${shortList(names)}`;
 }

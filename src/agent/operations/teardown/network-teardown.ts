@@ -9,8 +9,6 @@ import { LABELS, networkDriver } from '../../../runtime/networks/network-driver.
 import { runtimeOf } from '../../../runtime/runtimes.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
 
-const NAMED_MAX = 5;
-
 /** Removes those without containers. `markerPath` is the file that exists while Docker may have any. */
 export async function removeDockerNetworks(
   socket: EngineSocket,
@@ -31,7 +29,7 @@ export async function removeDockerNetworks(
       if (containers.length > 0) {
         stays.push(
           `Kept the ${runtime.name} network ${name}, which containers still use: ` +
-            `${shortList(containers, NAMED_MAX)}. Remove them, then run "${runtime.cli} network rm ${name}".`,
+            `${shortList(containers)}. Remove them, then run "${runtime.cli} network rm ${name}".`,
         );
         continue;
       }

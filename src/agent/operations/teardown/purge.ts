@@ -11,8 +11,6 @@ import { shortList } from '../../../lib/errors.ts';
 import type { TeardownResult } from '../../control/local-api.ts';
 import { BACKUP_FILE, dataFiles, LOCK_FILE } from '../../membership/data-directory.ts';
 
-const NAMED_MAX = 5;
-
 /**
  * Deletes our files in the data directory. `wasUsed` is false if nothing shows that tsflannel has ever used the
  * directory. Entries named `raft` or `ca.key` may then belong to another program, so only the lock file is deleted.
@@ -29,7 +27,7 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   if (left.length === 0) return { removed: [dataDir], stays: [] };
   return {
     removed: wasUsed ? [`tsflannel's files in ${dataDir}`] : [],
-    stays: [`Kept ${dataDir}, which contains unknown files: ${shortList(left, NAMED_MAX)}.`],
+    stays: [`Kept ${dataDir}, which contains unknown files: ${shortList(left)}.`],
   };
 }
 
