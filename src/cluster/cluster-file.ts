@@ -11,6 +11,7 @@ import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { writeFileAtomic } from '../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
+import { serial } from '../lib/serial.ts';
 import {
   boolean,
   Fields,
@@ -99,11 +100,7 @@ export async function saveClusterFile(dataDir: string, file: ClusterFile): Promi
   });
 }
 
-/**
- * The last queued call of `changeMembership`, which the next call waits for. This promise never rejects; each caller
- * gets only its own failure.
- */
-let lastChange: Promise<void> = Promise.resolve();
+const enqueueChange = serial();
 
 /**
  * Changes the membership in cluster.json; concurrent calls run one after the other. Does nothing on a host that has
@@ -113,12 +110,10 @@ export async function changeMembership(
   dataDir: string,
   change: (membership: Membership) => Membership,
 ): Promise<void> {
-  const mine = lastChange.then(async () => {
+  await enqueueChange(async () => {
     const file = await loadClusterFile(dataDir);
     if (file?.state === 'member') await saveClusterFile(dataDir, change(file));
   });
-  lastChange = mine.catch(() => undefined);
-  await mine;
 }
 
 export async function removeClusterFile(dataDir: string): Promise<void> {

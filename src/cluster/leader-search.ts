@@ -5,6 +5,7 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../raft/index.ts';
+import { backoffMs } from '../lib/backoff.ts';
 import { deadline } from '../lib/deadline.ts';
 import { type Log, reportTo } from '../lib/log.ts';
 import { cidrBase } from '../lib/net/cidr.ts';
@@ -124,7 +125,7 @@ export class LeaderSearch implements AsyncDisposable {
         await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, signal);
     });
     await Promise.all(asked);
-    this.#worker.wake(Math.min(PAUSE_MS_MIN * 2 ** rounds, PAUSE_MS_MAX));
+    this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX));
   }
 
   /**

@@ -335,7 +335,7 @@ export class Leadership {
       voter === id ? this.#node.durableIndex : (this.#node.status().progress.get(voter)?.match ?? 0);
     const hasStored = (voter: ReplicaId): boolean => storedBy(voter) >= barrier.index;
     const others = voters.filter((voter) => voter !== member.replicaId);
-    return await pollUntil(() => isMajority(others, hasStored), RETRY_MS, deadline(WRITE_PROOF_MS));
+    return await pollUntil(() => isMajority(others, hasStored), deadline(WRITE_PROOF_MS));
   }
 
   async #readIndex(): Promise<RpcAnswer> {

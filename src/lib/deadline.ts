@@ -1,8 +1,5 @@
-/** Timeout helpers: abort signals that fire after a time, and limited waits for a promise or a condition. */
+/** Timeout helpers: abort signals that fire after a time, and limited waits for a promise. */
 import { setMaxListeners } from 'node:events';
-import { setTimeout as delay } from 'node:timers/promises';
-
-const POLL_MS = 10;
 
 /**
  * A signal that aborts after `ms`, or when `parent` aborts. AbortSignal.any with AbortSignal.timeout cannot be used: in
@@ -37,10 +34,4 @@ export function untilAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<
     signal.addEventListener('abort', abort, { once: true });
     work.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
   });
-}
-
-/** Resolves when `holds` returns true, or after `limitMs`. For a condition that no event tells of. */
-export async function waitFor(holds: () => boolean, limitMs: number): Promise<void> {
-  const endMs = performance.now() + limitMs;
-  while (!holds() && performance.now() < endMs) await delay(POLL_MS);
 }

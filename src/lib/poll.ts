@@ -9,8 +9,8 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
 /** Checks now, after each interval, and a last time when the signal aborts. False if no check has passed. */
 export async function pollUntil(
   isMet: () => boolean | Promise<boolean>,
-  intervalMs: number,
   signal: AbortSignal,
+  intervalMs = 10,
 ): Promise<boolean> {
   while (!(await isMet())) {
     if (signal.aborted) return false;

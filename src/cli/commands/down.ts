@@ -3,10 +3,11 @@
  * lease back and leaves the cluster, while `down` needs neither an agent nor a cluster.
  */
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { pollUntil } from '../../lib/poll.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import {
@@ -101,11 +102,8 @@ async function stopAgent(context: Context, { disable }: { readonly disable: bool
   const pid = await findAgent(context);
   if (pid === null) return;
   await requestStop(context, pid);
-  const deadline = performance.now() + STOP_MS_MAX;
-  while (await isAgent(pid)) {
-    if (performance.now() >= deadline) throw stillRunning(pid);
-    await sleep(POLL_MS);
-  }
+  const hasEnded = async (): Promise<boolean> => !(await isAgent(pid));
+  if (!(await pollUntil(hasEnded, deadline(STOP_MS_MAX), POLL_MS))) throw stillRunning(pid);
 }
 
 async function findAgent(context: Context): Promise<number | null> {

@@ -11,6 +11,7 @@ import { sharedProblems } from '../../api/problems/explain.ts';
 import { pathInUse, relayInUse } from '../../api/relayed.ts';
 import type { Health, PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
+import { mapLimited } from '../../lib/map-limited.ts';
 import type { Context } from '../context.ts';
 import { count, orDash, type Paint, paintState, problemList, type Row, table } from './format.ts';
 
@@ -22,18 +23,12 @@ export async function readNetworkStatus(
   askHost = (id: string): Promise<HostAnswer> => context.ask('hostStatus', { id }),
 ): Promise<NetworkStatus> {
   const { data: members } = await context.ask('members', {});
-  const waiting = members.entries();
-  const answers: HostAnswer[] = [];
-  const askNext = async (): Promise<void> => {
-    for (const [at, { id }] of waiting) answers[at] = await askHost(id);
-  };
   // During an outage each status waits for an examination, so this host's is not read before the others.
-  const [{ cluster }] = await Promise.all([
+  const [{ cluster }, hosts] = await Promise.all([
     context.ask('status', {}),
-    ...Array.from({ length: ASKED_AT_ONCE }, askNext),
+    mapLimited(members, ASKED_AT_ONCE, async (member) => ({ ...member, ...(await askHost(member.id)) })),
   ]);
-  const silent: HostAnswer = { status: null, reason: 'silent' };
-  return { cluster, hosts: members.map((member, at) => ({ ...member, ...(answers[at] ?? silent) })) };
+  return { cluster, hosts };
 }
 
 type Host = Member & HostAnswer;

@@ -5,7 +5,6 @@
  * so that a lost answer never gets one host admitted twice.
  */
 import { randomUUID, type X509Certificate } from 'node:crypto';
-import { setTimeout as delay } from 'node:timers/promises';
 import {
   type AnonymousSession,
   connectAnonymous,
@@ -18,6 +17,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
+import { pause } from '../../lib/poll.ts';
 import { isOfCluster, keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Membership } from '../cluster-file.ts';
@@ -240,7 +240,7 @@ async function callLeader<K extends RpcAnswer['kind']>(call: Call<K>, signal: Ab
       hint.warn(`${silence.text} ${hint.text}`);
       hintAtMs = Infinity;
     }
-    await delay(RETRY_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
+    await pause(RETRY_MS, signal);
   }
   throw new TsflannelError(last);
 }

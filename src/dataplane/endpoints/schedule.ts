@@ -1,5 +1,6 @@
 /** When the endpoints of a peer are probed, and how soon traffic may move again. Pure. */
 import type { Rate } from '../../../raft/token-bucket.ts';
+import { backoffMs } from '../../lib/backoff.ts';
 
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
@@ -26,18 +27,18 @@ const PAUSE_MS_MAX = { busy: 10 * SECOND, idle: 5 * MINUTE } as const;
 
 /** The pause after a peer's `rounds`-th round of probes since its endpoint or its health last changed. */
 export function roundPauseMs(rounds: number, isBusy: boolean): number {
-  return doubled(FIRST_PAUSE_MS, rounds, PAUSE_MS_MAX[isBusy ? 'busy' : 'idle']);
+  return backoffMs(rounds, FIRST_PAUSE_MS, PAUSE_MS_MAX[isBusy ? 'busy' : 'idle']);
 }
 
 /** The pause after the `probes`-th probe to a local address that has never replied, and may be a foreign machine's. */
 export function doubtfulPauseMs(probes: number): number {
-  return doubled(FIRST_PAUSE_MS, probes, PAUSE_MS_MAX.idle);
+  return backoffMs(probes, FIRST_PAUSE_MS, PAUSE_MS_MAX.idle);
 }
 
 /** The pause after the `passes`-th unsuccessful pass through a peer's endpoints without probes. */
 export function passPauseMs(passes: number, isBusy: boolean): number {
   if (passes < QUICK_PASSES) return trialMs(passes);
-  return doubled(trialMs(passes), passes - QUICK_PASSES + 1, isBusy ? 30 * SECOND : PAUSE_MS_MAX.idle);
+  return backoffMs(passes - QUICK_PASSES + 1, trialMs(passes), isBusy ? 30 * SECOND : PAUSE_MS_MAX.idle);
 }
 
 /**
@@ -56,14 +57,9 @@ export class HoldDown {
   /** Whether traffic may move now. If so, that counts as a move. */
   tryMove(nowMs: number): boolean {
     const sinceMs = nowMs - this.#movedAtMs;
-    if (sinceMs < doubled(SECOND, this.#moves, MINUTE)) return false;
+    if (sinceMs < backoffMs(this.#moves, SECOND, MINUTE)) return false;
     this.#moves = sinceMs > 2 * MINUTE ? 1 : this.#moves + 1;
     this.#movedAtMs = nowMs;
     return true;
   }
-}
-
-/** Exponential back-off: 0 before the first attempt, `firstMs` after it, and twice as much after each further one. */
-function doubled(firstMs: number, attempts: number, maxMs: number): number {
-  return attempts === 0 ? 0 : Math.min(maxMs, firstMs * 2 ** (attempts - 1));
 }

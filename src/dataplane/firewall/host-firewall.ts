@@ -8,6 +8,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
+import { serial } from '../../lib/serial.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { retryPauseMs } from '../../linux/firewall/retry-pause.ts';
@@ -110,7 +111,7 @@ export class HostFirewall implements Firewall {
   #settled: Settled | null = null;
   /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serial();
 
   constructor(options: HostFirewallOptions) {
     const { watch } = options;
@@ -371,12 +372,6 @@ export class HostFirewall implements Firewall {
       filters: forwards && filter !== undefined ? { ...otherFilters, [f]: removed.found } : otherFilters,
     });
     return { ...removed, wrote: removed.wrote || changes };
-  }
-
-  #enqueue<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.#queue.then(work);
-    this.#queue = result.catch(() => undefined); // the queue continues; the caller still gets the rejection
-    return result;
   }
 }
 

@@ -7,6 +7,7 @@
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import type { Readable, Writable } from 'node:stream';
+import { serial } from '../../lib/serial.ts';
 import type { Exec } from './exec.ts';
 
 /** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
@@ -31,7 +32,7 @@ export class NftSession {
   #characters = 0;
   /** False after `close`, and if this nft has no interactive mode or prints prompts into a pipe. */
   #isUsable = true;
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serial();
 
   /** `nft` is the command that starts the tool. `onFailure` is called when the session's process fails. */
   constructor(
@@ -48,9 +49,7 @@ export class NftSession {
   readonly exec: Exec = async (argv, input) => {
     const line = interactiveLine(argv, input);
     if (line === null) return await this.#fallback(argv, input);
-    const reply = this.#queue.then(() => this.#run(line)).catch(() => null);
-    this.#queue = reply;
-    const stdout = await reply;
+    const stdout = await this.#enqueue(() => this.#run(line)).catch(() => null);
     const hasFailed = stdout === null || !isSuccess(line, stdout);
     if (!hasFailed) return { code: 0, stdout, stderr: '' };
     // An unusable session is reported only after the fallback has run, which throws if nft is not installed at all.

@@ -8,6 +8,7 @@
  * Tables that have failed are tried again after growing pauses.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type Exec, isRefusal, runNft } from './exec.ts';
 import { elementChanges, hasShapeOf, type Listing, parseListing, spelledAlike } from './nft-compare.ts';
@@ -66,7 +67,7 @@ export class NftTables {
   readonly #watch: Watch | null;
   readonly #claims: Claim[] = [];
   #repairer: Worker | null = null;
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serial();
 
   /** Without a watch, nft is also started to learn that a table does not exist. */
   constructor(exec: Exec, watch: Watch | null) {
@@ -117,7 +118,7 @@ export class NftTables {
       close: async () => {
         unsubscribe?.();
         await repairer.close();
-        await this.#queue;
+        await this.#enqueue(async () => undefined); // waits for the queued work
       },
     };
   }
@@ -238,11 +239,5 @@ export class NftTables {
     if (!spelledAlike(listing, name, table)) return null;
     held.set(table.family, { table, listing });
     return [];
-  }
-
-  #enqueue<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.#queue.then(work);
-    this.#queue = result.catch(() => undefined);
-    return result;
   }
 }

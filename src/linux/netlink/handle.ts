@@ -11,6 +11,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipBits, ipFamily, ipToBytes } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
+import { serial } from '../../lib/serial.ts';
 import type { ActualRule } from '../kernel.ts';
 import { ADDRESS_FAMILY } from '../syscalls/socket.ts';
 import { coarseNetwork, mayOverlap } from './coarse-network.ts';
@@ -68,8 +69,7 @@ export class NetlinkHandle {
   /** The cached lists of our routes, by family and protocol. */
   readonly #caches = new Map<string, DumpCache<RouteMessage>>();
   #seq: number;
-  /** The end of the queue of requests: resolves when the last queued exchange with the kernel has ended. */
-  #tail: Promise<unknown> = Promise.resolve();
+  readonly #enqueue = serial();
 
   /**
    * Opens a socket in the network namespace of the calling thread. For other subsystems than routing only `list` and
@@ -364,7 +364,7 @@ export class NetlinkHandle {
 
   /** Runs an exchange after all earlier ones have ended. */
   #exchange<T>(op: string, exchange: () => T | Promise<T>): Promise<T> {
-    const result = this.#tail.then(async () => {
+    return this.#enqueue(async () => {
       if (this.#seq >= SEQ_TURN) this.#seq = 0;
       try {
         return await exchange();
@@ -373,8 +373,6 @@ export class NetlinkHandle {
         throw error instanceof NetlinkError ? error : malformed(op, error);
       }
     });
-    this.#tail = result.catch(() => undefined);
-    return result;
   }
 }
 

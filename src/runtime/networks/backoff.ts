@@ -4,6 +4,7 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { backoffMs } from '../../lib/backoff.ts';
 
 export const PAUSE_MS_MIN = 5_000;
 const PAUSE_MS_MAX = 60_000;
@@ -34,7 +35,7 @@ export class Backoff {
     const isHalfDone = hasRemoved && !this.#hasRemoved;
     if (!isHalfDone) this.#repairs++;
     const excess = this.#repairs - IMMEDIATE_REPAIRS;
-    const pauseMs = Math.min(PAUSE_MS_MIN * 2 ** Math.max(0, excess - 1), PAUSE_MS_MAX);
+    const pauseMs = backoffMs(Math.max(1, excess), PAUSE_MS_MIN, PAUSE_MS_MAX);
     this.#notBeforeMs = nowMs + (failure !== null || (excess > 0 && !isHalfDone) ? pauseMs : 0);
     [this.#hasRemoved, this.#failure] = [hasRemoved, failure];
   }

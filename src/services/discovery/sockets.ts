@@ -1,9 +1,10 @@
 /** Keeps a discovery socket open for each network that shares labels, and restores one that is deleted. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { type NamedNetwork, sharesLabels } from '../../cluster/state/named-network.ts';
-import { waitFor } from '../../lib/deadline.ts';
+import { deadline } from '../../lib/deadline.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
+import { pollUntil } from '../../lib/poll.ts';
 import { Worker } from '../../lib/worker.ts';
 import { ApiServer } from './api-server.ts';
 import type { Container } from './documents.ts';
@@ -72,7 +73,7 @@ export class DiscoverySockets implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#worker.close();
     // Clients may finish first: Traefik drops a container that it cannot inspect.
-    await waitFor(() => performance.now() - this.#requestedAtMs >= QUIET_MS, DRAIN_MS);
+    await pollUntil(() => performance.now() - this.#requestedAtMs >= QUIET_MS, deadline(DRAIN_MS));
     await Promise.all([...this.#listeners.values()].map(({ http }) => http.close()));
   }
 

@@ -8,6 +8,7 @@ import {
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import type { UserError } from '../../../lib/errors.ts';
+import { mapLimited } from '../../../lib/map-limited.ts';
 import { type Parser, unlessMalformed } from '../../../lib/strict-json.ts';
 import type { RunningAgent } from '../operation.ts';
 import { askMember, askOverOpenSessions } from './query-route.ts';
@@ -61,13 +62,7 @@ export async function queryAll<H, T>(
   hosts: readonly H[],
   query: (host: H) => Promise<T>,
 ): Promise<T[]> {
-  const results: T[] = [];
-  const waiting = hosts.entries();
-  const work = async (): Promise<void> => {
-    for (const [place, host] of waiting) results[place] = await query(host);
-  };
-  await Promise.all(Array.from({ length: isVoter(agent) ? hosts.length : FORWARDED_AT_ONCE }, work));
-  return results;
+  return await mapLimited(hosts, isVoter(agent) ? hosts.length : FORWARDED_AT_ONCE, query);
 }
 
 function isVoter({ connectedReplica: replica }: RunningAgent): boolean {

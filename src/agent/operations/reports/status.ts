@@ -3,7 +3,6 @@
  * status, health and metrics. Only reads, and keeps nothing between two calls.
  */
 
-import { setTimeout as delay } from 'node:timers/promises';
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PathKind } from '../../../api/path-kinds.ts';
 import { inTermsOf, problem, problemFromError } from '../../../api/problems/catalogue.ts';
@@ -28,6 +27,7 @@ import { buildStatus, isReached, type WaitTarget } from '../../../diagnose/statu
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
+import { pause } from '../../../lib/poll.ts';
 import { programVersion } from '../../../lib/version.ts';
 import { votingState } from '../cluster/voting.ts';
 import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from '../operation.ts';
@@ -280,7 +280,7 @@ export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: A
     if (hasFile && isProven && isReached(target, current))
       return buildStatus({ ...current, voting: await votingState(agent.replica) });
     if (signal.aborted) throw new TsflannelError(notReached(agent, target));
-    await delay(POLL_MS, undefined, { signal }).catch(() => undefined); // the loop sees the abort
+    await pause(POLL_MS, signal);
   }
 }
 

@@ -9,9 +9,10 @@ import { randomInt } from 'node:crypto';
 import { constants } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import { CpuBudget } from '../../../lib/cpu-budget.ts';
-import { deadline, untilAborted, waitFor } from '../../../lib/deadline.ts';
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { type Datagram, fragments, readDatagram, writeDatagram } from '../../../lib/net/datagram.ts';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
+import { pollUntil } from '../../../lib/poll.ts';
 import { Worker } from '../../../lib/worker.ts';
 import { isInUserNamespace } from '../../../linux/capabilities.ts';
 import { descriptorStore } from '../../../linux/descriptor-store.ts';
@@ -145,7 +146,7 @@ export class Interceptor implements AsyncDisposable {
   async handOver(): Promise<void> {
     if (this.#packetLog === null || !descriptorStore.has(STORED_SOCKET)) return;
     this.#packetLog.close();
-    await waitFor(this.#options.isIdle, HANDOVER_MS_MAX);
+    await pollUntil(this.#options.isIdle, deadline(HANDOVER_MS_MAX));
   }
 
   /** Closes the sockets. Unless another agent may follow, first releases the names that need not be ours to their resolvers. */
