@@ -220,6 +220,11 @@ export class Replica implements AsyncDisposable {
     return { ...status, role, leader: null, leaderSince: null, progress: new Map() };
   }
 
+  /** True if the configuration lists a replica, by default this one, as a voter. It may be unable to vote. */
+  isVoter(replica: ReplicaId = this.id): boolean {
+    return this.raft.configuration.voters.includes(replica);
+  }
+
   /** Why this replica takes no part in Raft, after `halt` or while a write hangs; otherwise null. */
   get diskFault(): string | null {
     return this.#transport.haltOf(this.id) ?? null;

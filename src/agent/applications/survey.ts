@@ -61,7 +61,7 @@ export class ApplicationSurvey implements Disposable {
   async #survey(replica: Replica, withConnections: boolean): Promise<Applications> {
     const state = localState(replica);
     const members = [...state.members.values()];
-    const isVoter = replica.raft.configuration.voters.includes(replica.id);
+    const isVoter = replica.isVoter();
     // A learner must not show the lists that it got as a voter.
     if (this.#wasVoter && !isVoter) this.#hosts.clear();
     this.#wasVoter = isVoter;
@@ -159,7 +159,7 @@ export class ApplicationSurvey implements Disposable {
     const ownAgoMs = replica.peers().find((peer) => peer.replica === replicaId)?.lastHeardMs ?? null;
     const times = ownAgoMs === null ? [] : [Date.now() - ownAgoMs];
     for (const member of localState(replica).members.values()) {
-      if (!replica.raft.configuration.voters.includes(member.replicaId)) continue;
+      if (!replica.isVoter(member.replicaId)) continue;
       const { containers, lastSeenMs: reportedAtMs } = this.#host(member.nodeId);
       const lost = containers.report?.lost.find((each) => each.replica === replicaId);
       if (lost !== undefined && containers.failure === null && reportedAtMs !== null)

@@ -5,6 +5,7 @@ import { markExplained } from '../../api/problems/explain.ts';
 import {
   type Health,
   isPathUp,
+  type PeerStatus,
   type Problem,
   type RaftStatus,
   type RouteCounts,
@@ -14,7 +15,7 @@ import {
 import { shownAddress } from '../../cluster/state/address-claims.ts';
 import { DISPLACED } from '../../cluster/state/lease-commands.ts';
 import { peerProblems } from '../peers/problems.ts';
-import type { AgentRaftState, AgentState, VotingState } from './agent-state.ts';
+import type { AgentPeerState, AgentRaftState, AgentState, VotingState } from './agent-state.ts';
 
 export type WaitTarget = (typeof WAIT_TARGETS)[number];
 
@@ -34,20 +35,17 @@ export function buildStatus(agent: AgentState): Status {
     encryption: agent.encryption ?? null,
     ...(agent.relayedBytes !== undefined && { relayedBytes: agent.relayedBytes }),
     ...(agent.fastPath && { fastPath: agent.fastPath }),
-    peers: agent.peers.map(
-      ({
-        directPossible: _,
-        installed: __,
-        removed: ___,
-        fault: ____,
-        isLearnerMissing: _____,
-        ...peer
-      }) => ({
-        ...peer,
-        publicIp: shownAddress(peer.publicIp),
-        ...(peer.publicIpv6 && { publicIpv6: shownAddress(peer.publicIpv6) }),
-      }),
-    ),
+    peers: agent.peers.map(peerStatus),
+  };
+}
+
+/** A peer without the fields that only serve to find problems. */
+function peerStatus(state: AgentPeerState): PeerStatus {
+  const { directPossible, installed, removed, fault, isLearnerMissing, ...peer } = state;
+  return {
+    ...peer,
+    publicIp: shownAddress(peer.publicIp),
+    ...(peer.publicIpv6 && { publicIpv6: shownAddress(peer.publicIpv6) }),
   };
 }
 

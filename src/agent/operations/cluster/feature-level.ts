@@ -15,7 +15,7 @@ export async function explainLevel(replica: Replica, proposal: Proposal, error: 
   if (requestedFeature(proposal) === null || level <= (replica.state?.featureLevel ?? FEATURE_LEVEL))
     return error;
   // A learner has no sessions with other learners, so it cannot tell whether they are responding.
-  const isVoter = replica.raft.configuration.voters.includes(replica.id);
+  const isVoter = replica.isVoter();
   // If the records show no obstacle, the leader keeps none and needs a response from every host.
   for (const trustsRecords of [true, false]) {
     const all = await replica.levels.obstacles(level, trustsRecords);

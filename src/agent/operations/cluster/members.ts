@@ -115,7 +115,7 @@ async function roleReached(
 }
 
 function roleOf(replica: Replica, { replicaId }: Member): MemberRole {
-  return replica.raft.configuration.voters.includes(replicaId) ? 'voter' : 'learner';
+  return replica.isVoter(replicaId) ? 'voter' : 'learner';
 }
 
 /** Finds a member in the newest state by its name, its id, or a unique prefix. */

@@ -66,5 +66,5 @@ export async function queryAll<H, T>(
 }
 
 function isVoter({ connectedReplica: replica }: RunningAgent): boolean {
-  return replica?.raft.configuration.voters.includes(replica.id) === true;
+  return replica?.isVoter() === true;
 }

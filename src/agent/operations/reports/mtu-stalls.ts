@@ -35,7 +35,7 @@ export async function mtuStalls({
     const [endpoint] = replica.endpointsOf(replicaId);
     const ip = parseIp(endpoint?.host ?? '');
     if (!endpoint || !ip || (await connectTo({ ip, port: endpoint.port })) !== 'answered') return [];
-    const isVoter = replica.raft.configuration.voters.includes(replicaId);
+    const isVoter = replica.isVoter(replicaId);
     return problem('mtu-stall', { iface: host.iface, linkMtu: host.mtu, pathMtu, to: name, isVoter });
   });
   return (await Promise.all(examined)).flat();

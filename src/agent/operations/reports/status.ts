@@ -258,7 +258,7 @@ function peerDiskProblems(replica: Replica | null): readonly Problem[] {
   if (replica === null) return [];
   return replica.peers().flatMap(({ replica: id, halted: reason }) => {
     if (reason === undefined) return [];
-    const isVoter = replica.raft.configuration.voters.includes(id);
+    const isVoter = replica.isVoter(id);
     return problem('peer-disk-unwritable', { name: replica.nameOf(id), reason, isVoter });
   });
 }

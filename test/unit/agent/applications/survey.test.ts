@@ -54,6 +54,7 @@ function cluster() {
     raft: { configuration: { voters } },
     state: { members: new Map(members.map((member) => [member.nodeId, member])), names: new Map() },
     peers: () => [...heardAtMs].map(([host, atMs]) => ({ replica: host, lastHeardMs: Date.now() - atMs })),
+    isVoter: (id = replicaId(1)) => voters.includes(id),
     reachesAgent: () => true,
     ask,
   } as unknown as Replica;

@@ -74,7 +74,7 @@ test('a query about named networks is forwarded too, and does not wait for a hos
       ? { kind: 'host-view', view: { ranges: [{ range, by: 'a route' }] } }
       : refused(notResponding());
   };
-  const replica = { id: 1, raft, state, ask, reachesAgent: (id: number) => id === 2 };
+  const replica = { id: 1, raft, state, ask, isVoter: () => true, reachesAgent: (id: number) => id === 2 };
   const found = await queryRangesInUse(
     Object({ agent: { nodeId: node(1), connectedReplica: replica }, replica, signal }),
     state,
