@@ -178,6 +178,7 @@ export default defineConfig({
         exclude: longOnly('lab', 'lab'),
       }),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
+      ...(IS_LONG ? [project('maintenance', 600_000, THEN)] : []),
       ...(IS_LONG ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })] : []),
     ],
   },

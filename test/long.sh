@@ -27,6 +27,7 @@ pieces=(
   'distributions --project scenarios test/scenarios/distributions.test.ts'
   'vpn --project scenarios test/scenarios/vpn.test.ts'
   'soak --project soak'
+  'maintenance --project maintenance'
   'guest --project guest'
   'vm-encryption --project vm test/vm/encryption.test.ts'
   'vm-named-networks --project vm test/vm/named-networks.test.ts'

@@ -14,7 +14,7 @@ import { cgroupOf } from '../lab/leftovers.ts';
 import { repository } from './packages.ts';
 
 /** Where `npm install -g` puts the program. The repository itself may be below /tmp, which a service does not see. */
-const PROGRAM = '/usr/local/lib/node_modules/tsflannel';
+export const PROGRAM = '/usr/local/lib/node_modules/tsflannel';
 
 const ENVIRONMENT = [
   'PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
@@ -103,8 +103,8 @@ export class DebianRoot {
     return await DebianRoot.on(await lab.host('a', { l2, address: '10.99.1.11/24' }));
   }
 
-  /** Boots Debian on a lab host. */
-  static async on(host: Host): Promise<DebianRoot> {
+  /** Boots Debian on a lab host. `mounts` has a directory of the machine for each mount point. */
+  static async on(host: Host, mounts: Readonly<Record<string, string>> = {}): Promise<DebianRoot> {
     const layers = join(host.directory, 'layers');
     mkdirSync(layers);
     const files = host.start([
@@ -120,6 +120,10 @@ export class DebianRoot {
       host.tools,
     ]);
     await files.line(/^made$/);
+    for (const [target, source] of Object.entries(mounts)) {
+      const mount = ['mount', '--bind', '--mkdir', source, `${layers}/root${target}`];
+      await run(['nsenter', `--target=${files.pid}`, '--mount', ...mount]);
+    }
     const root = new DebianRoot(host, files, layers);
     await root.boot();
     return root;
@@ -146,9 +150,26 @@ export class DebianRoot {
 
   /** Cuts the power and boots again, without the routes, devices and firewall rules that programs had created. */
   async powerCycle(): Promise<void> {
+    await this.cutPower();
+    await this.boot();
+  }
+
+  /** Kills all processes, and removes their routes, devices and firewall rules. */
+  async cutPower(): Promise<void> {
     await this.#systemd?.stop('SIGKILL');
     await this.host.run(['sh', '-ec', RESET_NETWORK]);
-    await this.boot();
+  }
+
+  /** Lets systemd stop all units in order, and resolves when it has ended. */
+  async shutDown(): Promise<void> {
+    // The shutdown may kill systemctl itself.
+    await this.tryRun(['systemctl', 'exit']);
+    await until('systemd has ended', () => !this.#systemd?.running, SHELL_TIMEOUT_MS);
+  }
+
+  /** The path by which the machine reaches a file of this root, until the next boot. */
+  pathOf(path: string): string {
+    return `/proc/${this.#pid}/root${path}`;
   }
 
   /** Installs the program of this tree and its unit as a user of npm does, with the Node that runs the tests. */

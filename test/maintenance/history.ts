@@ -1,0 +1,78 @@
+/** All that has happened in a run: the steps of the faults, the starts of containers, and the requests. */
+import { closeSync, fstatSync, mkdirSync, openSync, readSync } from 'node:fs';
+import { join } from 'node:path';
+import { type Instance, nowMs, type Request } from './records.ts';
+
+/** Once agents are connected again, they have this long to learn each other's containers. */
+const EXCHANGE_MS = 2_000;
+
+export interface Step {
+  readonly atMs: number;
+  readonly text: string;
+}
+
+/** A period in which docs/reference/limits.md allows some requests to use an outdated address. */
+export interface Exemption {
+  readonly startMs: number;
+  endMs: number;
+  readonly covers: (request: Request) => boolean;
+}
+
+/** A file to which containers append lines of JSON. */
+class RecordFile<T> {
+  readonly #path: string;
+  readonly #records: T[] = [];
+  #offset = 0;
+
+  constructor(path: string) {
+    this.#path = path;
+  }
+
+  read(): readonly T[] {
+    const file = openSync(this.#path, 'a+');
+    const added = Buffer.alloc(fstatSync(file).size - this.#offset);
+    readSync(file, added, { position: this.#offset });
+    closeSync(file);
+    this.#offset += added.lastIndexOf('\n') + 1;
+    for (const line of added.toString().split('\n').slice(0, -1)) this.#records.push(JSON.parse(line));
+    return this.#records;
+  }
+}
+
+export class History {
+  /** The containers have it as /records. */
+  readonly directory: string;
+  readonly steps: Step[] = [];
+  readonly exemptions: Exemption[] = [];
+  readonly #instances: RecordFile<Instance>;
+  readonly #requests: RecordFile<Request>;
+
+  constructor(directory: string) {
+    mkdirSync(directory);
+    this.directory = directory;
+    this.#instances = new RecordFile(join(directory, 'instances'));
+    this.#requests = new RecordFile(join(directory, 'requests'));
+  }
+
+  /** In the order of their starts. */
+  instances(): readonly Instance[] {
+    return this.#instances.read();
+  }
+
+  /** In the order of their ends. */
+  requests(): readonly Request[] {
+    return this.#requests.read();
+  }
+
+  note(text: string): void {
+    this.steps.push({ atMs: nowMs(), text });
+  }
+
+  /** Exempts the requests that `covers` selects, while `outage` runs and for two seconds more. */
+  async exempting(covers: Exemption['covers'], outage: () => Promise<unknown>): Promise<void> {
+    const exemption = { startMs: nowMs(), endMs: Number.POSITIVE_INFINITY, covers };
+    this.exemptions.push(exemption);
+    await outage();
+    exemption.endMs = nowMs() + EXCHANGE_MS;
+  }
+}
