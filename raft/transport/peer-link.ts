@@ -143,6 +143,12 @@ export class PeerLink {
     if (this.session?.isClosed !== false) this.#redialer?.soon();
   }
 
+  /** Pings the session, or dials without backoff if there is none. */
+  checkSession(): void {
+    if (this.session === undefined) this.#redialer?.restart();
+    else this.session.verifyAlive();
+  }
+
   /** Closes the sessions and drops the keys. A peer is dialled again. */
   disconnect(): void {
     this.#options.datagrams.forget(this.replica);

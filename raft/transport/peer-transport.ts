@@ -182,6 +182,14 @@ export class PeerTransport implements Transport {
     for (const link of [...this.#links.values()]) link.readdress(addresses);
   }
 
+  /**
+   * Handles news that the network to a peer has failed or is back. Closes its session unless that responds
+   * within a second, because TCP's backoff outlasts an outage by many seconds. Without one, connects now.
+   */
+  checkSession(replica: ReplicaId): void {
+    this.#links.get(replica)?.checkSession();
+  }
+
   /** Disconnects every replica that `authenticate` no longer accepts. */
   reauthenticate(): void {
     for (const { replica, certificate } of [...this.#links.values()]) {

@@ -22,11 +22,17 @@ export interface RedialerOptions {
   readonly rate: TokenBucket;
 }
 
+/** An attempt of this age has probably lost a packet, and waits for TCP to send it again. */
+const STUCK_MS = 300;
+
 export class Redialer {
   readonly #options: RedialerOptions;
-  readonly #stop = new AbortController();
+  /** Aborts the running attempt and, after `stop`, any later one. */
+  #abort = new AbortController();
+  #isStopped = false;
   #timer: NodeJS.Timeout | null = null;
   #attempt: Promise<void> | null = null;
+  #attemptStartMs = 0;
   #attempts = 0;
   /** Failures since the last stable session. */
   #failures = 0;
@@ -44,7 +50,7 @@ export class Redialer {
    * running.
    */
   start(delayMs: number): void {
-    if (this.#timer !== null || this.#attempt !== null || this.#stop.signal.aborted) return;
+    if (this.#timer !== null || this.#attempt !== null || this.#isStopped) return;
     this.#ifNeededAfter(Math.max(delayMs, this.#backoffMs()), () => this.soon());
   }
 
@@ -56,6 +62,18 @@ export class Redialer {
     if (nowMs >= this.#turnAtMs) this.#turnAtMs = nowMs + this.#options.rate.take(nowMs);
     if (this.#turnAtMs === nowMs) dial();
     else this.#ifNeededAfter(this.#turnAtMs - nowMs, dial);
+  }
+
+  /** Like `soon`, but first gives up an attempt that seems stuck. */
+  restart(): void {
+    if (this.#isStopped) return;
+    if (this.#attempt === null) {
+      this.soon();
+    } else if (performance.now() - this.#attemptStartMs >= STUCK_MS) {
+      this.#attempt.catch(() => this.restart());
+      this.#abort.abort();
+      this.#abort = new AbortController();
+    }
   }
 
   /**
@@ -76,7 +94,8 @@ export class Redialer {
   }
 
   stop(): void {
-    this.#stop.abort();
+    this.#isStopped = true;
+    this.#abort.abort();
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
   }
@@ -90,15 +109,17 @@ export class Redialer {
   }
 
   async #dial(): Promise<void> {
+    const { signal } = this.#abort;
+    this.#attemptStartMs = performance.now();
     try {
-      await this.#options.dial(this.#attempts, this.#stop.signal);
+      await this.#options.dial(this.#attempts, signal);
       this.#hasSucceeded = true;
       this.#attempt = null;
     } catch (error) {
       this.#attempt = null;
       this.#attempts += 1;
       this.#failures += 1;
-      if (!this.#stop.signal.aborted) this.#options.onFailure(error);
+      if (!signal.aborted) this.#options.onFailure(error);
       this.start(0);
       throw error;
     }

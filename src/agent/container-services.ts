@@ -46,6 +46,7 @@ export class ContainerServices {
       dataPlane,
       wantsDns: options.names,
       responds: (host, signal) => this.#responds(host, signal),
+      onReachability: (host) => agent.connectedReplica?.checkSession(host),
       onCatalog: (catalog) => this.#distribute(catalog),
       onError: (error) => log.warn('names-unavailable', messageOf(error)),
     });

@@ -308,6 +308,12 @@ export class Replica implements AsyncDisposable {
     this.#transport.readdress(addresses);
   }
 
+  /** To be called when the network to a member has failed or is back. Replaces a session that is stuck. */
+  checkSession(nodeId: NodeId): void {
+    const member = this.state?.members.get(nodeId);
+    if (member !== undefined) this.#transport.checkSession(member.replicaId);
+  }
+
   get isHeld(): boolean {
     return this.#onContact !== null;
   }

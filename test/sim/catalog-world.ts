@@ -157,6 +157,7 @@ class SimulatedAgent {
       },
       wantsDns: true,
       responds: async () => false,
+      onReachability: () => undefined,
       onCatalog: () => this.#announce(),
       onError,
     });

@@ -87,7 +87,7 @@ export class ListExchange {
     if (replica === this.#replica) return;
     this.#replica = replica;
     replica.listServer = (reader, request) => this.#serve(reader, request);
-    replica.onSessionChange(() => this.#pollUpdater.wake());
+    replica.onSessionChange((peer) => this.#followSession(peer));
     replica.onChange(() => this.#followLog());
     this.#followLog();
   }
@@ -111,6 +111,11 @@ export class ListExchange {
   async close(): Promise<void> {
     await this.#pollUpdater.close();
     await Promise.all([this.#own, this.#notifier, ...this.#polls.values()].map((part) => part.close()));
+  }
+
+  #followSession(peer: ReplicaId): void {
+    if (this.#replica?.connectedAgents().includes(peer)) this.#polls.get(peer)?.repeat();
+    this.#pollUpdater.wake();
   }
 
   #followLog(): void {

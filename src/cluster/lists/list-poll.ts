@@ -28,21 +28,31 @@ export class ListPoll {
   readonly #options: ListPollOptions;
   readonly #worker: Worker;
   readonly #missing = new Set<NodeId>();
+  #request = new AbortController();
   #run = '';
   #since = 0;
 
   constructor(options: ListPollOptions) {
     this.all = options.all;
     this.#options = options;
-    this.#worker = new Worker({ run: (signal) => this.#poll(signal), onError: options.onError });
+    this.#worker = new Worker({ run: () => this.#poll(), onError: options.onError });
+    this.#worker.wake();
+  }
+
+  /** Sends the request again. It may be waiting on a replaced session, whose other end is gone. */
+  repeat(): void {
+    this.#request.abort();
     this.#worker.wake();
   }
 
   close(): Promise<void> {
+    this.#request.abort();
     return this.#worker.close();
   }
 
-  async #poll(signal: AbortSignal): Promise<void> {
+  async #poll(): Promise<void> {
+    this.#request = new AbortController();
+    const { signal } = this.#request;
     const { replica, peer, all, onUpdates } = this.#options;
     const cursor = { run: this.#run, since: this.#since, missing: [...this.#missing] };
     // The request needs no timeout, because it ends with its session.

@@ -32,6 +32,7 @@ function start() {
     dataPlane: { snapshot, networks: { routed: new Set() }, paths: { current } },
     wantsDns: true,
     responds: async () => peer.responds,
+    onReachability: () => undefined,
     onCatalog: (next) => {
       catalog = next;
     },

@@ -17,6 +17,8 @@ export interface HostWatchOptions {
   readonly lists: Pick<ListExchange, 'versionOf'>;
   /** Whether a host's agent responds to a query now. */
   readonly responds: (host: NodeId, signal: AbortSignal) => Promise<boolean>;
+  /** Called when the last path to a host has failed, and when one works again. */
+  readonly onReachability: (host: NodeId) => void;
   /** Called when `read` has a new result for the same leases and paths. */
   readonly onChange: () => void;
   readonly onError: (error: unknown) => void;
@@ -35,6 +37,7 @@ export class HostWatch implements AsyncDisposable {
   readonly #querier: Worker;
   readonly #timer: Worker;
   readonly #confirmed = new Set<NodeId>();
+  #unreachable: ReadonlySet<NodeId> = new Set();
   #gone: ReadonlySet<NodeId> = new Set();
   /** The hosts that have neither replied to a probe nor been confirmed, with the time of their next query. */
   #doubtful = new Map<NodeId, number>();
@@ -66,6 +69,7 @@ export class HostWatch implements AsyncDisposable {
       evidence.set(host, { path: pathEvidence(lease, paths), agent, listVersion });
     }
     for (const host of this.#confirmed) if (!evidence.has(host)) this.#confirmed.delete(host);
+    this.#reportReachability(evidence);
     this.#planQueries(evidence, nowMs);
     this.#liveness = reuse(this.#liveness, this.#tracker.update(evidence, nowMs));
     this.#timer.wake(this.#tracker.nextChangeMs - nowMs);
@@ -96,6 +100,16 @@ export class HostWatch implements AsyncDisposable {
     const state = this.#options.replica()?.state;
     const hasContainers = state?.names.has(host) || state?.labels.has(host);
     return this.#confirmed.has(host) || (sendsList && !hasContainers) ? 'confirmed' : 'unconfirmed';
+  }
+
+  #reportReachability(evidence: ReadonlyMap<NodeId, HostEvidence>): void {
+    const before = this.#unreachable;
+    const unreachable = new Set<NodeId>();
+    this.#unreachable = unreachable;
+    for (const [host, { path }] of evidence) {
+      if (path === 'down' || path === 'never-replied') unreachable.add(host);
+      if (unreachable.has(host) !== before.has(host)) this.#options.onReachability(host);
+    }
   }
 
   #planQueries(evidence: ReadonlyMap<NodeId, HostEvidence>, nowMs: number): void {

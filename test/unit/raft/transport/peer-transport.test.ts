@@ -256,6 +256,15 @@ describe('a pair of peers', () => {
     }
   });
 
+  it('a check replaces a stuck session without waiting for its timeout', async () => {
+    const { a, relay } = await relayedPair();
+    a.transport.silenceMsMax = Number.POSITIVE_INFINITY;
+    relay.pauseStreams();
+    a.transport.checkSession(two);
+    await eventually(() => expect(events(a)).toContain('session-closed'));
+    await connected(a, two);
+  });
+
   it('reconnects despite a half-open session', async () => {
     const { both, a, b, relay } = await relayedPair();
     both.setEndpoint(one, a.transport.port);

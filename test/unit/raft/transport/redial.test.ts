@@ -71,3 +71,27 @@ it('a peer that connects by itself and has never accepted a connection is dialle
   expect(await attemptsInAnHour(false)).toBeLessThan(30);
   expect(await attemptsInAnHour(true)).toBeGreaterThan(1_000);
 });
+
+it('a restart replaces an attempt that hangs, but not one that has just begun', async () => {
+  const signals: AbortSignal[] = [];
+  const dialler = new Redialer({
+    rate: new TokenBucket(DIALS),
+    dial: (_, signal) => {
+      signals.push(signal);
+      return new Promise((_, reject) => signal.addEventListener('abort', reject));
+    },
+    isNeeded: () => true,
+    onFailure: () => undefined,
+  });
+  dialler.restart();
+  dialler.restart();
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(signals.map(({ aborted }) => aborted)).toEqual([false]);
+  dialler.restart();
+  await vi.advanceTimersByTimeAsync(0);
+  expect(signals.map(({ aborted }) => aborted)).toEqual([true, false]);
+  dialler.stop();
+  dialler.restart();
+  await vi.runAllTimersAsync();
+  expect(signals.map(({ aborted }) => aborted)).toEqual([true, true]);
+});

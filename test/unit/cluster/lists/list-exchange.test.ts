@@ -1,0 +1,25 @@
+import { expect, it, vi } from 'vitest';
+import { ListExchange } from '../../../../src/cluster/lists/list-exchange.ts';
+import { untilAborted } from '../../../../src/lib/deadline.ts';
+import { shopCluster } from '../../services/shop.ts';
+import { node } from '../state/samples.ts';
+
+it('a waiting request for lists is repeated on the session that replaces its own', async () => {
+  const ask = vi.fn((_peer, _request, signal) => untilAborted(new Promise(() => undefined), signal));
+  const onSessionChange = vi.fn();
+  const replica = {
+    id: 1,
+    state: shopCluster(2, 9).log.state,
+    raft: { configuration: { voters: [1], learners: [2] } },
+    connectedAgents: () => [2],
+    onChange: vi.fn(),
+    onSessionChange,
+    ask,
+  };
+  const exchange = new ListExchange({ nodeId: node(1), onChange: vi.fn(), onError: vi.fn() });
+  exchange.attach(Object(replica));
+  await vi.waitFor(() => expect(ask).toHaveBeenCalledTimes(1));
+  onSessionChange.mock.lastCall?.[0](2);
+  await vi.waitFor(() => expect(ask).toHaveBeenCalledTimes(2));
+  await exchange.close();
+});

@@ -1,0 +1,24 @@
+import { expect, it, vi } from 'vitest';
+import { leaseKey } from '../../../src/cluster/state/lease.ts';
+import { HostWatch } from '../../../src/services/catalog/liveness/host-watch.ts';
+import { node } from '../cluster/state/samples.ts';
+import { shopCluster } from './shop.ts';
+
+it('a host is reported once when its last path fails, and once when a path works again', async () => {
+  const onReachability = vi.fn();
+  await using watch = new HostWatch({
+    replica: () => null,
+    lists: { versionOf: () => null },
+    responds: async () => false,
+    onReachability,
+    onChange: vi.fn(),
+    onError: vi.fn(),
+  });
+  const peers = [...shopCluster(1, 9).log.state.leases.values()];
+  const reports = (['direct', 'vxlan', 'down', 'down', 'direct', 'direct'] as const).map((state) => {
+    watch.read(peers, new Map(peers.map((lease) => [leaseKey(lease), { state, isProbing: false }])));
+    return onReachability.mock.calls.length;
+  });
+  expect(reports).toEqual([0, 0, 1, 1, 2, 2]);
+  expect(onReachability).toHaveBeenLastCalledWith(node(1));
+});
