@@ -11,7 +11,7 @@ import { GRACE_MS } from './verdict.ts';
 
 /** How long a fault lasts after a swap, so that an outdated list would show. */
 const EXPOSURE_MS = GRACE_MS + 1_000;
-/** The further length of an outage: too short to be noticed, within TCP's backoff, or beyond a session's timeout. */
+/** How long a partition lasts after its swap. The longest is beyond the timeout of a session. */
 const OUTAGES_MS = [0, 0, 2_000, 4_000, 7_000, 15_000];
 
 type Action = () => Promise<unknown>;
@@ -37,16 +37,16 @@ export class Fault {
     await Promise.all([this.#victim.restartDocker(), this.#swap(this.#other)]);
   }
 
-  reboot(): Promise<void> {
+  /** Another host swaps its addresses meanwhile, so the lists on the victim's disk are outdated too. */
+  async reboot(how: 'shutdown' | 'power cut'): Promise<void> {
     const victim = this.#victim;
-    return this.#powerCycle(() => victim.step('shut down', () => victim.root.shutDown()));
-  }
-
-  /** The host may have had no time to announce its last change. */
-  cutPower(): Promise<void> {
-    return this.#powerCycle(async () => {
-      await this.#victim.setPort('disconnected');
-      if (this.#random.chance(0.5)) await this.#swap(this.#victim);
+    await victim.swapAtNextStart();
+    await this.#cuttingOff([victim], async () => {
+      if (how === 'shutdown') await victim.step('shut down', () => victim.root.shutDown());
+      await victim.cutPower();
+      await this.#swap(this.#other);
+      await delay(this.#pick([0, 3_000]));
+      await victim.boot();
     });
   }
 
@@ -103,16 +103,6 @@ export class Fault {
       return this.#random.chance(0.5)
         ? this.#withFullDisk(second, swap)
         : this.#withStalledDisk(second, swap);
-    });
-  }
-
-  #powerCycle(prepare: Action): Promise<void> {
-    return this.#cuttingOff([this.#victim], async () => {
-      await prepare();
-      await this.#victim.cutPower();
-      await this.#swap(this.#other);
-      await delay(this.#pick([0, 3_000]));
-      await this.#victim.boot();
     });
   }
 
@@ -178,8 +168,8 @@ export class Fault {
 export const FAULTS: Readonly<Record<string, (fault: Fault) => Promise<void>>> = {
   redeploy: (fault) => fault.redeploy(),
   'docker-restart': (fault) => fault.restartDocker(),
-  reboot: (fault) => fault.reboot(),
-  'power-cut': (fault) => fault.cutPower(),
+  reboot: (fault) => fault.reboot('shutdown'),
+  'power-cut': (fault) => fault.reboot('power cut'),
   'agent-restart': (fault) => fault.restartAgent(),
   'agent-stop': (fault) => fault.stopAgent(),
   'full-disk': (fault) => fault.fillDisk(),

@@ -61,8 +61,8 @@ function hasWrongResponse({ requests }: Outcome): boolean {
 }
 
 describe.each([
-  ['three voters', 3],
   ['one voter', 1],
+  ['three voters', 3],
 ])(`%s, TSFLANNEL_TEST_SEED=${SEED}`, (title, voters) => {
   const outcomes: Outcome[] = [];
   let site: Site;

@@ -80,9 +80,13 @@ export class Server {
   }
 
   async deploy(): Promise<void> {
-    for (const application of APPLICATIONS) await this.root.shell(this.#runCommand(application));
+    const script = APPLICATIONS.map((name) => this.#runCommand(name)).join('\n');
+    await this.#startReplicas('deploy', () => this.root.shell(script));
+    // The client must not take an address that a replica has freed.
+    const address = this.instances()[0]?.address.replace(/\d+$/, '100');
     await this.root.shell(`
-      ${RUN} --name client ${LIBRARIES.join(' ')} --volume /run/tsflannel/docker/shop:/discovery:ro \\
+      ${RUN} --name client --ip ${address} ${LIBRARIES.join(' ')} \\
+        --volume /run/tsflannel/docker/shop:/discovery:ro \\
         application node ${PROGRAM}/dist/test/maintenance/client.js ${this.name}`);
   }
 
@@ -94,19 +98,24 @@ export class Server {
 
   /** Stops both replicas, and starts them in the order in which Docker gives each the other's address. */
   async swap(how: 'restart' | 'recreate'): Promise<void> {
-    const highestFirst = this.instances().toSorted((a, b) => b.address.localeCompare(a.address));
-    const names = highestFirst.map(({ application }) => application);
+    const names = this.#highestAddressFirst();
     const start =
       how === 'restart'
         ? names.map((name) => `docker start ${name}`)
         : [`docker rm ${names.join(' ')}`, ...names.map((name) => this.#runCommand(name))];
     const script = [`docker stop ${names.join(' ')}`, ...start].join('\n');
-    await this.#restartReplicas(`${how} the replicas`, () => this.root.shell(script));
+    await this.#startReplicas(`${how} the replicas`, () => this.root.shell(script));
   }
 
-  /** Docker starts the containers in any order, so about every other time an address changes hands. */
-  restartDocker(): Promise<void> {
-    return this.#restartReplicas('restart Docker', () => this.root.shell('systemctl restart docker'));
+  /** Lets Docker's next start bring up only one replica, which then gets the other's address. */
+  async swapAtNextStart(): Promise<void> {
+    const [first, second] = this.#highestAddressFirst();
+    await this.root.shell(`docker update --restart always ${first}; docker update --restart no ${second}`);
+  }
+
+  async restartDocker(): Promise<void> {
+    await this.swapAtNextStart();
+    await this.#startDocker('restart Docker', () => this.root.shell('systemctl restart docker'));
   }
 
   /** Ends the agent with a command of systemctl, and resolves when the next one is ready. */
@@ -137,7 +146,7 @@ export class Server {
 
   async boot(): Promise<void> {
     await this.setPort('connected');
-    await this.#restartReplicas('boot', () => this.root.boot());
+    await this.#startDocker('boot', () => this.root.boot());
   }
 
   status(): Promise<Status> {
@@ -164,12 +173,24 @@ export class Server {
     this.#history.note(`${this.name}: ${text}: done`);
   }
 
-  async #restartReplicas(text: string, action: () => Promise<unknown>): Promise<void> {
+  #highestAddressFirst(): readonly Application[] {
+    const instances = this.instances().toSorted((a, b) => b.address.localeCompare(a.address));
+    return instances.map(({ application }) => application);
+  }
+
+  #startDocker(text: string, action: () => Promise<unknown>): Promise<void> {
+    return this.#startReplicas(text, async () => {
+      await action();
+      await this.root.shell(`docker start ${APPLICATIONS.join(' ')}`);
+    });
+  }
+
+  async #startReplicas(text: string, action: () => Promise<unknown>): Promise<void> {
     const before = this.instances();
     await this.step(text, action);
     await until(
       `the replicas on ${this.name} run`,
-      () => !this.instances().some((each) => before.includes(each)),
+      () => this.instances().filter((each) => !before.includes(each)).length === APPLICATIONS.length,
     );
   }
 

@@ -18,7 +18,8 @@ import { HostWatch, type HostWatchOptions, type Paths } from './liveness/host-wa
 import { HostContainers, type HostContainersOptions } from './local/host-containers.ts';
 import { catalogSettings, type SettingsInputs } from './settings.ts';
 
-export interface CatalogKeeperOptions extends Pick<HostWatchOptions, 'responds' | 'onReachability' | 'onError'> {
+export interface CatalogKeeperOptions
+  extends Pick<HostWatchOptions, 'responds' | 'onReachability' | 'onError'> {
   readonly nodeId: NodeId;
   /** The replica, even if a disk fault has halted it; null while the database is damaged. */
   readonly replica: () => (WatchingReplica & Pick<Replica, 'readBarrier'>) | null;
