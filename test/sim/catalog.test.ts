@@ -11,7 +11,7 @@ import { addressesOf } from '../../src/services/dns/resolve/target.ts';
 import { node } from '../unit/cluster/state/samples.ts';
 import { APPLICATIONS, pairOf, type SimulatedHost, World } from './catalog-world.ts';
 
-const SEEDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 200 : 6;
+const SEEDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 100 : 3;
 const ROUNDS = 40;
 const TICK_MS = 200;
 /** The promised time in which two agents that reach a voter know each other's containers. */

@@ -1,4 +1,6 @@
-/** A host's list: all that it tells the cluster about its containers, and the changes between two lists. Pure. */
+/**
+ * A host's list: all that it tells the cluster about its containers, and the changes between two lists. Pure.
+ */
 import {
   CONTAINER_NAMES_MAX,
   HOST_LABELS_BYTES_MAX,

@@ -212,7 +212,8 @@ export class ListExchange {
     if (!state) return [];
     const sender = memberByReplica(state, peer)?.nodeId;
     const missing: NodeId[] = [];
-    for (const { nodeId: host, offer } of updates) {
+    const offers = new Map(updates.map(({ nodeId, offer }) => [nodeId, offer]));
+    for (const [host, offer] of offers) {
       if (host === this.#options.nodeId || (host !== sender && !mayRelay)) continue;
       if (offer === null || (offer.isRelayed && this.#polling?.isVoter)) this.#received.withdraw(peer, host);
       else if (!this.#received.accept(state, peer, host, offer)) missing.push(host);

@@ -1,4 +1,6 @@
-/** Numbers the versions of this host's list, and finds out from which index on the log has the present one. */
+/**
+ * Numbers the versions of this host's list, and finds out from which index on the log has the present one.
+ */
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';

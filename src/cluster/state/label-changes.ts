@@ -1,4 +1,5 @@
 /** The differences by which a host reports changes to the containers that it shares with proxies. Pure. */
+import { groupBy } from '../../lib/group-by.ts';
 import { cached } from '../../lib/immutable.ts';
 import { array, type ObjectOf, object } from '../../lib/strict-json.ts';
 import { digestOf } from './digest.ts';
@@ -49,13 +50,10 @@ export function applyLabelChanges(
   const kept = before.flatMap((group) =>
     withContainers(group, ({ id }) => !replaced.has(memberKey({ network: group.network, id }))),
   );
-  const merged = new Map<string, LabelGroup>();
-  for (const group of [...kept, ...changes.groups]) {
-    const same = merged.get(groupKey(group));
-    const whole = same ? { ...same, containers: [...same.containers, ...group.containers] } : group;
-    merged.set(groupKey(group), whole);
-  }
-  return [...merged.values()];
+  return [...groupBy([...kept, ...changes.groups], groupKey).values()].map((same) => {
+    const [first] = same;
+    return same.length === 1 ? first : { ...first, containers: same.flatMap(({ containers }) => containers) };
+  });
 }
 
 /** The group with only the containers that pass a test; nothing if none does. */
