@@ -77,7 +77,8 @@ export function withHistory(
   const former = new Map(before.map((one) => [one.name, one]));
   const withLost = (one: HostContainer): HostContainer => {
     const last = former.get(one.name) ?? one;
-    const [has, had] = [addressesOf(one), addressesOf(last)];
+    const has = addressesOf(one);
+    const had = addressesOf(last);
     const lost = [...(last.lastAddresses ?? []), ...had].filter((ip) => !has.includes(ip));
     return lost.length > 0 && has.every((ip) => had.includes(ip)) ? { ...one, lastAddresses: lost } : one;
   };

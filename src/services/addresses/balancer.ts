@@ -1,6 +1,7 @@
 /**
- * Keeps the kernel's side of service addresses up to date: the table of balancing-table.ts, the bridge ports of local replicas,
- * and the conntrack entries that lead to a withdrawn replica. All of it stays in the kernel when the agent stops.
+ * Keeps the kernel's side of service addresses up to date: the table of balancing-table.ts, the bridge ports
+ * of local replicas, and the conntrack entries that lead to a withdrawn replica. All of it stays in the
+ * kernel when the agent stops.
  */
 
 import { problem } from '../../api/problems/catalogue.ts';
@@ -90,7 +91,10 @@ export class Balancer implements Feature {
     await this.#enableHairpin(local ?? []);
   }
 
-  /** With br_netfilter, a connection from a replica to itself has to leave the bridge by the port at which it came in. */
+  /**
+   * With br_netfilter, a connection from a replica to itself has to leave the bridge by the port at which it
+   * came in.
+   */
   async #enableHairpin(local: readonly LocalContainer[]): Promise<void> {
     const replicas = local.filter(({ service, pid }) => service !== null && pid > 0);
     const pids = new Map(replicas.map(({ pid, addresses }) => [`${pid} ${addresses}`, pid]));

@@ -73,7 +73,7 @@ export interface Service extends ServiceId {
 
 /** A part of the agent that follows the catalog: DNS, the balancer, discovery, or an announcer. */
 export interface Feature extends AsyncDisposable {
-  /** Gets each new catalog. Slow work belongs into the background, so that it delays no other feature. */
+  /** Gets each new catalog. Slow work belongs in the background, so that it delays no other feature. */
   update(catalog: Catalog): void;
   readonly problems: readonly Problem[];
 }

@@ -1,4 +1,7 @@
-/** The container networks as DNS needs to know them on this host: which address is in which, and who may reach it. Pure. */
+/**
+ * The container networks as DNS needs to know them on this host: which address is in which, and who may reach
+ * it. Pure.
+ */
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
 import { gatewayOf, hasHostAccess, type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -41,11 +44,12 @@ export function networkAt(named: readonly NetworkWithSlice[], ip: Ip): NetworkWi
 }
 
 /**
- * Whether the agent may pass a container's query on to the resolver that it was sent to. The agent sends as the host, so it
- * would otherwise carry data out of an internal network, or from one network into another.
+ * Whether the agent may pass a container's query on to the resolver that it was sent to. The agent sends as
+ * the host, so it would otherwise carry data out of an internal network, or from one network into another.
  */
 export function mayPassOn({ named, sharedRanges, gateways }: ContainerNetworks, from: Ip, to: Ip): boolean {
-  const [source, destination] = [networkAt(named, from), networkAt(named, to)];
+  const source = networkAt(named, from);
+  const destination = networkAt(named, to);
   if (source?.internal) return false;
   if (source === destination || gateways.includes(to)) return true;
   return destination === undefined && !sharedRanges.some((range) => cidrContains(range, to));

@@ -10,7 +10,10 @@ import { cached, NONE } from '../../lib/immutable.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 
-/** A host's public addresses. Behind NAT those lead to a router, so the host's addresses in its own subnets are given. */
+/**
+ * A host's public addresses. Behind NAT those lead to a router, so the host's addresses in its own subnets
+ * are given.
+ */
 export function hostAddresses(state: ClusterState, { nodeId, address, behindNat }: Member): readonly Ip[] {
   const lease = ownLease(state, nodeId);
   if (behindNat) return lease === undefined ? [] : subnetsOf(lease).map(cidrBase);

@@ -1,4 +1,7 @@
-/** Finds the hosts whose agent has stopped. Their containers may have changed addresses without anybody announcing it. */
+/**
+ * Finds the hosts whose agent has stopped. Their containers may have changed addresses without anybody
+ * announcing it.
+ */
 
 import type { Replica } from '../../../cluster/replica.ts';
 import { ADDRESS_LOOKUPS_MAX, agentsIn } from '../../../cluster/rpc.ts';
@@ -13,7 +16,10 @@ const CHECK_MS = 5_000;
 /** An agent that is back within this time was only restarted. */
 const RESTART_MS = 14_000;
 
-/** Calls `onChange` with the hosts that have containers and whose agent has been missing for longer than a restart takes. */
+/**
+ * Calls `onChange` with the hosts that have containers and whose agent has been missing for longer than a
+ * restart takes.
+ */
 export function watchAgents(
   replica: () => WatchingReplica | null,
   onChange: (gone: ReadonlySet<NodeId>) => void,
@@ -27,7 +33,8 @@ export function watchAgents(
     const nowMs = performance.now();
     if (!current?.state || nowMs < nextCheckMs) return;
     const hosts = [...new Set([...current.state.names.keys(), ...current.state.labels.keys()])];
-    // Every learner asks about every other, so the leader's load stays the same only if the pause grows with the square.
+    // Every learner asks about every other, so the leader's load stays the same only if the pause grows with
+    // the square.
     nextCheckMs = nowMs + CHECK_MS * ((hosts.length / ADDRESS_LOOKUPS_MAX) ** 2 - 1);
     const running = await agentsRunning(current, hosts, signal);
     const missing = hosts.filter((host) => running.get(host) === false);
@@ -40,8 +47,8 @@ export function watchAgents(
 }
 
 /**
- * Whether this host or the leader is connected to the agent of each of `hosts`. Learners have no connection to each other,
- * so without a response from the leader they get no entry for another learner.
+ * Whether this host or the leader is connected to the agent of each of `hosts`. Learners have no connection
+ * to each other, so without a response from the leader they get no entry for another learner.
  */
 export async function agentsRunning(
   replica: WatchingReplica,

@@ -10,7 +10,9 @@ import type { NodeId } from '../../../cluster/state/node-id.ts';
  */
 export type Liveness = 'up' | 'unverified' | 'agent-gone' | 'unknown' | 'lost';
 
-/** `probing` lasts until the first reply, or until so many probes are lost that it becomes `never-replied`. */
+/**
+ * `probing` lasts until the first reply, or until so many probes are lost that it becomes `never-replied`.
+ */
 export type PathEvidence = 'up' | 'down' | 'probing' | 'never-replied';
 
 export interface HostEvidence {

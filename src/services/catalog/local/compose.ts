@@ -6,7 +6,10 @@ import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containe
 const COMPOSE = 'com.docker.compose';
 export const COMPOSE_SERVICE: string = `${COMPOSE}.service`;
 
-/** Whether a project should keep a name after its container is gone. No other project will get a name that was generated. */
+/**
+ * Whether a project should keep a name after its container is gone. No other project will get a name that was
+ * generated.
+ */
 export function isOwnable(project: string | null, name: string): boolean {
   return (
     project !== null &&
@@ -24,7 +27,8 @@ export interface Compose {
 
 export function composeOf(labels: EngineContainer['labels']): Compose {
   const oneOff = labels[`${COMPOSE}.oneoff`];
-  // An image that Compose has built passes its project and service on to the containers of a plain `docker run`.
+  // An image that Compose has built passes its project and service on to the containers of a plain `docker
+  // run`.
   const isInherited = oneOff === undefined && labels[`${COMPOSE}.version`] !== undefined;
   if (isInherited) return { project: null, service: null, dependencies: [] };
   const project = labels[COMPOSE_PROJECT];
@@ -49,9 +53,10 @@ function projectLabel(project: string): string {
 }
 
 /**
- * A container's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects only from feature
- * level 7 on. Until then the project is guessed from the name that Compose gives a container, PROJECT-SERVICE-NUMBER. That is
- * good enough to keep a project with its own containers, but not to call a name ambiguous.
+ * A container's Compose project; null if it has none, and undefined if that is unknown. Hosts share projects
+ * only from feature level 7 on. Until then the project is guessed from the name that Compose gives a
+ * container, PROJECT-SERVICE-NUMBER. That is good enough to keep a project with its own containers, but not
+ * to call a name ambiguous.
  */
 export function projectOfContainer(container: NamedContainer): string | null | undefined {
   if (container.project !== undefined) return container.project;

@@ -1,8 +1,8 @@
 /**
- * Lets DNS serve containers that are also on a foreign network, where the runtime's DNS server listens on each bridge (Podman).
- * A container on several networks sends its queries through any of them, in an order that changes with each start. So the
- * agent takes queries from all its addresses. It then sees them before the runtime does, and has to respond for the
- * container's neighbours as the runtime would. Pure.
+ * Lets DNS serve containers that are also on a foreign network, where the runtime's DNS server listens on
+ * each bridge (Podman). A container on several networks sends its queries through any of them, in an order
+ * that changes with each start. So the agent takes queries from all its addresses. It then sees them before
+ * the runtime does, and has to respond for the container's neighbours as the runtime would. Pure.
  */
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { EngineContainer, EngineEndpoint } from '../../../runtime/containers/containers.ts';
@@ -10,8 +10,8 @@ import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import type { LocalContainer } from './local-container.ts';
 
 /**
- * Adds `foreign` to those of the `local` containers that are on one of the `foreign` networks. `containers` are the same
- * containers as the runtime describes them.
+ * Adds `foreign` to those of the `local` containers that are on one of the `foreign` networks. `containers`
+ * are the same containers as the runtime describes them.
  */
 export function withForeignNetworks(
   local: readonly LocalContainer[],
@@ -49,7 +49,10 @@ export function withForeignNetworks(
   });
 }
 
-/** The addresses that a short name has on the foreign networks of a container; none if no neighbour there has it. */
+/**
+ * The addresses that a short name has on the foreign networks of a container; none if no neighbour there has
+ * it.
+ */
 export function neighbourAddresses({ foreign }: LocalContainer, name: string): readonly Ip[] {
   return foreign?.neighbours.flatMap((names) => names.get(name) ?? []) ?? [];
 }

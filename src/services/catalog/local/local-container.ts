@@ -12,7 +12,9 @@ export interface Client {
   readonly networks: readonly string[];
   /** Whether it is on internal named networks only, and so must not reach a resolver. */
   readonly isInternal: boolean;
-  /** False outside the cluster's networks, and for a DNS server, which would cache the response for others. */
+  /**
+   * False outside the cluster's networks, and for a DNS server, which would cache the response for others.
+   */
   readonly getsShortNames: boolean;
   /** Whether Docker resolves the names of this host's containers for it, as on the network `tsflannel`. */
   readonly hasDockerNames: boolean;
@@ -59,13 +61,21 @@ export interface LocalContainer extends Client {
   readonly names: readonly string[];
   /** Its names that are not valid DNS labels. */
   readonly invalidNames: readonly string[];
-  /** The names that it shows to belong to its project: its aliases, and the Compose services that it depends on. */
+  /**
+   * The names that it shows to belong to its project: its aliases, and the Compose services that it depends
+   * on.
+   */
   readonly projectNames: readonly string[];
-  /** The value of its label `io.tsflannel.service`; null without one, and for a container of `compose run`. */
+  /**
+   * The value of its label `io.tsflannel.service`; null without one, and for a container of `compose run`.
+   */
   readonly serviceLabel: string | null;
   /** The service of which it is a replica on its named networks; null unless that label can work. */
   readonly service: string | null;
-  /** Its Compose service, if it writes to a named volume of this host, and no label says that each host should have its own. */
+  /**
+   * Its Compose service, if it writes to a named volume of this host, and no label says that each host should
+   * have its own.
+   */
   readonly statefulService: string | null;
   readonly isHealthy: boolean;
   readonly isPublished: boolean;

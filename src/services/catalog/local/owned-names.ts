@@ -1,6 +1,6 @@
 /**
- * Remembers which names are owned by which Compose project or named network, so that a name does not go to another one while
- * its own container is stopped, removed or on a lost host. Reads no clock and does no I/O.
+ * Remembers which names are owned by which Compose project or named network, so that a name does not go to
+ * another one while its own container is stopped, removed or on a lost host. Reads no clock and does no I/O.
  */
 
 import type { HostNames } from '../../../cluster/lists/host-list.ts';
@@ -13,16 +13,23 @@ import {
   projectOfKey,
 } from '../../../cluster/state/names.ts';
 import { OWNED_NAMES_MAX } from '../../../config/limits.ts';
+import { cached } from '../../../lib/immutable.ts';
 import { namesOn } from '../hosts.ts';
 import { isOwnable, projectOfContainer } from './compose.ts';
 import type { LocalContainer } from './local-container.ts';
 
-/** How many owned names a host remembers of projects that have no container on it any more, and of removed containers on named networks. */
+/**
+ * How many owned names a host remembers of projects that have no container on it any more, and of removed
+ * containers on named networks.
+ */
 const FORMER_OWNED_NAMES_MAX = 128;
 /** The part of a host's owned names that named networks may take. */
 const NETWORK_OWNED_NAMES_MAX: number = OWNED_NAMES_MAX / 2;
 
-/** The owned names that this host announces, given those that it knew `before` and the ids of the named `networks`. */
+/**
+ * The owned names that this host announces, given those that it knew `before` and the ids of the named
+ * `networks`.
+ */
 export function ownedNamesOf(
   before: readonly OwnedNameKey[],
   containers: readonly LocalContainer[],
@@ -41,40 +48,44 @@ export function ownedNamesOf(
   ].slice(0, OWNED_NAMES_MAX);
 }
 
-/** The names that this host's containers have on named networks, running or stopped, and the last ones that they had. */
+/**
+ * The names that this host's containers have on named networks, running or stopped, and the last ones that
+ * they had.
+ */
 function networkOwnedNames(
   before: readonly OwnedNameKey[],
   containers: readonly LocalContainer[],
 ): readonly OwnedNameKey[] {
-  const published = containers.filter(({ isPublished }) => isPublished);
-  const present = new Set(
-    published.flatMap(({ project, attachments, service }) =>
-      attachments.flatMap(({ network, names }) =>
-        network === undefined
-          ? []
-          : [...names, ...(service === null ? [] : [service])]
-              .filter((name) => (project === null ? !isShortId(name) : isOwnable(project, name)))
-              .map((name) => ownedNameKey(project ?? '', name, network)),
-      ),
-    ),
-  );
-  // A network forgets the name of a container that still exists, but has moved to another network or dropped the name.
-  const existing = new Set(
-    containers.flatMap(({ project, name, names, attachments }) =>
-      project === null
-        ? ownedNameKey('', name.toLowerCase())
-        : [...names, ...attachments.flatMap((each) => each.names)].map((each) => ownedNameKey(project, each)),
-    ),
-  );
+  const present = new Set(containers.flatMap(keysOnNamedNetworks));
+  // A network forgets the name of a container that still exists, but has moved to another network or dropped
+  // the name.
+  const existing = new Set(containers.flatMap(keysWithoutNetwork));
   const former = before
     .filter((key) => !present.has(key) && !existing.has(ownedNameKey(projectOfKey(key), nameOfKey(key))))
     .slice(-FORMER_OWNED_NAMES_MAX);
   return [...former, ...[...present].sort()].slice(-NETWORK_OWNED_NAMES_MAX);
 }
 
+const keysOnNamedNetworks = cached((container: LocalContainer): readonly OwnedNameKey[] => {
+  const { isPublished, project, attachments, service } = container;
+  if (!isPublished) return [];
+  const isKept = (name: string): boolean => (project === null ? !isShortId(name) : isOwnable(project, name));
+  return attachments.flatMap(({ network, names }) => {
+    if (network === undefined) return [];
+    const all = service === null ? names : [...names, service];
+    return all.filter(isKept).map((name) => ownedNameKey(project ?? '', name, network));
+  });
+});
+
+const keysWithoutNetwork = cached((container: LocalContainer): readonly OwnedNameKey[] => {
+  const { project, name, names, attachments } = container;
+  if (project === null) return [ownedNameKey('', name.toLowerCase())];
+  return [...names, ...attachments.flatMap((each) => each.names)].map((each) => ownedNameKey(project, each));
+});
+
 /**
- * The owned names of the shared network, oldest first: those known `before`, and all that this host's containers and the `others`
- * show of the projects that have a container on that network here.
+ * The owned names of the shared network, oldest first: those known `before`, and all that this host's
+ * containers and the `others` show of the projects that have a container on that network here.
  */
 function projectOwnedNames(
   before: readonly OwnedNameKey[],
@@ -84,6 +95,7 @@ function projectOwnedNames(
   const projects = new Set(
     containers.filter(({ isOnNetwork }) => isOnNetwork).flatMap(({ project }) => project ?? []),
   );
+  if (projects.size === 0) return before.slice(-FORMER_OWNED_NAMES_MAX);
   const isCurrent = (key: OwnedNameKey): boolean => projects.has(projectOfKey(key));
   const keysOf = (project: string | null | undefined, names: readonly string[]): readonly OwnedNameKey[] =>
     project != null && projects.has(project)
@@ -99,7 +111,8 @@ function projectOwnedNames(
     ...new Set([...before, ...present, ...others.flatMap(({ ownedNames }) => ownedNames.filter(isCurrent))]),
   ];
   const former = all.filter((key) => !isCurrent(key)).slice(-FORMER_OWNED_NAMES_MAX);
-  // At the limit, what is known already wins over what other hosts remember, so that the list does not change forever.
+  // At the limit, what is known already wins over what other hosts remember, so that the list does not change
+  // forever.
   const kept = new Set(
     [...new Set([...present, ...all.filter(isCurrent), ...former])].slice(0, OWNED_NAMES_MAX),
   );

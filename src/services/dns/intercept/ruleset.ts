@@ -105,7 +105,8 @@ function namesTable(
 ): Table {
   const { ip, type } = FAMILY_WORDS[family];
   const taken = `meta mark ${hex(TAKEN_MARK)}`;
-  const [fromHost, fromContainer] = ['oif != 0', 'iif != 0'];
+  const fromHost = 'oif != 0';
+  const fromContainer = 'iif != 0';
   // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
   const acceptUnlessUdp = `${family === 4 ? 'ip protocol' : 'meta l4proto'} != udp accept`;
   const domain = matchDomain('tsf-take');

@@ -47,7 +47,9 @@ export function networkIdOf(target: Target): string | undefined {
   return target.kind === 'service' ? target.service.network : containerOf(target)?.network;
 }
 
-/** The Compose project that was announced for a target; null if it has none, undefined if none was announced. */
+/**
+ * The Compose project that was announced for a target; null if it has none, undefined if none was announced.
+ */
 export function announcedProject(target: Target): string | null | undefined {
   return target.kind === 'service' ? target.service.project : containerOf(target)?.project;
 }
