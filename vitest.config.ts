@@ -57,6 +57,7 @@ const RARE_SCENARIOS = [
   'nat-sites',
   'renumbering',
   'udp-blocked',
+  'dropped-pings',
   'wide-network',
 ];
 

@@ -24,6 +24,7 @@ import { type NetworkConfig, networkFamilies } from '../config/network-config.ts
 import { DataPlane } from '../dataplane/data-plane.ts';
 import { BootFilter, updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
+import { agentProbeSockets } from '../dataplane/paths/agent-probes.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { type ProcessLog, reportTo } from '../lib/log.ts';
 import { OnDemand } from '../lib/on-demand.ts';
@@ -174,6 +175,7 @@ export class Agent implements RunningAgent {
       tables: this.#resources.tables,
       agent: options,
       subnetFileCopy: files.subnetFileCopy,
+      agentProbeSockets,
       log,
       onChange: () => {
         this.services?.refresh();

@@ -126,6 +126,8 @@ const pathFields = {
   ...measurementFields,
   /** Why the path is not up, or carries shorter packets than the links allow. */
   reason: nullable(string),
+  /** True if one of the two hosts drops pings, so that their agents verify the path; left out otherwise. */
+  dropsPings: optional(boolean),
 };
 
 /** The status of the direct path or of the tunnel to a peer, whether in use or not. */

@@ -122,6 +122,8 @@ export const hostView = openObject({
   tunnelDirection: optional(oneOf('in', 'out')),
   /** True if the tunnel works to a host behind another NAT router than that of the examined peer. */
   isReachedThroughNat: optional(boolean),
+  /** True if the host sends and receives agent probes on the path, so that it replies even if it drops pings. */
+  hasAgentProbes: optional(boolean),
   /** The TCP port for which the firewall was evaluated; left out for a ping. */
   port: optional(tcpPort),
   /** Which interface of the host has the address `seenAt` of the query. */

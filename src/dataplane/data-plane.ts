@@ -43,6 +43,7 @@ import { Reconciler } from './kernel/reconciler.ts';
 import { type ListedRoute, routeList } from './kernel/route-list.ts';
 import { containerMtu } from './mtu.ts';
 import { HostNetworks } from './networks/host-networks.ts';
+import type { AgentProbeSockets } from './paths/agent-probes.ts';
 import { nextHop } from './paths/next-hop.ts';
 import { PeerPaths } from './paths/peer-paths.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
@@ -68,6 +69,8 @@ export interface DataPlaneOptions {
   readonly onChange: () => void;
   /** Opens sockets for probes. By default these are raw sockets in the network namespace of this process. */
   readonly openProbeSocket?: OpenProbeSocket;
+  /** Without them, paths are probed with pings only. */
+  readonly agentProbeSockets?: AgentProbeSockets;
 }
 
 /** Counts the passes over the firewall, their time, and the passes that restored rules which another program had removed. */
@@ -174,6 +177,7 @@ export class DataPlane implements AsyncDisposable {
         const counts = firewall.carried();
         return counts && (options.fastPath?.addCarried(counts) ?? counts);
       },
+      agentProbeSockets: options.agentProbeSockets,
       ...(open === undefined ? {} : { open }),
     });
     this.endpoints = new PeerEndpoints({
@@ -433,7 +437,8 @@ export class DataPlane implements AsyncDisposable {
     const state = this.#renderInput;
     if (state === null) return;
     const { firewall, subnetFile } = render(state);
-    await this.#applyFirewall(firewall);
+    const hasAgentProbes = this.paths.agentProbes?.isListening === true;
+    await this.#applyFirewall(firewall && { ...firewall, hasAgentProbes });
     await this.#applyFastPath(firewall);
     this.#followProtection();
     await this.#subnetFile.update(subnetFile);

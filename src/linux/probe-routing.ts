@@ -1,4 +1,5 @@
 /** The values by which routes, routing rules, sockets and the firewall tell the probes of each path apart. Pure. */
+import { DEFAULT_PORT } from '../config/limits.ts';
 
 /** What sends a probe, and the kernel's reply to it, along one path. */
 export interface ProbeRouting {
@@ -11,12 +12,22 @@ export interface ProbeRouting {
   readonly mark: number;
   readonly table: number;
   readonly priority: number;
+  /**
+   * The UDP port to which agent probes and their replies go. On the direct path it is one that nobody opens,
+   * so that a security group passes them only if it passes all container traffic. The network cannot look
+   * into a tunnel, so there it is the agents' port, which a host that filters its output allows.
+   */
+  readonly port: number;
 }
+
+/** The source port is no path's `port`, so that no stateful firewall takes a probe for a reply. */
+export const AGENT_PROBES = { sourcePort: 61_000, logGroup: 6475 } as const;
+const DISCARD_PORT = 9;
 
 /** The bits of a packet's mark that tsflannel uses for IPv6 probes. */
 export const PROBE_MARK_MASK = 0x3000_0000;
 /** A route compares only the three low bits of the DSCP. These are 7 and 3, which share theirs with no standard class. */
 export const PROBE_ROUTING = {
-  direct: { tos: 0x1c, mark: 0x1000_0000, table: 6473, priority: 64 },
-  tunnel: { tos: 0x0c, mark: 0x2000_0000, table: 6474, priority: 65 },
+  direct: { tos: 0x1c, mark: 0x1000_0000, table: 6473, priority: 64, port: DISCARD_PORT },
+  tunnel: { tos: 0x0c, mark: 0x2000_0000, table: 6474, priority: 65, port: DEFAULT_PORT },
 } as const satisfies Record<string, ProbeRouting>;

@@ -6,6 +6,7 @@ import {
   PROBE_BYTES,
   signProbe,
 } from '../../src/dataplane/endpoints/probe-codec.ts';
+import { decodeAgentProbe, encodeAgentProbe } from '../../src/dataplane/paths/agent-probe-codec.ts';
 import { readDatagram as readUdp, writeDatagram } from '../../src/lib/net/datagram.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { localMac } from '../../src/lib/net/mac.ts';
@@ -97,6 +98,12 @@ export const KERNEL_TARGETS: readonly Target[] = [
     repair: (input) =>
       input.length === PROBE_BYTES ? signProbe(Buffer.from(input), PROBE_KEY.secret) : input,
   }),
+  throwing(
+    'agent probe',
+    [encodeAgentProbe(4, { isReply: false, sequence: 3, nonce: Buffer.alloc(16, 9), length: 84 })],
+    (input) => decodeAgentProbe(4, input),
+    [],
+  ),
   throwing('DNS query in a logged packet', QUERIES, answerPacket, []),
   ...([4, 6] as const).map((family) =>
     throwing(

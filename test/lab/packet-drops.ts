@@ -21,7 +21,7 @@ export function dropOnSwitch(l2: Namespace, matches: readonly string[]): Promise
 /** Has a host drop the packets that meet any of the nft `matches`, in chain `drops` of the table `inet faults`. */
 export function dropOnHost(
   host: Namespace,
-  hook: 'input' | 'forward',
+  hook: 'prerouting' | 'input' | 'forward' | 'output',
   matches: readonly string[],
 ): Promise<Heal> {
   return drop(host, 'inet', hook, matches);

@@ -113,6 +113,7 @@ export const PLAIN: FirewallConfig = {
   clamps: ['10.5.3.0/24', 'fd05:0:0:3::/64'].map((subnet) => ({ subnet: toCidr(subnet), mtu: 1_400 })),
   counted: ['10.5.2.0/24', '10.5.3.0/24', 'fd05:0:0:2::/64'].map(toCidr),
   hasProbes: true,
+  hasAgentProbes: true,
   engine: { version: '28.5.2', firewallBackend: 'iptables', networks: [] },
   ipMasq: true,
   randomFully: true,

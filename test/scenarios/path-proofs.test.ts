@@ -208,11 +208,15 @@ describe('two hosts on one L2 and one behind a router', () => {
     await reached(b, 'a', 'direct');
   });
 
-  test('a firewall that drops probes changes no route, even on an agent that never got a reply', async () => {
+  test("a firewall that drops pings changes no route, even without the peer's agent", async () => {
     const traffic = await startTraffic([[box('a'), box('b')]]);
-    // This drops probes and their answers, which are for the host itself, and no packet of a container.
+    // This drops pings and their replies, which are for the host itself, and no packet of a container.
     const heal = await dropOnHost(hosts.b, 'input', ['ip protocol icmp']);
-    await reached(a, 'b', 'down');
+    await passes('the agents verify the path', async () =>
+      expect(await pathTo(a, 'b')).toMatchObject({ path: 'direct', direct: { dropsPings: true } }),
+    );
+    await b.stop();
+    await reached(a, 'b', 'unproven');
     await a.restart();
     await passes('probes were lost on both paths', async () =>
       expect(await pathTo(a, 'b')).toMatchObject({
@@ -225,13 +229,15 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect(await route()).toContain(' dev eth0 ');
     expect(await traffic.lost()).toBe(0);
     await heal();
+    await b.agent();
     await reached(a, 'b', 'direct');
   });
 
-  test('a host behind source address filtering from the start is reached over VXLAN, and reports why', async () => {
+  test('a host behind source address filtering from the start is reached over VXLAN, although it drops pings', async () => {
     await a.stop();
     await hosts.a.run(['ip', 'route', 'flush', 'proto', '139']);
     const heal = await dropOnSwitch(hosts.near, CONTAINER_FRAMES);
+    await dropOnHost(hosts.b, 'input', ['icmp type echo-request']);
     await a.agent();
     const path = await reached(a, 'b', 'vxlan');
     await routedBy('flannel.1', 0);

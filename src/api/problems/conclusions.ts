@@ -171,6 +171,8 @@ export function peerConclusion(fault: Exclude<PeerFault, { kind: 'unexamined' }>
       return cause('network-drops', text, fix);
     case 'no-relay':
       return cause('no-relay', text, fix);
+    case 'no-ping-reply':
+      return unknown(text, fix);
     case 'host-down':
       return cause('peer-silent', text, fix);
   }

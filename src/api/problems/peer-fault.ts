@@ -55,6 +55,8 @@ interface Faults extends NatFaults {
     suspect: { host: string; rule: string } | null;
   };
   'direct-blocked': Blocked;
+  /** Only pings were tried, so either they or all packets are dropped. `tunnel` is null if none is possible. */
+  'no-ping-reply': Blocked & { tunnel: TunnelPort | null };
   'host-down': { host: string; address: Ip | null };
   /** The hosts have not been examined, so the reason is unknown. */
   unexamined: { host: string; reason: string | null };
@@ -114,6 +116,8 @@ export function describePeerFault(fault: PeerFault): Description {
         text: `The network between ${between(fault)} drops packets with container addresses, although the hosts are up.`,
         fix: 'Turn off the source/destination check (port security) of both hosts in the cloud or hypervisor, or set "Fallback": "vxlan" in the network configuration.',
       };
+    case 'no-ping-reply':
+      return noPingReply(fault);
     case 'host-down':
       return {
         text: `Host ${fault.host} (${fault.address ?? 'address unknown'}) is not responding: neither its agent nor its subnet is reachable.`,
@@ -186,6 +190,15 @@ function tunnelBlocked(fault: FaultOf<'tunnel-blocked'>): Description {
   return {
     text: `${name} packets (UDP port ${port}) between ${between(fault)} are dropped, although the hosts are up.`,
     fix: [...new Set(advice)].join(' '),
+  };
+}
+
+function noPingReply(fault: FaultOf<'no-ping-reply'>): Description {
+  const other =
+    fault.tunnel === null ? 'a source/destination check' : `a filter on UDP port ${fault.tunnel.port}`;
+  return {
+    text: `The pings that verify paths between ${between(fault)} get no reply, although the hosts are up. Container traffic may or may not work.`,
+    fix: `On both hosts, accept ICMP echo requests and replies from and to the container network, and check "sysctl -ar echo_ignore_all". If that does not help, look for ${other} between the hosts.`,
   };
 }
 

@@ -29,6 +29,7 @@ const FAULTS: readonly PeerFault[] = [
     isLocal: true,
   },
   { kind: 'direct-blocked', ...PAIR },
+  { kind: 'no-ping-reply', ...PAIR, tunnel: VXLAN },
   { kind: 'address-taken', host: 'db-1' },
   { kind: 'public-port-closed', host: 'home-1', peer: 'vps', port: 51_820, suspect: null },
   { kind: 'outgoing-udp-blocked', host: 'home-1', peer: 'vps', port: 51_820, suspect: null },
@@ -52,7 +53,7 @@ function spareTunnelDead(port: number) {
     peers: ({ name }) => [name],
     text: ({ name, reason }) =>
       `The tunnel to ${name} carries no packets${inParentheses(reason)}, so there is no fallback if the direct path fails.`,
-    fix: ({ port }) => `Open UDP port ${port} between the two hosts, in both directions.`,
+    fix: ({ port }) => `Check that UDP port ${port} is open between the two hosts, in both directions.`,
   });
 }
 

@@ -49,6 +49,8 @@ function pathTable(peers: readonly PeerStatus[], paint: Paint): string {
     const since = peer.since === null ? '-' : duration(Date.now() - Date.parse(peer.since));
     const head = [peer.name, paintState(peer.path, paint), since];
     const notes = new Set([endpointNote(peer), peer.reason, ...paths.map(({ path }) => path?.reason)]);
+    if (paths.some(({ path }) => path?.state === 'proven' && path.dropsPings))
+      notes.add('pings are dropped, so the agents verify the path');
     return [
       ...paths.map(({ kind, path }, line) => [
         ...(line === 0 ? head : ['', '', '']),

@@ -10,6 +10,8 @@ const RECEIVED_MS = 15_000;
 export interface TunnelProbes {
   readonly state: EvidenceState;
   readonly rttMs: number | null;
+  /** True if only the peer's agent replies, so that the probes also fail while it is stopped. */
+  readonly dropsPings?: boolean;
   /** Whether the peer carried packets recently. */
   readonly isBusy: boolean;
 }
@@ -47,7 +49,8 @@ export class TunnelHealth {
       if (isSameEndpoint(seen.endpoint, last.endpoint)) this.lastWorking = seen.endpoint;
     }
     this.#hasAnswered ||= seen.state === 'up';
-    const isFiltered = !this.#hasAnswered && nowMs - this.receivedAtMs < RECEIVED_MS;
+    const mayDropPings = seen.dropsPings === true || !this.#hasAnswered;
+    const isFiltered = mayDropPings && nowMs - this.receivedAtMs < RECEIVED_MS;
     this.state = isFiltered ? 'up' : seen.state;
   }
 }

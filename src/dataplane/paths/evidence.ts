@@ -39,6 +39,9 @@ const TIMEOUT_MS_BEYOND_RTT = 100;
  */
 export type EvidenceState = 'unknown' | 'up' | 'dead';
 
+/** What has replied to a probe: the peer's kernel to the ping, or its agent to the agent probe. */
+export type Responder = 'kernel' | 'agent';
+
 export class Evidence {
   readonly #outcomes: boolean[] = [];
   #state: EvidenceState = 'unknown';
@@ -54,6 +57,8 @@ export class Evidence {
   #upSinceMs = 0;
   #repliesSinceUp = 0;
   #rttMs: number | null = null;
+  #hasKernelReplied = false;
+  #agentRepliesInRow = 0;
 
   get state(): EvidenceState {
     return this.#state;
@@ -61,6 +66,16 @@ export class Evidence {
 
   get everAnswered(): boolean {
     return this.#lastAnsweredSentMs !== null;
+  }
+
+  /** True if the last ping had no reply. */
+  get missesPings(): boolean {
+    return this.#lossesInRow.length > 0 || this.#agentRepliesInRow > 0;
+  }
+
+  /** True if pings are dropped, and not just lost now and then, so that only the peer's agent replies. */
+  get dependsOnAgent(): boolean {
+    return this.#agentRepliesInRow >= (this.#hasKernelReplied ? LOSSES_IN_ROW_MIN : 1);
   }
 
   get repliesSinceUp(): number {
@@ -119,7 +134,9 @@ export class Evidence {
     return this.#state === 'up' ? nowMs - this.#upSinceMs : 0;
   }
 
-  answered(sentMs: number, nowMs: number): void {
+  answered(sentMs: number, nowMs: number, by: Responder = 'kernel'): void {
+    this.#hasKernelReplied ||= by === 'kernel';
+    this.#agentRepliesInRow = by === 'agent' ? this.#agentRepliesInRow + 1 : 0;
     if (this.#firstAnsweredSentMs === null) {
       this.#firstAnsweredSentMs = sentMs;
       this.#outcomes.length = 0;

@@ -172,6 +172,9 @@ function stateOf(
   // better is known.
   if (paths.some((other) => other.setup.possible && other.evidence.state !== 'dead'))
     return { state: kind, reason: `the ${PATH_TRAITS[kind].name} has just stopped responding` };
+  // The peer's agent may only be stopped, which does not affect its containers.
+  if (evidence.dependsOnAgent)
+    return { state: 'unproven', reason: "pings are dropped, and the peer's agent has stopped replying" };
   return { state: 'down', reason: `no path responds to probes any more${missing}` };
 }
 

@@ -8,7 +8,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { PathKind } from '../../api/path-kinds.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
-import { Evidence } from './evidence.ts';
+import { Evidence, type Responder } from './evidence.ts';
 import { PathMtu } from './path-mtu.ts';
 import { initialSelection, type PathSelection, selectPath } from './path-selection.ts';
 import type { InheritedPath, PathSetup, PathTarget } from './path-setup.ts';
@@ -51,6 +51,8 @@ export interface Probe {
   readonly kind: PathKind;
   /** The length of the IP packet for an MTU probe; null for a "short" probe, which has the minimum length. */
   readonly length: number | null;
+  /** Whether an agent probe goes along with the ping. The first reply counts. */
+  readonly asksAgent: boolean;
 }
 
 export interface ProbedPeer {
@@ -231,7 +233,7 @@ export class PathTable {
   }
 
   /** The probe with this id was answered. The caller has checked that the reply belongs to it. */
-  answered(id: number, nowMs: number): void {
+  answered(id: number, nowMs: number, by: Responder = 'kernel'): void {
     const probe = this.#outstanding.get(id);
     if (probe === undefined) return;
     this.#outstanding.delete(id);
@@ -239,7 +241,7 @@ export class PathTable {
     const path = peer && pathOf(peer, probe.kind);
     if (nowMs - probe.sentMs > REPLY_MS_MAX) return;
     if (peer === undefined || path?.evidence !== probe.evidence) return;
-    path.evidence.answered(probe.sentMs, nowMs);
+    path.evidence.answered(probe.sentMs, nowMs, by);
     if (probe.length !== null) {
       path.isLengthProbed = false;
       path.mtu.answered(probe.length, nowMs);
@@ -340,7 +342,7 @@ export class PathTable {
 
   #sent(peer: Peer, path: ProbedPath, length: number | null, nowMs: number): Probe {
     const id = this.#nextId++;
-    const probe = { id, subnet: peer.subnet, kind: path.kind, length };
+    const probe = { id, subnet: peer.subnet, kind: path.kind, length, asksAgent: needsAgent(peer, path) };
     this.#outstanding.set(id, { ...probe, evidence: path.evidence, sentMs: nowMs, lost: false });
     if (length === null) {
       path.sentMs = nowMs;
@@ -388,6 +390,15 @@ export class PathTable {
 
 export function pathOf({ paths }: ProbedPeer, kind: PathKind | null): ProbedPath | undefined {
   return paths.find((path) => path.kind === kind);
+}
+
+/**
+ * Whether pings fail on this path and on all its fallbacks. A fallback that pings verify is better than a
+ * path that would be left whenever the peer's agent restarts.
+ */
+function needsAgent({ paths }: Peer, path: ProbedPath): boolean {
+  const withFallbacks = paths.slice(paths.indexOf(path)).filter(({ setup }) => setup.possible);
+  return withFallbacks.every(({ evidence }) => evidence.missesPings);
 }
 
 /** A probe's rank: short probes come first, then longer ones on paths in use, then longer ones on the others. */

@@ -19,6 +19,7 @@ import { isOurRoute, MAIN_TABLE } from '../../linux/ownership.ts';
 import { type TunnelProbes, tunnelState } from '../endpoints/tunnel-health.ts';
 import type { HostInterface } from '../interface/interface-selection.ts';
 import { tunnelOf } from '../tunnels/tunnel-of.ts';
+import type { AgentProbeSockets, AgentProbes } from './agent-probes.ts';
 import { lacksLocalProof, nextHop } from './next-hop.ts';
 import { isProvisional, type PathSelection } from './path-selection.ts';
 import {
@@ -53,6 +54,7 @@ export interface PeerPathsOptions {
   /** Called when a path's state or reason has changed, but neither the selected path nor an MTU. */
   readonly onStateChange: () => void;
   readonly open?: OpenProbeSocket;
+  readonly agentProbeSockets?: AgentProbeSockets | undefined;
 }
 
 /** The path to one subnet, and since when it is in this state. */
@@ -102,11 +104,16 @@ export class PeerPaths implements AsyncDisposable {
     this.#prober = new Prober({
       counters: (kind) => this.probes[kind],
       open,
+      agentProbeSockets: options.agentProbeSockets,
       onChange: () => {
         if (this.#refresh()) onPathChange();
         else onStateChange();
       },
     });
+  }
+
+  get agentProbes(): Pick<AgentProbes, 'isListening' | 'worksOn'> | null {
+    return this.#prober.agentProbes;
   }
 
   /** The number of changes from one path to another since the start. */
@@ -172,6 +179,7 @@ export class PeerPaths implements AsyncDisposable {
     return {
       state: tunnelState(paths),
       rttMs: paths[0]?.rttMs ?? null,
+      dropsPings: paths.some(({ dependsOnAgent }) => dependsOnAgent),
       isBusy: peers.some(({ busy }) => busy),
     };
   }
@@ -300,7 +308,12 @@ function pathStatus({ setup, evidence, mtu }: ProbedPath): PathStatus {
   if (!setup.possible)
     return { state: 'impossible', rttMs: null, loss: null, mtu: null, reason: setup.reason };
   const { state, rttMs, loss, everAnswered } = evidence;
-  const known = { rttMs: rounded(rttMs, 2), loss: rounded(loss, 3), mtu: mtu.verified };
+  const known = {
+    rttMs: rounded(rttMs, 2),
+    loss: rounded(loss, 3),
+    mtu: mtu.verified,
+    ...(evidence.dependsOnAgent && { dropsPings: true }),
+  };
   switch (state) {
     case 'unknown':
       return { state, ...known, reason: 'it has not responded yet' };

@@ -1,7 +1,8 @@
 /**
  * Sends the probes that the path table asks for and tells it of the replies. It owns the sockets, the timer and the
  * clock; the table decides what a reply means. Probes are answered by the peer's kernel, not by its agent: containers
- * only need a host that forwards, and that must be testable while the agent is down.
+ * only need a host that forwards, and that must be testable while the agent is down. Where pings get no reply,
+ * an agent probe goes along with each.
  *
  * A reply counts if it comes from the address that was probed and repeats identifier, sequence number, nonce and
  * length of the request; everything else is dropped. All sockets are read before the table learns that time has passed,
@@ -13,6 +14,9 @@ import { type Cidr, cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { decodeReply, encodeRequest, NONCE_BYTES, shortestEcho } from '../../linux/icmp/echo.ts';
 import { openProbeSocket, type ProbeSocket } from '../../linux/icmp/probe-socket.ts';
+import type { AgentProbe } from './agent-probe-codec.ts';
+import { type AgentProbeSockets, AgentProbes } from './agent-probes.ts';
+import type { Responder } from './evidence.ts';
 import { type InheritedPath, PATH_TRAITS, type PathTarget } from './path-setup.ts';
 import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
 
@@ -30,6 +34,7 @@ export interface ProberOptions {
   /** Called when a peer's selected path, the reason for it, or an MTU has changed. */
   readonly onChange: () => void;
   readonly open?: OpenProbeSocket | undefined;
+  readonly agentProbeSockets?: AgentProbeSockets | undefined;
   /** Returns the counters of sent and answered probes for one kind of path. */
   readonly counters: (kind: PathKind) => ProbeCounters;
 }
@@ -58,6 +63,8 @@ export interface ProbeCounters {
 }
 
 export class Prober implements Disposable {
+  /** Null without `agentProbeSockets`. */
+  readonly agentProbes: AgentProbes | null;
   readonly #options: ProberOptions;
   readonly #table: PathTable;
   readonly #channels = new Map<string, Channel>();
@@ -71,6 +78,8 @@ export class Prober implements Disposable {
 
   constructor(options: ProberOptions) {
     this.#options = options;
+    const sockets = options.agentProbeSockets;
+    this.agentProbes = sockets ? new AgentProbes(sockets, (reply) => this.#onAgentReply(reply)) : null;
     this.#table = new PathTable(() => randomInt(0x1_0000_0000) / 0x1_0000_0000, performance.now());
   }
 
@@ -88,6 +97,10 @@ export class Prober implements Disposable {
     inherited: ReadonlyMap<Cidr, InheritedPath>,
   ): void {
     this.#sources = sources;
+    this.agentProbes?.setAddresses(
+      sources,
+      targets.map(({ subnet }) => cidrBase(subnet)),
+    );
     for (const [key, { source }] of this.#channels) if (!sources.includes(source)) this.#closeChannel(key);
     this.#table.setTargets(targets, inherited, performance.now());
     this.#revision = this.#table.revision;
@@ -108,6 +121,7 @@ export class Prober implements Disposable {
 
   [Symbol.dispose](): void {
     this.#closed = true;
+    this.agentProbes?.[Symbol.dispose]();
     if (this.#timer !== null) clearTimeout(this.#timer);
     for (const key of this.#channels.keys()) this.#closeChannel(key);
   }
@@ -156,13 +170,27 @@ export class Prober implements Disposable {
     const { identifier, nonce, length } = expected;
     if (from !== expected.from || reply.identifier !== identifier || reply.length !== length) return false;
     if (!reply.nonce.equals(nonce)) return false;
-    this.#awaited.delete(reply.sequence);
-    this.#options.counters(expected.kind).answered += 1;
-    this.#table.answered(expected.id, performance.now());
+    this.#accept(reply.sequence, expected, 'kernel');
     return true;
   }
 
-  #send({ id, subnet, kind, length }: Probe): void {
+  /** The sender is not compared: an agent replies from its new subnet to a probe of its draining one. */
+  #onAgentReply({ sequence, nonce, length }: AgentProbe): void {
+    // If the ping has a reply too, that one counts.
+    this.#onReadable();
+    const expected = this.#awaited.get(sequence);
+    if (expected === undefined || !expected.nonce.equals(nonce) || length < expected.length) return;
+    this.#accept(sequence, expected, 'agent');
+    this.#step();
+  }
+
+  #accept(sequence: number, { id, kind }: AwaitedReply, by: Responder): void {
+    this.#awaited.delete(sequence);
+    this.#options.counters(kind).answered += 1;
+    this.#table.answered(id, performance.now(), by);
+  }
+
+  #send({ id, subnet, kind, length, asksAgent }: Probe): void {
     const family = cidrFamily(subnet);
     const channel = this.#channel(family, kind);
     if (channel === null || channel.socket === null) return;
@@ -172,7 +200,10 @@ export class Prober implements Disposable {
     const nonce = randomBytes(NONCE_BYTES);
     const to = cidrBase(subnet);
     const echo = { identifier, sequence, nonce, length: length ?? shortestEcho(family) };
-    if (!socket.send(to, encodeRequest(family, echo))) return;
+    const isPinged = socket.send(to, encodeRequest(family, echo));
+    const isAsked =
+      asksAgent && this.agentProbes?.send(to, PATH_TRAITS[kind].probes, { ...echo, isReply: false });
+    if (!isPinged && !isAsked) return;
     this.#options.counters(kind).sent += 1;
     this.#awaited.set(sequence, { id, kind, from: to, identifier, nonce, length: echo.length });
     const [oldest] = this.#awaited.keys();

@@ -130,7 +130,8 @@ export class FlowTable {
     if (server.kind === 'broadcast' || client.kind === 'broadcast') return;
     // Leaves out the probes of paths and of `why`.
     if (protocol === 'icmp' && client.kind === 'host') return;
-    if (protocol !== 'udp' && client.kind !== 'external' && isProbePort(original.srcPort)) return;
+    const mayProbe = protocol === 'udp' ? client.kind === 'host' : client.kind !== 'external';
+    if (mayProbe && isProbePort(original.srcPort)) return;
     if (client.local !== 'container' && server.local !== 'container') {
       const isToCluster = client.local === 'host' && server.local === null && server.kind !== 'external';
       if (!isToCluster || (server.kind === 'host' && this.#host.clusterPorts.has(original.dstPort))) return;

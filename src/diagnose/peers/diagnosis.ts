@@ -59,7 +59,7 @@ export function diagnoseOutage(outage: Outage): PeerFault {
     (evidence && hostFault(outage, evidence)) ??
     noPath(outage) ??
     (evidence && natFault(outage, evidence)) ??
-    (evidence && faultByElimination(outage, evidence)) ?? { kind: 'unexamined', host, reason: paths.reason }
+    (evidence && networkFault(outage, evidence)) ?? { kind: 'unexamined', host, reason: paths.reason }
   );
 }
 
@@ -80,11 +80,18 @@ function hostFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   return (
     tunnelRule(outage, here) ??
     tunnelRule(outage, there) ??
-    probeRule(here) ??
-    probeRule(there) ??
+    (haveAgentsProbed(evidence) ? null : (probeRule(here) ?? probeRule(there))) ??
     wrongAddress(here, there) ??
     wrongAddress(there, here)
   );
+}
+
+/**
+ * Whether agent probes leave both hosts, and would be seen ahead of their firewalls. Only then does the lack
+ * of replies show that packets are lost between the hosts: a ping can be suppressed in too many ways.
+ */
+function haveAgentsProbed({ here, there }: PeerEvidence): boolean {
+  return here.view?.hasAgentProbes === true && there.view?.hasAgentProbes === true;
 }
 
 /**
@@ -141,22 +148,26 @@ function natFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   const isPeerUp = evidence.there.view !== null;
   const isOpen = (here.behindNat ? evidence.there : evidence.here).view?.isReachedThroughNat === true;
   if (!outer.behindNat)
-    return isPeerUp ? { kind: isOpen ? 'outgoing-udp-blocked' : 'public-port-closed', ...pair } : null;
+    return haveAgentsProbed(evidence)
+      ? { kind: isOpen ? 'outgoing-udp-blocked' : 'public-port-closed', ...pair }
+      : null;
   // Without a relay there is often no way to ask the peer, and none is needed to tell that a relay is missing.
   const hasRelay = relays.some(({ state }) => state === 'up');
   return isPeerUp || !hasRelay ? { kind: 'no-relay', ...pair, candidates: relays } : null;
 }
 
 /** The fault that remains if nothing is wrong on the hosts; null if there is too little evidence for that. */
-function faultByElimination(outage: Outage, evidence: PeerEvidence): PeerFault | null {
+function networkFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   const { here, there, paths, tunnel, family, isOtherFamilyUp } = outage;
   if (!isOtherFamilyUp && evidence.agentResponds === false)
     return { kind: 'host-down', host: there.host, address: there.announced };
   if (!isOtherFamilyUp && evidence.there.view === null) return null;
   const pair = { host: here.host, peer: there.host, only: isOtherFamilyUp ? family : null } as const;
   const suspect = suspectRule(here.host, evidence.here) ?? suspectRule(there.host, evidence.there);
-  if (tunnel === null || tunnelStatus(paths).path?.state === 'impossible')
-    return { kind: 'direct-blocked', ...pair };
+  const hasTunnel = tunnel !== null && tunnelStatus(paths).path?.state !== 'impossible';
+  if (!haveAgentsProbed(evidence))
+    return { kind: 'no-ping-reply', ...pair, tunnel: hasTunnel ? tunnel : null };
+  if (!hasTunnel) return { kind: 'direct-blocked', ...pair };
   const nat = [here, there].flatMap(translated);
   const encryption = nat.length > 0 && !tunnel.isEncrypted && { needsEncryption: true };
   return { kind: 'tunnel-blocked', ...pair, tunnel, nat, ...encryption, suspect };

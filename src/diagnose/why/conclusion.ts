@@ -14,7 +14,7 @@ import {
 } from '../../api/problems/conclusions.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import { relayedBy, relayInUse } from '../../api/relayed.ts';
-import { isPathUp } from '../../api/status.ts';
+import { isPathUp, listPaths } from '../../api/status.ts';
 import type { Conclusion, HostView, PacketTrace, WhyObservations } from '../../api/why.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 
@@ -71,6 +71,9 @@ function concludeRemote(
 
   const local = senderFault(facts, here);
   if (local !== null) return local;
+  const isPingOfHost = port === undefined && view?.presence === 'host';
+  const verified = isPingOfHost && !isReached ? verifiedByAgents(facts, peer) : null;
+  if (verified !== null) return verified;
   const doubt = unclearRule(host, here) ?? (view && unclearRule(peer, view));
   if (isReached) {
     // The test comes from this host's own address, so a rule may still drop the packets of its containers.
@@ -89,6 +92,16 @@ function concludeRemote(
     containerFault(facts, remote, view) ??
     doubt ??
     (view.presence === 'answers' ? DOUBTS.onlyOwnHost(peer, ip) : DOUBTS.noReply(peer, ip))
+  );
+}
+
+/** The conclusion for a peer's own address, if pings are dropped on a path that is up. */
+function verifiedByAgents({ host, path }: WhyObservations, peer: string): Conclusion | null {
+  const used = path && listPaths(path).find(({ kind }) => kind === path.path);
+  if (used?.path?.state !== 'proven' || !used.path.dropsPings) return null;
+  return works(
+    'works',
+    `Host ${peer} is reachable. Path: ${used.kind}. Pings between ${host} and ${peer} are dropped, so their agents verify the path.`,
   );
 }
 

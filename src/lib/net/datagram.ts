@@ -73,6 +73,11 @@ export function writeDatagram({ from, fromPort, to, toPort, payload }: Datagram)
   return packet;
 }
 
+/** Encodes a datagram from its UDP header on, for a socket on which the kernel adds the IP header. */
+export function writeUdp(datagram: Datagram): Buffer {
+  return writeDatagram(datagram).subarray(IP_BYTES[ipFamily(datagram.from)]);
+}
+
 /** Splits a packet from `writeDatagram` into fragments that fit any link, because a raw socket does not. `id` is 1 to 65535. */
 export function fragments(packet: Buffer, family: Family, id: number): readonly Buffer[] {
   const start = IP_BYTES[family];

@@ -1,7 +1,8 @@
 /**
  * A raw ICMP socket that sends the probes of one address family on one kind of path. A type of service or a mark
  * selects that path, and the packets are never fragmented. A packet filter drops everything but replies to
- * this socket's identifier, so that other people's pings cost this process nothing.
+ * this socket's identifier, so that other people's pings cost this process nothing. A raw UDP socket sends
+ * agent probes in the same way.
  */
 import { constants } from 'node:os';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
@@ -25,13 +26,14 @@ const CONSTANTS = {
 } as const;
 /** IP_PMTUDISC_PROBE: never fragment, and ignore every MTU but the device's own. */
 const PMTUDISC_PROBE = 3;
+const IPPROTO_UDP = 17;
 const IP_TOS = 1;
 const SO_PRIORITY = 12;
 const SOL_RAW = 255;
 const ICMP_FILTER = 1;
 /** The longest IP packet. */
 const DATAGRAM_BYTES_MAX = 64 << 10;
-const { EINTR, EHOSTUNREACH, ENETUNREACH, ECONNREFUSED, EMSGSIZE } = constants.errno;
+const { EINTR, EHOSTUNREACH, ENETUNREACH, ECONNREFUSED, EMSGSIZE, EPERM } = constants.errno;
 /**
  * The receive errors after which reading continues: the socket reports an ICMP error about an earlier probe once, and
  * datagrams may be waiting behind that error.
@@ -67,18 +69,13 @@ export function openProbeSocket({
   onReadable,
 }: ProbeSocketOptions): ProbeSocket | null {
   const family = ipFamily(source);
-  const { icmp, level, freebind, mtuDiscover } = CONSTANTS[family];
-  const socket = Socket.open(ADDRESS_FAMILY[family], icmp);
+  const socket = Socket.open(ADDRESS_FAMILY[family], CONSTANTS[family].icmp);
   if (socket === null) return null;
   const isSetUp =
-    (routing === null || selectPath(socket, family, routing)) &&
-    // IP_FREEBIND allows binding to the source address before this host has it.
-    socket.setOption(level, freebind, 1) &&
-    socket.setOption(level, mtuDiscover, PMTUDISC_PROBE) &&
     // For IPv4 the kernel can drop other ICMP types before it copies them for the filter.
     (family === 6 || socket.setOption(SOL_RAW, ICMP_FILTER, ~(1 << ECHO_REPLY[4]))) &&
     socket.setFilter(replyFilter(family, identifier)) &&
-    socket.bind(socketAddress(source)) &&
+    bindToPath(socket, source, routing) &&
     socket.listen(onReadable);
   if (!isSetUp) {
     socket.close();
@@ -97,6 +94,48 @@ export function openProbeSocket({
     },
     close: () => socket.close(),
   };
+}
+
+export interface UdpSender {
+  /** Sends a UDP header and its payload; false if the packet has not left. */
+  send(to: Ip, message: Buffer): boolean;
+  /** True if this host's firewall has dropped the last packet. */
+  readonly isFiltered: boolean;
+  close(): void;
+}
+
+/** Opens a socket that occupies no port and receives nothing. Null if the kernel refuses. */
+export function openUdpSender(source: Ip, routing: ProbeRouting): UdpSender | null {
+  const socket = Socket.open(ADDRESS_FAMILY[ipFamily(source)], IPPROTO_UDP);
+  if (socket === null) return null;
+  if (!socket.setFilter([bpf.drop]) || !bindToPath(socket, source, routing)) {
+    socket.close();
+    return null;
+  }
+  let isFiltered = false;
+  return {
+    send(to, message) {
+      const hasLeft = socket.sendTo(to, message);
+      isFiltered = !hasLeft && libc.errno() === EPERM;
+      return hasLeft;
+    },
+    get isFiltered() {
+      return isFiltered;
+    },
+    close: () => socket.close(),
+  };
+}
+
+function bindToPath(socket: Socket, source: Ip, routing: ProbeRouting | null): boolean {
+  const family = ipFamily(source);
+  const { level, freebind, mtuDiscover } = CONSTANTS[family];
+  return (
+    (routing === null || selectPath(socket, family, routing)) &&
+    // IP_FREEBIND allows binding to the source address before this host has it.
+    socket.setOption(level, freebind, 1) &&
+    socket.setOption(level, mtuDiscover, PMTUDISC_PROBE) &&
+    socket.bind(socketAddress(source))
+  );
 }
 
 function selectPath(socket: Socket, family: Family, { tos, mark }: ProbeRouting): boolean {

@@ -39,17 +39,19 @@ export class PacketLog {
   /**
    * Opens a socket in the network namespace of the calling thread. The bytes of a packet are
    * valid during the call of `onPacket` only. Throws a NetlinkError, EBUSY if another program reads the group.
-   * The socket is kept in the descriptor store as `storedAs`. An inherited one delivers the packets that wait in it.
+   * The socket is kept in the descriptor store as `storedAs`, unless that is null. An inherited one
+   * delivers the packets that wait in it.
    */
-  constructor(group: number, onPacket: (packet: LoggedPacket) => void, storedAs: string) {
+  constructor(group: number, onPacket: (packet: LoggedPacket) => void, storedAs: string | null) {
     this.#onPacket = onPacket;
-    const inherited = descriptorStore.take(storedAs, (fd) => readsGroup(fd, group));
+    const inherited =
+      storedAs === null ? null : descriptorStore.take(storedAs, (fd) => readsGroup(fd, group));
     const setUp = (socket: NetlinkSocket): void => {
       if (inherited === null) bindGroup(socket, group);
       socket.listen([], () => this.#schedule());
     };
     this.#socket = new NetlinkSocket(NETLINK_NETFILTER, setUp, inherited);
-    descriptorStore.put(storedAs, this.#socket.fd);
+    if (storedAs !== null) descriptorStore.put(storedAs, this.#socket.fd);
     this.#schedule(); // no signal comes for packets that are waiting already
   }
 

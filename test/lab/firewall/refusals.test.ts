@@ -115,6 +115,7 @@ const TABLES: readonly Case[] = [
 ];
 
 const RULES: readonly Case[] = [
+  { refuses: 'log group', feature: 'agent probes', lacks: [] },
   { refuses: 'maxseg', feature: 'MSS clamping', lacks: [] },
   { refuses: 'tsf-allowed-sources', feature: '"AllowedSources"', lacks: [] },
   { refuses: '-m mark', feature: 'named networks in the table filter', lacks: [], closes: [SHOP, BACK] },

@@ -26,6 +26,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/er
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { KernelError } from '../../../linux/kernel.ts';
+import { PROBE_ROUTING } from '../../../linux/probe-routing.ts';
 import type { RunningAgent } from '../operation.ts';
 import { queryHost } from './query-host.ts';
 import { firstHop, mayPassOn, passOn } from './query-route.ts';
@@ -91,7 +92,9 @@ export async function viewOfThisHost(
       lease.attributes.publicIp !== host.tunnel?.peer &&
       agent.dataPlane.paths.current.get(leaseKey(lease))?.state === 'wireguard',
   );
-  return view && { ...view, ...(isReachedThroughNat && { isReachedThroughNat }) };
+  const routing = query.isTunnelled ? PROBE_ROUTING.tunnel : PROBE_ROUTING.direct;
+  const hasAgentProbes = agent.dataPlane.paths.agentProbes?.worksOn(routing, query.dst) ?? false;
+  return view && { ...view, hasAgentProbes, ...(isReachedThroughNat && { isReachedThroughNat }) };
 }
 
 function tracedHost(

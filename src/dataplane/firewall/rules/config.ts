@@ -159,6 +159,8 @@ export interface FirewallConfig {
   readonly counted: readonly Cidr[];
   /** Whether hosts probe their paths, so that each reply has to leave by the path on which its probe arrived. */
   readonly hasProbes: boolean;
+  /** Whether the agent listens for agent probes. */
+  readonly hasAgentProbes?: boolean;
   /** The Docker engine of this host; null while none has responded. */
   readonly engine: FirewallEngine | null;
   /** Whether to masquerade packets that leave the container network (`--ip-masq`). */

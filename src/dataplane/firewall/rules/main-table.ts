@@ -3,7 +3,7 @@
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
-import type { Family } from '../../../lib/net/ip.ts';
+import type { Family, Ip } from '../../../lib/net/ip.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
 import {
   type Chain,
@@ -22,7 +22,12 @@ import {
   prefixLengths,
   type SetLookup,
 } from '../../../linux/firewall/nft-text.ts';
-import { PROBE_MARK_MASK, PROBE_ROUTING, type ProbeRouting } from '../../../linux/probe-routing.ts';
+import {
+  AGENT_PROBES,
+  PROBE_MARK_MASK,
+  PROBE_ROUTING,
+  type ProbeRouting,
+} from '../../../linux/probe-routing.ts';
 import { type Exemption, exemptBridged } from './bridged-frames.ts';
 import {
   containerSubnets,
@@ -106,6 +111,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
   ]);
   const chains = [
     ...bridged.chains,
+    ...agentProbeChain(context, lookups),
     preroutingChain(context, lookups, bridged),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context, needs, bridged),
@@ -157,10 +163,30 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
         `${ip} daddr ${to} ${ip} saddr @tsf-members ${ip} saddr != @tsf-direct-peers iifname != "lo" drop`,
     ),
     ...forgedAllowedSources(context),
+    ...agentProbeJumps(context),
     ...knownSources(context, lookups),
     ...bridged.prerouting,
     ...forgedSources(context),
   ]);
+}
+
+/** The address comes first, so that all other packets pay for one comparison. */
+function agentProbeJumps({ config, family, ip }: Context): readonly string[] {
+  if (!config.hasAgentProbes) return [];
+  const ports = Object.values(PROBE_ROUTING).map(({ port }) => port);
+  const isProbe = `udp sport ${AGENT_PROBES.sourcePort} udp dport { ${ports.join(', ')} }`;
+  return probedAddresses(family).map((address) => `${ip} daddr ${address} ${isProbe} jump tsf-agent-probes`);
+}
+
+/** Hands the agent probes that pass the source check to the agent. */
+function agentProbeChain({ config }: Context, lookups: readonly SetLookup[]): readonly Chain[] {
+  if (!config.hasAgentProbes) return [];
+  const rules = lookups.map(({ rule }) => rule.replace(/accept$/, `log group ${AGENT_PROBES.logGroup} drop`));
+  return [regularChain('tsf-agent-probes', rules)];
+}
+
+function probedAddresses({ base, draining = [] }: FirewallFamily): readonly Ip[] {
+  return [base, ...draining.map(cidrBase)];
 }
 
 /** Accepts packets from outside the network, and those that come by a path of their subnet's holder. */
@@ -245,7 +271,7 @@ function inputChain(context: Context, needs: TableNeeds, bridged: Exemption): re
  */
 function probeRules({ config, family, ip, f, uplinks }: Context, needs: TableNeeds): readonly string[] {
   if (!config.hasProbes || (f === 4 && needs.forbidsRewriting)) return [];
-  const { network, base, draining = [] } = family;
+  const { network } = family;
   const label = ({ tos, mark }: ProbeRouting): string =>
     f === 4 ? `ip dscp set ${dscpOf(tos)}` : setMark({ value: mark, mask: PROBE_MARK_MASK });
   const tunnel = tunnelDevice(family);
@@ -253,7 +279,7 @@ function probeRules({ config, family, ip, f, uplinks }: Context, needs: TableNee
     `iifname ${anyOf(uplinks.filter((iface) => iface !== tunnel))} ${label(PROBE_ROUTING.direct)}`,
     ...(tunnel === null ? [] : [`iifname ${nftName(tunnel)} ${label(PROBE_ROUTING.tunnel)}`]),
   ];
-  return [base, ...draining.map(cidrBase)].flatMap((address) =>
+  return probedAddresses(family).flatMap((address) =>
     paths.map((path) => `${ip} daddr ${address} ${ip} saddr ${network} ${ECHO_REQUEST[f]} ${path}`),
   );
 }

@@ -9,7 +9,6 @@
  */
 
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
-import type { Family } from '../../../lib/net/ip.ts';
 import { filterChain, type ObjectName, type Table } from '../../../linux/firewall/nft-description.ts';
 import {
   dscpOf,
@@ -19,7 +18,7 @@ import {
   type SetLookup,
   sortedCidrs,
 } from '../../../linux/firewall/nft-text.ts';
-import { PROBE_MARK_MASK, PROBE_ROUTING } from '../../../linux/probe-routing.ts';
+import { AGENT_PROBES, PROBE_MARK_MASK, PROBE_ROUTING } from '../../../linux/probe-routing.ts';
 import { type FirewallConfig, type FirewallFamily, familyOf } from './config.ts';
 import { slotCounters } from './isolation-sets.ts';
 
@@ -41,7 +40,7 @@ export function trafficSet(length: number): ObjectName {
 export function trafficTables(config: FirewallConfig, family: FirewallFamily): readonly Table[] {
   const counters = [...trafficCounters(config, family), ...sliceCounters(config, family)];
   if (counters.length === 0) return [];
-  const rules = [...skipProbes(config, familyOf(family)), ...counters.map(({ rule }) => rule)];
+  const rules = [...skipProbes(config, family), ...counters.map(({ rule }) => rule)];
   const chains = [filterChain('tsf-postrouting', 'postrouting', PRIORITY, rules)];
   return [{ family: FAMILY_WORDS[familyOf(family)].ip, sets: counters.map(({ set }) => set), chains }];
 }
@@ -75,8 +74,14 @@ function sliceCounters(config: FirewallConfig, { named }: FirewallFamily): reado
 }
 
 /** Probes and their replies are not counted. Users' TCP and UDP packets are, even with the DSCP of a probe. */
-function skipProbes({ hasProbes }: FirewallConfig, family: Family): readonly string[] {
+function skipProbes(
+  { hasProbes, hasAgentProbes }: FirewallConfig,
+  family: FirewallFamily,
+): readonly string[] {
   if (!hasProbes) return [];
-  if (family === 6) return [`meta mark & ${hex(PROBE_MARK_MASK)} != ${hex(0)} return`];
-  return Object.values(PROBE_ROUTING).map(({ tos }) => `ip protocol icmp ip dscp ${dscpOf(tos)} return`);
+  if (familyOf(family) === 6) return [`meta mark & ${hex(PROBE_MARK_MASK)} != ${hex(0)} return`];
+  return [
+    ...Object.values(PROBE_ROUTING).map(({ tos }) => `ip protocol icmp ip dscp ${dscpOf(tos)} return`),
+    ...(hasAgentProbes ? [`ip saddr ${family.base} udp sport ${AGENT_PROBES.sourcePort} return`] : []),
+  ];
 }

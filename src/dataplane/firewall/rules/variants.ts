@@ -32,6 +32,10 @@ export function variantsOf(config: FirewallConfig): readonly [Variant, ...Varian
       ...config,
       hasProbes: false,
     }),
+    ...without(
+      'agent probes (kernel module nft_log), so paths cannot be verified where pings are dropped',
+      config.hasAgentProbes ? { ...config, hasAgentProbes: false } : config,
+    ),
     // Their rules look up routes after prerouting, which older kernels refuse.
     ...without(
       "other programs' bridges, so virtual machines on them cannot use the cluster's addresses or VXLAN port",

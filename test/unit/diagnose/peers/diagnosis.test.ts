@@ -51,12 +51,29 @@ test.each<[string, Outage, string, string]>([
     'tunnel-rule',
     'ip6tables -I OUTPUT -p udp --dport 8472',
   ],
-  ['a rule against pings', onPeer({ in: { ...coming, ruling: drops } }), 'probe-rule', 'accept ICMP'],
+  [
+    'a rule against pings, and lost agent probes',
+    onPeer({ in: { ...coming, ruling: drops } }),
+    'tunnel-blocked',
+    'Open',
+  ],
+  [
+    'a rule against pings, and no agent probes',
+    onPeer({ in: { ...coming, ruling: drops }, hasAgentProbes: false }),
+    'probe-rule',
+    'accept ICMP',
+  ],
+  [
+    'no visible rule, and no agent probes',
+    onPeer({ hasAgentProbes: false }),
+    'no-ping-reply',
+    'may or may not work',
+  ],
   ['an unreachable agent', { ...routed, evidence: gone }, 'host-down', 'Check that b is up'],
   [
     'an unreachable agent whose IPv4 subnet is up',
     { ...routed, family: 6, isOtherFamilyUp: true, evidence: gone },
-    'tunnel-blocked',
+    'no-ping-reply',
     'IPv6 only',
   ],
   [
@@ -144,6 +161,7 @@ test.each<[string, Outage, string, string]>([
     'public-port-closed',
     'Host a needs no open port',
   ],
+  ['no agent probes', onPeer({ hasAgentProbes: false }, B, oneHome), 'no-ping-reply', 'accept ICMP'],
   ['a public host that is down', { ...oneHome, evidence: gone }, 'host-down', 'b is up'],
   [
     'a changed public address',

@@ -47,6 +47,7 @@ export const view: HostView = {
   in: coming,
   tunnel: null,
   presence: 'answers',
+  hasAgentProbes: true,
 };
 export const refusedBy = (refused: string, more: Partial<PacketTrace> = {}): PacketTrace => ({
   ...towards,

@@ -1,0 +1,40 @@
+/** The UDP payload of an agent probe and of its reply. docs/internals/formats.md has the layout. Pure. */
+import type { Family } from '../../lib/net/ip.ts';
+import { NONCE_BYTES } from '../../linux/icmp/echo.ts';
+
+export interface AgentProbe {
+  readonly isReply: boolean;
+  readonly sequence: number;
+  readonly nonce: Buffer;
+  /** The length of the whole IP packet. One that cannot hold the fields is raised. */
+  readonly length: number;
+}
+
+const MAGIC = Buffer.from('tsfp');
+const TYPE = { request: 1, reply: 2 } as const;
+const AT = { type: 4, sequence: 6, nonce: 8 } as const;
+const FIELDS_BYTES = AT.nonce + NONCE_BYTES;
+/** The length of the IP and UDP headers together. */
+const HEADERS_BYTES = { 4: 28, 6: 48 } as const;
+
+export function encodeAgentProbe(family: Family, { isReply, sequence, nonce, length }: AgentProbe): Buffer {
+  const payload = Buffer.alloc(Math.max(FIELDS_BYTES, length - HEADERS_BYTES[family]));
+  MAGIC.copy(payload);
+  payload[AT.type] = isReply ? TYPE.reply : TYPE.request;
+  payload.writeUInt16BE(sequence, AT.sequence);
+  nonce.copy(payload, AT.nonce);
+  return payload;
+}
+
+/** Null for any other payload. */
+export function decodeAgentProbe(family: Family, payload: Buffer): AgentProbe | null {
+  if (payload.length < FIELDS_BYTES || !payload.subarray(0, MAGIC.length).equals(MAGIC)) return null;
+  const type = payload[AT.type];
+  if (type !== TYPE.request && type !== TYPE.reply) return null;
+  return {
+    isReply: type === TYPE.reply,
+    sequence: payload.readUInt16BE(AT.sequence),
+    nonce: payload.subarray(AT.nonce, FIELDS_BYTES),
+    length: HEADERS_BYTES[family] + payload.length,
+  };
+}

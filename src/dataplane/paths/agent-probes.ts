@@ -1,0 +1,114 @@
+/**
+ * Agent probes verify the paths on which pings get no reply. They are UDP packets with the addresses and the
+ * route of a ping. The main table hands them to the agent after the source check, and before the host's own
+ * firewall sees them: its input rules say nothing about the forwarded packets of containers.
+ *
+ * This class sends them, replies to those of peers, and passes replies on.
+ */
+import { TokenBuckets } from '../../../raft/token-bucket.ts';
+import { readDatagram, writeUdp } from '../../lib/net/datagram.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { openUdpSender, type UdpSender } from '../../linux/icmp/probe-socket.ts';
+import { KernelError } from '../../linux/kernel.ts';
+import { PacketLog } from '../../linux/netlink/packet-log.ts';
+import { AGENT_PROBES, PROBE_ROUTING, type ProbeRouting } from '../../linux/probe-routing.ts';
+import { type AgentProbe, decodeAgentProbe, encodeAgentProbe } from './agent-probe-codec.ts';
+
+/** The limit for replies to one peer, which is twice what its `ProbeBudget` allows it to send. */
+const REPLY_RATE = { burst: 120, intervalMs: 25, keysMax: 4_096 } as const;
+
+export interface AgentProbeSockets {
+  /** Starts to receive the probes, as IP packets. Null if the kernel cannot deliver them. */
+  listen(onPacket: (packet: Buffer) => void): { close(): void } | null;
+  openSender(source: Ip, routing: ProbeRouting): UdpSender | null;
+}
+
+/** The sockets in the network namespace of this process. */
+export const agentProbeSockets: AgentProbeSockets = {
+  listen(onPacket) {
+    try {
+      return new PacketLog(AGENT_PROBES.logGroup, ({ bytes }) => onPacket(bytes), null);
+    } catch (error) {
+      if (error instanceof KernelError) return null;
+      throw error;
+    }
+  },
+  openSender: openUdpSender,
+};
+
+export class AgentProbes implements Disposable {
+  readonly #sockets: AgentProbeSockets;
+  readonly #onReply: (reply: AgentProbe) => void;
+  readonly #listener: { close(): void } | null;
+  /** By source address and port. They are opened on first use, so most hosts have none. */
+  readonly #senders = new Map<string, UdpSender>();
+  readonly #replies = new TokenBuckets(REPLY_RATE);
+  #sources: readonly Ip[] = [];
+  #peers: ReadonlySet<Ip> = new Set();
+
+  /** The nonce of a reply is valid during the call of `onReply` only. */
+  constructor(sockets: AgentProbeSockets, onReply: (reply: AgentProbe) => void) {
+    this.#sockets = sockets;
+    this.#onReply = onReply;
+    this.#listener = sockets.listen((packet) => this.#receive(packet));
+  }
+
+  get isListening(): boolean {
+    return this.#listener !== null;
+  }
+
+  /** Whether this host listens, and its own firewall has let the last probe on such a path out. */
+  worksOn(routing: ProbeRouting, peer: Ip): boolean {
+    const source = this.#sourceFor(peer);
+    return this.isListening && source !== undefined && this.#sender(source, routing)?.isFiltered === false;
+  }
+
+  /** Sets the base addresses of this host's subnets, and those of its peers. */
+  setAddresses(sources: readonly Ip[], peers: readonly Ip[]): void {
+    if (this.#sources.some((source) => !sources.includes(source))) this.#closeSenders();
+    this.#sources = sources;
+    this.#peers = new Set(peers);
+  }
+
+  /** Returns whether the packet has left. */
+  send(to: Ip, routing: ProbeRouting, probe: AgentProbe): boolean {
+    const from = this.#sourceFor(to);
+    if (from === undefined || !this.isListening) return false;
+    const payload = encodeAgentProbe(ipFamily(to), probe);
+    const message = writeUdp({ from, fromPort: AGENT_PROBES.sourcePort, to, toPort: routing.port, payload });
+    return this.#sender(from, routing)?.send(to, message) ?? false;
+  }
+
+  [Symbol.dispose](): void {
+    this.#listener?.close();
+    this.setAddresses([], []);
+  }
+
+  #receive(packet: Buffer): void {
+    const datagram = readDatagram(packet);
+    if (datagram === null || !this.#peers.has(datagram.from)) return;
+    const { from, toPort, payload } = datagram;
+    const probe = decodeAgentProbe(ipFamily(from), payload);
+    const routing = Object.values(PROBE_ROUTING).find(({ port }) => port === toPort);
+    if (probe === null || routing === undefined) return;
+    if (probe.isReply) this.#onReply(probe);
+    else if (this.#replies.tryTake(from, performance.now()))
+      this.send(from, routing, { ...probe, isReply: true });
+  }
+
+  #sourceFor(peer: Ip): Ip | undefined {
+    return this.#sources.find((source) => ipFamily(source) === ipFamily(peer));
+  }
+
+  #sender(source: Ip, routing: ProbeRouting): UdpSender | null {
+    const key = `${source} ${routing.port}`;
+    const sender = this.#senders.get(key) ?? this.#sockets.openSender(source, routing);
+    if (sender !== null) this.#senders.set(key, sender);
+    return sender;
+  }
+
+  #closeSenders(): void {
+    for (const sender of this.#senders.values()) sender.close();
+    this.#senders.clear();
+  }
+}
