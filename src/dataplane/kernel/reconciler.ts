@@ -338,7 +338,7 @@ export class Reconciler implements AsyncDisposable {
     while (!this.#closed) {
       const slice = this.#overrides.take(SURVEY_SLICE);
       if (slice.length === 0) return;
-      const used = await this.#options.kernel.match(slice.map(cidrBase));
+      const used = await this.#options.kernel.match(slice.map((dst) => this.#overrides.addressIn(dst)));
       for (const [place, dst] of slice.entries())
         this.#overrides.record(dst, used[place] ?? null, this.isInstalled(dst));
     }

@@ -4,16 +4,22 @@
  * again when an event may have affected it; each resync also rechecks a few, round-robin. Pure: this class holds the
  * queue and the results, and the caller does the lookups.
  */
-import { type Cidr, cidrBase, cidrCovers, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrCovers, cidrLength, cidrOf, cidrSize } from '../../lib/net/cidr.ts';
+import { type Ip, ipAdd } from '../../lib/net/ip.ts';
 import type { Route } from '../../linux/desired-state.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { isOurRoute, leadsToPeer, MAIN_TABLE } from '../../linux/ownership.ts';
+
+/** The offset of the first service address in its pool. */
+const FIRST_SERVICE = 2;
 
 export class RouteOverrides {
   readonly #pending = new Set<Cidr>();
   readonly #found = new Map<Cidr, ActualRoute | null>();
   #wanted: readonly Cidr[] = [];
   #isWanted: ReadonlySet<Cidr> = new Set();
+  /** The destinations that lead to `lo`: service and DNS addresses. */
+  #virtual: ReadonlySet<Cidr> = new Set();
   #lengths: readonly number[] = [];
   /** The index in `#wanted` at which the next round-robin recheck (`suspectSome`) starts. */
   #next = 0;
@@ -30,6 +36,7 @@ export class RouteOverrides {
     const before = this.#isWanted;
     this.#wanted = routes.filter(leadsToPeer).map(({ dst }) => dst);
     this.#isWanted = new Set(this.#wanted);
+    this.#virtual = new Set(routes.filter(({ iface }) => iface === 'lo').map(({ dst }) => dst));
     this.#lengths = [...new Set(this.#wanted.map(cidrLength))];
     for (const dst of this.#wanted) if (!before.has(dst)) this.#pending.add(dst);
     for (const known of [this.#found, this.#pending])
@@ -67,6 +74,15 @@ export class RouteOverrides {
     }
     for (const dst of taken) this.#pending.delete(dst);
     return taken;
+  }
+
+  /**
+   * The address to look up for a destination. A pool of service addresses starts with the first address of
+   * its bridge's range, which no service gets, and for which Linux before 5.14 has a broadcast route.
+   */
+  addressIn(dst: Cidr): Ip {
+    const isPool = this.#virtual.has(dst) && cidrSize(dst) > FIRST_SERVICE;
+    return isPool ? ipAdd(cidrBase(dst), FIRST_SERVICE) : cidrBase(dst);
   }
 
   /** Records the route that the kernel uses for `dst`. `installed` says whether our own route is in the kernel. */

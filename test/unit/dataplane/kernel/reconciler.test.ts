@@ -236,6 +236,16 @@ describe('the reconciler and foreign objects', () => {
     expect(reconciler.stats).toMatchObject({ desired: 2, installed: 2, foreign: ['10.5.12.0/24'] });
   });
 
+  test('the broadcast route of Linux before 5.14 does not override a pool of service addresses', async () => {
+    const pool = { ...route('10.6.0.0/24'), via: null, iface: 'lo' };
+    kernel.addRoute(foreignRoute('10.6.0.0/32', { type: 'other' }));
+    await settled({ ...desired, routes: [pool] });
+    expect(reconciler.stats).toMatchObject({ installed: 1, foreign: [] });
+    kernel.addRoute(foreignRoute('10.6.0.0/25'));
+    await vi.advanceTimersByTimeAsync(120_000);
+    expect(reconciler.stats.foreign).toHaveLength(1);
+  });
+
   test("a foreign route does not hide that tsflannel's route is missing", async () => {
     kernel.addRoute(foreignRoute('10.5.12.0/24'));
     await settled();
