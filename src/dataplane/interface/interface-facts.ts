@@ -13,6 +13,8 @@ export interface InterfaceFacts {
   readonly routeToJoined: RouteAnswer | null;
   /** The interface of the main table's best default route in each family. */
   readonly defaultIfaces: Readonly<Record<Family, string | null>>;
+  /** The address from which the kernel sends by that route in IPv4; null if it is not known. */
+  readonly defaultSource: Ip | null;
 }
 
 /** Reads the links, addresses and routes by which the interface is chosen. Rejects with a KernelError. */
@@ -22,18 +24,22 @@ export async function readInterfaceFacts(
 ): Promise<InterfaceFacts> {
   const { links, addresses } = await kernel.read();
   const routes = await kernel.defaultRoutes();
+  const ipv4 = bestRoute(routes, '0.0.0.0/0');
+  const ipv6 = bestRoute(routes, '::/0');
+  const toGateway = ipv4?.via ? await kernel.lookup(ipv4.via) : null;
   return {
     links,
     addresses,
     routeToReach: criteria.canReach === null ? null : await kernel.lookup(criteria.canReach),
     routeToJoined: criteria.joins === null ? null : await kernel.lookup(criteria.joins),
-    defaultIfaces: { 4: defaultIface(routes, '0.0.0.0/0'), 6: defaultIface(routes, '::/0') },
+    defaultIfaces: { 4: ipv4?.iface ?? null, 6: ipv6?.iface ?? null },
+    defaultSource: ipv4?.src ?? toGateway?.src ?? null,
   };
 }
 
-function defaultIface(routes: readonly ActualRoute[], anywhere: string): string | null {
+function bestRoute(routes: readonly ActualRoute[], anywhere: string): ActualRoute | undefined {
   const [best] = routes
     .filter(({ dst, type, iface }) => dst === anywhere && type === 'unicast' && iface !== null)
     .sort((a, b) => a.metric - b.metric);
-  return best?.iface ?? null;
+  return best;
 }

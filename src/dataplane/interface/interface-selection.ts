@@ -7,7 +7,7 @@
  */
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
-import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip, ipBits, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
 import type { InterfaceFacts } from './interface-facts.ts';
 
@@ -140,7 +140,7 @@ function resolve(
     (found.ip !== null && ipFamily(found.ip) === family
       ? found.ip
       : (knownAddress(criteria.last, network, link.name, family) ??
-        usable(network.addresses, link.name, family)[0]?.ip)) ?? null;
+        usable(network, link.name, family)[0]?.ip)) ?? null;
   const address = addressIn(4);
   const address6 = addressIn(6);
   if (!criteria.families.some((family) => (family === 4 ? address : address6) !== null))
@@ -167,10 +167,11 @@ function resolve(
  * The interface with this name. If that is a bridge or bond port without addresses, returns the bridge or bond instead,
  * because a port never gets any.
  */
-function withAddresses(name: string, { links, addresses }: InterfaceFacts): Link | undefined {
+function withAddresses(name: string, network: InterfaceFacts): Link | undefined {
+  const { links } = network;
   const link = links.find((one) => one.name === name);
   const master = links.find(({ index }) => index === link?.master);
-  const isBare = usableInBoth(addresses, name).length === 0;
+  const isBare = usableInBoth(network, name).length === 0;
   return isBare && master !== undefined ? master : link;
 }
 
@@ -260,7 +261,7 @@ function byLastAddress(last: LastInterface, network: InterfaceFacts): Match | nu
 function substitute(last: LastInterface, network: InterfaceFacts): Match | null {
   const candidates = network.links
     .filter(({ name, loopback }) => !loopback && name !== last.iface)
-    .flatMap(({ name }) => usableInBoth(network.addresses, name));
+    .flatMap(({ name }) => usableInBoth(network, name));
   const isInLastNetwork = ({ ip, prefixLength, scope }: LinkAddress): boolean =>
     scope === 'global' && last.addresses.some((known) => cidrContains(cidrOf(ip, prefixLength), known));
   const found = candidates.find(({ ip }) => ip === last.seenAt) ?? candidates.find(isInLastNetwork);
@@ -284,7 +285,7 @@ function knownAddress(
   iface: string,
   family: Family,
 ): Ip | null {
-  const all = usable(network.addresses, iface, family);
+  const all = usable(network, iface, family);
   // Consider only the best scope, so that a link-local address used during a DHCP outage yields to a global one.
   const there = all.filter(({ scope }) => scope === all[0]?.scope).map(({ ip }) => ip);
   return last.addresses.find((ip) => there.includes(ip)) ?? null;
@@ -359,9 +360,10 @@ function byName(name: string, network: InterfaceFacts): Match | null {
 }
 
 /** Tries the pattern on all addresses first and then on the names, as flannel does. */
-function byPattern(pattern: RegExp, { links, addresses }: InterfaceFacts): Match | null {
+function byPattern(pattern: RegExp, network: InterfaceFacts): Match | null {
+  const { links } = network;
   for (const link of links) {
-    const address = usableInBoth(addresses, link.name).find(({ ip }) => pattern.test(ip));
+    const address = usableInBoth(network, link.name).find(({ ip }) => pattern.test(ip));
     if (address !== undefined) return { iface: link.name, ip: address.ip };
   }
   const link = links.find(({ name }) => pattern.test(name));
@@ -372,25 +374,29 @@ function byPattern(pattern: RegExp, { links, addresses }: InterfaceFacts): Match
 function byRoute(answer: RouteAnswer | null, network: InterfaceFacts, last: LastInterface): Match | null {
   if (answer === null || answer.type !== 'unicast' || answer.iface === null) return null;
   const { iface, src } = answer;
-  const { addresses } = network;
   // Prefer the address that peers know to the kernel's source address, which changes when an address is re-added.
   if (src !== null && knownAddress(last, network, iface, ipFamily(src)) !== null) return { iface, ip: null };
-  // For IPv6 the kernel prefers a temporary source address, which must not be announced to peers.
-  const isLasting = src !== null && usable(addresses, iface, ipFamily(src)).some(({ ip }) => ip === src);
+  // For IPv6 the kernel may choose a temporary or virtual address, which must not be announced to peers.
+  const isLasting =
+    src !== null && usable(network, iface, ipFamily(src)).some((one) => one.ip === src && !looksVirtual(one));
   return { iface, ip: isLasting || (src !== null && ipFamily(src) === 4) ? src : null };
 }
 
 /**
- * The usable addresses of an interface, best first: global before link-local, permanent before dynamic, and a lone IPv4
- * address (/32) last, because most of these are virtual ones that move from host to host. Link-local and temporary IPv6
- * addresses are left out: peers could not reach them, or not for long.
+ * The usable addresses of an interface, best first: global before link-local, then the default route's source,
+ * the host's own before virtual ones, and permanent before dynamic. Link-local and temporary IPv6 addresses are
+ * left out: peers could not reach them, or not for long.
  */
-function usable(addresses: readonly LinkAddress[], iface: string, family: Family): readonly LinkAddress[] {
-  const rank = ({ prefixLength, scope, permanent, temporary }: LinkAddress): number =>
-    (scope === 'global' ? 0 : 8) +
-    (prefixLength === 32 && family === 4 ? 4 : 0) +
-    (permanent ? 0 : 2) +
-    (temporary ? 1 : 0);
+function usable(
+  { addresses, defaultSource }: InterfaceFacts,
+  iface: string,
+  family: Family,
+): readonly LinkAddress[] {
+  const rank = (address: LinkAddress): number =>
+    (address.scope === 'global' ? 0 : 8) +
+    (address.ip === defaultSource ? 0 : 4) +
+    (looksVirtual(address) ? 2 : 0) +
+    (address.permanent ? 0 : 1);
   return addresses
     .filter(
       (address) =>
@@ -404,8 +410,13 @@ function usable(addresses: readonly LinkAddress[], iface: string, family: Family
     .sort((a, b) => rank(a) - rank(b));
 }
 
-function usableInBoth(addresses: readonly LinkAddress[], iface: string): readonly LinkAddress[] {
-  return FAMILIES.flatMap((family) => usable(addresses, iface, family));
+/** Whether an address is of a kind that usually moves between hosts: static, and secondary or lone. */
+function looksVirtual({ ip, prefixLength, permanent, temporary }: LinkAddress): boolean {
+  return permanent && (temporary || prefixLength === ipBits(ipFamily(ip)));
+}
+
+function usableInBoth(network: InterfaceFacts, iface: string): readonly LinkAddress[] {
+  return FAMILIES.flatMap((family) => usable(network, iface, family));
 }
 
 function compile(text: string): RegExp | null {
@@ -416,16 +427,16 @@ function compile(text: string): RegExp | null {
   }
 }
 
-function notFound(criteria: InterfaceCriteria, { links, addresses }: InterfaceFacts): UserError {
+function notFound(criteria: InterfaceCriteria, network: InterfaceFacts): UserError {
   const asked = [
     ...criteria.iface.map((name) => `--iface ${name}`),
     ...criteria.ifaceRegex.map((text) => `--iface-regex ${text}`),
     ...(criteria.canReach === null ? [] : [`--iface-can-reach ${criteria.canReach}`]),
   ];
-  const existing = links
+  const existing = network.links
     .filter(({ loopback }) => !loopback)
     .map(({ name }) => {
-      const ips = usableInBoth(addresses, name).map(({ ip }) => ip);
+      const ips = usableInBoth(network, name).map(({ ip }) => ip);
       return `${name} (${ips.join(', ') || 'no address'})`;
     });
   return noInterface(

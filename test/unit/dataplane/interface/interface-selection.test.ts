@@ -30,6 +30,7 @@ const network: InterfaceFacts = {
   routeToReach: null,
   routeToJoined: null,
   defaultIfaces: { 4: 'enp0s3', 6: null },
+  defaultSource: null,
 };
 const nothing: InterfaceCriteria = {
   iface: [],
@@ -228,6 +229,32 @@ test("a virtual IP that exists at startup is not mistaken for the host's address
     address('enp0s3', '10.0.2.15', { permanent: false }),
   ];
   expect(select({}, { addresses })).toEqual(nat);
+});
+
+test.each([
+  ['a secondary address', 24, address('enp0s3', '10.0.2.50', { temporary: true }), null],
+  ['a /32 beside a leased /32', 32, address('enp0s3', '192.0.2.50', { prefixLength: 32 }), null],
+  ['in another subnet', 24, address('enp0s3', '192.0.2.50'), toIp('10.0.2.15')],
+])(
+  'the address from DHCP is preferred to a virtual IP that is %s',
+  (_, prefixLength, virtual, defaultSource) => {
+    const addresses = [virtual, address('enp0s3', '10.0.2.15', { permanent: false, prefixLength })];
+    for (const criteria of [{}, { iface: ['enp0s3'] }, { ifaceRegex: ['\\.0\\.2\\.'] }])
+      expect(select(criteria, { addresses, defaultSource })).toEqual(nat);
+    expect(select({ iface: [virtual.ip] }, { addresses, defaultSource })).toMatchObject({
+      address: virtual.ip,
+    });
+  },
+);
+
+test('join does not announce a virtual IPv6 address that the kernel sends from', () => {
+  const addresses = [
+    address('enp0s8', '2001:db8::50', { prefixLength: 128 }),
+    address('enp0s8', '2001:db8::2', { prefixLength: 64, permanent: false }),
+  ];
+  const facts = { ...network, addresses, routeToJoined: route('enp0s8', '2001:db8::50') };
+  const result = selectInterface({ ...nothing, families: [6], joins: toIp('2001:db8::1') }, facts);
+  expect(result).toMatchObject({ selection: { publicIpv6: '2001:db8::2' } });
 });
 
 test('the selection has the index and the MTU of the interface', () => {

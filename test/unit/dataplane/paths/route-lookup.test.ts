@@ -134,12 +134,13 @@ describe('route lookup results', () => {
 test('interface selection gets the requested route lookups and the best default route', async () => {
   const kernel = new FakeKernel();
   kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'wlan0', metric: 600 }));
-  kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'eth0', metric: 100 }));
+  kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'eth0', metric: 100, via: peer }));
   const network = await readInterfaceFacts(kernel, { canReach: peer, joins: null });
   expect(network).toMatchObject({
     routeToReach: onLink,
     routeToJoined: null,
     defaultIfaces: { 4: 'eth0', 6: null },
+    defaultSource: onLink.src,
   });
   expect(network.links).toBe(kernel.links);
 });
