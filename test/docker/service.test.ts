@@ -29,12 +29,14 @@ const DEFAULT_OPTIONS = {
 const ON_LEASE = '--bip=10.5.1.1/24 --mtu=1500';
 
 let root: DebianRoot;
+let setupOutput: string;
 
 useLab(async (lab) => {
   root = await DebianRoot.start(lab, await lab.l2('x'));
   await root.installProgram();
-  await root.shell(`
+  setupOutput = await root.shell(`
     systemctl --quiet enable docker
+    echo TSFLANNEL_PORT=7100 >>/etc/default/tsflannel
     tsflannel init --iface eth0 --detach
     tsflannel docker-opts --format dropin --apply
     systemctl daemon-reload`);
@@ -53,6 +55,11 @@ async function docker(): Promise<string | null> {
     ? (await root.dockerCommand()).replace(/.*containerd\.sock/, '').trim()
     : null;
 }
+
+test('init prints the port from /etc/default/tsflannel, on which the service listens', async () => {
+  expect(setupOutput).toMatch(/ join tsf1\S+ \S+:7100/);
+  expect(await root.shell('ss -Hltn')).toContain(':7100 ');
+});
 
 test.each([
   ['restart', 'systemctl restart --no-block tsflannel'],

@@ -6,16 +6,22 @@ import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { promisify } from 'node:util';
 import type { Directories } from '../../agent/control/local-api.ts';
+import { readFileBounded } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
 
 const UNIT = 'tsflannel.service';
+/** The unit's `EnvironmentFile`. */
+export const DEFAULTS_FILE = '/etc/default/tsflannel';
+const DEFAULTS_BYTES_MAX = 1 << 20;
 /** A directory that exists only where systemd runs, as in sd_booted(3). */
 const BOOTED = '/run/systemd/system';
 
 export interface ServiceManager {
   /** Whether systemd runs and has our unit. */
   hasUnit(): Promise<boolean>;
+  /** The text of `DEFAULTS_FILE`; empty if it is too long or unreadable. */
+  readDefaults(): Promise<string>;
   /** Whether the service starts at boot. */
   isEnabled(): Promise<boolean>;
   enable(): Promise<void>;
@@ -34,6 +40,10 @@ export interface ServiceManager {
 
 export const systemd: ServiceManager = {
   hasUnit: async () => existsSync(BOOTED) && (await succeeds('cat', UNIT)),
+  async readDefaults() {
+    const bytes = await readFileBounded(DEFAULTS_FILE, DEFAULTS_BYTES_MAX).catch(() => undefined);
+    return Buffer.from(bytes ?? []).toString();
+  },
   isEnabled: () => succeeds('is-enabled', UNIT),
   enable: () => change('get enabled', ['enable', UNIT]),
   enableAndStart: () => change('start', ['enable', '--now', UNIT]),

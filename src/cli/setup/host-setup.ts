@@ -14,6 +14,7 @@ import { isService } from '../service/service-manager.ts';
 import { DETACH, readAgentFlags, readyReport, type StartPlan, startAgent } from '../start/agent-start.ts';
 import { isDetached } from '../start/detach.ts';
 import { agentPid } from '../start/run-directory.ts';
+import { withServiceDocker } from '../start/service-defaults.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
 import { pastable } from './join-line.ts';
@@ -36,7 +37,8 @@ const NEXT_STEP = 'Next, create the Docker network on this host:\n\n  tsflannel 
 const NO_SERVICE =
   'The agent will not start after a reboot. To change that, run "tsflannel service install".';
 
-export async function setUpHost<R extends Ready>(context: Context, plan: SetupPlan<R>): Promise<ExitCode> {
+export async function setUpHost<R extends Ready>(ofUser: Context, plan: SetupPlan<R>): Promise<ExitCode> {
+  const context = await withServiceDocker(ofUser);
   const { flags, directories, output } = context;
   const { given, waitMs } = plan;
   const docker = flags.isOn(DOCKER);

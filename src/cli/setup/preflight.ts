@@ -7,14 +7,15 @@ import { checkPreconditions } from '../../diagnose/doctor/preconditions.ts';
 import { readPreconditions } from '../../diagnose/doctor/read-preconditions.ts';
 import { orThrow } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
-import { readAgentFlags } from '../start/agent-start.ts';
+import { readSetupFlags } from '../start/agent-start.ts';
+import { withServiceDocker } from '../start/service-defaults.ts';
 import { type Paint, pairs } from '../text/format.ts';
 
 /** Runs the checks for the options that the user would give to `init`. */
 export async function preflight(context: Context): Promise<readonly CheckResult[]> {
-  const { flags, directories, terminal } = context;
+  const { flags, directories, terminal } = await withServiceDocker(context);
   const agent = orThrow(
-    resolveAgentOptions({ flags: await readAgentFlags(flags), stored: {}, hostName: hostname() }),
+    resolveAgentOptions({ flags: await readSetupFlags(context), stored: {}, hostName: hostname() }),
   );
   const network = flags.texts('network')?.at(-1);
   const parsed = orThrow(networkConfigFromOptions(network === undefined ? {} : { network }));

@@ -93,8 +93,9 @@ export async function startAgent<R extends Ready>(context: Context, plan: StartP
   try {
     const notices = [...(plan.notices ?? []), ...(await ignoredVariables(context))];
     await requireUsableRunDirectory(context.directories.runDir);
+    // An invalid value is reported before the run directory is created.
+    const flags = plan.becomesService ? await readSetupFlags(context) : await readAgentFlags(context.flags);
     if (plan.background) {
-      await readAgentFlags(context.flags); // an invalid value is reported before the run directory is created
       for (const notice of notices) context.output.remark(notice);
       const { runDetached } = await import('./detach.ts');
       const report = await runDetached(context, plan);
@@ -102,7 +103,7 @@ export async function startAgent<R extends Ready>(context: Context, plan: StartP
       return EXIT.ok;
     }
     const { runInForeground } = await import('./foreground.ts');
-    const options = await startOptions(context);
+    const options = await startOptions(context, flags);
     for (const notice of notices) options.log.warn('input-ignored', notice);
     return await runInForeground(context, plan, options);
   } catch (error) {
@@ -136,13 +137,20 @@ async function ignoredVariables({ terminal, allOptions }: Context): Promise<read
     });
 }
 
-export async function startOptions(context: Context): Promise<StartOptions> {
+/** Without `flags`, these are the options for setting this host up. */
+export async function startOptions(context: Context, flags?: RawAgentOptions): Promise<StartOptions> {
   return {
     ...context.directories,
-    flags: await readAgentFlags(context.flags),
+    flags: flags ?? (await readSetupFlags(context)),
     timeoutMs: context.timeoutMs(),
     log: await context.log(),
   };
+}
+
+/** Like `readAgentFlags`, but includes the options that the service will get from its own file. */
+export async function readSetupFlags(context: Context): Promise<RawAgentOptions> {
+  const { withServiceOptions } = await import('./service-defaults.ts');
+  return await withServiceOptions(context, await readAgentFlags(context.flags));
 }
 
 /** Reads the agent options that the user gave. Throws TsflannelError (exit 2) for an invalid value. */

@@ -13,6 +13,7 @@ export async function unexpected(): Promise<never> {
 
 export const noServices: ServiceManager = {
   hasUnit: async () => false,
+  readDefaults: async () => '',
   isEnabled: unexpected,
   enable: unexpected,
   enableAndStart: unexpected,
