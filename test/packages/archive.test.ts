@@ -167,7 +167,7 @@ describe('install.sh', () => {
     setpriv --reuid 65534 --regid 65534 --clear-groups sh -ec '
       /usr/bin/tsflannel version
       cat /usr/local/share/man/man1/tsflannel-init.1.gz /usr/local/share/bash-completion/completions/tsflannel \\
-        /usr/lib/systemd/networkd.conf.d/tsflannel.conf /usr/share/tsflannel/firewalld/tsflannel.xml \\
+        /usr/lib/NetworkManager/conf.d/tsflannel.conf /usr/share/tsflannel/firewalld/tsflannel.xml \\
         /etc/default/tsflannel >/dev/null'`);
     expect(asNobody).toBe(`${version}\n`);
     expect(await agentPid()).toBe('0\n');

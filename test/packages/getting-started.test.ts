@@ -95,4 +95,16 @@ describe('docs/getting-started.md', () => {
     const { code, stdout } = await a.tryRun(['tsflannel', 'init', '--docker', '--if-needed', '--json']);
     expect([code, JSON.parse(stdout)]).toMatchObject([1, { error: { code: 'docker-stopped' } }]);
   });
+
+  test('installing adds no drop-in for systemd-networkd, and removes that of 0.3.0 unless it was edited', async () => {
+    const dropIn = '/usr/lib/systemd/networkd.conf.d/tsflannel.conf';
+    await b.put(join(repository, 'test/packages/networkd-0.3.0.conf'), '/srv');
+    await b.shell(`test ! -e ${dropIn}; systemctl stop tsflannel`);
+    const installAfter = (edit: string): Promise<string> =>
+      b.shell(`install -D /srv/networkd-0.3.0.conf ${dropIn}; ${edit}; tsflannel service install`);
+    expect(await installAfter(`echo SpeedMeter=yes >>${dropIn}`)).toContain(`Kept ${dropIn}`);
+    await b.shell(`test -e ${dropIn}`);
+    expect(await installAfter('true')).toContain(`Removed the obsolete ${dropIn}`);
+    await b.shell(`test ! -e ${dropIn}`);
+  });
 });

@@ -15,7 +15,6 @@ export const REPAIRS = {
   'reverse-path': 'sets rp_filter to 2 (loose) on the affected interfaces',
   'subnet-file': 'rewrites subnet.env',
   'private-directory': 'restricts the data directory to root',
-  'networkd-drop-in': 'installs the configuration file for systemd-networkd',
   'network-manager-drop-in': 'installs the configuration file for NetworkManager',
   'device-mac': 'installs the link file for udev if udev set the MAC, and asks the agent to restore it',
 } as const;

@@ -22,12 +22,11 @@ export const HOST_SETTING_PROBLEMS = {
     title: 'systemd-networkd removes routes',
     severity: 'warning',
     check: 'D02',
-    repair: 'networkd-drop-in',
     examples: [{ removed: ['routes'] as readonly string[] }],
     text: ({ removed }) =>
       `systemd-networkd removes the ${removed.join(' and ')} of other programs, including tsflannel's, when it starts or an interface comes up.`,
     fix: () =>
-      'Install tsflannel.conf into /etc/systemd/networkd.conf.d (ManageForeignRoutes=no, ManageForeignRoutingPolicyRules=no) and run "systemctl restart systemd-networkd".',
+      'Check "journalctl -u systemd-networkd" for an interface that is reconfigured again and again. To make networkd keep foreign routes on the whole host, see docs/reference/host.md#systemd-networkd.',
   }),
   'network-manager-device': define({
     title: 'NetworkManager manages a tunnel device',
@@ -38,7 +37,7 @@ export const HOST_SETTING_PROBLEMS = {
     text: ({ devices }) =>
       `NetworkManager manages ${devices.join(' and ')}, and may change its address, MAC or state.`,
     fix: () =>
-      'Install tsflannel.conf into /etc/NetworkManager/conf.d (unmanaged-devices) and run "nmcli general reload".',
+      'Run "nmcli general reload", so that it reads the file that came with the service. If this warning stays, run "tsflannel doctor --fix" and reload again.',
   }),
   'device-mac-changed': define({
     title: 'MAC of a tunnel device was changed',
@@ -54,7 +53,7 @@ export const HOST_SETTING_PROBLEMS = {
     fix: ({ udev }) =>
       udev === null
         ? 'Find the program that changes it with "ip monitor link", and configure it to leave this device alone.'
-        : 'Install 50-tsflannel.link into /etc/systemd/network and run "udevadm control --reload".',
+        : 'Run "udevadm control --reload", so that udev reads the file that came with the service. If this warning returns, run "tsflannel doctor --fix".',
   }),
   'forwarding-off': define({
     title: 'IP forwarding is off',

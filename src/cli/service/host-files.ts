@@ -2,6 +2,7 @@
  * Installs and removes the configuration files for other programs (deploy/host), by the rules of a package manager:
  * files in /usr are replaced, while files in /etc belong to the administrator once they have been edited.
  */
+import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises';
 import { join, relative } from 'node:path';
@@ -11,10 +12,13 @@ import { systemReason } from '../../lib/errors.ts';
 const FIREWALLD_SERVICE = '/usr/lib/firewalld/services/tsflannel.xml';
 /** The directories that hold nothing but tsflannel's files, innermost first. */
 const OWN_DIRECTORIES = ['/usr/share/tsflannel/firewalld', '/usr/share/tsflannel'];
+/** Installed up to 0.3.0. It also made systemd-networkd keep routes that the administrator had changed. */
+const NETWORKD_DROP_IN = '/usr/lib/systemd/networkd.conf.d/tsflannel.conf';
+const NETWORKD_DROP_IN_SHA256 = '0606e2f6d6ba0c6d027d0b03d625b34e4607e598dde6dbcd06788426e4b3b025';
 
 /** Returns a note for each file that cannot be written, as on a read-only /usr. The agent runs without them. */
 export async function installHostFiles(shipped: string): Promise<readonly string[]> {
-  const notes: string[] = [];
+  const notes: string[] = [...(await removeNetworkdDropIn())];
   for (const [path, text] of await hostFiles(shipped)) {
     const found = await readIfPresent(path);
     if (found === text || (found !== undefined && path.startsWith('/etc/'))) continue;
@@ -27,7 +31,7 @@ export async function installHostFiles(shipped: string): Promise<readonly string
 
 /** Returns a note for each file that stays. */
 export async function removeHostFiles(shipped: string): Promise<readonly string[]> {
-  const notes: string[] = [];
+  const notes: string[] = [...(await removeNetworkdDropIn())];
   for (const [path, text] of await hostFiles(shipped)) {
     const found = await readIfPresent(path);
     if (found === undefined) continue;
@@ -38,6 +42,20 @@ export async function removeHostFiles(shipped: string): Promise<readonly string[
   }
   for (const directory of OWN_DIRECTORIES) await rmdir(directory).catch(() => undefined); // absent, or not empty
   return notes;
+}
+
+/** Returns a note if the file was there. */
+async function removeNetworkdDropIn(): Promise<readonly string[]> {
+  const found = await readIfPresent(NETWORKD_DROP_IN);
+  if (found === undefined) return [];
+  if (createHash('sha256').update(found).digest('hex') !== NETWORKD_DROP_IN_SHA256)
+    return [`Kept ${NETWORKD_DROP_IN}, which was edited.`];
+  try {
+    await rm(NETWORKD_DROP_IN);
+  } catch (error) {
+    return [`Cannot remove the obsolete ${NETWORKD_DROP_IN}: ${systemReason(error)}. Remove it yourself.`];
+  }
+  return [`Removed the obsolete ${NETWORKD_DROP_IN}. This takes effect when systemd-networkd next starts.`];
 }
 
 /** The texts of the files below `shipped`, by their paths on the host. */

@@ -83,7 +83,7 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D02',
     title: 'route cleanup',
-    looksAt: 'whether systemd-networkd removes routes and rules that it did not create',
+    looksAt: 'whether systemd-networkd may be why routes or rules keep disappearing',
     evaluate: skipWithoutSettings,
   },
   {
@@ -274,9 +274,10 @@ function statusProblems(record: HostRecord): readonly Problem[] {
 /** The problems of this host's settings; null if the record does not suffice to tell. */
 function settingProblems(record: HostRecord): readonly Problem[] | null {
   const needs = expectedNeeds(record);
-  return needs === null || isUnknown(record.hostSettings)
-    ? null
-    : checkHostSettings(record.hostSettings.value, needs);
+  if (needs === null || isUnknown(record.hostSettings)) return null;
+  const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
+  const isContested = reported.some(({ code }) => code === 'contested');
+  return checkHostSettings(record.hostSettings.value, { ...needs, isContested });
 }
 
 /** The problems of the Docker engine; null if the record does not suffice to tell. */

@@ -33,12 +33,6 @@ export interface PlannedFix {
   readonly fix: Fix;
 }
 
-const NETWORKD: Fix = {
-  kind: 'drop-in',
-  from: 'usr/lib/systemd/networkd.conf.d/tsflannel.conf',
-  to: '/etc/systemd/networkd.conf.d/tsflannel.conf',
-  activate: 'systemctl restart systemd-networkd',
-};
 const NETWORK_MANAGER: Fix = {
   kind: 'drop-in',
   from: 'usr/lib/NetworkManager/conf.d/tsflannel.conf',
@@ -71,8 +65,6 @@ function fixesOf(code: string, record: HostRecord): readonly Fix[] {
       return [{ kind: runs ? 'resync' : 'subnet-file' }];
     case 'private-directory':
       return [{ kind: 'private-directory' }];
-    case 'networkd-drop-in':
-      return [NETWORKD];
     case 'network-manager-drop-in':
       return [NETWORK_MANAGER];
     case 'device-mac':

@@ -15,7 +15,7 @@ import {
 
 export function checkHostSettings(found: HostSettings, needs: HostNeeds): readonly Problem[] {
   return [
-    ...checkNetworkd(found),
+    ...checkNetworkd(found, needs),
     ...checkNetworkManager(found),
     ...found.devices.flatMap((device) => checkMac(device, needs)),
     ...checkForwarding(found, needs),
@@ -25,8 +25,9 @@ export function checkHostSettings(found: HostSettings, needs: HostNeeds): readon
   ];
 }
 
-function checkNetworkd({ networkd }: HostSettings): readonly Problem[] {
-  if (networkd === null) return [];
+/** Removing foreign routes is networkd's default, and harmless while it is rare: the agent restores them at once. */
+function checkNetworkd({ networkd }: HostSettings, { isContested }: HostNeeds): readonly Problem[] {
+  if (networkd === null || !isContested) return [];
   const { keepsRoutes, keepsRules } = networkd;
   const removed = [...(keepsRoutes ? [] : ['routes']), ...(keepsRules ? [] : ['routing rules'])];
   if (removed.length === 0) return [];

@@ -40,6 +40,8 @@ export interface HostNeeds {
   readonly tunnelPort: number | null;
   /** True if the host only connects outwards, and so needs no open port: it is behind NAT in an encrypted network. */
   readonly dialsOut?: boolean;
+  /** True while the agent has to restore a route or rule again and again. */
+  readonly isContested?: boolean;
   readonly ipv4: boolean;
   readonly ipv6: boolean;
 }

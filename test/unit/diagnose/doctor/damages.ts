@@ -130,7 +130,11 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
     [
       'networkd-foreign-routes',
       'removes the routes of other programs',
-      withPart('hostSettings', { networkd: { keepsRoutes: false, keepsRules: true } }),
+      withPart(
+        'hostSettings',
+        { networkd: { keepsRoutes: false, keepsRules: true } },
+        reported('contested')[2],
+      ),
     ],
   ],
   D03: [

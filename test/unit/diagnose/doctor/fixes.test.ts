@@ -40,6 +40,7 @@ describe('the plan of doctor --fix', () => {
       'docker-pool-overlap',
       'device-conflict',
       'left-behind',
+      'networkd-foreign-routes',
     ])
       expect([problem, ...plan(damaged(problem)).filter((each) => !each.endsWith('resync'))]).toEqual([
         problem,
@@ -52,7 +53,6 @@ describe('the plan of doctor --fix', () => {
     ['forwarding-off', ['D09 resync']],
     ['subnet-file-missing', ['D16 resync']],
     ['data-dir-open', ['D13 private-directory']],
-    ['networkd-foreign-routes', ['D02 drop-in /etc/systemd/networkd.conf.d/tsflannel.conf']],
     ['network-manager-device', ['D03 drop-in /etc/NetworkManager/conf.d/tsflannel.conf']],
     ['device-mac-changed', ['D03 resync']],
   ])('handles %s when an agent is running', (problem, fixes) => {
@@ -85,16 +85,14 @@ describe('the plan of doctor --fix', () => {
 
 describe('doctor --fix', () => {
   test('installs the files of deploy/host, and says how to activate them', async () => {
-    for (const problem of ['networkd-foreign-routes', 'network-manager-device']) {
-      const record = damaged(problem);
-      const [sentence] = await carryOut(record);
-      const [, path = ''] = /^Wrote (\S+); it takes effect with ".+"\.$/.exec(sentence ?? '') ?? [];
-      expect(readFileSync(join(root, path), 'utf8')).toMatch(/ManageForeignRoutes=no|unmanaged-devices/);
-      expect(statSync(join(root, path)).mode & 0o777).toBe(0o644);
-      writeFileSync(join(root, path), 'mine');
-      expect(await carryOut(record)).toEqual([`Not done: ${path} already exists and is never overwritten.`]);
-      expect(readFileSync(join(root, path), 'utf8')).toBe('mine');
-    }
+    const record = damaged('network-manager-device');
+    const [sentence] = await carryOut(record);
+    const [, path = ''] = /^Wrote (\S+); it takes effect with ".+"\.$/.exec(sentence ?? '') ?? [];
+    expect(readFileSync(join(root, path), 'utf8')).toMatch(/unmanaged-devices/);
+    expect(statSync(join(root, path)).mode & 0o777).toBe(0o644);
+    writeFileSync(join(root, path), 'mine');
+    expect(await carryOut(record)).toEqual([`Not done: ${path} already exists and is never overwritten.`]);
+    expect(readFileSync(join(root, path), 'utf8')).toBe('mine');
   });
 
   test('restricts the permissions of the data directory', async () => {

@@ -9,6 +9,7 @@ const needs: HostNeeds = {
   devices: [{ name: 'flannel.1', mac, family: 4 }],
   port: 6473,
   tunnelPort: 8472,
+  isContested: true,
   ipv4: true,
   ipv6: true,
 };

@@ -52,8 +52,8 @@ function read(): Promise<HostSettings> {
   return readHostSettings(new HostFiles(root), needs);
 }
 
-async function codes(): Promise<readonly string[]> {
-  return checkHostSettings(await read(), needs).map(({ code }) => code);
+async function codes(change: Partial<HostNeeds> = {}): Promise<readonly string[]> {
+  return checkHostSettings(await read(), { ...needs, ...change }).map(({ code }) => code);
 }
 
 test('a host without network managers or firewalls has no settings to report', async () => {
@@ -70,22 +70,30 @@ test('unreadable host settings count as unknown and are not reported', async () 
 describe('systemd-networkd', () => {
   const conf = (routes: string): string => `[Network]\nManageForeignRoutes=${routes}\n`;
 
-  test('is detected as removing foreign routes unless configured not to', async () => {
+  const keepForeignRoutes = (): void =>
+    write(
+      'usr/lib/systemd/networkd.conf.d/tsflannel.conf',
+      `${conf('no')}ManageForeignRoutingPolicyRules=no\n`,
+    );
+
+  test('keeps its defaults with the shipped files, and is reported only while routes keep disappearing', async () => {
+    install();
     runs('systemd-networkd');
     expect((await read()).networkd).toMatchObject({ keepsRoutes: false, keepsRules: false });
-    expect(await codes()).toEqual(['networkd-foreign-routes']);
+    expect(await codes()).toEqual([]);
+    expect(await codes({ isContested: true })).toEqual(['networkd-foreign-routes']);
   });
 
   test('is ignored while it is not running', async () => {
     write('etc/systemd/networkd.conf', conf('yes'));
-    expect(await codes()).toEqual([]);
+    expect(await codes({ isContested: true })).toEqual([]);
   });
 
-  test('is not reported when configured correctly, even right after an upgrade rewrote its file', async () => {
+  test('is not reported when configured to keep foreign routes', async () => {
     runs('systemd-networkd');
-    install();
+    keepForeignRoutes();
     expect((await read()).networkd).toEqual({ keepsRoutes: true, keepsRules: true });
-    expect(await codes()).toEqual([]);
+    expect(await codes({ isContested: true })).toEqual([]);
   });
 
   test.each([
@@ -103,7 +111,7 @@ describe('systemd-networkd', () => {
   ])(
     "configuration is read with networkd's own precedence rules: %s",
     async (_, name, value, keepsRoutes) => {
-      install();
+      keepForeignRoutes();
       runs('systemd-networkd');
       write(name, conf(value));
       expect((await read()).networkd?.keepsRoutes).toBe(keepsRoutes);
@@ -288,10 +296,10 @@ test("the host's network managers are ignored for an agent in another network na
   for (const unit of ['systemd-networkd', 'NetworkManager', 'firewalld']) runs(unit);
   write('etc/ufw/ufw.conf', 'ENABLED=yes\n');
   write('run/NetworkManager/devices/7', '[device]\nmanaged=true\n');
-  expect(await codes()).toHaveLength(4);
+  expect(await codes({ isContested: true })).toHaveLength(4);
   rmSync(path('proc/self/net/dev'));
   write('proc/self/net/dev', '');
-  expect(await codes()).toEqual([]);
+  expect(await codes({ isContested: true })).toEqual([]);
 });
 
 test('an oversized settings file is not read', async () => {
