@@ -14,6 +14,39 @@ need_root() {
     fail "Cannot create network or mount namespaces (is this a container without CAP_SYS_ADMIN?). Use a physical or virtual machine."
 }
 
+# The tests unpack Debian's packages and boot copies of this system. They also mount overlays in the temporary directory,
+# which the kernel refuses on an overlay, such as a container's root. .github/actions/in-debian starts the same container.
+need_test_machine() {
+  local reason
+  if ! grep -qsx ID=debian /etc/os-release; then
+    reason='The tests need Debian.'
+  elif [ "$(stat --file-system --format=%T "${TMPDIR:-/tmp}")" = overlayfs ]; then
+    reason="The tests cannot run with ${TMPDIR:-/tmp} on overlayfs."
+  else
+    return 0
+  fi
+  cat >&2 <<END
+$reason Run them in this container, from the root of the clone:
+
+  sudo modprobe br_netfilter
+  sudo docker run --rm --init --privileged --volume /tmp --volume "\$PWD:/repository" --workdir /repository \\
+    node:24-bookworm deploy/verify.sh
+
+END
+  return 1
+}
+
+# Docker needs controllers for its cgroups, and only the machine's root cgroup may pass them on while it has processes.
+# In a container, this moves the processes one level down.
+need_empty_top_cgroup() {
+  local top=/sys/fs/cgroup pid
+  [ -e "$top/cgroup.type" ] || return 0 # every cgroup but the root has this file
+  for pid in $(<"$top/cgroup.procs"); do
+    mkdir -p "$top/init"
+    echo "$pid" 2>/dev/null >"$top/init/cgroup.procs" || true # it may have ended
+  done
+}
+
 # Installs packages without starting their services: a temporary policy-rc.d forbids that while apt runs. Docker would
 # change the firewall if it started in the machine's own network; the lab runs its engines in namespaces. Waits for
 # another apt to finish, because many machines run one automatically.
@@ -76,6 +109,11 @@ need_debian_nginx() { releases=bookworm need_unpacked /var/cache/tsflannel-nginx
 need_benchmark_programs() {
   need_debian_nginx && releases=bookworm need_unpacked /var/cache/tsflannel-bench wrk libluajit-5.1-2 libluajit-5.1-common \
     redis-server redis-tools libjemalloc2 liblzf1 libatomic1
+}
+
+# Unpacked only, because an installed sshd would start at the machine's next boot.
+need_debian_ssh() {
+  releases=bookworm need_unpacked /var/cache/tsflannel-ssh openssh-server openssh-client sudo libwrap0 libnsl2
 }
 
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
@@ -173,7 +211,7 @@ need_packages() {
   deploy/check-node.sh || return
   # npm writes node_modules/.package-lock.json last, so that file is missing or older if the installation is out of
   # date.
-  if [ ! node_modules/.package-lock.json -nt npm-shrinkwrap.json ]; then
+  if [ ! node_modules/.package-lock.json -nt package-lock.json ]; then
     say "npm ci"
     # No package here needs its install script: the native ones bring prebuilt binaries.
     npm ci --ignore-scripts --no-audit --no-fund >&2 || return

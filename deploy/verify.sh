@@ -7,7 +7,9 @@ set -euo pipefail
 trap 'wait; printf "0 passed, 1 failed\n"' EXIT
 
 . "$(dirname "$0")/prepare.sh"
+need_test_machine
 need_root
+need_empty_top_cgroup
 # Downloads mostly wait, so the build runs beside them.
 { need_packages && build && say "npm run lint" && npm run --silent lint; } &
 building=$!

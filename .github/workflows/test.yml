@@ -26,10 +26,15 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        node: ['20', shipped]
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: ./.github/actions/in-debian
         with:
+          node: ${{ matrix.node }}
           run: deploy/verify.sh

@@ -15,6 +15,8 @@ import { type RunResult, tryRun } from './command.ts';
 
 const prepare = fileURLToPath(new URL('../../deploy/prepare.sh', import.meta.url));
 const demo = fileURLToPath(new URL('../../deploy/demo.sh', import.meta.url));
+const verify = fileURLToPath(new URL('../../deploy/verify.sh', import.meta.url));
+const action = new URL('../../.github/actions/in-debian/action.yml', import.meta.url);
 const scratch = mkdtempSync(join(tmpdir(), 'tsflannel-prepare-'));
 afterAll(() => rmSync(scratch, { recursive: true }));
 
@@ -137,6 +139,26 @@ describe('machine preparation for the demo and tests', () => {
     const caps = ['--bounding-set', '-sys_admin', '--inh-caps', '-sys_admin'];
     const contained = await tryRun(['setpriv', ...caps, ...source]);
     expect([contained.code, contained.stderr]).toEqual([1, expect.stringContaining('CAP_SYS_ADMIN')]);
+  });
+
+  test.each([
+    [
+      'Ubuntu',
+      'printf "ID=ubuntu\\nID_LIKE=debian\\n" >os && mount --bind os /etc/os-release',
+      'need Debian',
+    ],
+    [
+      'overlayfs',
+      'mkdir a b c && mount -t overlay -o lowerdir=a:b none c && export TMPDIR=$PWD/c',
+      'overlayfs',
+    ],
+  ])("on %s, verify.sh installs nothing and names the workflows' container", async (_, setUp, reason) => {
+    const machine = new Machine();
+    machine.install('unshare', 'exit 1'); // without the check, the script must not run this test again
+    const { code, stderr } = await machine.run(`cd ${machine.sbin} && ${setUp} && ${verify}`);
+    expect([code, stderr, machine.asked]).toEqual([1, expect.stringContaining(reason), '']);
+    const command = /docker run .*--volume \/tmp .*/.exec(stderr)?.[0] ?? expect.unreachable(stderr);
+    expect(readFileSync(action, 'utf8')).toContain(command);
   });
 
   test('exits 2 on a mistyped demo option before installing anything', async () => {
