@@ -132,7 +132,7 @@ export default defineConfig({
       project('packages', 600_000, {
         ...THEN,
         env: {},
-        exclude: longOnly('packages', 'archive', 'debian', 'npm'),
+        exclude: longOnly('packages', 'archive', 'debian', 'npm', 'over-ssh'),
       }),
       ...RELEASES.map((release) =>
         project(`upgrade-${release}`, 180_000, {

@@ -14,7 +14,7 @@ DOWNLOAD_BYTES_MAX=268435456
 
 usage() {
   cat <<'END'
-Usage: install.sh [--sha256 CHECKSUM] [SOURCE]
+Usage: install.sh [--sha256 CHECKSUM] [--wait SECONDS] [SOURCE]
        install.sh --uninstall
 
 SOURCE is the path or URL of tsflannel-VERSION-linux-CPU.tar.gz. It may also be the
@@ -22,6 +22,7 @@ directory of a release (a URL that ends in /); the archive for this host is then
 The default is the directory of this script.
 
   --sha256 CHECKSUM  the archive's checksum (default: from SHA256SUMS beside the archive)
+  --wait SECONDS     if the service is enabled or running, fail unless the host is healthy within this time
   --uninstall        remove the program and the service; the host's keys and subnet stay
 END
 }
@@ -273,6 +274,18 @@ clean_up() {
   rmdir "$BASE" 2>/dev/null
 }
 
+# Does nothing on a host whose agent is not meant to run, such as a new one.
+wait_until_healthy() {
+  [ -n "$was_active" ] || systemctl --quiet is-enabled tsflannel || systemctl --quiet is-active tsflannel || return 0
+  deadline=$(($(date +%s) + wait_seconds))
+  until report=$("$release/bin/tsflannel" status 2>&1); do
+    [ "$(date +%s)" -lt "$deadline" ] ||
+      fail "$report" "tsflannel $version is installed, but the host is not healthy after $wait_seconds s. Run \"tsflannel doctor\" on it."
+    sleep 1
+  done
+  say 'The host is healthy.'
+}
+
 install_release() {
   check_host
   check_other_installations
@@ -300,6 +313,7 @@ install_release() {
   # shellcheck disable=SC2046 # one argument for each program
   set -- $(missing nft iptables)
   [ $# = 0 ] || warn "The agent needs $*, which this host lacks. Install with: $(install_command "$@")"
+  [ -z "$wait_seconds" ] || wait_until_healthy
 }
 
 uninstall() {
@@ -322,7 +336,7 @@ uninstall() {
   say 'Removed tsflannel.'
 }
 
-source='' checksum='' action=install_release
+source='' checksum='' wait_seconds='' action=install_release
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit ;;
@@ -334,6 +348,9 @@ while [ $# -gt 0 ]; do
         64:*) ;;
         *) false ;;
       esac || fail_usage '--sha256 needs 64 hexadecimal digits.' ;;
+    --wait | --wait=*)
+      case $1 in *=*) wait_seconds=${1#*=} ;; *) [ $# = 1 ] || { shift; wait_seconds=$1; } ;; esac
+      case $wait_seconds in '' | 0* | *[!0-9]* | ?????*) fail_usage '--wait needs 1 to 9999 seconds.' ;; esac ;;
     -*) fail_usage "Unknown option $1." ;;
     *) [ -z "$source" ] || fail_usage 'Give only one archive.'; source=$1 ;;
   esac

@@ -1,11 +1,23 @@
 #!/bin/sh
-# npm runs this in a clone, and in the clone that it makes for `npm install git+URL`: builds what the package consists of.
+# npm runs this in a clone, and twice in the clone that it makes for `npm install git+URL`: builds what the package
+# consists of.
+#
+# With -g, npm 10 and 11 prepare their clone with `npm install -g` by mistake. That installs no build tools, and replaces
+# the package's new directory with a link to the clone, which is deleted afterwards. This script corrects both.
 set -e
-[ ! -e dist/src/main.js ] || exit 0
-# With -g npm looks for the tools of the build in the global folder, and would link that to its temporary clone.
-if [ "$npm_config_global" = true ] && [ ! -e node_modules/.bin/tsc ]; then
-  echo 'npm cannot build a package from a git URL for -g. Run "npm pack URL", then "npm install -g ./tsflannel-VERSION.tgz".' >&2
-  exit 1
+
+if [ ! -e dist/src/main.js ]; then
+  "$(dirname "$0")/check-node.sh"
+  [ -e node_modules/.bin/tsc ] || npm ci --global=false --prefix "$PWD" --include=dev --ignore-scripts --no-audit --no-fund
+  exec npm run prepack
 fi
-"$(dirname "$0")/check-node.sh"
-npm run prepack
+
+clone=$(pwd -P)
+installed=${npm_config_global_prefix:-}/lib/node_modules/tsflannel
+case $clone in
+  */_cacache/tmp/git-clone*)
+    if [ "$(readlink -f "$installed")" = "$clone" ]; then
+      rm "$installed"
+      mkdir "$installed"
+    fi ;;
+esac

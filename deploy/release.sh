@@ -18,8 +18,8 @@ if command -v dpkg-deb >/dev/null; then
 else
   echo 'Skipping the Debian packages, which need dpkg-deb.' >&2
 fi
-cp deploy/install.sh "$new/"
-(cd "$new" && export LC_ALL=C && sha256sum -- install.sh tsflannel* >SHA256SUMS)
+cp deploy/install.sh deploy/install-over-ssh.sh "$new/"
+(cd "$new" && export LC_ALL=C && sha256sum -- install*.sh tsflannel* >SHA256SUMS)
 
 chmod 755 "$new"
 rm -rf "out/$version"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Turns the tarball of `npm pack` into a self-contained directory for one CPU: the program, its dependencies, bin/node,
+# Turns this tree's npm tarball into a self-contained directory for one CPU: the program, its dependencies, bin/node,
 # a bill of materials, and man pages and completions in share/. The archive and the Debian package are built from it.
 # Needs Node and npm, and builds for either CPU on both.
 set -eu
@@ -12,7 +12,9 @@ cd "$2"
 
 "$deploy/fetch-node.sh" "$cpu" .
 mv LICENSE LICENSE.node
-tar --extract --gzip --file "$tarball" --strip-components=1 --no-same-owner
+tar --extract --gzip --file "$tarball" --strip-components=1 --no-same-owner --exclude=package/node_modules
+# npm packs no lock file. It has the checksums, also of the binaries for the other CPU.
+cp "$deploy/../package-lock.json" .
 npm ci --omit=dev --ignore-scripts --no-audit --no-fund --os=linux --cpu="$cpu" --libc=glibc >&2
 # Removes files that are never loaded: types, tests, documentation, LevelDB's sources, dot files, and binaries for musl.
 find node_modules \( -name '@types' -o -name test -o -name docs -o -name '*.html' -o -path '*/classic-level/deps' \

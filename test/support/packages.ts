@@ -8,16 +8,28 @@ import { run } from '../lab/command.ts';
 export const repository: string = repositoryRoot(fileURLToPath(new URL('.', import.meta.url)));
 
 const TIMEOUT_MS = 240_000;
+const NPM_OPTIONS = ['--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline'];
 /** The folders that a build needs. */
 const SOURCES = ['src', 'raft', 'test', 'deploy', 'docs'];
 
 /** Builds and packs a copy of the tree as a release does, so that nothing of an earlier build is in it. Returns the tarball. */
 export async function pack(directory: string): Promise<string> {
   copyTree(directory, SOURCES);
+  await run(['npm', 'ci', ...NPM_OPTIONS], { cwd: directory, timeoutMs: TIMEOUT_MS });
   return await npmPack(directory);
 }
 
-/** Packs the build that the tests run, which saves compiling everything again. Returns the tarball. */
+/** Creates a git repository of this tree, including its uncommitted changes. */
+export async function commitTree(directory: string): Promise<void> {
+  copyTree(directory, [...SOURCES, '.gitignore']);
+  const script = 'git init; git add .; git -c user.name=test -c user.email=test@localhost commit -qm tree';
+  await run(['sh', '-ec', script], { cwd: directory, timeoutMs: TIMEOUT_MS });
+}
+
+/**
+ * Packs the build that the tests run, which saves compiling everything again. Returns the tarball. It lacks the
+ * dependencies, so it serves only to build the other packages.
+ */
 export async function packBuilt(directory: string): Promise<string> {
   copyTree(directory, JSON.parse(readFileSync(join(repository, 'package.json'), 'utf8')).files);
   cpSync(join(repository, 'deploy/npm-prepare.sh'), join(directory, 'deploy/npm-prepare.sh'));
@@ -33,7 +45,6 @@ function copyTree(directory: string, paths: readonly string[]): void {
   for (const path of [...top.map(({ name }) => name), ...paths])
     if (existsSync(join(repository, path)))
       cpSync(join(repository, path), join(directory, path), { recursive: true });
-  symlinkSync(join(repository, 'node_modules'), join(directory, 'node_modules'));
 }
 
 async function npmPack(directory: string, ...options: readonly string[]): Promise<string> {
@@ -76,4 +87,12 @@ export async function installNode(directory: string, version: string): Promise<s
     });
   symlinkSync((await run(['sh', '-c', 'readlink -f "$(command -v npm)"'])).trim(), join(bin, 'npm'));
   return bin;
+}
+
+/** Returns a directory for the PATH, with this major version of npm. */
+export async function installNpm(directory: string, major: number): Promise<string> {
+  await run(['npm', 'install', '--prefix', directory, ...NPM_OPTIONS, `npm@${major}`], {
+    timeoutMs: TIMEOUT_MS,
+  });
+  return join(directory, 'node_modules/.bin');
 }

@@ -1,6 +1,7 @@
-import { spawnSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import {
   cpSync,
+  lstatSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -173,32 +174,68 @@ describe('a purge of the Debian package', () => {
 });
 
 describe('npm-prepare.sh', () => {
-  /** Runs the script in a folder that has no build and no build tools. */
-  const prepare = (env: Readonly<Record<string, string>>) => {
-    const cwd = mkdtempSync(join(scratch, 'clone-'));
-    writeFileSync(join(cwd, 'npm'), '#!/bin/sh\necho "npm $*"\n', { mode: 0o755 });
-    const { status, stdout, stderr } = spawnSync(join(deploy, 'npm-prepare.sh'), {
-      cwd,
+  /** Runs the script in `clone`, with an npm that prints its command. */
+  function prepare(prefix: string, clone: string): string {
+    writeFileSync(join(prefix, 'npm'), '#!/bin/sh\necho "npm $1 $2"\n', { mode: 0o755 });
+    return execFileSync(join(deploy, 'npm-prepare.sh'), {
+      cwd: clone,
       encoding: 'utf8',
-      env: { PATH: `${cwd}:/usr/bin:/bin`, ...env },
+      env: { PATH: `${prefix}:${process.env['PATH']}`, npm_config_global_prefix: prefix },
     });
-    return [status, stdout, stderr];
-  };
+  }
 
-  test('builds a git clone, and gives advice where npm cannot build', () => {
-    expect(prepare({})).toEqual([0, 'npm run prepack\n', '']);
-    expect(prepare({ npm_config_global: 'true' })).toEqual([
-      1,
-      '',
-      expect.stringContaining('"npm pack URL"'),
-    ]);
+  test('installs the build tools that are missing, and builds', () => {
+    const clone = mkdtempSync(join(scratch, 'clone-'));
+    expect(prepare(clone, clone)).toBe('npm ci --global=false\nnpm run prepack\n');
   });
+
+  test.each([
+    ["replaces a global link to npm's temporary clone", '_cacache/tmp/git-cloneAbC123', false],
+    ["keeps a global link to the user's own clone", 'tsflannel', true],
+  ])('%s', (_, folder, isKept) => {
+    const prefix = mkdtempSync(join(scratch, 'prefix-'));
+    const clone = join(prefix, folder);
+    mkdirSync(join(clone, 'dist/src'), { recursive: true });
+    writeFileSync(join(clone, 'dist/src/main.js'), '');
+    mkdirSync(join(prefix, 'lib/node_modules'), { recursive: true });
+    const installed = join(prefix, 'lib/node_modules/tsflannel');
+    symlinkSync(clone, installed);
+    prepare(prefix, clone);
+    expect(lstatSync(installed).isSymbolicLink()).toBe(isKept);
+  });
+});
+
+test('every package that npm installs on a host is in the tarball, or required by its exact version', () => {
+  type Versions = Readonly<Record<string, string>>;
+  interface Locked {
+    readonly dev?: true;
+    readonly inBundle?: true;
+    readonly dependencies?: Versions;
+    readonly optionalDependencies?: Versions;
+  }
+  const lock = JSON.parse(readFileSync(join(deploy, '../package-lock.json'), 'utf8'));
+  const ranges = Object.values<Locked>(lock.packages)
+    .filter(({ dev, inBundle }) => !dev && !inBundle)
+    .flatMap((each) => Object.entries({ ...each.dependencies, ...each.optionalDependencies }))
+    .filter(([, version]) => !/^\d+\.\d+\.\d+$/.test(version));
+  expect(ranges).toEqual([]);
+});
+
+test.each([
+  [[], 'Name at least one host'],
+  [['a b'], 'is not a host'],
+  [['a', '-i'], '-i needs a value'],
+  [['--wait', '1m', 'a'], '--wait needs 1 to 9999 seconds'],
+  [['--force', 'a'], 'Unknown option --force'],
+])('install-over-ssh.sh rejects the arguments %j', (words, text) => {
+  const { status, stderr } = spawnSync(join(deploy, 'install-over-ssh.sh'), words, { encoding: 'utf8' });
+  expect([status, stderr]).toEqual([2, expect.stringContaining(text)]);
 });
 
 test('release.sh builds the archives without dpkg-deb, and links out/latest to them', () => {
   const cwd = mkdtempSync(join(scratch, 'clone-'));
   for (const folder of ['bin', 'deploy/archive']) mkdirSync(join(cwd, folder), { recursive: true });
-  for (const script of ['release.sh', 'install.sh'])
+  for (const script of ['release.sh', 'install.sh', 'install-over-ssh.sh'])
     cpSync(join(deploy, script), join(cwd, 'deploy', script));
   const fakes = {
     'bin/node': 'echo 1.2.3',
@@ -214,6 +251,7 @@ test('release.sh builds the archives without dpkg-deb, and links out/latest to t
   expect([status, stderr]).toEqual([0, expect.stringContaining('Skipping the Debian packages')]);
   expect(readdirSync(join(cwd, 'out/latest')).sort()).toEqual([
     'SHA256SUMS',
+    'install-over-ssh.sh',
     'install.sh',
     'tsflannel-arm64.tar.gz',
     'tsflannel-x64.tar.gz',
