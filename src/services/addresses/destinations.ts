@@ -37,10 +37,12 @@ export function isStranded(
 ): boolean {
   const destinations = byAddress.get(original.dst);
   if (destinations === undefined || destinations.active.includes(reply.src)) return false;
-  if ((status & CT_STATUS.seenReply) === 0) return true;
+  const hasReply = (status & CT_STATUS.seenReply) !== 0;
+  const isReachable = destinations.reachable.includes(reply.src);
   // An established TCP connection may outlast an outage, and no other replica could continue it.
-  if (original.protocol === IP_PROTOCOL.tcp) return false;
-  return !destinations.reachable.includes(reply.src);
+  // A handshake with a reachable replica may complete before its entry is deleted.
+  if (original.protocol === IP_PROTOCOL.tcp) return !hasReply && !isReachable;
+  return !hasReply || !isReachable;
 }
 
 function addressesOf(replicas: readonly HostedContainer[]): readonly Ip[] {

@@ -28,7 +28,9 @@ test.each([
   ['established', 'tcp', 'lost', 'stays'],
   ['established', 'udp', 'lost', 'is deleted'],
   ['established', 'udp', 'stopping', 'stays'],
-  ['unanswered', 'tcp', 'stopping', 'is deleted'],
+  ['unanswered', 'udp', 'stopping', 'is deleted'],
+  ['unanswered', 'tcp', 'lost', 'is deleted'],
+  ['unanswered', 'tcp', 'stopping', 'stays'],
   ['unanswered', 'tcp', 'active', 'stays'],
 ] as const)('an %s %s connection to a replica that is %s %s', (state, protocol, replica, outcome) => {
   const address = toIp('10.6.0.7');
