@@ -3,8 +3,9 @@ groups:
   - name: tsflannel
     rules:
       # Covers jobs with tsflannel in their name, and any other target that was an agent within the last day.
+      # Its peers tell whether a host is drained, because it may go down before its next scrape.
       - alert: TsflannelAgentDown
-        expr: up{job=~".*tsflannel.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tsflannel_build_info[1d]))
+        expr: (up{job=~".*tsflannel.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tsflannel_build_info[1d]))) unless on (job, instance) (last_over_time(tsflannel_drained[1d]) and on (node) tsflannel_peer_drained)
         for: 2m
         labels:
           severity: critical
@@ -20,7 +21,7 @@ groups:
           summary: "The cluster {{ $labels.job }} has no leader."
           description: "Containers stay connected, but the cluster accepts no changes. Start the unreachable voters, or follow \"The quorum is lost permanently\" in docs/guides/operations.md."
       - alert: TsflannelVoterMissing
-        expr: max by (job) (tsflannel_raft_missing_voters) > 0
+        expr: max by (job) (tsflannel_raft_missing_voters - tsflannel_raft_voters_in_maintenance or tsflannel_raft_missing_voters) > 0
         for: 5m
         labels:
           severity: warning
@@ -44,13 +45,21 @@ groups:
           summary: "The data plane of {{ $labels.instance }} is not programmed."
           description: "Run \"tsflannel status\" on that host to see what is missing."
       - alert: TsflannelPathDown
-        expr: tsflannel_path_state{state="down"} == 1
+        expr: tsflannel_path_state{state="down"} == 1 unless on (job, instance, node) tsflannel_peer_drained
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.peer }} is unreachable from {{ $labels.instance }}."
           description: "Check that the peer is up and that packets pass between the two; \"tsflannel paths\" shows both paths."
+      - alert: TsflannelStillDrained
+        expr: max by (job, peer) (tsflannel_peer_drained) == 1
+        for: 12h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.peer }} has been drained for 12 hours."
+          description: "Its replicas get no connections. After the maintenance, run \"tsflannel member resume\" on it."
       - alert: TsflannelRoutesMissing
         expr: tsflannel_routes{state="desired"} - ignoring(state) tsflannel_routes{state="installed"} > 0
         for: 2m

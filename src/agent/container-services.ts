@@ -29,6 +29,8 @@ export class ContainerServices {
   readonly #lists: ListExchange;
   readonly #parts = new Parts();
   readonly #keeper: CatalogKeeper;
+  readonly #balancer: Balancer;
+  readonly #discovery: Discovery;
   readonly #features: readonly Feature[];
   /** Names and labels have one each, so that a failure of one does not block the other. */
   readonly #nameAnnouncer: Announcer;
@@ -71,14 +73,15 @@ export class ContainerServices {
       awaitsAddress: (name) => this.#awaitsAddress(name),
       log,
     });
-    const discovery = new Discovery({ runDir: start.runDir, onError: onDiscoveryError });
-    this.#features = [new Balancer({ tables, log }), this.names, discovery];
+    this.#discovery = new Discovery({ runDir: start.runDir, onError: onDiscoveryError });
+    this.#balancer = new Balancer({ tables, log });
+    this.#features = [this.#balancer, this.names, this.#discovery];
 
     const parts = [this.#keeper, this.#nameAnnouncer, this.#labelAnnouncer, ...this.#features];
     for (const part of parts) this.#parts.add(part);
     this.#parts.report(() => this.#staleProblem());
     this.#distribute(this.catalog);
-    this.started = Promise.all([this.names.flush(), discovery.flush()]);
+    this.started = Promise.all([this.names.flush(), this.#discovery.flush()]);
   }
 
   get catalog(): Catalog {
@@ -102,6 +105,14 @@ export class ContainerServices {
   followLog(): void {
     this.#keeper.refresh();
     this.#announce(this.catalog);
+  }
+
+  /** Brings the kernel and the sockets up to date with the local log. False if that is not possible now. */
+  async flush(): Promise<boolean> {
+    this.#keeper.refresh();
+    if (!this.catalog.isCaughtUp) return false;
+    const [isWritten] = await Promise.all([this.#balancer.flush(), this.#discovery.flush()]);
+    return isWritten;
   }
 
   close(): Promise<void> {

@@ -53,6 +53,8 @@ export const member = looseObject({
   port: optional(number),
   role: memberRole,
   leader: boolean,
+  /** True between `member drain` and `member resume`; left out otherwise. */
+  drained: optional(boolean),
   lastContactMs: nullable(number),
   matchIndex: nullable(number),
 });
@@ -65,6 +67,10 @@ export const hostAnswer = looseObject({
   reason: nullable(oneOf('silent', 'old')),
 });
 export type HostAnswer = ReturnType<typeof hostAnswer>;
+
+export function isInMaintenance({ drained, reason }: Member & HostAnswer): boolean {
+  return drained === true && reason === 'silent';
+}
 
 /** The document of `status --all`: every host with its own view of itself and of its paths to the others. */
 export interface NetworkStatus {
@@ -217,6 +223,20 @@ export const roleChange = looseObject({
   pending: nullable(string),
 });
 export type RoleChange = ReturnType<typeof roleChange>;
+
+export const drainChange = looseObject({
+  node: nodeRef,
+  drained: boolean,
+  /** The hosts that have not confirmed that they act on the change, apart from those in maintenance. */
+  unconfirmed: array(nodeRef),
+  /** The host's containers that are left out for a replica, on at least one network. */
+  withdrawn: array(string),
+  /** Those that still get new connections, because they have no usable replica. */
+  remaining: array(string),
+  /** Whether the host votes, and the reachable voters that are not drained are no majority. */
+  neededForQuorum: boolean,
+});
+export type DrainChange = ReturnType<typeof drainChange>;
 
 export const removedMember = looseObject({
   node: nodeRef,

@@ -128,6 +128,8 @@ const applicationHost = looseObject({
   ...nodeRefFields,
   /** `old`: the host's version does not report containers and connections. */
   state: oneOf('ok', 'unreachable', 'old'),
+  /** True between `member drain` and `member resume`; left out otherwise. */
+  drained: optional(boolean),
   /** When an unreachable host was last seen (ISO 8601); null for other hosts, or if it is not known. */
   lastSeen: nullable(string),
   /** Whether a limit has cut the host's containers or connections. */

@@ -107,6 +107,10 @@ export const METHODS = {
   tokenRevoke: { params: looseObject({ id: string }), answer: looseObject({ id: string }) },
   snapshotSave: { params: none, answer: localRead(answers.savedState) },
   memberRole: { params: looseObject({ node: string, role: answers.memberRole }), answer: answers.roleChange },
+  memberDrain: {
+    params: looseObject({ node: nullable(string), drained: boolean }),
+    answer: answers.drainChange,
+  },
   memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
   transferLeader: { params: looseObject({ node: nullable(string) }), answer: answers.newLeader },
   /** Connects to the member at an address or DNS name, and returns that member's name. */

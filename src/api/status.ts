@@ -65,6 +65,8 @@ const nodeStatus = looseObject({
   /** True if the public address is that of a NAT router; left out otherwise. */
   behindNat: optional(boolean),
   iface: nullable(string),
+  /** True between `member drain` and `member resume`; left out otherwise. */
+  drained: optional(boolean),
 });
 export type NodeStatus = ReturnType<typeof nodeStatus>;
 
@@ -168,6 +170,8 @@ const peerStatus = looseObject({
   publicIpv6: optional(nullable(ip)),
   /** True if the peer's public address is that of a NAT router; left out otherwise. */
   behindNat: optional(boolean),
+  /** True between `member drain` and `member resume`; left out otherwise. */
+  drained: optional(boolean),
   subnet: nullable(cidr),
   ipv6Subnet: optional(nullable(cidr)),
   path: oneOf(...PATH_STATES),

@@ -19,6 +19,8 @@ export function requestedFeature(proposal: Proposal): string | null {
       return proposal.hostAccess ? '"--host-access"' : '"network create"';
     case 'network-update':
       return '"network update"';
+    case 'member-drain':
+      return '"member drain"';
     case 'acquire':
       return proposal.slot === undefined ? null : 'Keeping the addresses in named networks';
     case 'join':

@@ -16,3 +16,6 @@ export const SERVICE_LABEL = 'io.tsflannel.service';
 
 /** With the value `per-host`, this label says that a Compose service is meant to have its own volumes on several hosts. */
 export const VOLUME_LABEL = 'io.tsflannel.volumes';
+
+/** How long clients may cache the addresses of containers. */
+export const DNS_TTL_SECONDS = 5;

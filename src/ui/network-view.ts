@@ -11,6 +11,7 @@ import type {
   NameEntry,
   NetworkStatus,
 } from '../api/answers.ts';
+import { isInMaintenance } from '../api/answers.ts';
 import { relayInUse } from '../api/relayed.ts';
 import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
 import { groupBy } from '../lib/group-by.ts';
@@ -30,7 +31,8 @@ export interface HostView {
   readonly behindNat: boolean;
   readonly role: MemberRole | 'leader';
   /** The host's health. `silent`: the host does not respond. `old`: its version is too old to report its status. */
-  readonly health: Health | 'silent' | 'old';
+  readonly health: Health | 'silent' | 'old' | 'maintenance';
+  readonly drained: boolean;
   readonly version: string | null;
   readonly applied: number | null;
   /** This host's path to each host, as a letter of PATH_LETTERS. */
@@ -126,9 +128,9 @@ export function networkView(answers: NetworkAnswers): NetworkView {
     hosts: hosts.map((host) => hostView(host, at)),
     problems,
     faults: findFaults(
-      hosts.map(({ name, status, reason }) => ({
+      hosts.map(({ name, status, reason, drained }) => ({
         name,
-        problems: status?.problems ?? (reason === 'old' ? [] : null),
+        problems: status?.problems ?? (reason === 'old' || drained ? [] : null),
       })),
     ),
     networks: namedNetworks(network),
@@ -165,7 +167,8 @@ function hostView(host: NetworkStatus['hosts'][number], at: ReadonlyMap<string, 
     address: publicIp ?? publicIpv6 ?? null,
     behindNat,
     role: leader ? 'leader' : role,
-    health: status?.health ?? reason ?? 'silent',
+    health: isInMaintenance(host) ? 'maintenance' : (status?.health ?? reason ?? 'silent'),
+    drained: host.drained === true,
     version: status?.version ?? null,
     applied: status?.raft.appliedIndex ?? null,
     paths: letters.join(''),

@@ -3,10 +3,11 @@
  * so it is reached through VXLAN. The long run adds Docker 20.10 on host a, and a client that never pauses.
  */
 import { once } from 'node:events';
+import { text } from 'node:stream/consumers';
 import { describe, expect, test } from 'vitest';
 import type { Named } from '../lab/cluster.ts';
 import { eventually, passes, until } from '../lab/eventually.ts';
-import { bind, isBlocked } from '../lab/firewall/sockets.ts';
+import { bind, isBlocked, open } from '../lab/firewall/sockets.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
@@ -155,6 +156,22 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
         .map(({ service, server, publishedPort }) => [service, server.node?.name, publishedPort]);
       expect(lines).toEqual(HOSTS.map((on) => ['backend', on, null]));
     });
+  });
+
+  test("a drained host is in no host's table when the call returns, and keeps its connections", async () => {
+    const { agent, engine } = host('b');
+    const replica = (await engine.container('shop-api-1')).address;
+    const established = Array.from({ length: 50 }, () => open(proxy.namespace, address, 3000));
+    await Promise.all(established.map((socket) => once(socket, 'connect')));
+
+    const change = await agent.ask('memberDrain', { node: null, drained: true });
+    expect(change).toMatchObject({ withdrawn: ['shop-api-1'], remaining: [], unconfirmed: [] });
+    for (const rules of await Promise.all(HOSTS.map(table))) expect(rules).not.toContain(replica);
+    for (const socket of established) socket.write('GET / HTTP/1.0\r\n\r\n');
+    expect(await Promise.all(established.map(text))).toContainEqual(expect.stringContaining('\r\n\r\nb '));
+
+    await host('a').agent.ask('memberDrain', { node: 'b', drained: false });
+    for (const rules of await Promise.all(HOSTS.map(table))) expect(rules).toContain(replica);
   });
 
   test('why and connections name a wrong port, and a paused, killed or removed container', async () => {

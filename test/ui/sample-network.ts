@@ -44,6 +44,7 @@ export function sampleNetwork({
     return {
       id: hostRef(from).id,
       behindNat: hasNat && from >= firstOfSecondSite,
+      drained: false,
       relays: hasNat && from >= total - 2 ? { [2 * total - 3 - from]: 'host-a' } : {},
       name,
       address: `192.168.${from < firstOfSecondSite ? 19 : 20}.${(from % 250) + 1}`,

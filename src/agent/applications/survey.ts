@@ -134,6 +134,7 @@ export class ApplicationSurvey implements Disposable {
         id: nodeId,
         name,
         state,
+        ...(member.drained && { drained: true }),
         lastSeen:
           state === 'unreachable' && host.lastSeenMs !== null
             ? new Date(host.lastSeenMs).toISOString()

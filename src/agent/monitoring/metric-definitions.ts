@@ -66,6 +66,7 @@ export const METRICS = {
     'tsflannel_raft_failure_tolerance',
     'Further voters that may fail without losing the quorum, given which voters are connected to each other.',
   ),
+  raftMaintenance: gauge('tsflannel_raft_voters_in_maintenance', 'Missing voters that are drained.'),
   raftPeerLag: gauge(
     'tsflannel_raft_peer_lag_entries',
     'Log entries that a peer does not have yet. Only on the leader.',
@@ -103,6 +104,8 @@ export const METRICS = {
     'Subnets that are neither leased nor reserved, by family: ipv4 or ipv6.',
     'family',
   ),
+  drained: gauge('tsflannel_drained', '1 while this host is drained.', 'node'),
+  peerDrained: gauge('tsflannel_peer_drained', '1 for each peer that is drained.', ...PEER),
   leaseHeld: gauge('tsflannel_lease_held', '1 while this host has a lease.'),
   backupAge: gauge(
     'tsflannel_backup_age_seconds',

@@ -6,7 +6,7 @@ import { LOCAL_NETWORK_STATES } from '../../api/networks.ts';
 import { relayInUse } from '../../api/relayed.ts';
 import { type NodeRef, PATH_STATES, RAFT_ROLES } from '../../api/status.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
-import { assess } from '../../diagnose/status/health.ts';
+import { assess, votersInMaintenance } from '../../diagnose/status/health.ts';
 import { METRICS, type MetricDefinition } from './metric-definitions.ts';
 
 /** Counts of durations by upper bound in seconds. The last count is for durations above all bounds. */
@@ -115,6 +115,7 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     raftMembers: raft && Object.entries({ voter: raft.voters, learner: raft.learners }),
     raftMissing: raft?.missingVoters.length,
     raftTolerance: agent.voting?.failureTolerance,
+    raftMaintenance: raft && votersInMaintenance(agent).length,
     raftPeerLag: counters?.lag.map(({ node, entries }) => [node.id, node.name, entries]),
     raftLeaderChanges: counters?.leaderChanges,
     raftProposals: counters?.proposals,
@@ -130,6 +131,8 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     members: cluster?.members,
     leases: cluster && Object.entries(cluster.leases),
     free: cluster?.free.map(({ family, subnets }) => [family, subnets]),
+    drained: [[agent.node.id, Number(agent.node.drained === true)]],
+    peerDrained: peers.filter(({ drained }) => drained).map(({ id, name }) => [id, name, 1]),
     leaseHeld: agent.lease !== null,
     backupAge: inputs.backupAgeSeconds,
 

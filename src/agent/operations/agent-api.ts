@@ -1,7 +1,7 @@
 /**
  * The agent's side of the control socket: dispatches each call to its operation. Reads are local and need no quorum.
- * Changes go through the log, and only a voter may make them, except `rekey` and `leave`, which concern the host
- * itself.
+ * Changes go through the log, and only a voter may make them, except those that concern the host itself:
+ * `rekey`, `leave`, and its own `member drain` and `member resume`.
  */
 
 import type { LocalRead, SavedState } from '../../api/answers.ts';
@@ -13,6 +13,7 @@ import type { ProcessLog } from '../../lib/log.ts';
 import type { LogLevel } from '../../lib/log-level.ts';
 import { programVersion } from '../../lib/version.ts';
 import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
+import { setDrained } from './cluster/drain.ts';
 import { rekey } from './cluster/encryption.ts';
 import { leaseHistory, listLeases, releaseLease, reserveLease } from './cluster/leases.ts';
 import { changeRole, contactMember, listMembers, removeMember, transferLeader } from './cluster/members.ts';
@@ -93,6 +94,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     snapshotSave: async () => read((replica, state) => savedState(agent, replica, state)),
     members: async () => read(listMembers),
     memberRole: async ({ node, role }, call) => changeRole(asVoter(call), node, role),
+    memberDrain: async ({ node, drained }, call) => setDrained(asMember(call), node, drained),
     memberRemove: async ({ node, yes }, call) => removeMember(await afterBackup(call), node, yes),
     transferLeader: async ({ node }, call) => transferLeader(asVoter(call), node),
     contact: async (endpoint, call) => contactMember(asMember(call), endpoint),

@@ -46,7 +46,7 @@ export interface RunningAgent {
   readonly keys: WireguardKeys;
   readonly watcher: InterfaceWatcher;
   /** The catalog of containers; null before it is built. */
-  readonly services: { readonly catalog: Catalog } | null;
+  readonly services: { readonly catalog: Catalog; flush(): Promise<boolean> } | null;
   /** The name service; null before it has started. */
   readonly names: NameService | null;
   /** The copies of the cluster's state on this disk; null while there is no replica. */

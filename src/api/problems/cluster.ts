@@ -93,7 +93,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'UDP between agents is blocked',
     severity: 'warning',
     check: 'D10',
-    explainedBy: ['peer-down', 'agent-down', 'voter-missing', 'learner-missing'],
+    explainedBy: ['peer-down', 'agent-down', 'voter-missing', 'learner-missing', 'host-in-maintenance'],
     examples: [{ names: ['db-1'] as readonly string[], ports: [6473] as readonly number[] }],
     peers: ({ names }) => names,
     text: ({ names, ports }) =>

@@ -100,6 +100,26 @@ export const PEER_PROBLEMS = {
     fix: ({ name }) =>
       `Start the agent on ${name} ("systemctl start tsflannel"). If it is running, run "tsflannel doctor" there.`,
   }),
+  'host-drained': define({
+    title: 'Host is drained',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D23',
+    examples: [{ name: 'db-1' }],
+    text: ({ name }) =>
+      `Host ${name} is drained: its containers get new connections only if they have no healthy replica elsewhere.`,
+    fix: ({ name }) => `After the maintenance, run "tsflannel member resume ${name}".`,
+  }),
+  'host-in-maintenance': define({
+    title: 'Host is in maintenance',
+    severity: 'warning',
+    isAdvisory: true,
+    check: 'D22',
+    examples: [{ name: 'db-1' }],
+    peers: ({ name }) => [name],
+    text: ({ name }) => `Host ${name} is in maintenance: it is drained and unavailable.`,
+    fix: () => 'When it is back, run "tsflannel member resume" on it.',
+  }),
   'direct-dead': define({
     title: 'Direct path is down',
     severity: 'warning',

@@ -5,7 +5,8 @@ import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { containersOf, disconnectNotice, reachablePeers } from '../docker/disconnected-containers.ts';
 import { DEFAULT_WAIT_MS, YES } from '../options.ts';
-import { duration, hostAddresses, orDash, shortId, table } from '../text/format.ts';
+import { duration, hostAddresses, hostName, orDash, shortId, table } from '../text/format.ts';
+import { drain, resume } from './drain.ts';
 import { matchPeer } from './paths.ts';
 
 export const members: CommandSpec = {
@@ -17,9 +18,9 @@ export const members: CommandSpec = {
 };
 
 function memberTable(all: readonly Member[]): string {
-  const rows = all.map(({ id, name, role, leader, lastContactMs, matchIndex, ...host }) => [
+  const rows = all.map(({ id, role, leader, lastContactMs, matchIndex, ...host }) => [
     shortId(id),
-    name,
+    hostName(host),
     hostAddresses(host, '\n'),
     leader ? `${role}, leader` : role,
     lastContactMs === null ? '-' : `${duration(lastContactMs)} ago`,
@@ -102,6 +103,6 @@ const transferLeader: CommandSpec = {
 
 export const member: CommandGroup = {
   name: 'member',
-  summary: 'promote, demote or remove hosts; NODE is a name, id or address',
-  commands: [promote, demote, remove, transferLeader],
+  summary: 'drain, promote or remove hosts; NODE is a name, id or address',
+  commands: [drain, resume, promote, demote, remove, transferLeader],
 };

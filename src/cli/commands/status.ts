@@ -28,6 +28,7 @@ import {
   count,
   fromNow,
   hostAddresses,
+  hostName,
   measurementCells,
   orDash,
   type Paint,
@@ -200,7 +201,7 @@ function votersText({ voters, learners, failureTolerance }: RaftStatus): string 
 
 function peerTable(peers: readonly PeerStatus[], paint: Paint): string {
   const rows = peers.map((peer) => [
-    peer.name,
+    hostName(peer),
     hostAddresses(peer, '\n'),
     both(peer.subnet, peer.ipv6Subnet, '\n'),
     relayInUse(peer) === null ? paintState(peer.path, paint) : paint.good(pathInUse(peer)),

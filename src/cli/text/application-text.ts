@@ -218,9 +218,13 @@ function hostNames(hosts: readonly { readonly name: string }[]): string {
   return `${names.join(', ')}${hosts.length > names.length ? ` and ${hosts.length - names.length} more` : ''}`;
 }
 
-function notesOf({ state, lastSeen, truncated, warnings }: ApplicationHost): readonly string[] {
+function notesOf({ state, drained, lastSeen, truncated, warnings }: ApplicationHost): readonly string[] {
+  const absence = drained ? 'In maintenance' : 'Not responding';
   if (state === 'unreachable')
-    return [`Not responding${lastSeen === null ? '' : `, last seen ${fromNow(lastSeen)}`}.`];
+    return [`${absence}${lastSeen === null ? '' : `, last seen ${fromNow(lastSeen)}`}.`];
   if (state === 'old') return ['Runs an older version, which reports only the DNS names of its containers.'];
-  return truncated ? [...warnings, 'A limit was reached, so the list is incomplete.'] : warnings;
+  const notes = [...warnings];
+  if (drained) notes.push('Drained, so replicas on other hosts get the new connections.');
+  if (truncated) notes.push('A limit was reached, so the list is incomplete.');
+  return notes;
 }

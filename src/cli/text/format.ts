@@ -31,6 +31,11 @@ export function paintState(state: keyof typeof STATE_COLOURS | 'impossible', pai
   return state === 'impossible' ? state : paint[STATE_COLOURS[state]](pathStateText(state));
 }
 
+/** A host's name for a table. The mark has a line of its own, so that the table stays narrow. */
+export function hostName({ name, drained }: { readonly name: string; readonly drained?: boolean }): string {
+  return drained ? `${name}\n(drained)` : name;
+}
+
 /** Each problem with a mark for its severity, and what to do about it below. */
 export function problemList(problems: readonly Problem[], paint: Paint): string {
   return problems

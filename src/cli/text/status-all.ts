@@ -3,7 +3,7 @@
  * one direction only. Each problem is listed once, with the hosts that have it.
  */
 
-import type { HostAnswer, Member, NetworkStatus } from '../../api/answers.ts';
+import { type HostAnswer, isInMaintenance, type Member, type NetworkStatus } from '../../api/answers.ts';
 import { PATH_KINDS, pathStateText } from '../../api/path-kinds.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { SharedProblem } from '../../api/problems/explain.ts';
@@ -34,12 +34,13 @@ export async function readNetworkStatus(
 type Host = Member & HostAnswer;
 
 /**
- * The worst health that any host reports. A host that does not answer counts as degraded. One whose version is too
- * old to be asked counts as healthy, because hosts are upgraded one by one.
+ * The worst health that any host reports. A host that does not answer counts as degraded, unless it is drained.
+ * One whose version is too old to be asked counts as healthy, because hosts are upgraded one by one.
  */
 export function networkHealth({ hosts }: NetworkStatus): Health {
   const unseen = { silent: 'degraded', old: 'healthy' } as const;
-  const found = new Set(hosts.map(({ status, reason }) => status?.health ?? unseen[reason ?? 'silent']));
+  const expected = hosts.filter((host) => !isInMaintenance(host));
+  const found = new Set(expected.map(({ status, reason }) => status?.health ?? unseen[reason ?? 'silent']));
   return (['no-quorum', 'degraded'] as const).find((health) => found.has(health)) ?? 'healthy';
 }
 
@@ -71,7 +72,9 @@ const REPORTS_HOST: readonly string[] = ['learner-missing', 'peer-down'];
 function unreportedLearners(hosts: readonly Host[]): readonly SharedProblem[] {
   const statuses = hosts.flatMap(({ status }) => status ?? []);
   const problems = statuses.flatMap((status) => status.problems);
-  const silent = hosts.filter(({ reason, role }) => reason === 'silent' && role !== 'voter');
+  const silent = hosts.filter(
+    ({ reason, role, drained }) => reason === 'silent' && role !== 'voter' && !drained,
+  );
   return silent.flatMap(({ id, name }) => {
     const paths = statuses.flatMap(({ peers }) => peers.find((peer) => peer.id === id)?.path ?? []);
     const isHostUp = paths.some(isPathUp);
@@ -94,16 +97,21 @@ function problemText(hosts: readonly Host[], paint: Paint): readonly string[] {
 const NAMES_MAX = 5;
 
 function hostRow(host: Host, hosts: readonly Host[], paint: Paint): Row {
-  const { name, behindNat, role, leader, status, reason } = host;
-  const unreached = reason === 'old' ? paint.warn('too old') : paint.bad('no answer');
-  const health = status === null ? unreached : paintState(status.health, paint);
+  const { name, behindNat, role, leader, status } = host;
   return [
     behindNat ? `${name} (NAT)` : name,
     orDash(subnetOf(host, hosts)),
     leader ? 'leader' : role,
-    health,
+    healthText(host, paint),
     pathsText(status?.peers ?? []),
   ];
+}
+
+function healthText(host: Host, paint: Paint): string {
+  const { status, reason, drained } = host;
+  if (status !== null) return `${paintState(status.health, paint)}${drained ? ', drained' : ''}`;
+  if (isInMaintenance(host)) return paint.warn('in maintenance');
+  return reason === 'old' ? paint.warn('too old') : paint.bad('no answer');
 }
 
 /** A host's subnet, from its own status or, if it does not respond, from that of another host. */

@@ -11,6 +11,7 @@ import { hostView, whyFields } from '../../api/why.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { withoutControls } from '../../lib/printable.ts';
 import {
+  boolean,
   cidr,
   Fields,
   integer,
@@ -95,6 +96,14 @@ export const HOST_QUERIES = {
       applied: optional(integer(0)),
     },
     response: networkReport,
+    timeoutMs: 4_000,
+    needsOpenSession: true,
+  },
+  /** Whether service addresses, DNS and discovery follow the log up to `index`. The host waits up to 3 s. */
+  'catalog-applied': {
+    allowed: 'member',
+    request: { index: integer(0) },
+    response: openObject({ isApplied: boolean }),
     timeoutMs: 4_000,
     needsOpenSession: true,
   },

@@ -83,6 +83,8 @@ const COMMANDS = {
   'member-update': { nodeId, name: PROFILE.name, ...LOCATION },
   /** Records whether a member should be a voter. voters.ts decides when the role actually changes. */
   'member-role': { nodeId, wantsVoter: boolean },
+  /** Takes a member out of service for maintenance, or puts it back. */
+  'member-drain': { nodeId, drained: boolean },
   /** Removes a member. With `keepsLease` its leases are kept, marked absent; otherwise they are released. */
   'member-remove': { nodeId, keepsLease: boolean },
   'token-create': { token: tokenGrant },
@@ -198,7 +200,7 @@ export class UnknownCommandError extends Error {
 /**
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT,
- * 8 services, shared labels and network options, 9 changes of shared labels; 4 is not used.
+ * 8 services, shared labels and network options, 9 changes of shared labels and drained hosts; 4 is not used.
  * Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): number {
@@ -221,6 +223,7 @@ export function commandVersion(command: Proposal): number {
     case 'set-labels':
       return 8;
     case 'change-labels':
+    case 'member-drain':
       return 9;
     case 'set-names':
       return levelOfNames(command);

@@ -153,7 +153,8 @@ export function rejoin(state: ClusterState, command: CommandOf<'rejoin'>): Outco
 function addReplica(state: ClusterState, profile: MemberProfile, requestId: string): Outcome {
   const { nextReplicaId: replicaId, time } = state;
   const { nodeId } = profile;
-  const member: Member = { ...profile, replicaId, joinedAt: time };
+  const drained = state.members.get(nodeId)?.drained;
+  const member: Member = { ...profile, replicaId, joinedAt: time, ...(drained && { drained }) };
   const next: ClusterState = {
     ...state,
     nextReplicaId: toReplicaId(replicaId + 1),
@@ -169,12 +170,20 @@ export function setRole(state: ClusterState, { nodeId, wantsVoter }: CommandOf<'
   return replaceMember(state, { ...old, wantsVoter });
 }
 
+export function setDrained(state: ClusterState, { nodeId, drained }: CommandOf<'member-drain'>): Outcome {
+  const old = state.members.get(nodeId);
+  if (old === undefined) return notAMember(state, nodeId);
+  const { drained: _, ...inService } = old;
+  return replaceMember(state, drained ? { ...inService, drained } : inService);
+}
+
 export function updateMember(state: ClusterState, command: CommandOf<'member-update'>): Outcome {
   const { nodeId, name } = command;
   const old = state.members.get(nodeId);
   if (old === undefined) return notAMember(state, nodeId);
-  const { publicKey, wantsVoter, replicaId, joinedAt } = old;
-  const member: Member = { nodeId, publicKey, name, ...locationOf(command), wantsVoter, replicaId, joinedAt };
+  const { publicKey, wantsVoter, replicaId, joinedAt, drained } = old;
+  const kept = { publicKey, wantsVoter, replicaId, joinedAt, ...(drained && { drained }) };
+  const member: Member = { nodeId, name, ...locationOf(command), ...kept };
   return nameOrAddressConflict(state, member) ?? replaceMember(state, member);
 }
 

@@ -63,6 +63,8 @@ export const member = object({
   /** The id of the host's Raft replica. Each join assigns a new id, and no id is ever used twice. */
   replicaId,
   joinedAt: clusterTime,
+  /** Set between `member drain` and `member resume`. Needs feature level 9. */
+  drained: flag,
 });
 export type Member = Parsed<typeof member>;
 

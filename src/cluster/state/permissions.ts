@@ -22,6 +22,7 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'update-attributes':
     case 'release':
     case 'member-update':
+    case 'member-drain':
     case 'set-names':
     case 'set-labels':
     case 'change-labels':

@@ -79,6 +79,8 @@ function handle(state: ClusterState, command: Command): Outcome {
       return members.rejoin(state, command);
     case 'member-role':
       return members.setRole(state, command);
+    case 'member-drain':
+      return members.setDrained(state, command);
     case 'member-update':
       return members.updateMember(state, command);
     case 'member-remove':

@@ -10,10 +10,21 @@ export function peerProblems(agent: AgentState): readonly Problem[] {
   const { peers, node } = agent;
   const ownFault = peers.find(({ fault }) => fault?.host === node.name && !('peer' in fault))?.fault ?? null;
   return [
-    ...peers.flatMap((peer) => reachability(peer, ownFault) ?? []),
+    ...peers.flatMap(
+      (peer) => (peer.drained ? maintenance(agent, peer) : reachability(peer, ownFault)) ?? [],
+    ),
     ...peers.flatMap((peer) => jumboFrames(agent, peer) ?? []),
     ...(agent.isTrafficExposed ? [problem('unencrypted-traffic', {})] : []),
   ];
+}
+
+/** A drained host may be off. If it runs and has no path, it reports that itself. */
+function maintenance({ raft }: AgentState, peer: AgentPeerState): Problem | null {
+  const { id, name, fault, isLearnerMissing } = peer;
+  const isVoterMissing = raft?.missingVoters.some((voter) => voter.id === id);
+  return fault !== null || isLearnerMissing || isVoterMissing
+    ? problem('host-in-maintenance', { name })
+    : null;
 }
 
 /** `ownFault` is a fault that was found on this host. It also stands for the peers that were not examined. */

@@ -5,6 +5,7 @@ import { markExplained } from '../../api/problems/explain.ts';
 import {
   type Health,
   isPathUp,
+  type NodeRef,
   type PeerStatus,
   type Problem,
   type RaftStatus,
@@ -92,6 +93,7 @@ export function assess(agent: AgentState): {
     ...startProblems(agent),
     ...routeProblems(agent.routes),
     ...peerProblems(agent),
+    ...(agent.node.drained ? [problem('host-drained', agent.node)] : []),
     ...agent.problems.filter((problem) => !isolates(problem)),
   ]);
   const hasError = problems.some((problem) => problem.severity === 'error');
@@ -120,13 +122,19 @@ function hasQuorum(agent: AgentState): boolean {
   return agent.raft !== null && agent.raft.leader !== null;
 }
 
-function quorumProblems({ raft, peers }: AgentState): Problem[] {
+/** The missing voters that are drained. */
+export function votersInMaintenance({ raft, peers }: AgentState): readonly NodeRef[] {
+  return raft?.missingVoters.filter(({ id }) => peers.some((peer) => peer.id === id && peer.drained)) ?? [];
+}
+
+function quorumProblems(agent: AgentState): Problem[] {
+  const { raft, peers } = agent;
   if (raft === null) return [problem('raft-not-running', {})];
-  const facts = { voters: raft.voters, missing: raft.missingVoters.map(({ name }) => name) };
+  const excused = raft.leader === null ? [] : votersInMaintenance(agent);
+  const missing = raft.missingVoters.filter((voter) => !excused.includes(voter));
+  const facts = { voters: raft.voters, missing: missing.map(({ name }) => name) };
   if (raft.leader === null) return [problem('no-quorum', facts)];
-  const areHostsUp = raft.missingVoters.every(({ id }) =>
-    peers.some((peer) => peer.id === id && isPathUp(peer.path)),
-  );
+  const areHostsUp = missing.every(({ id }) => peers.some((peer) => peer.id === id && isPathUp(peer.path)));
   return facts.missing.length === 0 ? [] : [problem('voter-missing', { ...facts, areHostsUp })];
 }
 

@@ -64,6 +64,12 @@ export class Balancer implements Feature {
     this.#writer.wake();
   }
 
+  /** Resolves with whether the kernel has the table for the last catalog. */
+  async flush(): Promise<boolean> {
+    await this.#writer.finish();
+    return this.#writer.error === null;
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([this.#writer.close(), this.#cleaner.close()]);
   }

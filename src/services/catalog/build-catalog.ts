@@ -50,7 +50,7 @@ export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog
 function announcedHosts({ nodeId: ownId, state, lists, liveness }: CatalogInputs): readonly CatalogHost[] {
   if (state === null) {
     const unnamed = { memberName: '', names: NONE, addresses: NONE };
-    return [{ nodeId: ownId, ...unnamed, isOwn: true, liveness: 'up', ...EMPTY_LIST }];
+    return [{ nodeId: ownId, ...unnamed, isOwn: true, liveness: 'up', isDrained: false, ...EMPTY_LIST }];
   }
   const describe = (member: Member): CatalogHost => ({
     nodeId: member.nodeId,
@@ -59,6 +59,7 @@ function announcedHosts({ nodeId: ownId, state, lists, liveness }: CatalogInputs
     addresses: hostAddresses(state, member),
     isOwn: member.nodeId === ownId,
     liveness: liveness.get(member.nodeId) ?? 'up',
+    isDrained: member.drained === true,
     ...(lists.get(member.nodeId) ?? loggedList(state, member.nodeId)),
   });
   return [...state.members.values()].map(describe);

@@ -53,6 +53,8 @@ export interface CatalogHost extends HostList {
   readonly addresses: readonly Ip[];
   readonly isOwn: boolean;
   readonly liveness: Liveness;
+  /** See draining.ts. */
+  readonly isDrained: boolean;
 }
 
 export interface HostedContainer {

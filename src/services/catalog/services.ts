@@ -2,6 +2,7 @@
 import { nameOfKey, networkOfKey, projectOfKey } from '../../cluster/state/names.ts';
 import { type ServiceAddress, serviceKey } from '../../cluster/state/service-addresses.ts';
 import type { CatalogHost, HostedContainer, Service } from './catalog.ts';
+import { isSubstitute } from './draining.ts';
 
 interface Findings {
   readonly assigned: ServiceAddress;
@@ -53,8 +54,9 @@ function drawbackOf({ host, container }: HostedContainer): (typeof DRAWBACKS)[nu
 
 /** The replicas that get new connections: those with the least serious drawback. */
 export function activeReplicas({ replicas }: Service): readonly HostedContainer[] {
+  const inService = replicas.some(isSubstitute) ? replicas.filter(({ host }) => !host.isDrained) : replicas;
   for (const drawback of DRAWBACKS) {
-    const active = replicas.filter((replica) => drawbackOf(replica) === drawback);
+    const active = inService.filter((replica) => drawbackOf(replica) === drawback);
     if (active.length > 0) return active;
   }
   return [];

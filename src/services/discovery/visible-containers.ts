@@ -1,8 +1,9 @@
 /** Chooses the containers of the catalog that proxies see, each with an id of its own. Pure. */
 import { createHash } from 'node:crypto';
 import type { NodeId } from '../../cluster/state/node-id.ts';
-import type { LabelGroup } from '../../cluster/state/shared-labels.ts';
+import type { LabelGroup, SharedContainer } from '../../cluster/state/shared-labels.ts';
 import type { CatalogHost } from '../catalog/catalog.ts';
+import { hiddenFromProxies } from '../catalog/draining.ts';
 import { isRunning } from '../catalog/liveness/liveness.ts';
 import { type Container, containersOf } from './documents.ts';
 
@@ -21,15 +22,21 @@ export function visibleContainers(
   previous?: VisibleContainers,
 ): VisibleContainers {
   const idOwners = chooseIdOwners(hosts, previous);
+  const hidden = hiddenFromProxies(hosts);
   const containers: Container[] = [];
   for (const { nodeId, memberName, groups, liveness } of hosts) {
     if (!isRunning(liveness)) continue;
-    for (const container of groups.flatMap((group) => expand(group, memberName))) {
+    for (const container of groups.flatMap((group) => expand(without(hidden, group), memberName))) {
       const ownsId = idOwners.get(container.id) === nodeId;
       containers.push(ownsId ? container : { ...container, id: freeId(nodeId, container.id, idOwners) });
     }
   }
   return { containers, idOwners };
+}
+
+function without(hidden: ReadonlySet<SharedContainer>, group: LabelGroup): LabelGroup {
+  const containers = group.containers.filter((container) => !hidden.has(container));
+  return containers.length === group.containers.length ? group : { ...group, containers };
 }
 
 /** This host's own containers come first, because its Docker vouches for them. */

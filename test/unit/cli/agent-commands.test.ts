@@ -317,6 +317,20 @@ describe('member', () => {
     for (const output of [kept, released]) expect(output.endsWith(advice)).toBe(true);
   });
 
+  test('drain names what stays in use, warns of the quorum, and fails if a host has not confirmed', async () => {
+    const { asked } = await agent();
+    const { code, stdout } = await run('member drain');
+    expect(code).toBe(8);
+    expect(stdout).toMatch(
+      /^host-b is drained\nStill in use.*: db\nWarning.*quorum.*Not confirmed by host-c/s,
+    );
+    expect(await text('member resume host-b')).toBe('host-b is in service\n');
+    expect(asked('memberDrain')).toEqual([
+      { node: null, drained: true },
+      { node: 'host-b', drained: false },
+    ]);
+  });
+
   test('transfer-leader works without a host name', async () => {
     const { asked } = await agent();
     expect(await text('member transfer-leader')).toBe('host-b is the leader\n');

@@ -194,6 +194,8 @@ describe('without an agent', () => {
     'member demote x',
     'member remove x',
     'member transfer-leader',
+    'member drain',
+    'member resume',
     'leave',
   ])('%s exits 5 and names the socket that it tried', async (command) => {
     const said = expect.stringContaining(path('run', 'agent.sock'));

@@ -132,6 +132,8 @@ describe('help and version', () => {
     'member demote',
     'member remove',
     'member transfer-leader',
+    'member drain',
+    'member resume',
     'config set',
     'config rollback',
     'lease reserve',

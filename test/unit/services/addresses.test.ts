@@ -51,6 +51,7 @@ function host(
     names: [`h${n}`],
     addresses: [],
     isOwn: n === 1,
+    isDrained: false,
     memberName: `h${n}`,
     liveness: 'up',
     groups: [],

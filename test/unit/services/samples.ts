@@ -19,6 +19,7 @@ export function host(
   const defaults = {
     addresses: [],
     isOwn: false,
+    isDrained: false,
     memberName: name,
     liveness: 'up',
     ownedNames: [],

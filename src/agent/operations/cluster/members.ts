@@ -39,6 +39,7 @@ export function listMembers(replica: Replica, state: ClusterState): readonly Mem
     port: member.port,
     role: roleOf(replica, member),
     leader: member.replicaId === leader,
+    ...(member.drained && { drained: true }),
     lastContactMs: member.replicaId === replica.id ? 0 : (contact.get(member.replicaId) ?? null),
     matchIndex:
       member.replicaId === replica.id ? last.index : (progress.get(member.replicaId)?.match ?? null),

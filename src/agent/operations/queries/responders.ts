@@ -2,6 +2,7 @@
 import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/queries/registry.ts';
 import type { Directories } from '../../control/local-api.ts';
 import { checkWireguard } from '../../membership/host-conflicts.ts';
+import { confirmCatalog } from '../cluster/drain.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
 import type { RunningAgent } from '../operation.ts';
 import { checksResponder, whyResponder } from './diagnoses.ts';
@@ -14,12 +15,17 @@ type Responders = { readonly [M in QueryMethod]: (query: QueryOf<M>) => Promise<
 
 export function queryResponder(agent: RunningAgent, directories: Directories): RunningAgent['respond'] {
   const admitLearner = rateLimit({ burst: 50, intervalMs: 20 });
+  const admitConfirmation = rateLimit({ burst: 50, intervalMs: 20 });
   const responders: Responders = {
     'host-view': packetViewer(agent),
     status: (query) => answerStatus(agent, query),
     'wireguard-check': ({ port }) => checkWireguard(agent.kernel, port),
     'ranges-in-use': async ({ within }) => ({ ranges: await rangesInUseHere(agent, within) }),
     'network-state': (query) => localNetworkState(agent, query),
+    'catalog-applied': async (query) => {
+      admitConfirmation();
+      return await confirmCatalog(agent, query);
+    },
     containers: async ({ known }) => {
       admitLearner();
       return agent.containers.report('learner', known);

@@ -11,6 +11,7 @@ import type { PathsToPeer } from '../../../api/why.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/flannel-host.ts';
 import { type Lease, subnetsOf } from '../../../cluster/state/lease.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
 import { formatAddress } from '../../../config/user-input.ts';
 import type { InterfaceWatcher } from '../../../dataplane/interface/interface-watcher.ts';
@@ -48,7 +49,10 @@ type PathSource = Pick<RunningAgent, 'dataPlane' | 'connectedReplica'>;
 export async function examinedStatus(agent: RunningAgent): Promise<Status> {
   const { dataPlane, outages } = agent;
   const { detailed } = dataPlane.paths;
-  const dead = (dataPlane.snapshot?.peers ?? []).flatMap((lease) => deadSubnet(agent, detailed, lease) ?? []);
+  const inService = (dataPlane.snapshot?.peers ?? []).filter(
+    ({ nodeId }) => !isDrained(agent.connectedReplica, nodeId),
+  );
+  const dead = inService.flatMap((lease) => deadSubnet(agent, detailed, lease) ?? []);
   const signal = deadline(EXAMINATION_WAIT_MS);
   const [voting, stalls] = await Promise.all([
     votingState(agent.replica),
@@ -95,7 +99,8 @@ export function agentState(agent: RunningAgent): AgentState {
   };
 }
 
-export function nodeStatus({ options, nodeId, watcher, dataPlane }: RunningAgent): NodeStatus {
+export function nodeStatus(agent: RunningAgent): NodeStatus {
+  const { options, nodeId, watcher, dataPlane } = agent;
   const { selection } = watcher;
   const leased = dataPlane.snapshot?.own?.attributes;
   // Behind NAT the interface does not have the public address.
@@ -107,7 +112,12 @@ export function nodeStatus({ options, nodeId, watcher, dataPlane }: RunningAgent
     publicIpv6: announced?.publicIpv6 ?? selection?.publicIpv6 ?? null,
     ...(leased?.behindNat && { behindNat: true }),
     iface: selection?.host.iface ?? null,
+    ...(isDrained(agent.connectedReplica, nodeId) && { drained: true }),
   };
+}
+
+function isDrained(replica: Replica | null, host: NodeId): boolean {
+  return replica?.state?.members.get(host)?.drained === true;
 }
 
 export function leaseStatus({ dataPlane, replica, watcher }: RunningAgent): LeaseStatus | null {
@@ -208,6 +218,7 @@ function peerState(
     publicIp: lease.attributes.publicIp,
     publicIpv6: lease.attributes.publicIpv6,
     ...(lease.attributes.behindNat && { behindNat: true }),
+    ...(isDrained(replica, lease.nodeId) && { drained: true }),
     subnet: lease.subnet,
     ipv6Subnet: lease.ipv6Subnet,
     path: path?.state ?? 'down',

@@ -25,10 +25,13 @@ export function evaluateTcp({ contacts, agent }: HostRecord): Verdict {
   // At the address of a host behind NAT, it is the router that refuses a connection.
   const isRouter = ({ nodeId, outcome }: Contact): boolean =>
     outcome === 'refused' && peers.some(({ id, behindNat }) => id === nodeId && behindNat);
+  const isDrained = ({ nodeId }: Contact): boolean =>
+    peers.some(({ id, drained }) => id === nodeId && drained);
   return contacts
     .filter(
       (contact) => contact.outcome !== 'answered' && !isRouter(contact) && !mayDialOutOnly(contact, agent),
     )
+    .filter((contact) => !isDrained(contact))
     .map((contact) => unreached(contact, isUp(contact)));
 }
 

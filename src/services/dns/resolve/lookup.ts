@@ -4,6 +4,7 @@
  */
 
 import { type OwnedNameKey, ownedNameKey } from '../../../cluster/state/names.ts';
+import { isSubstitute } from '../../catalog/draining.ts';
 import { hasAgent } from '../../catalog/liveness/liveness.ts';
 import type { Client } from '../../catalog/local/local-container.ts';
 import { DOMAIN_SUFFIX, qualifiersOf, splitName } from '../../catalog/name-grammar.ts';
@@ -104,12 +105,17 @@ export function foreignProject({ project }: Client, targets: readonly Target[]):
 export function targetsToOffer(targets: readonly Target[], random: () => number): readonly Target[] {
   const preferring = (all: readonly Target[], isGood: (target: Target) => boolean): readonly Target[] =>
     all.some(isGood) ? all.filter(isGood) : all;
-  const reachable = targets.filter(isReachable);
+  const reachable = withoutDrained(targets).filter(isReachable);
   const healthy = preferring(reachable, (target) => containerOf(target)?.healthy !== false);
   return preferring(healthy, (target) => target.kind === 'service' || hasAgent(target.host.liveness))
     .map((target) => ({ target, rank: Number(!hostOf(target)?.isOwn) + random() }))
     .sort((a, b) => a.rank - b.rank)
     .map(({ target }) => target);
+}
+
+function withoutDrained(targets: readonly Target[]): readonly Target[] {
+  const hasSubstitute = targets.some((target) => target.kind === 'container' && isSubstitute(target));
+  return hasSubstitute ? targets.filter((target) => !hostOf(target)?.isDrained) : targets;
 }
 
 /** The targets of a project. Where none is known to be one, those whose project is unknown may be. */

@@ -3,7 +3,7 @@
  * plain query for one name reads as null, and is left to the resolver that was asked.
  */
 
-import { DOMAIN } from '../../../config/domain.ts';
+import { DNS_TTL_SECONDS, DOMAIN } from '../../../config/domain.ts';
 import { type Ip, ipFamily, ipFromBytes, ipToBytes, toIp } from '../../../lib/net/ip.ts';
 
 export const DNS_PORT = 53;
@@ -26,10 +26,9 @@ const OPCODE_AND_KIND = 0xf8;
 const AUTHORITATIVE = 0x04;
 const RECURSION_DESIRED = 0x01;
 const RECURSION_AVAILABLE = 0x80;
-/** How long clients may cache a record, and a denial. Both are short, because containers come and go. */
-const TTL_SECONDS = 5;
-/** For the address of a service, which does not change. */
+/** How long clients may cache the address of a service, which does not change. */
 const STABLE_TTL_SECONDS = 300;
+/** A denial expires soon, because containers come and go. */
 const NEGATIVE_TTL_SECONDS = 1;
 
 export interface Question {
@@ -92,7 +91,12 @@ export function writeAnswer(query: Buffer, question: Question, answer: Answer): 
   let length = end + (opt[0]?.length ?? 0);
   const records: Buffer[] = [];
   for (const data of recordData(type, answer)) {
-    const next = record(QUESTION_NAME, type, 'isStable' in answer ? STABLE_TTL_SECONDS : TTL_SECONDS, data);
+    const next = record(
+      QUESTION_NAME,
+      type,
+      'isStable' in answer ? STABLE_TTL_SECONDS : DNS_TTL_SECONDS,
+      data,
+    );
     length += next.length;
     if (length > bytesMax) break;
     records.push(next);

@@ -45,5 +45,6 @@ export const HOST_CONDITIONS: Readonly<Record<HostView['health'], Condition>> = 
   degraded: { tone: 'warn', text: 'degraded' },
   'no-quorum': { tone: 'bad', text: 'no quorum' },
   silent: { tone: 'bad', text: 'not responding' },
+  maintenance: { tone: 'off', text: 'in maintenance' },
   old: { tone: 'stale', text: 'older version' },
 };

@@ -15,7 +15,7 @@ import type { Screen } from './screen.ts';
 
 export function hostDetails(
   screen: Screen,
-  { id, name, address, behindNat, role, health, version }: HostView,
+  { id, name, address, behindNat, role, health, drained, version }: HostView,
 ): Content {
   const { route, network, cluster } = screen;
   const {
@@ -28,7 +28,7 @@ export function hostDetails(
   const seen = lastSeen(cluster, id);
   return [
     facts({
-      Health: condition(HOST_CONDITIONS[health]),
+      Health: [condition(HOST_CONDITIONS[health]), drained && [' ', tag('drained')]],
       'Last seen': seen && timeText(seen),
       Address: [address, ' ', behindNat && tag('behind NAT')],
       Interface: status?.node.iface ?? null,

@@ -52,6 +52,7 @@ function hostCard({ route, network: { hosts, leases, here }, cluster }: Screen):
       hostLink(route, host.name),
       host === hosts[here] && tag('this host'),
       host.behindNat && tag('behind NAT'),
+      host.drained && tag('drained'),
     );
   if (found.length === 0) return card('hosts', 'Hosts', h('p', {}, quiet('No matching hosts.')));
   return card(

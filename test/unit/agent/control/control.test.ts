@@ -76,6 +76,7 @@ describe('control socket calls', () => {
       networkRemove: { network: 'shop', yes: false },
       memberRole: { node: 'b', role: 'voter' },
       memberRemove: { node: 'b', yes: true },
+      memberDrain: { node: null, drained: true },
       transferLeader: { node: null },
       hostWhy: { node: 'host-a', ip: '10.5.42.7', from: null },
       hostChecks: { node: 'host-a' },

@@ -73,7 +73,7 @@ function sampleOf(
 
 describe('/metrics', () => {
   test('exposes every metric with its type, help text and labels', () => {
-    const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32) }];
+    const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32), drained: true }];
     const fastPath = { fastPackets: 9, ordinaryPackets: 1, interfaces: [], skipped: [] };
     const found = readExposition(
       metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0, fastPath } }),

@@ -191,6 +191,7 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
     weighted(1, 'update-attributes', hostAttributes),
     weighted(1, 'member-update', memberUpdate),
     weighted(2, 'member-remove', fc.record({ nodeId, keepsLease: fc.boolean() })),
+    weighted(1, 'member-drain', fc.record({ nodeId, drained: fc.boolean() })),
     weighted(1, 'member-role', fc.record({ nodeId, wantsVoter: fc.boolean() })),
     weighted(2, 'rejoin', fc.record({ requestId, nodeId, retired: replica })),
     weighted(1, 'token-create', fc.record({ token: grantArb })),

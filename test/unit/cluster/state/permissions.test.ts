@@ -15,6 +15,7 @@ const FOR_ITSELF = [
   'assign-addresses',
   'network-confirm-removal',
   'member-update',
+  'member-drain',
   'member-remove',
 ];
 

@@ -165,3 +165,23 @@ test('a missing voter whose host still forwards is reported as a stopped agent',
     { code: 'voter-missing', fix: expect.stringContaining('Container traffic still works') },
   ]);
 });
+
+describe('a drained voter that is off', () => {
+  const missing = { ...raft, missingVoters: [{ id: downPeer.id, name: downPeer.name }] };
+  const state: AgentState = { ...healthy, raft: missing, peers: [{ ...downPeer, drained: true }] };
+
+  test('is in maintenance, and leaves this host healthy', () => {
+    expect(assess(state)).toMatchObject({ health: 'healthy', problems: [{ code: 'host-in-maintenance' }] });
+  });
+
+  test('excuses no other voter', () => {
+    const missingVoters = [...missing.missingVoters, { id: '9', name: 'host-z' }];
+    const { problems } = assess({ ...state, raft: { ...raft, missingVoters } });
+    expect(problems[0]).toMatchObject({ code: 'voter-missing', peers: ['host-z'] });
+  });
+
+  test('is named once the quorum is lost', () => {
+    const { problems } = assess({ ...state, raft: { ...missing, leader: null } });
+    expect(problems[0]).toMatchObject({ code: 'no-quorum', text: expect.stringContaining(downPeer.name) });
+  });
+});

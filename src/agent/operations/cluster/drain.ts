@@ -1,0 +1,93 @@
+/** `member drain` and `member resume`: records the change, and waits until every host acts on it. */
+import type { ReplicaId } from '../../../../raft/index.ts';
+import type { DrainChange } from '../../../api/answers.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import type { Member } from '../../../cluster/state/member.ts';
+import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
+import { isMajority } from '../../../cluster/voting/quorum-guard.ts';
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { pause } from '../../../lib/poll.ts';
+import type { CatalogHost } from '../../../services/catalog/catalog.ts';
+import { type DrainEffect, drainEffect } from '../../../services/catalog/draining.ts';
+import { change, newestState, nodeRef, type Operation, type RunningAgent } from '../operation.ts';
+import { queryAll, queryHost } from '../queries/query-host.ts';
+import { findMember } from './members.ts';
+
+/** How long all hosts have to confirm. That covers the restart of an agent. */
+const CONFIRMATION_MS = 15_000;
+const RETRY_MS = 250;
+/** How long a host works on one query. */
+const RESPONSE_MS = 3_000;
+const NO_EFFECT: DrainEffect = { withdrawn: [], remaining: [] };
+
+/** A null `node` is this host. */
+export async function setDrained(
+  operation: Operation,
+  node: string | null,
+  drained: boolean,
+): Promise<DrainChange> {
+  const { agent, replica } = operation;
+  const { member } = await findMember(operation, node ?? agent.nodeId);
+  const { nodeId } = member;
+  // Resuming a host that was never drained must not raise the feature level.
+  if (drained || member.drained)
+    await change(operation, { kind: 'member-drain', nodeId, drained }, 'member-updated');
+  const state = await newestState(operation);
+  const unconfirmed = await unconfirmedHosts(operation, state);
+  return {
+    node: nodeRef(replica, nodeId),
+    drained,
+    unconfirmed: unconfirmed.map((host) => nodeRef(replica, host.nodeId)),
+    ...effectOn(agent, member),
+    neededForQuorum: drained && isNeededForQuorum(replica, member),
+  };
+}
+
+function effectOn(agent: RunningAgent, member: Member): DrainEffect {
+  const host = catalogHost(agent, member);
+  return agent.services && host?.isDrained ? drainEffect(agent.services.catalog.hosts, host) : NO_EFFECT;
+}
+
+/** Other drained voters do not count, because they may go down at any moment. */
+function isNeededForQuorum(replica: Replica, { replicaId }: Member): boolean {
+  const { voters } = replica.raft.configuration;
+  const stays = (voter: ReplicaId): boolean =>
+    (voter === replica.id || replica.hears(voter)) && !memberByReplica(replica.state, voter)?.drained;
+  return voters.includes(replicaId) && !isMajority(voters, stays);
+}
+
+async function unconfirmedHosts(operation: Operation, state: ClusterState): Promise<readonly Member[]> {
+  const { agent } = operation;
+  const signal = deadline(CONFIRMATION_MS, operation.signal);
+  const query = { method: 'catalog-applied', index: state.index } as const;
+  const isLost = (member: Member): boolean => catalogHost(agent, member)?.liveness === 'lost';
+  const waiting = new Set(state.members.values());
+  while (!signal.aborted) {
+    await queryAll(agent, [...waiting], async (member) => {
+      const { response, failure } = await queryHost(agent, member.nodeId, query, signal);
+      const isInMaintenance = failure === 'unreachable' && member.drained && isLost(member);
+      // An outdated host has nothing to confirm: no host can be drained while it is a member.
+      if (response?.isApplied || isInMaintenance || failure === 'old') waiting.delete(member);
+    });
+    if ([...waiting].every(isLost)) break;
+    await pause(RETRY_MS, signal);
+  }
+  return [...waiting];
+}
+
+function catalogHost({ services }: RunningAgent, { nodeId }: Member): CatalogHost | undefined {
+  return services?.catalog.hosts.find((host) => host.nodeId === nodeId);
+}
+
+/** Responds once this host's service addresses, DNS and discovery follow the log up to an index. */
+export async function confirmCatalog(
+  { replica, services }: RunningAgent,
+  { index }: QueryOf<'catalog-applied'>,
+): Promise<ResponseTo<'catalog-applied'>> {
+  if (replica === null || services === null) return { isApplied: false };
+  const signal = deadline(RESPONSE_MS);
+  const hasEntry = await replica.until(() => (replica.state?.index ?? 0) >= index || undefined, signal);
+  if (!hasEntry) return { isApplied: false };
+  return { isApplied: (await untilAborted(services.flush(), signal)) === true };
+}

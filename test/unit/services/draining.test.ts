@@ -1,0 +1,148 @@
+import { describe, expect, test } from 'vitest';
+import { levelError } from '../../../src/cluster/level-error.ts';
+import type { NamedContainer } from '../../../src/cluster/state/names.ts';
+import { authorize } from '../../../src/cluster/state/permissions.ts';
+import type { LabelGroup } from '../../../src/cluster/state/shared-labels.ts';
+import { decodeState, encodeState } from '../../../src/cluster/state/state.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack.ts';
+import { destinationsOf, isStranded } from '../../../src/services/addresses/destinations.ts';
+import type { CatalogHost, Service } from '../../../src/services/catalog/catalog.ts';
+import { drainEffect } from '../../../src/services/catalog/draining.ts';
+import { visibleContainers } from '../../../src/services/discovery/visible-containers.ts';
+import { Directory } from '../../../src/services/dns/resolve/directory.ts';
+import { resolveInDomain, targetsToOffer } from '../../../src/services/dns/resolve/lookup.ts';
+import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
+import { joinCommand, member, node } from '../cluster/state/samples.ts';
+import { host, named } from './samples.ts';
+import { catalogOf, group, ROUTED, SHOP, shopCluster } from './shop.ts';
+
+const SERVICE = toIp('10.6.0.2');
+const DRAINED = toIp('10.6.1.2');
+const OTHER = toIp('10.6.2.2');
+
+function api(address: string, more: Partial<NamedContainer> = {}): NamedContainer {
+  return named('api', address, { network: SHOP, service: 'backend', ...more });
+}
+
+const drained = host('a', [api(DRAINED)], {
+  nodeId: node(1),
+  groups: [group('api', DRAINED)],
+  isDrained: true,
+});
+const other = host('b', [api(OTHER)], { nodeId: node(2), groups: [group('api', OTHER)] });
+
+function serviceOn(hosts: readonly CatalogHost[]): Service {
+  const replicas = hosts.flatMap((host) => host.containers.map((container) => ({ host, container })));
+  return { network: SHOP, name: 'backend', address: SERVICE, replicas, project: null, isShadowed: false };
+}
+
+function resolve(hosts: readonly CatalogHost[], name: string): readonly string[] {
+  const targets = resolveInDomain(new Directory(hosts).on(SHOP), `${name}.tsflannel.internal`);
+  return targetsToOffer(targets, () => 0).flatMap(addressesOf);
+}
+
+function isListed(hosts: readonly CatalogHost[]): boolean {
+  return visibleContainers(hosts).containers.some(({ address }) => address === DRAINED);
+}
+
+function starting(shared: LabelGroup): LabelGroup {
+  return { ...shared, containers: shared.containers.map((each) => ({ ...each, health: 'starting' })) };
+}
+
+describe("a drained host's container", () => {
+  test.each<[string, boolean, Partial<CatalogHost>]>([
+    ['is healthy', false, {}],
+    ['has no agent', false, { liveness: 'agent-gone' }],
+    ['is gone', true, { containers: [], groups: [] }],
+    [
+      'is starting',
+      true,
+      { containers: [api(OTHER, { healthy: false })], groups: other.groups.map(starting) },
+    ],
+    ['is unreachable', true, { liveness: 'lost' }],
+    ['is not probed yet', true, { liveness: 'unknown' }],
+    ['is drained too', true, { isDrained: true }],
+  ])('whose replica %s is in use: %s', (_, isInUse, change) => {
+    const hosts = [drained, { ...other, ...change }];
+    expect(destinationsOf(serviceOn(hosts)).active.includes(DRAINED)).toBe(isInUse);
+    expect(resolve(hosts, 'api').includes(DRAINED)).toBe(isInUse);
+    expect(isListed(hosts)).toBe(isInUse);
+    expect(drainEffect(hosts, drained)).toEqual(
+      isInUse ? { withdrawn: [], remaining: ['api'] } : { withdrawn: ['api'], remaining: [] },
+    );
+  });
+
+  test('still resolves with the name of its host', () => {
+    expect(resolve([drained, other], 'api.a')).toEqual([DRAINED]);
+  });
+
+  test('keeps its connections, also in their handshake, but loses UDP flows without replies', () => {
+    const destinations = new Map([[SERVICE, destinationsOf(serviceOn([drained, other]))]]);
+    const moves = (protocol: number, status: number): boolean => {
+      const entry = { original: { protocol, dst: SERVICE }, reply: { src: DRAINED }, status };
+      return isStranded(destinations, entry as Parameters<typeof isStranded>[1]);
+    };
+    expect(moves(IP_PROTOCOL.tcp, CT_STATUS.seenReply)).toBe(false);
+    expect(moves(IP_PROTOCOL.tcp, 0)).toBe(false);
+    expect(moves(IP_PROTOCOL.udp, CT_STATUS.seenReply)).toBe(false);
+    expect(moves(IP_PROTOCOL.udp, 0)).toBe(true);
+  });
+
+  const COMPOSED = { ...ROUTED, 'com.docker.compose.project': 'shop', 'com.docker.compose.service': 'api' };
+
+  test.each<[string, boolean, LabelGroup['labels'], LabelGroup]>([
+    ['the same name', false, ROUTED, group('api', OTHER)],
+    ['the same Compose service', false, COMPOSED, group('api-2', OTHER, COMPOSED)],
+    ['only the same labels', true, ROUTED, group('admin', OTHER)],
+    ['another route', true, { ...COMPOSED, 'traefik.rule': 'a' }, group('api', OTHER, COMPOSED)],
+    ['another network', true, ROUTED, { ...group('api', OTHER), network: 'aaaaaaaaaa' }],
+  ])('beside one with %s is listed for proxies: %s', (_, expected, labels, elsewhere) => {
+    const own = { ...drained, containers: [], groups: [group('api', DRAINED, labels)] };
+    const hosts = [own, { ...other, containers: [], groups: [elsewhere] }];
+    expect(isListed(hosts)).toBe(expected);
+    expect(drainEffect(hosts, own).remaining.includes('api')).toBe(expected);
+  });
+
+  test('has no replica in a container of its name in another project', () => {
+    const own = host('a', [named('db', DRAINED, { project: 'shop' })], { isDrained: true });
+    const beside = (project: string) => drainEffect([own, host('b', [named('db', OTHER, { project })])], own);
+    expect(beside('blog').remaining).toEqual(['db']);
+    expect(beside('shop').remaining).toEqual([]);
+  });
+});
+
+describe('member-drain', () => {
+  const { nodeId, address, port, replicaId } = member(2);
+  const drain = { kind: 'member-drain', nodeId, drained: true } as const;
+
+  test('lasts through an update, a rejoin, a join and a snapshot, until the host is resumed', () => {
+    const { log, apply } = shopCluster(2, 9);
+    const flags = (): readonly boolean[] | null => {
+      const restored = decodeState(encodeState(log.state));
+      return restored && catalogOf(restored, []).hosts.map(({ isDrained }) => isDrained);
+    };
+    for (const proposal of [
+      drain,
+      { kind: 'member-update', nodeId, name: 'renamed', address, port },
+      { kind: 'rejoin', requestId: 'rejoin-2', nodeId, retired: replicaId },
+      joinCommand(2, { requestId: 'join-again' }),
+    ] as const) {
+      expect(apply(proposal).kind).not.toBe('refused');
+      expect(flags(), proposal.kind).toEqual([false, true]);
+    }
+    apply({ ...drain, drained: false });
+    expect(flags()).toEqual([false, false]);
+  });
+
+  test('may come from a learner only for itself', () => {
+    expect(authorize(drain, { nodeId, role: 'learner' })).toBeNull();
+    expect(authorize(drain, { nodeId: node(3), role: 'learner' })?.code).toBe('not-yours');
+  });
+
+  test('names the outdated hosts', () => {
+    expect(levelError(drain, [{ name: 'db-1', isOutdated: true, isResponding: true }]).text).toBe(
+      '"member drain" needs a newer version of tsflannel (feature level 9) on db-1.',
+    );
+  });
+});
