@@ -157,6 +157,7 @@ export default defineConfig({
           'managed-network',
           'names',
           'outages',
+          'patching',
           'podman',
           'restarts',
           'traefik',

@@ -14,11 +14,11 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name examples.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name traefik.test.ts | sort | xargs)"
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name examples.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name traefik.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts test/docker/examples.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'restarts --project docker test/docker/restarts.test.ts'
-  'traefik --project docker test/docker/traefik.test.ts'
+  'traefik --project docker test/docker/traefik.test.ts test/docker/patching.test.ts'
   'packages --project packages'
   'operations --project scenarios test/scenarios/operations.test.ts'
   'first-contact --project scenarios test/scenarios/first-contact.test.ts'

@@ -9,7 +9,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { open } from '../lab/firewall/sockets.ts';
 import type { Namespace } from '../lab/namespace.ts';
 
-const NGINX = '/var/cache/tsflannel-nginx/bookworm/usr/sbin/nginx';
+export const NGINX = '/var/cache/tsflannel-nginx/bookworm/usr/sbin/nginx';
 const MOUNTS = ['/usr', '/lib', '/lib64', '/etc/passwd', '/etc/group'].filter(existsSync);
 /** How long a request may take before it counts as failed. It allows for a busy machine. */
 const REQUEST_MS = 20_000;
@@ -63,7 +63,7 @@ export async function request(
   socket.write('GET / HTTP/1.0\r\n\r\n');
   const response = await text(socket).catch((error) => `${error.code ?? error.message}`);
   const [head = '', body = ''] = response.split('\r\n\r\n');
-  return head.startsWith('HTTP/1.1 200') ? body.split(' ') : [head.split('\r\n')[0] || 'empty response'];
+  return /^HTTP\/1\.[01] 200/.test(head) ? body.split(' ') : [head.split('\r\n')[0] || 'empty response'];
 }
 
 /** A client that sends one request after the other to the proxy. */
@@ -73,10 +73,10 @@ export class Load implements AsyncDisposable {
   readonly #running: Promise<void>;
   #isStopped = false;
 
-  constructor(proxy: Namespace, pauseMs: number) {
+  constructor(proxy: Namespace, pauseMs: number, port = 80) {
     this.#running = (async () => {
       while (!this.#isStopped) {
-        this.results.push((await request(proxy, '127.0.0.1', 80))[0] ?? '');
+        this.results.push((await request(proxy, '127.0.0.1', port))[0] ?? '');
         if (pauseMs > 0) await delay(pauseMs);
       }
     })();
