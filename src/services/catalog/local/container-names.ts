@@ -94,7 +94,8 @@ function shortIdOf({ id }: EngineContainer): string {
 /** Parses `name:alias`. */
 function parseLink(link: string): readonly (readonly [alias: string, name: string])[] {
   const [name = '', alias = ''] = link.toLowerCase().split(':');
-  return LABEL.test(name) && LABEL.test(alias) ? [[alias, name]] : [];
+  const isResolvable = LABEL.test(name) || DOTTED.test(name);
+  return isResolvable && LABEL.test(alias) ? [[alias, name]] : [];
 }
 
 function toLabels(names: readonly string[]): readonly string[] {
