@@ -2,11 +2,13 @@
  * Connects the catalog of containers to its inputs, and to the features that follow it: DNS, service
  * addresses, discovery for proxies, and the announcers. They start once the data plane is ready.
  */
+import { setTimeout as delay } from 'node:timers/promises';
 import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import type { ListExchange } from '../cluster/lists/list-exchange.ts';
 import type { NodeId } from '../cluster/state/node-id.ts';
 import { messageOf } from '../lib/errors.ts';
+import { isShuttingDown } from '../linux/system-state.ts';
 import { Balancer } from '../services/addresses/balancer.ts';
 import { Announcer } from '../services/announce/announcer.ts';
 import { LABEL_ANNOUNCEMENT } from '../services/announce/label-announcement.ts';
@@ -20,6 +22,9 @@ import type { HostResources } from './membership/host-resources.ts';
 import type { RunningAgent } from './operations/operation.ts';
 import { queryHost } from './operations/queries/query-host.ts';
 import { Parts } from './parts.ts';
+
+/** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
+const LAST_LIST_MS = 1_000;
 
 export class ContainerServices {
   readonly names: NameService;
@@ -115,8 +120,19 @@ export class ContainerServices {
     return isWritten;
   }
 
-  close(): Promise<void> {
-    return this.#parts.close();
+  async close(): Promise<void> {
+    await this.#withdrawAtShutdown();
+    await this.#parts.close();
+  }
+
+  /** With Podman or live-restore, containers outlive the agent in a shutdown, and nobody would report their end. */
+  async #withdrawAtShutdown(): Promise<void> {
+    const hasContainers = this.catalog.local?.some(
+      ({ isRunning, networks }) => isRunning && networks.length > 0,
+    );
+    if (!hasContainers || !(await isShuttingDown())) return;
+    this.#keeper.withdrawLocal();
+    await delay(LAST_LIST_MS);
   }
 
   #distribute(catalog: Catalog): void {

@@ -1,9 +1,11 @@
 /** Each way of stopping, on each version of Docker, as a proxy on another host sees it. Only in the long run. */
 import { describe, expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
 import type { Named } from '../lab/cluster.ts';
 import { passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
+import { DebianRoot } from '../support/debian-root.ts';
 import { discover } from '../support/discovery.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
 
@@ -64,5 +66,47 @@ describe.each(ENGINES)('a replica on Docker $version', (which) => {
     await hasEnded(engine);
     await host('c').engine.runContainer('afterwards', ['--network=shop']);
     await isListed('afterwards web');
+  });
+});
+
+describe('a replica that outlives the agent, with live-restore under systemd', () => {
+  let root: DebianRoot;
+  let peer: Agent;
+
+  useLab(async (lab) => {
+    const l2 = await lab.l2('lan');
+    root = await DebianRoot.start(lab, l2);
+    peer = new Agent(await lab.host('b', { l2, address: '10.99.1.12/24', gateway: '10.99.1.11' }));
+    await root.installProgram();
+    await root.shell(`
+      echo '{"data-root": "/run/docker-data", "live-restore": true}' | install -D /dev/stdin /etc/docker/daemon.json
+      systemctl start docker
+      tsflannel init --iface eth0 --docker
+      tsflannel network create shop --share-labels traefik --timeout 60s
+      tar -c -C /bin busybox | docker import - tools
+      docker run -d --name web --network shop --label io.tsflannel.service=backend tools /busybox sleep inf`);
+    const { token } = JSON.parse(await root.shell('tsflannel token create --json'));
+    await peer.json(['join', token, '10.99.1.11', '--detach']);
+  });
+
+  function listed(): Promise<string> {
+    const socket = `unix://${peer.runDir}/docker/shop/docker.sock`;
+    return peer.host.run(['docker', '-H', socket, 'ps', '--format={{.Names}}']);
+  }
+
+  test('stays in use when only the agent stops', async () => {
+    await passes('it is listed', async () => expect(await listed()).toBe('web\n'));
+    await root.shell('systemctl stop tsflannel');
+    expect(await listed()).toBe('web\n');
+    await root.shell('systemctl start tsflannel');
+  });
+
+  test('is withdrawn in a shutdown, while its host is still reachable', async () => {
+    // This unit keeps the shutdown from finishing.
+    await root.shell(`
+      systemd-run --remain-after-exit -p ExecStop='/bin/sleep inf' -p TimeoutStopSec=infinity true
+      systemctl start --no-block poweroff.target`);
+    await passes('the agent has ended', async () => expect(await root.unitProperty('MainPID')).toBe('0'));
+    expect(await listed()).toBe('');
   });
 });

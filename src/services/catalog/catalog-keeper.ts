@@ -91,6 +91,12 @@ export class CatalogKeeper implements AsyncDisposable {
     if (!this.#isCaughtUp && this.#hasReadAll()) this.#endCatchUp();
   }
 
+  /** Counts all containers of this host as stopping from now on. */
+  withdrawLocal(): void {
+    this.#local.withdraw();
+    this.refresh();
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isClosed = true;
     clearTimeout(this.#catchUpTimer);

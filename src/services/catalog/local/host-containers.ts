@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { bridgeOf } from '../../../cluster/state/named-network.ts';
 import { NONE, reuse } from '../../../lib/immutable.ts';
 import { Worker } from '../../../lib/worker.ts';
+import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import { leaseContainers } from '../../../runtime/containers/lease-containers.ts';
 import type { EngineState } from '../../../runtime/engine/engine.ts';
 import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
@@ -23,6 +24,11 @@ export interface HostContainersOptions {
   readonly onError: (error: unknown) => void;
 }
 
+interface RuntimeView {
+  readonly state: EngineState;
+  readonly containers: readonly EngineContainer[];
+}
+
 /** How often it is checked whether containers still run without Docker, which takes longer to start again. */
 const DEPARTURE_MS = 200;
 
@@ -32,6 +38,9 @@ export class HostContainers implements AsyncDisposable {
   readonly #options: HostContainersOptions;
   readonly #departures: Worker;
   #settings: CatalogSettings | null = null;
+  /** What `list` was made from; null once those containers have gone. */
+  #view: RuntimeView | null = null;
+  #isWithdrawn = false;
   #describer: { readonly inputs: Parameters<typeof endpointKinds>; readonly describe: Describer } | null =
     null;
 
@@ -43,15 +52,25 @@ export class HostContainers implements AsyncDisposable {
   /** Follows a change of the runtime's containers or of the settings. */
   update(settings: CatalogSettings): void {
     const { engine, hasAnnounced } = this.#options;
+    if (this.#isWithdrawn) return;
     this.#settings = settings;
     if (engine.state !== null) {
-      this.list = reuse(this.list ?? undefined, this.#describe(engine.state, settings));
+      this.#view = { state: engine.state, containers: engine.containers };
+      this.list = reuse(this.list ?? undefined, this.#describe(this.#view, settings));
       if (lacksLabels(this.list, settings.sharingNetworks)) void engine.refresh();
       return;
     }
     const mayHaveContainers = this.list === null ? hasAnnounced() : this.list.length > 0;
     if (mayHaveContainers) this.#departures.wake();
     else if (engine.isCurrent) this.list = NONE;
+  }
+
+  /** Counts all containers as stopping from now on, whatever the runtime says. */
+  withdraw(): void {
+    this.#isWithdrawn = true;
+    if (this.#view === null || this.#settings === null) return;
+    const containers = this.#view.containers.map((each): EngineContainer => ({ ...each, isStopping: true }));
+    this.list = this.#describe({ ...this.#view, containers }, this.#settings);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -72,11 +91,15 @@ export class HostContainers implements AsyncDisposable {
     if (engine.state !== null) return;
     if (left !== null) return this.#departures.wake(DEPARTURE_MS);
     this.list = NONE;
+    this.#view = null;
     onGone();
   }
 
-  #describe({ networks }: EngineState, settings: CatalogSettings): readonly LocalContainer[] {
-    const { containers, runtime } = this.#options.engine;
+  #describe(
+    { state: { networks }, containers }: RuntimeView,
+    settings: CatalogSettings,
+  ): readonly LocalContainer[] {
+    const { runtime } = this.#options.engine;
     const { named } = settings.networks;
     const layout = networks.map(({ id, name, subnets, device }) => ({ id, name, subnets, device }));
     const local = this.#describerFor(layout, settings.subnets, named)(containers);
