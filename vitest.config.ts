@@ -152,6 +152,7 @@ export default defineConfig({
         exclude: longOnly(
           'docker',
           'compose',
+          'differential',
           'examples',
           'flush',
           'managed-network',

@@ -118,6 +118,12 @@ need_debian_ssh() {
 
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
 
+# docker-py and the libraries that it imports, which are all plain Python.
+need_docker_py() {
+  command -v python3 >/dev/null || apt_install python3 || return
+  releases=trixie need_unpacked /var/cache/tsflannel-docker-py python3-{docker,requests,urllib3,idna,certifi,chardet}
+}
+
 # Debian has no Traefik, so it comes from conda-forge. TSFLANNEL_TEST_TRAEFIK may name another build.
 need_traefik() {
   [ -x "${TSFLANNEL_TEST_TRAEFIK:-/var/cache/tsflannel-traefik/bin/traefik}" ] && return

@@ -14,8 +14,9 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name examples.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name traefik.test.ts | sort | xargs)"
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name traefik.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts test/docker/examples.test.ts'
+  'differential --project docker test/docker/differential.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'restarts --project docker test/docker/restarts.test.ts'
   'traefik --project docker test/docker/traefik.test.ts test/docker/patching.test.ts'
@@ -72,6 +73,7 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = docker ]; then (. deploy/prepare.sh && need_prometheus) || true; fi
   if [ "$name" = compose ]; then (. deploy/prepare.sh && need_example_root) || true; fi
   if [ "$name" = traefik ] || [ "$name" = vm-rented-server ]; then (. deploy/prepare.sh && need_traefik) || true; fi
+  if [ "$name" = differential ]; then (. deploy/prepare.sh && need_traefik && need_docker_py) || true; fi
   vitest=(node_modules/.bin/vitest)
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi
   if [ "$name" = fast-path ]; then export TSFLANNEL_TEST_FAST_PATH=1; else unset TSFLANNEL_TEST_FAST_PATH; fi

@@ -176,7 +176,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
 
   test('why and connections name a wrong port, and a paused, killed or removed container', async () => {
     const { engine, shell } = host('c');
-    const db = await engine.runContainer('db', ['--network', 'shop']);
+    const db = await engine.runContainer('db', ['--network', 'shop', '--network-alias=db.example.test']);
     await isDiagnosed('db:81', /^port-closed: .* on c .* port 81/, () =>
       request(proxy.namespace, db.address, 81),
     );
@@ -188,6 +188,9 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     const killed = /^container-stopped: db on c exited with code 137, \d+ \w+ ago/;
     await isDiagnosed('db:80', killed, lookUp('db'));
     expect(await why('a', `${db.address}:80`)).toMatch(killed);
+    for (const name of ['db.shop.network.tsflannel.internal', 'db.example.test']) {
+      expect(await why('a', `${name} --from proxy`)).toMatch(killed);
+    }
     await shell('docker rm db');
     await isDiagnosed('db:80', /^container-removed: db on c/, lookUp('db'));
     expect(await host('a').shell('tsflannel ps')).not.toMatch(/^db /m);
@@ -375,6 +378,20 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     );
     await a.shell('docker exec prometheus busybox test -S /discovery/docker.sock');
     expect(await discover(a, 'inspect web-b')).not.toContain('other.key');
+  });
+
+  test("discovery omits a lost host's containers through a restart of the agent, and works without DNS", async () => {
+    const { agent, shell } = host('a');
+    const lost = host('c').agent.host;
+    const listed = (): Promise<string> =>
+      discover(host('a'), 'ps --filter name=web- --format {{.Names}} | sort');
+    await lost.ip('link set eth0 down');
+    await shell('tsflannel config set Names=false');
+    await passes('c is left out', async () => expect(await listed()).toBe('web-b\n'));
+    await agent.restart();
+    expect(await listed()).toBe('web-b\n');
+    await lost.configure(['link set eth0 up', 'route replace default via 10.99.2.1']);
+    await passes('c is back', async () => expect(await listed()).toBe('web-b\nweb-c\n'));
   });
 
   test('removing the network removes the table and the route', async () => {
