@@ -15,6 +15,7 @@ import { discover, runPrometheus, runWebServer } from '../support/discovery.ts';
 import { type DockerContainer, ENGINES } from '../support/docker-engine.ts';
 import { refuses, writeTools } from '../support/firewall-tools.ts';
 import { Load, request, writeShop } from '../support/shop.ts';
+import { surviveStraySegments } from '../support/stray-segment.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const HOSTS = ['a', 'b', 'c'];
@@ -45,6 +46,9 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     (await host(on).agent.status()).problems
       .flatMap(({ code, text, fix }) => (code.startsWith('service') ? `${text} ${fix}` : []))
       .join('\n');
+
+  const replicas = (): Promise<Namespace[]> =>
+    Promise.all(HOSTS.map(async (on) => (await host(on).engine.container('shop-api-1')).namespace));
 
   async function why(on: string, line: string): Promise<string> {
     const { conclusion } = JSON.parse(
@@ -125,7 +129,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
   });
 
   test.each([0, 1])(
-    'with br_netfilter at %i, three replicas share the connections, also their own',
+    'with br_netfilter at %i, three replicas share the connections, also their own, which survive stray segments',
     async (value) => {
       await host('a').agent.host.sysctl(BR_NETFILTER, value);
       await Promise.all(HOSTS.map((on) => compose(on, 'up -d api')));
@@ -138,6 +142,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
         expect(new Set(served.map(([, seen]) => seen))).toEqual(new Set([source]));
       }
       await reaches('a b c', (await host('a').engine.container('shop-api-1')).namespace);
+      await surviveStraySegments(proxy.namespace, address, await replicas());
     },
   );
 
@@ -153,6 +158,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       const { connections } = await agent.ask('applications', { withConnections: true });
       const lines = connections
         .filter(({ client, outcome }) => client.name === 'shop-proxy-1' && outcome === 'established')
+        .filter(({ port }) => port === 3000)
         .map(({ service, server, publishedPort }) => [service, server.node?.name, publishedPort]);
       expect(lines).toEqual(HOSTS.map((on) => ['backend', on, null]));
     });
@@ -226,6 +232,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     expect(await request(own, address, 3000)).toEqual(['ECONNREFUSED']);
     await host('a').shell('tsflannel network update shop --host-access=a --timeout 60s');
     await reaches('a b c', own);
+    await surviveStraySegments(own, address, await replicas());
     expect(await host('a').shell('tsflannel ping backend --count 1')).toContain('shop-api-1');
     expect(await request(host('b').agent.host, address, 3000)).toEqual(['ECONNREFUSED']);
     expect(await isBlocked(unattached.namespace, address, 3000)).toBe(true);

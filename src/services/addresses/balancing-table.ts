@@ -35,6 +35,8 @@ export interface BalancedService {
   readonly address: Ip;
   /** The replicas that get new connections, in a fixed order. */
   readonly active: readonly Ip[];
+  /** The replicas that may have connections. */
+  readonly reachable: readonly Ip[];
 }
 
 /** Before Docker's destination NAT. nft lists this number as it is written. */
@@ -46,6 +48,12 @@ const RETRY_TIME = '2s500ms';
 const RETRIES_MAX = 65_536;
 /** A client's address and port. */
 const CLIENT = 'ipv4_addr . inet_service';
+/**
+ * A replica's segment outside the TCP window is invalid to conntrack, and misses the NAT. The client, or this host
+ * if it masquerades, knows no such connection and sends a reset, which the replica would accept. Dropping that
+ * reset, rather than the segment, loses no data of a direct connection that conntrack has lost track of.
+ */
+const DROP_STRAY_RESET = 'ct state invalid tcp flags rst ip daddr @tsf-replicas drop';
 
 export function balancingTables(networks: readonly BalancedNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
@@ -53,6 +61,7 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
   const local = networks.flatMap(({ slice, services }) =>
     services.flatMap(({ active }) => active.filter((ip) => cidrContains(slice, ip))),
   );
+  const replicas = new Set(served.flatMap(({ active, reachable }) => [...active, ...reachable]));
   const toService = `oifname ${ANY_BRIDGE} ct original ip daddr @tsf-pools`;
   const sets: readonly NamedSet[] = [
     intervalSet(
@@ -70,6 +79,7 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       'ipv4_addr . ipv4_addr',
       local.map((ip) => `${ip} . ${ip}`),
     ),
+    hashSet('tsf-replicas', 'ipv4_addr', [...replicas]),
     portRecord(UNSERVED_SET).set,
     expiringSet('tsf-refused', CLIENT, RETRIES_MAX, 'timeout 10s'),
     expiringSet('tsf-retrying', CLIENT, RETRIES_MAX, `timeout ${RETRY_TIME}`),
@@ -110,7 +120,9 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       'tcp sequence 0 tcp flags rst ct direction reply ct status dnat ct original ip daddr @tsf-pools goto tsf-retry',
       // Packets that conntrack does not accept miss the NAT, and would circle on the pool's route.
       'iif "lo" ip daddr @tsf-pools drop',
+      `iifname ${ANY_BRIDGE} ${DROP_STRAY_RESET}`,
     ]),
+    filterChain('tsf-own-resets', 'output', 'mangle', [DROP_STRAY_RESET]),
   ];
   return [{ family: 'ip', sets, chains }];
 }
