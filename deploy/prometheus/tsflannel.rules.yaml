@@ -84,6 +84,22 @@ groups:
         annotations:
           summary: "Another program on {{ $labels.instance }} keeps removing tsflannel's routes or rules."
           description: "The agent log shows what was repaired; docs/reference/host.md lists the usual causes."
+      - alert: TsflannelConntrackNearlyFull
+        expr: tsflannel_conntrack_entries / tsflannel_conntrack_entries_limit >= 0.8
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The conntrack table of {{ $labels.instance }} is {{ $value | humanizePercentage }} full."
+          description: "A full table drops new connections. Raise net.netfilter.nf_conntrack_max on that host."
+      - alert: TsflannelDescriptorStoreRefused
+        expr: tsflannel_problems{code="descriptor-store-refused"} > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "systemd on {{ $labels.instance }} does not keep the agent's sockets."
+          description: "DNS queries may fail while the agent restarts. Run \"tsflannel status\" on that host for the fix."
       - alert: TsflannelSubnetsRunOut
         expr: min by (job, family) (tsflannel_subnets_free) < 5
         for: 10m

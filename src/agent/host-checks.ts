@@ -1,7 +1,6 @@
 /**
- * Finds settings of the host that harm the network: other programs that undo the agent's changes, and a NIC that
- * corrupts the checksums of tunnelled packets. The checks take their input from the data plane, and start when it is
- * ready.
+ * Finds what harms the network on this host: exhausted limits, other programs that undo the agent's changes, and
+ * a NIC that corrupts the checksums of tunnelled packets. The last two are checked once the data plane is ready.
  */
 
 import type { Problem } from '../api/status.ts';
@@ -9,6 +8,7 @@ import { subnetOf } from '../cluster/state/lease.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import { answersSyn, ChecksumWatch, type TunnelPath } from '../dataplane/tunnels/checksum-offload.ts';
 import { type HostNeeds, hostNeeds } from '../diagnose/host/host-settings.ts';
+import { LimitsWatch } from '../diagnose/host/limits-watch.ts';
 import { HostSettingsWatch } from '../diagnose/host/settings-watch.ts';
 import type { Log } from '../lib/log.ts';
 import { cidrBase } from '../lib/net/cidr.ts';
@@ -31,6 +31,7 @@ const SPACING_MS = 1_000;
 export class HostChecks {
   readonly #options: HostChecksOptions;
   readonly #hostSettings: HostSettingsWatch;
+  readonly #limits: LimitsWatch;
   readonly #ethtool = Ethtool.open();
   readonly #checksums: ChecksumWatch;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
@@ -39,11 +40,12 @@ export class HostChecks {
     const { log } = options;
     this.#options = options;
     this.#hostSettings = new HostSettingsWatch({ needs: () => this.#needs(), log });
+    this.#limits = new LimitsWatch(log);
     this.#checksums = new ChecksumWatch({ offload: this.#ethtool, answersSyn, log });
   }
 
   get problems(): readonly Problem[] {
-    return [...this.#hostSettings.problems, ...this.#checksums.problems];
+    return [...this.#limits.problems, ...this.#hostSettings.problems, ...this.#checksums.problems];
   }
 
   /** Checks the host's settings again. To be called after each pass of a data plane that is ready. */
@@ -56,6 +58,7 @@ export class HostChecks {
   }
 
   async close(): Promise<void> {
+    await this.#limits.close();
     await this.#hostSettings.close();
     await this.#checksums.close();
     this.#ethtool[Symbol.dispose]();

@@ -2,13 +2,21 @@
  * systemd's file descriptor store, which keeps sockets and eBPF objects open from one agent to the next, across a restart or
  * a crash. systemd empties it when the service stops. Without a store nothing is inherited, and nothing is kept.
  */
-import { readlinkSync } from 'node:fs';
+import { execFile } from 'node:child_process';
+import { readFileSync, readlinkSync } from 'node:fs';
+import { promisify } from 'node:util';
 import { notifySystemd } from './sd-notify.ts';
 import * as libc from './syscalls/libc.ts';
 
+const QUERY_TIMEOUT_MS = 30_000;
+
 export class DescriptorStore {
+  /** Called when a descriptor is offered or removed. */
+  onChange: (() => void) | null = null;
   readonly #socket: string | undefined;
   readonly #names = new Set<string>();
+  /** The descriptors that could not even be sent. */
+  readonly #unsent = new Set<string>();
   /** The inherited descriptors that nobody has taken yet. */
   readonly #untaken = new Map<string, number>();
 
@@ -23,6 +31,11 @@ export class DescriptorStore {
       if (holds(() => /^(socket:|anon_inode:bpf)/.test(readlinkSync(`/proc/self/fd/${fd}`))))
         this.#untaken.set(name, fd);
     }
+  }
+
+  /** How many descriptors systemd has, unless it has refused some. */
+  get offered(): number {
+    return this.#names.size + this.#unsent.size;
   }
 
   has(name: string): boolean {
@@ -42,14 +55,17 @@ export class DescriptorStore {
 
   /** Stores a descriptor in place of any other of this name, which must have no colon. The caller still owns it. */
   put(name: string, fd: number): void {
+    if (this.#socket === undefined) return;
     this.remove(name);
     // By default systemd drops a descriptor that polls as an error, as an eBPF map does.
     if (this.#send(`FDSTORE=1\nFDPOLL=0\nFDNAME=${name}`, fd)) this.#names.add(name);
+    else this.#unsent.add(name);
   }
 
   /** To be called when a stored descriptor is closed permanently. */
   remove(name: string): void {
-    if (this.#names.delete(name)) this.#send(`FDSTOREREMOVE=1\nFDNAME=${name}`);
+    const wasOffered = this.#names.delete(name) || this.#unsent.delete(name);
+    if (wasOffered) this.#send(`FDSTOREREMOVE=1\nFDNAME=${name}`);
     const fd = this.#untaken.get(name);
     if (fd !== undefined) libc.close(fd);
     this.#untaken.delete(name);
@@ -62,7 +78,23 @@ export class DescriptorStore {
 
   /** A failure costs only the handover, and is logged when the agent reports its readiness to the same socket. */
   #send(message: string, fd?: number): boolean {
-    return holds(() => notifySystemd(message, this.#socket, fd));
+    this.onChange?.();
+    return holds(() => notifySystemd(message, this.#socket, { passedFd: fd }));
+  }
+}
+
+/** How many descriptors systemd keeps for the service of this process. Null if systemd does not say. */
+export async function queryStore(signal: AbortSignal): Promise<{ unit: string; kept: number } | null> {
+  try {
+    const unit = /[^/\n]+\.service$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[0];
+    if (unit === undefined) return null;
+    const query = ['show', '--property=MainPID,NFileDescriptorStore', '--', unit];
+    const { stdout } = await promisify(execFile)('systemctl', query, { signal, timeout: QUERY_TIMEOUT_MS });
+    const kept = /^NFileDescriptorStore=(\d+)$/m.exec(stdout)?.[1];
+    const isOurs = stdout.split('\n').includes(`MainPID=${process.pid}`);
+    return isOurs && kept !== undefined ? { unit, kept: Number(kept) } : null;
+  } catch {
+    return null;
   }
 }
 

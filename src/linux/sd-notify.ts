@@ -7,15 +7,26 @@ import * as libc from './syscalls/libc.ts';
 
 export const AF_UNIX = 1;
 const SOCK_DGRAM_CLOEXEC = 2 | 0o2000000;
+const MSG_DONTWAIT = 0x40;
 const MSG_NOSIGNAL = 0x4000;
 /** The size of sun_path in sockaddr_un. */
 const PATH_BYTES_MAX = 108;
+
+interface NotifyOptions {
+  readonly passedFd?: number | undefined;
+  /** False to fail instead of waiting while systemd's queue is full. */
+  readonly waits?: boolean;
+}
 
 /**
  * Sends a message of sd_notify(3), with a copy of the descriptor `passedFd`. Returns false outside systemd, where
  * `socketName` is unset. Throws if the socket cannot be reached.
  */
-export function notifySystemd(message: string, socketName: string | undefined, passedFd?: number): boolean {
+export function notifySystemd(
+  message: string,
+  socketName: string | undefined,
+  { passedFd, waits = true }: NotifyOptions = {},
+): boolean {
   if (socketName === undefined || socketName === '') return false;
   const address = unixAddress(socketName);
   const fail = (call: string): never => {
@@ -28,7 +39,8 @@ export function notifySystemd(message: string, socketName: string | undefined, p
     const control = Buffer.from(
       new Int32Array(passedFd === undefined ? [] : [20, 0, 1, 1, passedFd, 0]).buffer,
     );
-    return libc.sendmsg(fd, Buffer.from(message), MSG_NOSIGNAL, address, control) >= 0 || fail('sendmsg');
+    const flags = waits ? MSG_NOSIGNAL : MSG_NOSIGNAL | MSG_DONTWAIT;
+    return libc.sendmsg(fd, Buffer.from(message), flags, address, control) >= 0 || fail('sendmsg');
   } finally {
     libc.close(fd);
   }

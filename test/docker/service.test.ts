@@ -84,6 +84,30 @@ test.each([
   expect(await client?.line(/answers/)).toContain(root.host.address);
 });
 
+test('a frozen agent is killed without a core dump, and the next one reports a store that refuses descriptors', async () => {
+  const problems = (): Promise<string> => root.shell('tsflannel status --json || true');
+  const dropIn = '/run/systemd/system/tsflannel.service.d';
+  expect(await root.unitProperty('WatchdogUSec')).toBe('30s');
+  expect(await root.shell('journalctl --quiet --unit=tsflannel')).not.toContain('descriptor-store-refused');
+  // The test shortens the limit in the frozen agent's place, so that no slow agent is ever killed.
+  await root.shell(`
+    mkdir ${dropIn}
+    printf '[Service]\\nFileDescriptorStoreMax=0\\n' >${dropIn}/test.conf
+    systemctl daemon-reload
+    pid=$(systemctl show --property=MainPID --value tsflannel)
+    kill -STOP $pid
+    NOTIFY_SOCKET=/run/systemd/notify systemd-notify --pid=$pid WATCHDOG_USEC=100000`);
+  await passes('systemd kills the agent', async () =>
+    expect(await root.shell('journalctl --quiet --unit=tsflannel')).toMatch(
+      /Watchdog timeout.*status=9\/KILL/s,
+    ),
+  );
+  await passes('the next agent warns', async () =>
+    expect(await problems()).toContain("kept 0 of the agent's 5"),
+  );
+  await root.shell(`rm -r ${dropIn}; systemctl daemon-reload`);
+});
+
 test('turning DNS off, and stopping the service, leave nothing in the descriptor store', async () => {
   await root.shell('tsflannel config set Names=false');
   await passes('the store is empty', () => expectStored(0));

@@ -84,6 +84,19 @@ describe('the why command', () => {
     expect(text.stdout.split('\n').length).toBeLessThan(25);
   });
 
+  test('names a full conntrack table of the other host, as its status does', async () => {
+    // The real limit is shared by the whole machine, so only the agent is shown a full table.
+    const files = '/proc/sys/net/netfilter/nf_conntrack';
+    const asAgent = `nsenter --target ${agent('b').program.pid} --mount`;
+    await hosts.b.run(['sh', '-ec', `${asAgent} mount --bind ${files}_max ${files}_count`]);
+    onTestFinished(async () => void (await hosts.b.run(['sh', '-ec', `${asAgent} umount ${files}_count`])));
+    const { conclusion } = await seen('a', box('b').address, 'conntrack-full');
+    expect(conclusion.text).toContain('table of b is full');
+    expect((await agent('b').status()).problems).toContainEqual(
+      expect.objectContaining({ code: 'conntrack-full', severity: 'error' }),
+    );
+  });
+
   test('explains external, unassigned and local addresses', async () => {
     const { code, stdout } = await agent('a').cli(['why', '192.0.2.1', '--json']);
     expect([code, JSON.parse(stdout).conclusion.code]).toEqual([1, 'outside']);

@@ -102,7 +102,11 @@ describe('tsflannel.service', () => {
     for (const [key, value] of Object.entries(wanted))
       expect([key, ...values(service, key)]).toEqual([key, value]);
     const [storeSize] = values(service, 'FileDescriptorStoreMax');
-    expect(values(service, 'Environment')).toEqual(['UV_THREADPOOL_SIZE=6', `FDSTORE=${storeSize}`]);
+    expect(values(service, 'Environment')).toEqual([
+      'UV_THREADPOOL_SIZE=6',
+      `FDSTORE=${storeSize}`,
+      'AGENT_WATCHDOG_SEC=30',
+    ]);
   });
 
   test("allows writes to /proc/sys/net, V8's JIT compiler, and access to the host network", () => {

@@ -173,6 +173,11 @@ export const METRICS = {
     'tsflannel_firewall_repairs_total',
     'Reconciliations that repaired firewall rules or settings changed by another program.',
   ),
+  conntrackEntries: gauge('tsflannel_conntrack_entries', "Entries in the host's conntrack table."),
+  conntrackLimit: gauge(
+    'tsflannel_conntrack_entries_limit',
+    'Entries at which the kernel drops new connections.',
+  ),
   fastPathPackets: counter(
     'tsflannel_fast_path_packets_total',
     'Packets between containers of this and other hosts while the fast path is on, by path: fast or ordinary.',

@@ -7,6 +7,7 @@ import { relayInUse } from '../../api/relayed.ts';
 import { type NodeRef, PATH_STATES, RAFT_ROLES } from '../../api/status.ts';
 import type { AgentState } from '../../diagnose/status/agent-state.ts';
 import { assess, votersInMaintenance } from '../../diagnose/status/health.ts';
+import type { ConntrackUsage } from '../../linux/conntrack-usage.ts';
 import { METRICS, type MetricDefinition } from './metric-definitions.ts';
 
 /** Counts of durations by upper bound in seconds. The last count is for durations above all bounds. */
@@ -67,6 +68,7 @@ export interface MetricInputs {
   readonly passes: Summary;
   readonly repairs: ReadonlyMap<string, number>;
   readonly firewall: Summary & { readonly repairs: number };
+  readonly conntrack: ConntrackUsage | null;
   readonly questions: { readonly answered: number; readonly passedOn: number };
   readonly process: ProcessMetrics;
 }
@@ -157,6 +159,8 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     repairs: [...inputs.repairs],
     firewallPasses: firewall,
     firewallRepairs: firewall.repairs,
+    conntrackEntries: inputs.conntrack?.entries,
+    conntrackLimit: inputs.conntrack?.limit,
     fastPathPackets:
       agent.fastPath &&
       Object.entries({ fast: agent.fastPath.fastPackets, ordinary: agent.fastPath.ordinaryPackets }),

@@ -13,6 +13,7 @@ import { DOCKER_PROBLEMS } from './docker.ts';
 import { DOCKER_NETWORK_PROBLEMS } from './docker-networks.ts';
 import { ERROR_PROBLEMS } from './errors.ts';
 import { FIREWALL_PROBLEMS } from './firewall.ts';
+import { HOST_LIMIT_PROBLEMS } from './host-limits.ts';
 import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
 import { ISOLATION_PROBLEMS } from './isolation.ts';
 import { KERNEL_PROBLEMS } from './kernel.ts';
@@ -28,6 +29,7 @@ const DEFINITIONS = {
   ...DNS_PROBLEMS,
   ...DOCKER_PROBLEMS,
   ...FIREWALL_PROBLEMS,
+  ...HOST_LIMIT_PROBLEMS,
   ...HOST_SETTING_PROBLEMS,
   ...KERNEL_PROBLEMS,
   ...ISOLATION_PROBLEMS,

@@ -18,6 +18,7 @@ export const CAUSE_CODES = {
   'peer-silent': "neither the other host's subnet nor its agent responds",
   'firewall-here': 'a rule on this host drops the packets, the replies or the tunnel; the rule is shown',
   'firewall-there': 'the same on the other host',
+  'conntrack-full': "a host's conntrack table is full, so its kernel drops new connections",
   'no-bridge-here': 'no bridge on this host uses its subnet: Docker uses another one, or is not running',
   'no-bridge-there': 'the same on the other host',
   'forwarding-here': 'IP forwarding is off for an interface of this host',

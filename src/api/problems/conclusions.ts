@@ -162,6 +162,8 @@ export function peerConclusion(fault: Exclude<PeerFault, { kind: 'unexamined' }>
     case 'tunnel-rule':
     case 'probe-rule':
       return cause(fault.host === self ? 'firewall-here' : 'firewall-there', text, fix);
+    case 'conntrack-full':
+      return cause('conntrack-full', text, fix);
     case 'wrong-address':
       return cause('wrong-address', text, fix);
     case 'tunnel-blocked':

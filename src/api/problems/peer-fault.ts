@@ -6,6 +6,7 @@
  */
 import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { conntrackFull } from './host-limits.ts';
 import { type NatFaults, noRelay, outgoingUdpBlocked, publicPortClosed } from './nat-fault.ts';
 
 export interface TunnelPort {
@@ -32,6 +33,7 @@ interface Faults extends NatFaults {
   'link-down': { host: string; iface: string };
   /** The peer was switched off, and another member has its address now. */
   'address-taken': { host: string };
+  'conntrack-full': { host: string; limit: number };
   'no-key': { host: string };
   /** The configuration and the routes rule out every path. */
   'no-path': { host: string; reason: string; hasTunnel: boolean };
@@ -82,6 +84,8 @@ export function describePeerFault(fault: PeerFault): Description {
         text: `Host ${fault.host} is not responding, and its last address now belongs to another host.`,
         fix: `Start the agent on ${fault.host}; it then announces its new address. If the host is permanently gone, run "tsflannel member remove ${fault.host}".`,
       };
+    case 'conntrack-full':
+      return conntrackFull(fault.host, fault.limit);
     case 'no-key':
       return {
         text: `Host ${fault.host} has not announced its WireGuard key, so no traffic is sent to it.`,

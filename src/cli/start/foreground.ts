@@ -42,6 +42,7 @@ async function supervise<R extends Ready>(
   const launcher = await context.deps.launcher();
   // Like the agent's code, this loads native code that other commands do without.
   const { descriptorStore } = await import('../../linux/descriptor-store.ts');
+  const { startWatchdog } = await import('../../linux/watchdog.ts');
   const running = await plan.launch(
     launcher,
     isDetached(context) ? { ...options, showWarning: warnParent } : options,
@@ -62,6 +63,9 @@ async function supervise<R extends Ready>(
     descriptorStore.clear('untaken');
     await announce(context, plan, ready);
     await notify(log, 'READY=1');
+    startWatchdog(process.env, (err) =>
+      log.warn('sd-notify-failed', "Cannot use systemd's watchdog", { err }),
+    );
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();

@@ -15,6 +15,7 @@ import type { Problem } from '../../api/status.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
 import { runtimeOf } from '../../runtime/runtimes.ts';
 import { checkHostSettings } from '../host/checks.ts';
+import { conntrackProblems } from '../host/conntrack.ts';
 import {
   evaluateAgent,
   evaluateCertificate,
@@ -222,6 +223,12 @@ export const CHECKS: readonly Check[] = [
     title: 'names',
     looksAt: 'whether DNS names resolve to the right containers, and which resolver settings interfere',
     evaluate: skipWithoutAgent,
+  },
+  {
+    code: 'D25',
+    title: 'conntrack',
+    looksAt: 'whether the conntrack table has room for new connections',
+    evaluate: ({ conntrack }) => conntrackProblems(conntrack),
   },
 ];
 

@@ -13,6 +13,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import type { InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
+import type { ConntrackUsage } from '../../linux/conntrack-usage.ts';
 import type { NftChain } from '../../linux/firewall/nft-chains.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 import type { EngineState } from '../../runtime/engine/engine.ts';
@@ -43,6 +44,8 @@ export interface HostRecord {
   readonly interface: Part<InterfaceSelection>;
   readonly kernel: Part<KernelRecord>;
   readonly firewall: Part<FirewallRecord>;
+  /** Null if conntrack is not loaded, or has no limit. */
+  readonly conntrack: ConntrackUsage | null;
   readonly hostSettings: Part<HostSettings>;
   /** The version, settings and networks of the Docker engine; null if none runs. */
   readonly engine: Part<EngineState | null>;

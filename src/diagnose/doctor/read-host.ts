@@ -15,6 +15,7 @@ import {
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
 import { programVersion } from '../../lib/version.ts';
+import { readConntrackUsage } from '../../linux/conntrack-usage.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import {
   type EngineNetwork,
@@ -84,6 +85,7 @@ export async function readHostRecord({
     ...kernel,
     options,
     subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),
+    conntrack: readConntrackUsage(),
     hostSettings:
       needs === null
         ? { unknown: 'this host has no subnet to check' }

@@ -8,6 +8,7 @@ import { listPaths, tunnelStatus } from '../../api/status.ts';
 import type { HostView, PathsToPeer } from '../../api/why.ts';
 import { isPlaceholder } from '../../cluster/state/address-claims.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { conntrackFault } from '../host/conntrack.ts';
 
 /** What the leases say about one of the two hosts. Addresses are in the family of the packets between the hosts. */
 export interface PathEnd {
@@ -76,6 +77,8 @@ function hostFault(outage: Outage, evidence: PeerEvidence): PeerFault | null {
   const there: End = { ...outage.there, ...evidence.there };
   const uplink = here.view?.uplink;
   if (uplink?.up === false) return { kind: 'link-down', host: here.host, iface: uplink.name };
+  const fullTable = conntrackFault(here.view) ?? conntrackFault(there.view);
+  if (fullTable !== null) return fullTable;
   if (evidence.agentResponds !== true) return needsOpenPort(outage) ? tunnelRule(outage, here) : null;
   return (
     tunnelRule(outage, here) ??

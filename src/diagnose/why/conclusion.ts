@@ -17,9 +17,24 @@ import { relayedBy, relayInUse } from '../../api/relayed.ts';
 import { isPathUp, listPaths } from '../../api/status.ts';
 import type { Conclusion, HostView, PacketTrace, WhyObservations } from '../../api/why.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
+import { conntrackFault, isConntrackNearlyFull } from '../host/conntrack.ts';
 
 /** `outage` is the diagnosis of the peer that holds the address; null unless all paths to it have failed. */
 export function conclude(facts: WhyObservations, outage: PeerFault | null = null): Conclusion {
+  const { host, here, there } = facts;
+  const views = [here, there?.kind === 'view' ? there.view : null].filter((view) => view !== null);
+  // A full table drops packets at random, so no test proves anything else.
+  const [fullTable] = views.flatMap((view) => conntrackFault(view) ?? []);
+  if (fullTable !== undefined) return peerConclusion(fullTable, host);
+  const conclusion = concludeByOwner(facts, outage);
+  const warnings = views
+    .filter(({ conntrack }) => conntrack !== undefined && isConntrackNearlyFull(conntrack))
+    .map((view) => `The conntrack table of ${view.host} is nearly full.`);
+  if (conclusion.kind === 'cause') return conclusion;
+  return { ...conclusion, text: [conclusion.text, ...warnings].join(' ') };
+}
+
+function concludeByOwner(facts: WhyObservations, outage: PeerFault | null): Conclusion {
   const { ip, owner, here } = facts;
   switch (owner.kind) {
     case 'outside':

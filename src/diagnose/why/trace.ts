@@ -22,6 +22,7 @@ import {
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { readConntrackUsage } from '../../linux/conntrack-usage.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import { exec } from '../../linux/firewall/exec.ts';
 import { pingOnce } from '../../linux/icmp/ping.ts';
@@ -75,6 +76,7 @@ export async function tracePackets(parts: TracedHost, query: PacketQuery): Promi
     return found === undefined ? null : { name: found.name, up: found.up, mtu: found.mtu };
   };
   const [request, reply] = headersOf(query);
+  const conntrack = readConntrackUsage();
   return {
     host: parts.host,
     uplink: link(uplink),
@@ -85,6 +87,7 @@ export async function tracePackets(parts: TracedHost, query: PacketQuery): Promi
     in: await trace(host, isSource ? reply : request, isTunnelled ? parts.device : uplink),
     ...(isTunnelled ? await tunnelEvaluation(host) : { tunnel: null }),
     presence,
+    ...(conntrack && { conntrack }),
     ...(port && { port }),
     ...(seenAt && { seenOn: interfaceWith(host, seenAt) }),
   };

@@ -1,26 +1,17 @@
 import { closeSync, existsSync, openSync } from 'node:fs';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { DescriptorStore } from '../../../src/linux/descriptor-store.ts';
 import * as libc from '../../../src/linux/syscalls/libc.ts';
+import { notifySocket } from '../../support/notify-socket.ts';
 
 const [AF_UNIX, SOCK_DGRAM] = [1, 2];
-let systemds = 0;
 
 /** A store that has inherited `fd` as `old`, and a function that returns what systemd has received since its last call. */
 function inherit(fd: number, changes: NodeJS.ProcessEnv = {}) {
-  const name = `store-${process.pid}-${systemds++}`;
-  const systemd = newSocket();
-  onTestFinished(() => closeSync(systemd));
-  const address = Buffer.from(`\x01\0\0${name}`);
-  expect(libc.bind(systemd, address, address.length)).toBe(0);
-  const received = (): readonly string[] => {
-    const data = Buffer.alloc(256);
-    const length = libc.recvfrom(systemd, data, data.length, 0x40, Buffer.alloc(0), [0]);
-    return length < 0 ? [] : [data.toString('latin1', 0, length).replaceAll('\n', ' '), ...received()];
-  };
+  const { name, received } = notifySocket();
   const env = {
     FDSTORE: '8',
-    NOTIFY_SOCKET: `@${name}`,
+    NOTIFY_SOCKET: name,
     LISTEN_PID: `${process.pid}`,
     LISTEN_FDNAMES: 'old',
   };
@@ -60,6 +51,14 @@ describe('the descriptor store', () => {
     const { store, received } = inherit(fd);
     expect([store.take('old', () => true), isOpen(fd), received()]).toEqual([null, true, [REMOVED]]);
     closeSync(fd);
+  });
+
+  test('counts a descriptor that could not be sent as offered, until it is removed', () => {
+    const store = new DescriptorStore({ FDSTORE: '8', NOTIFY_SOCKET: '/nonexistent' });
+    store.put('new', 0);
+    expect(store.offered).toBe(1);
+    store.remove('new');
+    expect(store.offered).toBe(0);
   });
 
   test('ignores descriptors that were meant for another process', () => {

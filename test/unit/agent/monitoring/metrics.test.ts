@@ -45,6 +45,7 @@ const facts: MetricInputs = {
   passes: { count: 12, seconds: 0.5 },
   repairs: new Map([['route-add', 2]]),
   firewall: { count: 3, seconds: 0.1, repairs: 1 },
+  conntrack: { entries: 12, limit: 65_536 },
   questions: { answered: 5, passedOn: 7 },
   process: {
     nodeVersion: 'v20.20.0',

@@ -395,6 +395,14 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
     reported('port-unavailable'),
   ],
   D24: [reported('names-resolver-closed')],
+  D25: [
+    [
+      'conntrack-nearly-full',
+      'at least 80 % full',
+      { ...healthy, conntrack: { entries: 800, limit: 1_000 } },
+    ],
+    ['conntrack-full', 'is full (1000 entries)', { ...healthy, conntrack: { entries: 990, limit: 1_000 } }],
+  ],
 };
 
 /** The first record in `damages` that has this problem. */

@@ -218,6 +218,7 @@ export const healthy: HostRecord = {
     },
   },
   firewall: { value: { iptables: [{ family: 4, filter, raw: {}, others: [] }], nftables: ourChains } },
+  conntrack: { entries: 799, limit: 1_000 },
   hostSettings: {
     value: {
       networkd: { keepsRoutes: true, keepsRules: true },

@@ -46,6 +46,16 @@ const faults: readonly (readonly [fault: string, code: string, facts: WhyObserva
     'foreign-route',
     { ...good, here: { ...view, out: foreign } },
   ],
+  [
+    'a full conntrack table on the remote host',
+    'conntrack-full',
+    onOther({ conntrack: { entries: 99, limit: 100 } }),
+  ],
+  [
+    'a full conntrack table that let the ping pass',
+    'conntrack-full',
+    { ...good, here: { ...view, conntrack: { entries: 100, limit: 100 } } },
+  ],
   ['a foreign return route', 'foreign-route', onOther({ out: foreign })],
   [
     "the remote host routes the target container's address elsewhere",
@@ -274,5 +284,13 @@ test('firewall rules that cannot be read are never taken to accept', () => {
   expect(conclude({ ...good, here })).toMatchObject({
     kind: 'unknown',
     text: expect.stringContaining('rules of a cannot be read'),
+  });
+});
+
+test('a nearly full conntrack table is mentioned while connections still work', () => {
+  const here = { ...view, conntrack: { entries: 85, limit: 100 } };
+  expect(conclude({ ...good, here })).toMatchObject({
+    kind: 'works',
+    text: expect.stringContaining('table of a is nearly full'),
   });
 });

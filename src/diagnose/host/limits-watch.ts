@@ -1,0 +1,60 @@
+/**
+ * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd never
+ * acknowledges a descriptor, so its count is queried once after each change.
+ */
+import { problem } from '../../api/problems/catalogue.ts';
+import { ProblemLog } from '../../api/problems/problem-log.ts';
+import type { Problem } from '../../api/status.ts';
+import type { Log } from '../../lib/log.ts';
+import { Worker } from '../../lib/worker.ts';
+import { readConntrackUsage } from '../../linux/conntrack-usage.ts';
+import { descriptorStore, queryStore } from '../../linux/descriptor-store.ts';
+import { conntrackProblems } from './conntrack.ts';
+
+const CHECK_MS = 30_000;
+/** Descriptors come in bursts, and the first ones while the agent is busy starting. */
+const SETTLE_MS = 1_000;
+
+export class LimitsWatch {
+  readonly #log: ProblemLog;
+  readonly #worker: Worker;
+  #hasStoreChanged = true;
+  #storeProblems: readonly Problem[] = [];
+
+  constructor(log: Log) {
+    this.#log = new ProblemLog(log);
+    const onError = (error: unknown): never => {
+      throw error;
+    };
+    this.#worker = new Worker({ run: (signal) => this.#check(signal), intervalMs: CHECK_MS, onError });
+    descriptorStore.onChange = () => {
+      this.#hasStoreChanged = true;
+      this.#worker.wake(SETTLE_MS);
+    };
+  }
+
+  /** Reads conntrack anew, because its table can fill within seconds. */
+  get problems(): readonly Problem[] {
+    return [...conntrackProblems(readConntrackUsage()), ...this.#storeProblems];
+  }
+
+  async close(): Promise<void> {
+    descriptorStore.onChange = null;
+    await this.#worker.close();
+  }
+
+  async #check(signal: AbortSignal): Promise<void> {
+    if (this.#hasStoreChanged) await this.#checkStore(signal);
+    this.#log.update(this.problems);
+  }
+
+  async #checkStore(signal: AbortSignal): Promise<void> {
+    this.#hasStoreChanged = false;
+    const { offered } = descriptorStore;
+    const store = offered === 0 ? null : await queryStore(signal);
+    // The counts are of different moments, and another check is due.
+    if (this.#hasStoreChanged) return;
+    const hasRefused = store !== null && store.kept < offered;
+    this.#storeProblems = hasRefused ? [problem('descriptor-store-refused', { ...store, offered })] : [];
+  }
+}
