@@ -2,6 +2,7 @@
  * Chooses the session that a pair of replicas uses when it has more than one. Both sides come to the same choice:
  *
  * - A new session replaces the current one, which stays open for REPLACED_GRACE_MS, so that its requests can finish.
+ *   It must respond to a ping, or TCP could still deliver requests that were given up during an outage.
  * - But if both replicas connect at the same time, they keep the session that the lower id dialled.
  * - That looks the same as a restart of the higher id while its old session still seems alive. So the session that is
  *   kept must respond to a ping, or it is closed and the new one takes its place.
@@ -31,12 +32,17 @@ export class PairSessions {
     return this.#current;
   }
 
+  /** The session on standby comes first, so that a dead one is closed before it would become current. */
+  get all(): readonly Session[] {
+    return [this.#standby?.session, this.#current?.session].filter((session) => session !== undefined);
+  }
+
   /** Adds a session that has just opened, and returns the place that it got. */
   add(keyed: KeyedSession): 'current' | 'standby' {
     const current = this.#current;
+    current?.session.verifyAlive();
     if (current !== null && this.#isDialledByLower(current) && !this.#isDialledByLower(keyed)) {
       this.#putOnStandby(keyed);
-      current.session.verifyAlive();
       return 'standby';
     }
     if (current !== null) this.#putOnStandby(current);
@@ -64,9 +70,8 @@ export class PairSessions {
 
   /** Closes the sessions whose local address is not among `addresses`. */
   closeUnlessAt(addresses: ReadonlySet<string>): void {
-    // The session on standby is closed first, or it would become the current one.
-    for (const session of [this.#standby?.session, this.#current?.session])
-      if (session !== undefined && !addresses.has(session.localAddress))
+    for (const session of this.all)
+      if (!addresses.has(session.localAddress))
         session.destroy(new Error(`this host no longer has the address ${session.localAddress}`));
   }
 

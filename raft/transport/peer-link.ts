@@ -133,7 +133,7 @@ export class PeerLink {
   }
 
   tick(nowMs: number, silenceMsMax: number | undefined): void {
-    this.session?.tick(nowMs, silenceMsMax);
+    for (const session of this.#sessions.all) session.tick(nowMs, silenceMsMax);
     if (this.isPeer && this.#needsSession()) this.#planDial();
   }
 
@@ -143,10 +143,10 @@ export class PeerLink {
     if (this.session?.isClosed !== false) this.#redialer?.soon();
   }
 
-  /** Pings the session, or dials without backoff if there is none. */
+  /** Pings the sessions, or dials without backoff if there is none. */
   checkSession(): void {
     if (this.session === undefined) this.#redialer?.restart();
-    else this.session.verifyAlive();
+    for (const session of this.#sessions.all) session.verifyAlive();
   }
 
   /** Closes the sessions and drops the keys. A peer is dialled again. */
