@@ -30,6 +30,7 @@ export type ExchangingReplica = Pick<
   | 'state'
   | 'raft'
   | 'ask'
+  | 'hears'
   | 'readBarrier'
   | 'connectedAgents'
   | 'onChange'
@@ -231,12 +232,11 @@ export class ListExchange {
 }
 
 /** In a large cluster, the learners spread over the voters while the log stands in for one that fails. */
-function votersToPoll(
-  { id, raft }: ExchangingReplica,
-  connected: ReadonlySet<ReplicaId>,
-): readonly ReplicaId[] {
-  const { voters, learners } = raft.configuration;
-  const candidates = voters.filter((voter) => connected.has(voter));
-  if (learners.length <= FEW_LEARNERS_MAX || raft.leader === null) return candidates;
-  return candidates.filter((_, place) => place === id % candidates.length);
+function votersToPoll(replica: ExchangingReplica, connected: ReadonlySet<ReplicaId>): readonly ReplicaId[] {
+  const { configuration, leader } = replica.raft;
+  const all = configuration.voters.filter((voter) => connected.has(voter));
+  if (configuration.learners.length <= FEW_LEARNERS_MAX || leader === null) return all;
+  // A voter that cannot write does not know the hosts that have joined since.
+  const writing = all.filter((voter) => replica.hears(voter));
+  return writing.filter((_, place) => place === replica.id % writing.length);
 }
