@@ -31,9 +31,8 @@ vi.mock('../../../src/agent/host-checks.ts', () => ({
 vi.mock('../../../src/services/dns/name-service.ts', () => ({
   NameService: class {
     problems = [];
-    follow(): void {}
-    followPaths(): void {}
-    wake(): void {}
+    update(): void {}
+    retryQueries(): void {}
     recordSenders(): void {}
     async flush(): Promise<void> {}
     async close(): Promise<void> {}
@@ -42,7 +41,7 @@ vi.mock('../../../src/services/dns/name-service.ts', () => ({
 vi.mock('../../../src/services/addresses/balancer.ts', () => ({
   Balancer: class {
     problems = [];
-    wake(): void {}
+    update(): void {}
     async flush(): Promise<void> {}
     async [Symbol.asyncDispose](): Promise<void> {}
   },
