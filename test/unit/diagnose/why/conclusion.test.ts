@@ -253,6 +253,7 @@ test('the catalogue lists every cause, and no other', () => {
     NETWORK_CAUSES.internal('10.6.0.2', 'shop', '10.5.2.2'),
     NETWORK_CAUSES.unavailable('a', 'shop'),
     NETWORK_CAUSES.noReplica('backend'),
+    NETWORK_CAUSES.outdated('db', '10.6.2.2', 'admin', 'b'),
     NETWORK_CAUSES.unresolved('api', 'db', '10.6.2.2'),
     ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy'].map((state) => ({
       code: `container-${state}`,
