@@ -115,12 +115,16 @@ export class Fault {
     return this.#site.history.exempting(needsAgent, () => this.#cuttingOff([victim], replace));
   }
 
+  /** While a service has no other replica, its address leads to the last known ones of unreachable hosts. */
   #disconnected(server: Server, meanwhile: Action): Promise<void> {
-    return this.#cuttingOff([server], async () => {
+    const mayBeLastResort = ({ host, lookup, responder }: Request): boolean =>
+      lookup === 'service' && (host === server.name) !== (responder?.host === server.name);
+    const disconnect = async (): Promise<void> => {
       await server.setPort('disconnected');
       await meanwhile();
       await server.setPort('connected');
-    });
+    };
+    return this.#site.history.exempting(mayBeLastResort, () => this.#cuttingOff([server], disconnect));
   }
 
   /** If an outage affects the only voter, the two learners cannot know each other's containers. */
