@@ -74,8 +74,17 @@ services:
   expose-ranges: { <<: *box, expose: [8000-8002, 8002-8003/tcp, 8010-8011/udp] }
   ports-short:
     <<: *box
-    ports: [3000, 3001-3002, "4003:3003", "4004-4005:3004-3005", "4010-4019:3006", "127.0.0.1:4007:3007",
-      "127.0.0.1::3008", "4009:3009/udp"]
+    ports:
+      [
+        3000,
+        3001-3002,
+        "4003:3003",
+        "4004-4005:3004-3005",
+        "4010-4019:3006",
+        "127.0.0.1:4007:3007",
+        "127.0.0.1::3008",
+        "4009:3009/udp",
+      ]
   ports-long:
     <<: *box
     expose: [5000]
@@ -119,7 +128,13 @@ services:
     dns: 10.99.1.1
     dns_search: shop.tsflannel.internal
     extra_hosts: ["plain:10.6.9.9", "extra=10.6.9.8"]
-    external_links: ["Chosen_Name:external-alias", "tenant.realtime:to-dotted", "Chosen_Name:link.example.test", every-key-plain-1]
+    external_links:
+      [
+        "Chosen_Name:external-alias",
+        "tenant.realtime:to-dotted",
+        "Chosen_Name:link.example.test",
+        every-key-plain-1,
+      ]
   client-lists:
     <<: *client
     dns: [10.99.1.1]
