@@ -164,7 +164,9 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     });
   });
 
-  test("a drained host is in no host's table when the call returns, and keeps its connections", async () => {
+  test('no host balances to a drained one when the call returns, and its connections stay', async () => {
+    // That set protects established connections.
+    const choices = async (on: string) => (await table(on)).replace(/set tsf-replicas \{[^}]*\}/, '');
     const { agent, engine } = host('b');
     const replica = (await engine.container('shop-api-1')).address;
     const established = Array.from({ length: 50 }, () => open(proxy.namespace, address, 3000));
@@ -172,12 +174,12 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
 
     const change = await agent.ask('memberDrain', { node: null, drained: true });
     expect(change).toMatchObject({ withdrawn: ['shop-api-1'], remaining: [], unconfirmed: [] });
-    for (const rules of await Promise.all(HOSTS.map(table))) expect(rules).not.toContain(replica);
+    for (const rules of await Promise.all(HOSTS.map(choices))) expect(rules).not.toContain(replica);
     for (const socket of established) socket.write('GET / HTTP/1.0\r\n\r\n');
     expect(await Promise.all(established.map(text))).toContainEqual(expect.stringContaining('\r\n\r\nb '));
 
     await host('a').agent.ask('memberDrain', { node: 'b', drained: false });
-    for (const rules of await Promise.all(HOSTS.map(table))) expect(rules).toContain(replica);
+    for (const rules of await Promise.all(HOSTS.map(choices))) expect(rules).toContain(replica);
   });
 
   test('why and connections name a wrong port, and a paused, killed or removed container', async () => {
