@@ -106,11 +106,11 @@ export class Fault {
     });
   }
 
-  /** Without an agent, nobody announces a host's containers or updates its table of service addresses. */
+  /** Without an agent, nobody announces a host's containers or updates its service addresses and proxies. */
   #replaceAgent(end: string, meanwhile?: Action): Promise<void> {
     const victim = this.#victim;
     const needsAgent = ({ host, lookup, responder }: Request): boolean =>
-      host === victim.name ? lookup === 'service' : responder?.host === victim.name;
+      host === victim.name ? lookup !== 'dns' : responder?.host === victim.name;
     const replace = (): Promise<void> => victim.replaceAgent(end, meanwhile);
     return this.#site.history.exempting(needsAgent, () => this.#cuttingOff([victim], replace));
   }
