@@ -130,7 +130,7 @@ async function replaceLeader({ agents }: Cluster, admitted: number): Promise<voi
   const leader = await leaderOf(agents);
   await eventually(
     `${admitted} joins`,
-    () => leader.program.stderr.split('applied: joined').length > admitted || undefined,
+    () => leader.program.stderr.split('command: joined').length > admitted || undefined,
   );
   await leader.kill();
   await leaderOf(agents.filter((agent) => agent !== leader));
