@@ -64,6 +64,15 @@ export const listDigest: (list: HostList) => string = cached(({ containers, owne
   digestOf([namesDigest(containers), recordDigest(ownedNames), groupsDigest(groups)]),
 );
 
+/** Needs no hashing for parts that have been compared before. */
+export function areSameLists(a: HostList, b: HostList): boolean {
+  return (
+    namesDigest(a.containers) === namesDigest(b.containers) &&
+    recordDigest(a.ownedNames) === recordDigest(b.ownedNames) &&
+    groupsDigest(a.groups) === groupsDigest(b.groups)
+  );
+}
+
 export function isEmpty({ containers, ownedNames, groups }: HostList): boolean {
   return containers.length === 0 && ownedNames.length === 0 && groups.length === 0;
 }

@@ -24,6 +24,9 @@ const FEW_LEARNERS_MAX = 32;
 /** How long news of hosts without containers gathers in a larger cluster. */
 const IDLE_HOST_MS = 10_000;
 
+/** How soon the polls follow a change of members or roles. Most entries of the log are none. */
+const ROLES_MS = 500;
+
 export type ExchangingReplica = Pick<
   Replica,
   | 'id'
@@ -60,6 +63,9 @@ export class ListExchange {
   readonly #readers = new Map<ReplicaId, Reader>();
   /** The members whose lists have not always been empty. */
   readonly #withContainers = new Set<NodeId>();
+  /** The other members whose news has yet to enter the feed. */
+  readonly #idleHosts = new Set<NodeId>();
+  readonly #idleNotifier: Worker;
   readonly #pollUpdater: Worker;
   /** Tells the readers and `onChange`, once for all changes of a turn of the event loop. */
   readonly #notifier: Worker;
@@ -74,6 +80,7 @@ export class ListExchange {
     this.#feed = new ListFeed(nodeId, run);
     this.#pollUpdater = new Worker({ run: () => this.#updatePolls(), onError });
     this.#notifier = new Worker({ run: async () => this.#notify(), onError });
+    this.#idleNotifier = new Worker({ run: async () => this.#passOnIdleHosts(), onError });
     this.#own = new OwnList({
       nodeId,
       run,
@@ -111,7 +118,8 @@ export class ListExchange {
 
   async close(): Promise<void> {
     await this.#pollUpdater.close();
-    await Promise.all([this.#own, this.#notifier, ...this.#polls.values()].map((part) => part.close()));
+    const parts = [this.#own, this.#notifier, this.#idleNotifier, ...this.#polls.values()];
+    await Promise.all(parts.map((part) => part.close()));
   }
 
   #followSession(peer: ReplicaId): void {
@@ -122,7 +130,7 @@ export class ListExchange {
   #followLog(): void {
     this.#prune();
     this.#own.followLog();
-    this.#pollUpdater.wake();
+    this.#pollUpdater.wake(this.#polls.size === 0 ? 0 : ROLES_MS);
   }
 
   #serve(reader: ReplicaId, request: ListsRequest): Promise<RpcAnswer> {
@@ -140,16 +148,23 @@ export class ListExchange {
   }
 
   #offer(host: NodeId, offer: Offer | null): void {
-    if (offer !== null && !isEmpty(offer.list)) this.#withContainers.add(host);
-    if (this.#feed.set(host, offer)) this.#notifier.wake(this.#canWait(host) ? IDLE_HOST_MS : 0);
+    if (this.#feed.set(host, offer)) this.#notifier.wake();
   }
 
   /** Hundreds of learners need not be woken for each host that joins, and has no containers yet. */
-  #canWait(host: NodeId): boolean {
-    const replica = this.#replica;
-    if (replica === null || replica.raft.configuration.learners.length <= FEW_LEARNERS_MAX) return false;
-    if (host === this.#options.nodeId || this.#withContainers.has(host)) return false;
-    return isEmpty(loggedList(replica.state, host));
+  #passOn(host: NodeId): void {
+    const offer = this.#received.offerOf(host);
+    if (offer !== null && !isEmpty(offer.list)) this.#withContainers.add(host);
+    const isIdle = !this.#withContainers.has(host) && isEmpty(loggedList(this.#replica?.state ?? null, host));
+    if (isIdle && this.#polls.size > FEW_LEARNERS_MAX) {
+      this.#idleHosts.add(host);
+      this.#idleNotifier.wake(IDLE_HOST_MS);
+    } else this.#offer(host, offer);
+  }
+
+  #passOnIdleHosts(): void {
+    for (const host of this.#idleHosts) this.#offer(host, this.#received.offerOf(host));
+    this.#idleHosts.clear();
   }
 
   #notify(): void {
@@ -218,7 +233,7 @@ export class ListExchange {
       if (host === this.#options.nodeId || (host !== sender && !mayRelay)) continue;
       if (offer === null || (offer.isRelayed && this.#polling?.isVoter)) this.#received.withdraw(peer, host);
       else if (!this.#received.accept(state, peer, host, offer)) missing.push(host);
-      this.#offer(host, this.#received.offerOf(host));
+      this.#passOn(host);
     }
     return missing;
   }
@@ -226,7 +241,7 @@ export class ListExchange {
   #withdrawAll(peer: ReplicaId): void {
     for (const host of this.#received.offeredBy(peer)) {
       this.#received.withdraw(peer, host);
-      this.#offer(host, this.#received.offerOf(host));
+      this.#passOn(host);
     }
   }
 }

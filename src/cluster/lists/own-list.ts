@@ -6,7 +6,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica.ts';
 import type { NodeId } from '../state/node-id.ts';
-import { type HostList, listDigest, loggedList } from './host-list.ts';
+import { areSameLists, type HostList, loggedList } from './host-list.ts';
 import type { Offer } from './protocol.ts';
 
 /** The pause before a list is settled, so that a burst of changes is settled once. */
@@ -33,7 +33,7 @@ export class OwnList {
   }
 
   set(list: HostList): void {
-    if (this.#offer !== null && listDigest(this.#offer.list) === listDigest(list)) return;
+    if (this.#offer !== null && areSameLists(this.#offer.list, list)) return;
     this.#publish(list, null);
     this.followLog();
   }
@@ -72,7 +72,7 @@ export class OwnList {
   #indexWith(list: HostList): number | null {
     const state = this.#options.replica()?.state ?? null;
     if (state === null) return null;
-    return listDigest(loggedList(state, this.#options.nodeId)) === listDigest(list) ? state.index : null;
+    return areSameLists(loggedList(state, this.#options.nodeId), list) ? state.index : null;
   }
 
   #publish(list: HostList, settledAt: number | null): void {
