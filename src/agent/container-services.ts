@@ -99,7 +99,7 @@ export class ContainerServices {
 
   /** Follows a change of the leases, the paths, or the lists that other hosts have sent. */
   refresh(): void {
-    this.#keeper.refresh();
+    this.#keeper.refreshSoon();
   }
 
   followEngine(): void {
@@ -108,7 +108,7 @@ export class ContainerServices {
   }
 
   followLog(): void {
-    this.#keeper.refresh();
+    this.#keeper.refreshSoon();
     this.#announce(this.catalog);
   }
 

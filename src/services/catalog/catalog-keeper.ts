@@ -1,12 +1,13 @@
 /**
- * Reads the catalog's inputs, and rebuilds it when one has changed. That happens at once, because Docker may
- * give a lost address to another container within milliseconds.
+ * Reads the catalog's inputs, and rebuilds it when one has changed. For this host's containers that happens
+ * at once, because Docker may give a lost address to another container within milliseconds.
  */
 import type { HostList } from '../../cluster/lists/host-list.ts';
 import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { reuse } from '../../lib/immutable.ts';
@@ -37,6 +38,8 @@ export interface CatalogKeeperOptions
 
 /** How long a starting agent waits for the log, Docker and the other hosts, before it uses what it has. */
 const CATCH_UP_MS = 2_000;
+/** The longest that a change waits for the CPU budget. */
+const DELAY_MS_MAX = 250;
 /** The parts of the replicated state that the catalog depends on. */
 const STATE_PARTS = ['members', 'leases', 'names', 'services', 'labels', 'serviceAddresses'] as const;
 
@@ -45,6 +48,8 @@ export class CatalogKeeper implements AsyncDisposable {
   readonly #local: HostContainers;
   readonly #hosts: HostWatch;
   readonly #logReader: Worker;
+  readonly #refresher: Worker;
+  readonly #budget = new CpuBudget({ share: 0.05, burstMs: 250 });
   readonly #catchUpTimer: NodeJS.Timeout;
   #inputs: CatalogInputs | undefined;
   #catalog: Catalog;
@@ -62,7 +67,8 @@ export class CatalogKeeper implements AsyncDisposable {
       Boolean(this.#state?.names.has(nodeId) || this.#state?.labels.has(nodeId));
     this.#options = options;
     this.#local = new HostContainers({ engine, hasAnnounced, onGone: refresh, onError });
-    this.#hosts = new HostWatch({ ...options, onChange: refresh });
+    this.#hosts = new HostWatch({ ...options, onChange: () => this.refreshSoon() });
+    this.#refresher = new Worker({ run: () => this.#budget.charge(async () => refresh()), onError });
     this.#logReader = new Worker({ run: (signal) => this.#readLog(signal), onError });
     this.#logReader.wake();
     this.#catchUpTimer = setTimeout(() => this.#endCatchUp(), CATCH_UP_MS);
@@ -97,10 +103,18 @@ export class CatalogKeeper implements AsyncDisposable {
     this.refresh();
   }
 
+  /** Like `refresh`, for the inputs that change ever more often as the cluster grows. */
+  refreshSoon(): void {
+    const { waitMs } = this.#budget;
+    if (waitMs > 0) this.#refresher.wake(Math.min(waitMs, DELAY_MS_MAX));
+    else void this.#refresher.finish();
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     this.#isClosed = true;
     clearTimeout(this.#catchUpTimer);
-    await Promise.all([this.#local, this.#hosts, this.#logReader].map((part) => part[Symbol.asyncDispose]()));
+    const parts = [this.#local, this.#hosts, this.#logReader, this.#refresher];
+    await Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
   }
 
   #readInputs(): CatalogInputs {

@@ -15,10 +15,12 @@ it('a host is reported once when its last path fails, and once when a path works
     onError: vi.fn(),
   });
   const peers = [...shopCluster(1, 9).log.state.leases.values()];
-  const reports = (['direct', 'vxlan', 'down', 'down', 'direct', 'direct'] as const).map((state) => {
-    watch.read(peers, new Map(peers.map((lease) => [leaseKey(lease), { state, isProbing: false }])));
-    return onReachability.mock.calls.length;
-  });
-  expect(reports).toEqual([0, 0, 1, 1, 2, 2]);
+  const reports = (['unproven', 'direct', 'vxlan', 'down', 'down', 'direct', 'direct'] as const).map(
+    (state) => {
+      watch.read(peers, new Map(peers.map((lease) => [leaseKey(lease), { state, isProbing: false }])));
+      return onReachability.mock.calls.length;
+    },
+  );
+  expect(reports).toEqual([0, 1, 1, 2, 2, 3, 3]);
   expect(onReachability).toHaveBeenLastCalledWith(node(1));
 });

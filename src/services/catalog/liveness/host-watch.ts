@@ -108,7 +108,9 @@ export class HostWatch implements AsyncDisposable {
     this.#unreachable = unreachable;
     for (const [host, { path }] of evidence) {
       if (path === 'down' || path === 'never-replied') unreachable.add(host);
-      if (unreachable.has(host) !== before.has(host)) this.#options.onReachability(host);
+      // Probes that have never had a reply say nothing against a session.
+      const hasChanged = path !== 'never-replied' && unreachable.has(host) !== before.has(host);
+      if (hasChanged) this.#options.onReachability(host);
     }
   }
 
