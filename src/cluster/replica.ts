@@ -230,7 +230,7 @@ export class Replica implements AsyncDisposable {
     return this.#transport.haltOf(this.id) ?? null;
   }
 
-  /** Stops Raft for good and closes the storage. Sessions, requests and the last state stay until `close`. */
+  /** Stops Raft permanently and closes the storage. Sessions and the last state stay until `close`. */
   async halt(diskFault: string): Promise<void> {
     this.#setDiskFault(diskFault);
     // On a failed disk even closing may fail, which must not prevent the recovery.

@@ -33,7 +33,7 @@ export class LimitsWatch {
     };
   }
 
-  /** Reads conntrack anew, because its table can fill within seconds. */
+  /** Reads conntrack again, because its table can fill within seconds. */
   get problems(): readonly Problem[] {
     return [...conntrackProblems(readConntrackUsage()), ...this.#storeProblems];
   }

@@ -151,7 +151,7 @@ export class EngineSession implements AsyncDisposable {
   }
 
   #noteEvent(event: EngineEvent | undefined): void {
-    // After the first read, an earlier time means that the clock was set back.
+    // After the first read, an earlier time means that the clock went backwards.
     const isReplayed = this.#state === null && event?.atMs !== undefined && event.atMs < this.#beganAtMs;
     if (isReplayed) {
       this.#tracker.noteSignals(event);

@@ -83,7 +83,7 @@ export function foreignDrops(
 
 /**
  * The problem that firewalld rejects packets from `uplink` to Docker's zone, which needs neither a peer nor a
- * bridge of ours. None while that zone is not in use: firewalld does not start with a policy for a missing zone.
+ * tsflannel bridge. None while that zone is not in use: firewalld does not start with a policy for a missing zone.
  */
 export function missingFirewalldPolicy(rules: Ruleset, uplink: string, subnet: Cidr): readonly Problem[] {
   const nftables = rules.nftables.filter(({ table }) => table === 'firewalld');
