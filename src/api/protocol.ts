@@ -104,7 +104,7 @@ export const METHODS = {
   serviceList: { params: none, answer: array(serviceEntry) },
   /** `service` is NAME or NAME.NETWORK. */
   serviceInspect: { params: looseObject({ service: string }), answer: serviceEntry },
-  serviceRemove: { params: looseObject({ service: string }), answer: serviceEntry },
+  serviceRemove: { params: looseObject({ service: string, yes: boolean }), answer: serviceEntry },
   /** `uses` is how many hosts may join with the token; null for any number. */
   tokenCreate: {
     params: looseObject({ role: answers.memberRole, ttlMs: number, uses: nullable(number) }),

@@ -126,7 +126,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       request(proxy.namespace, address, 3000),
     );
     expect(await host('a').agent.refused(['ping', 'backend'])).toMatchObject({ code: 'no-replica' });
-    await expect(host('a').agent.ask('serviceRemove', { service: 'backend' })).rejects.toThrow(
+    await expect(host('a').agent.ask('serviceRemove', { service: 'backend', yes: false })).rejects.toThrow(
       'still has containers: shop-api-1 on b',
     );
   });
@@ -425,7 +425,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
   test('service rm frees the address once the containers are removed', async () => {
     const { agent, shell } = host('a');
     await Promise.all(HOSTS.map((on) => host(on).shell('docker ps -aq | xargs -r docker rm -f')));
-    await eventually('it is removed', () => agent.ask('serviceRemove', { service: 'backend' }));
+    await eventually('it is removed', () => agent.ask('serviceRemove', { service: 'backend', yes: false }));
     expect(await shell('tsflannel service ls -q')).toBe('cache.shop\nproxy.shop\n');
   });
 

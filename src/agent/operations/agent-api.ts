@@ -92,7 +92,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     networkRemove: async (params, call) => removeNetwork(asVoter(call), params),
     serviceList: async () => listServices(agent).toSorted(byNetworkAndName),
     serviceInspect: async ({ service }) => findService(listServices(agent), service),
-    serviceRemove: async ({ service }, call) => removeService(asVoter(call), service),
+    serviceRemove: async (params, call) => removeService(asVoter(call), params),
     tokenCreate: async (params, call) => createToken(asVoter(call), params),
     tokenList: async () => read(listTokens),
     tokenRevoke: async ({ id }, call) => revokeToken(asVoter(call), id),

@@ -3,7 +3,7 @@ import type { ServiceEntry } from '../../api/networks.ts';
 import { DOMAIN, SERVICE_LABEL } from '../../config/domain.ts';
 import { forEach } from '../batch.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
-import { switchOption } from '../options.ts';
+import { switchOption, YES } from '../options.ts';
 import { orDash, pairs, table } from '../text/format.ts';
 import { serviceTables } from '../text/service-text.ts';
 import { install, uninstall } from './systemd-unit.ts';
@@ -66,9 +66,10 @@ const remove: CommandSpec = {
   aliases: ['remove'],
   topic,
   summary: 'free the addresses of services that have no containers',
+  options: [{ ...YES, help: 'remove despite hosts whose containers are not known' }],
   run: (context, references) =>
     forEach(context, references, {
-      call: (service) => context.ask('serviceRemove', { service }),
+      call: (service) => context.ask('serviceRemove', { service, yes: context.flags.isOn(YES) }),
       text: qualifiedNames,
     }),
 };

@@ -1,6 +1,7 @@
 /** The `service` commands: finds the service that a user means, and releases its address. */
-import type { Container } from '../../../api/applications.ts';
+import type { Applications, Container } from '../../../api/applications.ts';
 import type { ServiceEntry } from '../../../api/networks.ts';
+import type { Params } from '../../../api/protocol.ts';
 import { isRemoved } from '../../../cluster/state/named-network.ts';
 import { serviceInUse } from '../../../cluster/state/service-addresses.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
@@ -28,7 +29,11 @@ export function findService(services: readonly ServiceEntry[], reference: string
   );
 }
 
-export async function removeService(operation: Operation, reference: string): Promise<ServiceEntry> {
+/** Throws TsflannelError if the service has containers, and without `yes` if it may have some (exit 9). */
+export async function removeService(
+  operation: Operation,
+  { service: reference, yes }: Params<'serviceRemove'>,
+): Promise<ServiceEntry> {
   const { agent, replica } = operation;
   const { networks } = await newestState(operation);
   const service = findService(listServices(agent), reference);
@@ -37,14 +42,27 @@ export async function removeService(operation: Operation, reference: string): Pr
 
   // The log lacks stopped containers, whose host would request the address again at once.
   const survey = await agent.survey.get();
-  const { containers } = await survey.applications(replica, false);
-  const users = [...service.replicas, ...containers.filter((each) => belongsTo(each, service))];
+  const listed = await survey.applications(replica, false);
+  const users = [...service.replicas, ...listed.containers.filter((each) => belongsTo(each, service))];
   const names = new Set(users.map(({ name, node }) => `${name} on ${node.name}`));
   if (names.size > 0) throw new TsflannelError(serviceInUse(service.name, [...names]));
+  if (!yes) requireCompleteList(listed, service);
 
   const release = { kind: 'release-address', network: network.id, name: service.name } as const;
   await change(operation, release, 'address-released');
   return service;
+}
+
+function requireCompleteList({ hosts, truncated }: Applications, service: ServiceEntry): void {
+  const unknown = hosts.filter((host) => host.state !== 'ok' || host.truncated || host.warnings.length > 0);
+  if (unknown.length === 0 && !truncated) return;
+  const where = unknown.length > 0 ? `on ${shortList(unknown.map(({ name }) => name))}` : 'of the cluster';
+  throw TsflannelError.of(
+    'needs-yes',
+    EXIT.unsafe,
+    `Cannot list all containers ${where}, so service ${service.name} may still have some. "tsflannel ps" shows why.`,
+    'Add --yes to free its address anyway.',
+  );
 }
 
 function belongsTo({ replicaOf, networks }: Container, service: ServiceEntry): boolean {

@@ -75,7 +75,7 @@ describe('control socket calls', () => {
       networkUpdate: { network: 'shop', hostAccess: ['a'] },
       networkRemove: { network: 'shop', yes: false },
       serviceInspect: { service: 'backend' },
-      serviceRemove: { service: 'backend' },
+      serviceRemove: { service: 'backend', yes: false },
       memberRole: { node: 'b', role: 'voter' },
       memberRemove: { node: 'b', yes: true },
       memberDrain: { node: null, drained: true },
