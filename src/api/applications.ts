@@ -85,6 +85,8 @@ export const containerFields = {
   removed: optional(boolean),
   /** The service of which it is a replica while it runs. */
   replicaOf: optional(reportedName),
+  /** Whether a label says that other Compose projects may have replicas of that service. */
+  sharesService: optional(boolean),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),
   networks: list(containerNetwork, NETWORKS_PER_CONTAINER_MAX),

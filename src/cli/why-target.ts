@@ -4,14 +4,17 @@ import type { WhyAnswer } from '../api/answers.ts';
 import type { Container } from '../api/applications.ts';
 import { addressesOf } from '../api/connections.ts';
 import { containerFault } from '../api/problems/container-conclusions.ts';
+import { NETWORK_CAUSES } from '../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../api/why.ts';
 import { PORT_MAX } from '../config/limits.ts';
 import { ContainerIndex, commonNetwork } from '../diagnose/connections/container-index.ts';
 import { nearestName } from '../diagnose/connections/name-faults.ts';
+import { usesHostNetwork } from '../diagnose/connections/separation.ts';
 import {
   hostAsTarget,
   inTermsOfContainers,
-  loopbackCause,
+  loopbackConclusion,
+  namedNetworkAt,
   projectsNote,
   withoutClusterAddress,
 } from '../diagnose/why/container-causes.ts';
@@ -55,10 +58,18 @@ export async function askWhy(
   const index = new ContainerIndex(listed);
   const [client] = source === null ? [] : fromIp ? index.find(fromIp) : [senderNamed(index, source, node)];
   const [server] = index.find(name, client);
-  if (source !== null && name === 'localhost')
-    return { facts: null, conclusion: loopbackCause(name, client?.name ?? source) };
-  if (client && !fromIp && addressesOf(client).length === 0)
-    return await withoutSender(index, server, client, () => askWhy(context, text, null, node));
+  const lacksAddress = client !== undefined && !fromIp && addressesOf(client).length === 0;
+  if (source !== null && (name === 'localhost' || (lacksAddress && literal && isLoopback(literal))))
+    return { facts: null, conclusion: loopbackConclusion(index, name, source, client) };
+  if (lacksAddress) {
+    const fault = server && withoutClusterAddress(index, server, client);
+    const isHost = usesHostNetwork(client);
+    // A failing health check does not keep a host from connecting.
+    if (fault && !(isHost && fault.code === 'container-unhealthy')) return { facts: null, conclusion: fault };
+    if (!isHost) return withoutSender(index, client, await askWhy(context, text, null, node));
+    const report = await askAsHost(context, index, text, client);
+    return client.state === 'running' ? report : withoutSender(index, client, report);
+  }
   const [from = null] = fromIp ? [fromIp] : client ? addressesFor(client, server) : [];
   // The sender's host resolves a container's name, and may arrive at another address than this one.
   const isJudged = !literal && client !== undefined && server !== undefined;
@@ -77,7 +88,7 @@ export async function askWhy(
   if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
     throw new TsflannelError(agentTooOld());
   if (source !== null && isLoopback(ip))
-    return { ...answer, conclusion: loopbackCause(ip, client?.name ?? source) };
+    return { ...answer, conclusion: loopbackConclusion(index, ip, source, client) };
   const targetHost = listed.hosts.find((each) => hostNames(each.name).includes(name));
   if (targetHost && !server && answer.conclusion.code === 'networks-isolated')
     return { ...answer, conclusion: hostAsTarget(index, targetHost.name, port) };
@@ -106,18 +117,32 @@ function withoutAddress(index: ContainerIndex, name: string, client?: Container)
   throw usageError(text, fix);
 }
 
-/** For a sender without an address, which may have exited because of the very fault. Throws TsflannelError. */
-async function withoutSender(
+/** For a sender with the network mode host, which reaches what the programs of its host reach. */
+async function askAsHost(
+  context: Context,
   index: ContainerIndex,
-  server: Container | undefined,
+  text: string,
   client: Container,
-  examineTarget: () => Promise<WhyReport>,
 ): Promise<WhyReport> {
-  const fault = server && withoutClusterAddress(index, server, client);
-  if (fault) return { facts: null, conclusion: fault };
+  const host = client.node.name;
+  const report = await askWhy(context, text, null, client.node.id);
+  const { facts, service, conclusion } = report;
+  // A host needs no access for its own containers, but does for any service address.
+  const network =
+    service?.network ?? (facts?.owner.kind === 'peer' ? namedNetworkAt(index, facts.ip) : undefined);
+  if (network !== undefined) {
+    const { name, hostAccess = [] } = await context.ask('networkInspect', { network });
+    if (hostAccess !== 'all' && !hostAccess.includes(host))
+      return { ...report, conclusion: NETWORK_CAUSES.noHostAccess(client.name, host, name, hostAccess) };
+  }
+  const note = `${client.name} has the network mode host, so it counts as ${host}, where short names of containers do not resolve.`;
+  return { ...report, conclusion: { ...conclusion, text: `${conclusion.text} ${note}` } };
+}
+
+/** For a sender without an address, which may have exited because of the very fault. Throws TsflannelError. */
+function withoutSender(index: ContainerIndex, client: Container, report: WhyReport): WhyReport {
   const ofSender = withoutClusterAddress(index, client);
   const state = ofSender?.text ?? `${client.name} has no address.`;
-  const report = await examineTarget();
   const { conclusion } = report;
   if (conclusion.kind !== 'cause') throw usageError(`--from: ${state}`, ofSender?.fix);
   return { ...report, conclusion: { ...conclusion, text: `${conclusion.text} ${state}` } };

@@ -173,6 +173,14 @@ describe('a missing network', () => {
     await reaches('a', 'three-web3-1', 'db3');
   });
 
+  test('of a container on the shared network gets a command that keeps it reachable there', async () => {
+    await run('a', 'legacy', '--network tsflannel');
+    const advice = await says('why legacy:80 --from store', 'With Docker 28');
+    await host('a').shell(quoted(advice, 'docker network connect'));
+    await reaches('b', 'store', 'legacy');
+    await reaches('b', 'three-db3-1', 'legacy');
+  });
+
   test('behind a local one of the same name appears when that is removed', async () => {
     await host('b').shell('docker network create twin');
     await run('b', 'twin-db', '--network twin');
@@ -313,6 +321,8 @@ describe('status', () => {
     await up('a', 'blue', 'blue', `labels: [${label}, ${/add the label (\S+)/.exec(fix)?.[1]}]`, ON_SHOP);
     await host('b').agent.reports('service-projects-merged');
     await clears('a', 'service-projects-merged');
+    await up('b', 'green', 'green', `labels: [${label}, io.tsflannel.shared-service=true]`, ON_SHOP);
+    await says('why app:80 --from api', /^works(?!.*several Compose projects).*green-green-1/);
   });
 });
 

@@ -41,7 +41,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   const described = containers.map((container): HostContainer => {
     const { id, name, labels, state, endpoints, summary } = container;
     const networkOwner = local.get(container.networkOwner ?? '')?.name;
-    const { attachments = [], isPublished = false, service: replicaOf } = local.get(id) ?? {};
+    const { attachments = [], isPublished = false, service: replicaOf, sharesService } = local.get(id) ?? {};
     const { project, service } = composeOf(labels);
     const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
       ...networkOf(network, named),
@@ -64,6 +64,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       exitCode: state === 'stopped' ? (summary?.exitCode ?? null) : null,
       ...summary?.ending,
       ...(replicaOf && { replicaOf }),
+      ...(sharesService && { sharesService }),
       ...(networkOwner && { networkOwner }),
       networks: [...clusterNetworks, ...localNetworks].slice(0, NETWORKS_PER_CONTAINER_MAX),
       ports: summary?.ports ?? [],

@@ -4,6 +4,7 @@ import type { Conclusion } from '../why.ts';
 import type { CauseCode } from './cause-codes.ts';
 import { duration } from './cluster.ts';
 import { cause } from './conclusions.ts';
+import { commandWord } from './definition.ts';
 
 /** A container with repeated restarts is in a crash loop for this long after an exit. Docker waits up to a minute to restart it. */
 const SETTLED_MS = 90_000;
@@ -12,7 +13,11 @@ const SETTLED_MS = 90_000;
 export function containerFault(container: Container): Conclusion | null {
   const { name, node, state, health, exitCode, endedAt, restarts, outOfMemory } = container;
   const fault = (code: CauseCode, what: string, command = 'logs'): Conclusion =>
-    cause(code, `${name} on ${node.name} ${what}.`, `Run "docker ${command} ${name}" on ${node.name}.`);
+    cause(
+      code,
+      `${name} on ${node.name} ${what}.`,
+      `Run "docker ${command} ${commandWord(name, 'CONTAINER')}" on ${node.name}.`,
+    );
   const agoMs = endedAt === undefined ? Number.POSITIVE_INFINITY : Date.now() - Date.parse(endedAt);
   const ago = Number.isFinite(agoMs) ? `${exitCode === null ? '' : ','} ${duration(agoMs)} ago` : '';
   const exit = exitCode === null ? 'stopped' : `exited with code ${exitCode}`;

@@ -55,6 +55,14 @@ export function list(items: readonly string[]): string {
   return shortList(items, 5);
 }
 
+/**
+ * A name from a label, a container runtime or another host, for a command that users paste as root. One that a
+ * shell would interpret is replaced and not quoted, because the command itself is printed in quotes.
+ */
+export function commandWord(name: string, placeholder: string): string {
+  return /^\w[\w.-]*$/.test(name) ? name : placeholder;
+}
+
 export function plural(count: number, one: string, many = `${one}s`): string {
   return `${count} ${count === 1 ? one : many}`;
 }

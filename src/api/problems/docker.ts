@@ -1,8 +1,16 @@
 /** Problems of the container runtime. Most are warnings, because containers in the host's subnet work. */
 
-import { define, list, plural } from './definition.ts';
+import { commandWord, define, list, plural } from './definition.ts';
 import { defaultNetworkLine } from './network-advice.ts';
 import { checkApi, type RuntimeTerms } from './runtime-terms.ts';
+
+/** The networks of the cluster that some containers may belong on. */
+export interface NetworkChoice {
+  /** None stands for the shared network. */
+  readonly named: readonly string[];
+  /** Whether a project or a name points to these, the likeliest first. Otherwise the user has to choose. */
+  readonly isMatch: boolean;
+}
 
 export const DOCKER_PROBLEMS = {
   'docker-unreadable': define({
@@ -96,16 +104,18 @@ export const DOCKER_PROBLEMS = {
         bridgeSubnets: ['172.17.0.0/16'] as readonly string[],
         usableNetwork: null as string | null,
         named: [] as readonly string[],
+        isMatch: true,
       },
     ],
     text: ({ containers, subnets, isDraining, bridgeSubnets }) =>
       `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
-    fix: ({ usableNetwork, named }, runtime) => {
-      if (named.length > 0)
-        return `Run them with "docker run --network ${named[0]}". In compose.yaml, remove network_mode and add ${defaultNetworkLine(named[0] ?? '')} at the top level.${alternatives(named)}`;
+    fix: ({ usableNetwork, ...choice }, runtime) => {
+      const network = advisedNetwork(choice);
+      if (choice.named.length > 0)
+        return `Run them with "docker run --network ${network}". In compose.yaml, remove network_mode and add ${defaultNetworkLine(network)} at the top level.${alternatives(choice)}`;
       return usableNetwork === null
         ? `Start Docker with ${runtime.bridgeOptions}, or run them on the network that "tsflannel docker-opts --apply" creates.`
-        : `Run them with "docker run --network ${usableNetwork}".`;
+        : `Run them with "docker run --network ${commandWord(usableNetwork, 'NETWORK')}".`;
     },
   }),
   'containers-outside-lease': define({
@@ -119,14 +129,16 @@ export const DOCKER_PROBLEMS = {
         isDraining: false,
         networks: ['shop_default'] as readonly string[],
         named: ['shop'] as readonly string[],
+        isMatch: true,
       },
     ],
     text: ({ containers, subnets, isDraining, networks }, runtime) =>
       `${running(containers)} on other ${runtime.name} networks (${list(networks)}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
-    fix: ({ named }, runtime) => {
-      const [network = 'tsflannel'] = named;
-      const setUp = named.length === 0 ? 'Create the network with "tsflannel docker-opts --apply". ' : '';
-      return `${setUp}If other hosts should reach them, add ${defaultNetworkLine(network)} at the top level of compose.yaml; a service that lists its networks must include default. Then run "${runtime.cli} compose up -d --force-recreate". Without Compose, use "--network ${network}".${alternatives(named)}`;
+    fix: (choice, runtime) => {
+      const network = advisedNetwork(choice);
+      const setUp =
+        choice.named.length === 0 ? 'Create the network with "tsflannel docker-opts --apply". ' : '';
+      return `${setUp}If other hosts should reach them, add ${defaultNetworkLine(network)} at the top level of compose.yaml; a service that lists its networks must include default. Then run "${runtime.cli} compose up -d --force-recreate". Without Compose, use "--network ${network}".${alternatives(choice)}`;
     },
   }),
   'docker-not-on-lease': define({
@@ -157,7 +169,7 @@ export const DOCKER_PROBLEMS = {
     fix: ({ name, isDefault }, runtime) =>
       isDefault
         ? `Start ${runtime.name} with ${runtime.bridgeOptions}.`
-        : `Remove it with "${runtime.cli} network rm ${name}". ${setPools(runtime)}, so that it does not happen again.`,
+        : `Remove it with "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}". ${setPools(runtime)}, so that it does not happen again.`,
   }),
   'docker-pool-overlap': define({
     title: 'Docker address pool overlaps the container network',
@@ -182,8 +194,14 @@ export const DOCKER_PROBLEMS = {
   }),
 };
 
-/** `named`: the named networks that containers may belong on. The advice is for the first. */
-function alternatives([, ...others]: readonly string[]): string {
+function advisedNetwork({ named, isMatch }: NetworkChoice): string {
+  return isMatch ? commandWord(named[0] ?? 'tsflannel', 'NETWORK') : 'NETWORK';
+}
+
+function alternatives({ named, isMatch }: NetworkChoice): string {
+  if (!isMatch)
+    return ` For NETWORK, choose from ${list(named)}, or create one with "tsflannel network create NETWORK".`;
+  const others = named.slice(1);
   return others.length === 0 ? '' : ` If they belong on another network, name that instead: ${list(others)}.`;
 }
 

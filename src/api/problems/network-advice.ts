@@ -3,6 +3,9 @@
  * quotes, so that they are never wrapped. Pure.
  */
 
+/** The option of `docker network connect` (Docker 28) that leaves a container's default route where it is. */
+export const KEEP_DEFAULT_ROUTE = '--gw-priority=-1';
+
 /** Moves all services of a Compose project that name no networks. */
 export function defaultNetworkLine(network: string): string {
   return `"networks: {default: {name: ${scalar(network)}, external: true}}"`;

@@ -1,6 +1,8 @@
 /** The conclusions of `tsflannel why` that concern named networks. */
 import type { Conclusion } from '../why.ts';
 import { cause, unknown } from './conclusions.ts';
+import { commandWord } from './definition.ts';
+import { KEEP_DEFAULT_ROUTE } from './network-advice.ts';
 
 /** A network in words; null stands for the default network. */
 function inWords(network: string | null): string {
@@ -12,7 +14,16 @@ export const NETWORK_CAUSES = {
     cause(
       'networks-isolated',
       `${from} is on ${inWords(source)} and ${ip} is on ${inWords(target)}. tsflannel drops packets between networks.`,
-      `Put both containers on one network with "docker network connect ${target ?? source} CONTAINER", or publish the port.`,
+      source === null || target === null
+        ? `Connect the container of the default network with "docker network connect ${KEEP_DEFAULT_ROUTE} ${target ?? source} CONTAINER" (Docker 28 or later), or publish the port.`
+        : `Put both containers on one network with "docker network connect ${target} CONTAINER", or publish the port.`,
+    ),
+  /** `others` are the hosts that have access, whose list the option would replace. */
+  noHostAccess: (client: string, host: string, network: string, others: readonly string[]): Conclusion =>
+    cause(
+      'networks-isolated',
+      `${client} has the network mode host, and ${host} has no host access to network ${network}.`,
+      `Recreate ${client} on that network, or give all programs of ${host} access with "tsflannel network update ${network} --host-access=${[...others, host].join(',')}".`,
     ),
   internal: (from: string, network: string, ip: string): Conclusion =>
     cause(
@@ -30,7 +41,7 @@ export const NETWORK_CAUSES = {
     cause(
       'no-replica',
       `Service ${service} has no running container, so connections to it are refused.`,
-      `Start a container with the label io.tsflannel.service=${service}.`,
+      `Start a container with the label io.tsflannel.service=${commandWord(service, 'NAME')}.`,
     ),
   unresolved: (client: string, name: string, ip: string): Conclusion =>
     cause(

@@ -17,7 +17,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { hostNames, normaliseName, parseName, type Reading } from '../../services/catalog/name-grammar.ts';
 import { missingName, namelessSidecar, unknownName } from './name-faults.ts';
 import { refusal } from './refusal.ts';
-import { separated } from './separation.ts';
+import { separated, usesHostNetwork } from './separation.ts';
 
 /** The most failed lookups for which a similar name is searched. Each search visits all containers. */
 const SEARCHES_MAX = 10;
@@ -117,7 +117,9 @@ export class ContainerIndex {
     const { name, node } = server;
     const owner = this.networkOwnerOf(server);
     if (owner !== server) return namelessSidecar(server, owner);
-    if (client?.networks.length && server.networks.length > 0 && !commonNetwork(server, client))
+    // What a client in its host's network reaches depends on host access, and not on a common network.
+    const needsCommonNetwork = client !== undefined && client.networks.length > 0 && !usesHostNetwork(client);
+    if (needsCommonNetwork && server.networks.length > 0 && !commonNetwork(server, client))
       return separated(client, server);
     const text = `${name} is on ${node.name}, which is not responding.`;
     const silent = cause('peer-silent', text, `Check that ${node.name} and its agent are running.`);

@@ -1,7 +1,7 @@
 /** Says why a running container refuses connections to a TCP port. Pure. */
 import type { Container } from '../../api/applications.ts';
 import { cause } from '../../api/problems/conclusions.ts';
-import { list } from '../../api/problems/definition.ts';
+import { commandWord, list } from '../../api/problems/definition.ts';
 import type { Conclusion, Listeners } from '../../api/why.ts';
 import { type Ip, isLoopback } from '../../lib/net/ip.ts';
 
@@ -18,7 +18,14 @@ export function refusal(
   const subject = `${server.name} on ${server.node.name}`;
   const bound = (listeners ?? []).filter((each) => each.port === port).map(({ address }) => address);
   const wildcard = ip?.includes(':') ? '::' : '0.0.0.0';
-  if (bound.some((address) => address === ip || address === wildcard || address === '::')) return null;
+  if (bound.some((address) => address === ip || address === wildcard)) return null;
+  // The kernel's list of sockets does not show IPV6_V6ONLY.
+  if (bound.some((address) => address === '::'))
+    return cause(
+      'port-closed',
+      `${subject} refused IPv4 connections to TCP port ${port}. It listens there at ::, and that socket may be IPv6-only.`,
+      'If it was starting, let the client retry. Otherwise configure its program to listen on 0.0.0.0 too.',
+    );
   if (bound.length > 0)
     return cause(
       'port-closed',
@@ -46,6 +53,6 @@ export function refusal(
   return cause(
     'port-closed',
     `${closed} It has no open TCP port, and may still be starting.`,
-    `Let the client retry, or run "docker logs ${server.name}" on ${server.node.name}.`,
+    `Let the client retry, or run "docker logs ${commandWord(server.name, 'CONTAINER')}" on ${server.node.name}.`,
   );
 }

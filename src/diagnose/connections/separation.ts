@@ -1,7 +1,12 @@
 /** Says why two containers without a common network cannot talk, and which should join which network. Pure. */
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { cause } from '../../api/problems/conclusions.ts';
-import { defaultNetworkLine, serviceNetworkLines } from '../../api/problems/network-advice.ts';
+import { commandWord } from '../../api/problems/definition.ts';
+import {
+  defaultNetworkLine,
+  KEEP_DEFAULT_ROUTE,
+  serviceNetworkLines,
+} from '../../api/problems/network-advice.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { NETWORK_NAME_PATTERN } from '../../cluster/state/named-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
@@ -31,6 +36,10 @@ export function outsideCluster(server: Container, network: Network | undefined):
 /** A named network if the container has one, because those work beside other networks. */
 export function clusterNetworkOf({ networks }: Container): Network | undefined {
   return networks.find(({ kind }) => kind === 'named') ?? networks.find(({ kind }) => kind === 'shared');
+}
+
+export function usesHostNetwork({ networks }: Container): boolean {
+  return networks.some(({ name, kind }) => kind === 'local' && name === 'host');
 }
 
 function placeOf(container: Container): string {
@@ -71,18 +80,20 @@ function newNetworkAdvice(containers: readonly Container[], isOneProject: boolea
 }
 
 /** `movesProject`: the network is for the container's whole Compose project, and not another application's. */
-function joinAdvice(container: Container, network: Network, movesProject: boolean): string {
-  const { name, node, service, networks } = container;
+function joinAdvice(container: Container, target: Network, movesProject: boolean): string {
+  const { node, service, networks } = container;
+  const name = commandWord(container.name, 'CONTAINER');
+  const network = { ...target, name: commandWord(target.name, 'NETWORK') };
   if (networks.some((each) => each.kind === 'local' && each.name === network.name))
     return `On ${node.name}, remove the containers of that local network, run "docker network rm ${network.name}", and recreate them once tsflannel has created its own.`;
   const setUp = network.kind === 'shared' ? `Run "tsflannel docker-opts --apply" on ${node.name}. ` : '';
-  // The shared network works only as a container's default route.
+  if (endsUpBesideShared(container, network)) return setUp + besideSharedAdvice(container, network);
   const canConnect =
     network.kind === 'named' && !networks.some((each) => EXCLUSIVE_MODES.includes(each.name));
   if (service !== null) {
-    const change = composeChange(container, network, movesProject);
+    const change = composeChange(container, serviceInWords(service), network, movesProject);
     const stopgap = canConnect
-      ? ` A temporary fix is "docker network connect --alias ${service} ${network.name} ${name}".`
+      ? ` A temporary fix is "docker network connect --alias ${commandWord(service, 'SERVICE')} ${network.name} ${name}".`
       : '';
     return `${setUp}In compose.yaml on ${node.name}, ${change}. Then run "docker compose up -d --force-recreate" there.${stopgap}`;
   }
@@ -90,18 +101,50 @@ function joinAdvice(container: Container, network: Network, movesProject: boolea
   return `${setUp}On ${node.name}, recreate ${name} with "--network ${network.name}" as its only network.`;
 }
 
+/** Whether joining a network puts a container on the shared network and on another one that it needs. */
+function endsUpBesideShared(container: Container, network: Network): boolean {
+  const { service, networks } = container;
+  if (network.kind === 'named') return networks.some(({ kind }) => kind === 'shared');
+  return service !== null && !hasNetworkMode(container) && !isOnProjectDefault(container);
+}
+
+/** Other hosts reach a container on the shared network only while that has its default route. */
+function besideSharedAdvice({ name, node, service }: Container, network: Network): string {
+  const step =
+    service === null
+      ? `run "docker network connect ${KEEP_DEFAULT_ROUTE} ${network.name} ${commandWord(name, 'CONTAINER')}" on ${node.name}`
+      : `in compose.yaml on ${node.name}, ${serviceNetworkLines(serviceInWords(service), network.name, null)}. Set "gw_priority: 1" on the service's entry for ${NETWORK_NAME}, and run "docker compose up -d --force-recreate" there`;
+  const home = network.kind === 'named' ? network.name : 'a named network ("tsflannel network create NAME")';
+  return [
+    `Network ${NETWORK_NAME} works across hosts only as a container's default route, which a second network can take over.`,
+    `With Docker 28 or later, ${step}.`,
+    `Otherwise use ${home} in place of ${NETWORK_NAME}, for ${name} and all containers that it talks to there.`,
+  ].join(' ');
+}
+
+function hasNetworkMode({ networks }: Container): boolean {
+  return networks.some(({ name }) => MODES.includes(name));
+}
+
+function isOnProjectDefault({ project, networks }: Container): boolean {
+  return networks.every(({ name }) => name === `${project}_default`);
+}
+
+function serviceInWords(service: string): string {
+  return `the service ${commandWord(service, 'SERVICE')}`;
+}
+
 function composeChange(
-  { project, service, networks }: Container,
+  container: Container,
+  subject: string,
   network: Network,
   movesProject: boolean,
 ): string {
-  const subject = `the service ${service}`;
-  if (networks.some(({ name }) => MODES.includes(name)))
+  if (hasNetworkMode(container))
     return `remove network_mode, ${serviceNetworkLines(subject, network.name, [])}`;
-  const isOnDefault = networks.every(({ name }) => name === `${project}_default`);
+  const isOnDefault = isOnProjectDefault(container);
   if (isOnDefault && (movesProject || network.kind === 'shared'))
     return `add ${defaultNetworkLine(network.name)} at the top level`;
-  if (network.kind === 'shared') return serviceNetworkLines(subject, network.name, []);
   // The keys of other networks in compose.yaml are not known.
   return serviceNetworkLines(subject, network.name, isOnDefault ? ['default'] : null);
 }

@@ -8,14 +8,39 @@ import type { Conclusion } from '../../api/why.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { type ContainerIndex, commonNetwork } from '../connections/container-index.ts';
 import { refusal } from '../connections/refusal.ts';
-import { clusterNetworkOf, outsideCluster, separated } from '../connections/separation.ts';
+import { clusterNetworkOf, outsideCluster, separated, usesHostNetwork } from '../connections/separation.ts';
 
-export function loopbackCause(target: string, client: string): Conclusion {
+/** For localhost as the target. `source` is the sender as it was given, and `client` the owner of its network. */
+export function loopbackConclusion(
+  index: ContainerIndex,
+  target: string,
+  source: string,
+  client?: Container,
+): Conclusion {
+  const sharers = client === undefined ? [] : loopbackSharers(index, client);
+  if (client !== undefined && sharers.length > 0)
+    return unknown(
+      `${client.name} shares ${target} with ${list(sharers)}, and connections to it are not tested.`,
+      `Test it with "docker exec" on ${client.node.name}.`,
+    );
   return cause(
     'outside',
-    `Inside ${client}, ${target} is that container itself, and neither its host nor another container.`,
+    `Inside ${client?.name ?? source}, ${target} is that container itself, and neither its host nor another container.`,
     'To reach another container, use its name or Compose service, with its own port and not a published one.',
   );
+}
+
+function loopbackSharers(index: ContainerIndex, client: Container): readonly string[] {
+  if (usesHostNetwork(client)) return [`its host ${client.node.name}`];
+  return index.containers
+    .filter(({ node, networkOwner }) => node.id === client.node.id && networkOwner === client.name)
+    .map(({ name }) => name);
+}
+
+/** The name of the named network on which a container has this address. */
+export function namedNetworkAt(index: ContainerIndex, ip: Ip): string | undefined {
+  const networks = index.find(ip)[0]?.networks;
+  return networks?.find(({ kind, addresses }) => kind === 'named' && addresses.includes(ip))?.name;
 }
 
 /** The conclusion if the server or the client has no address in the cluster; null if that is not to blame. */
@@ -91,12 +116,15 @@ export function hostAsTarget(index: ContainerIndex, host: string, port: number |
 
 /** A sentence if a name leads a client to containers of several Compose projects on one named network. */
 export function projectsNote(index: ContainerIndex, name: string, client: Container, ip: Ip): string {
-  const network = index.find(ip)[0]?.networks.find(({ addresses }) => addresses.includes(ip));
-  if (network?.kind !== 'named') return '';
+  const network = namedNetworkAt(index, ip);
+  if (network === undefined) return '';
   const hasName = ({ networks, replicaOf }: Container): boolean =>
-    networks.some((each) => each.name === network.name && (replicaOf === name || each.names.includes(name)));
+    networks.some((each) => each.name === network && (replicaOf === name || each.names.includes(name)));
   const holders = index.find(name, client).filter((one) => one.state === 'running' && hasName(one));
   const projects = [...new Set(holders.flatMap(({ project }) => project ?? []))].sort();
-  if (projects.length < 2) return '';
-  return ` But several Compose projects have a ${name} on network ${network.name} (${list(projects)}), so ${client.name} may reach the wrong one.`;
+  const isIntended = holders.every(
+    ({ project, replicaOf, sharesService }) => project === null || (replicaOf === name && sharesService),
+  );
+  if (projects.length < 2 || isIntended) return '';
+  return ` But several Compose projects have a ${name} on network ${network} (${list(projects)}), so ${client.name} may reach the wrong one.`;
 }

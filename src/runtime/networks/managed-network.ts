@@ -4,6 +4,7 @@
  * only if it has our label and no containers. Pure.
  */
 
+import { commandWord } from '../../api/problems/definition.ts';
 import { DOCKER_TERMS, type RuntimeTerms } from '../../api/problems/runtime-terms.ts';
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrsOverlap } from '../../lib/net/cidr.ts';
@@ -130,7 +131,7 @@ function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec, runtime: R
     isDefault
       ? `${runtime.name} remembers the subnet of docker0, so change it explicitly: remove --bip, set "bip": "172.17.0.1/16" ` +
           `in ${runtime.configFile}, restart ${runtime.name}, remove "bip" again, and rerun this command.`
-      : `Remove it with "${runtime.cli} network rm ${name}", then run this again.`,
+      : `Remove it with "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}", then run this again.`,
   );
 }
 

@@ -3,6 +3,7 @@
  */
 
 import { inTermsOf, problem } from '../../api/problems/catalogue.ts';
+import type { NetworkChoice } from '../../api/problems/docker.ts';
 import type { Problem } from '../../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -15,6 +16,8 @@ import { runtimeOf } from '../runtimes.ts';
 import { harmfulOptions, isOpen } from './bridge-options.ts';
 import { isManagedNetwork } from './managed-network.ts';
 import { LABELS } from './network-driver.ts';
+
+const SHARED: NetworkChoice = { named: [], isMatch: true };
 
 interface ContainerNetwork {
   /** The container network of the cluster: one range for each address family. */
@@ -123,12 +126,13 @@ function outsideProblems(
   const onLease = bridges.find((network) => isOnLease(network, leases));
   const byDefault = outside.filter(({ name }) => name === DEFAULT_BRIDGE);
   const others = outside.filter(({ name }) => name !== DEFAULT_BRIDGE);
+  // An internal network in place of their own would cut containers off from the internet.
   const named = bridges
-    .filter(({ labels }) => LABELS.network in labels)
+    .filter(({ labels, internal }) => LABELS.network in labels && !internal)
     .map(({ name }) => name)
     .sort();
-  const homesOf = (network: EngineNetwork): readonly string[] => {
-    if (isOnLease(network, draining)) return [];
+  const homesOf = (network: EngineNetwork): NetworkChoice => {
+    if (isOnLease(network, draining)) return SHARED;
     const used = network.containers.flatMap((container) => projectNetworks?.(container) ?? []);
     return likelyNetworks(network.name, used, named, onLease?.name);
   };
@@ -139,39 +143,42 @@ function outsideProblems(
         bridgeSubnets: docker0.subnets,
         subnets: leases,
         isDraining: isOnLease(docker0, draining),
-        named: homesOf(docker0),
+        ...homesOf(docker0),
         // Docker does not start with docker0 on a subnet that another of its networks has.
         usableNetwork: onLease === undefined || onLease.name === DEFAULT_BRIDGE ? null : onLease.name,
       }),
     ),
-    ...[...groupBy(others, (network) => homesOf(network).join()).values()].map((alike) =>
+    ...[...groupBy(others, (network) => JSON.stringify(homesOf(network))).values()].map((alike) =>
       problem('containers-outside-lease', {
         containers: [...new Set(alike.flatMap(({ containers }) => containers))].sort(),
         networks: alike.map(({ name }) => name).sort(),
         subnets: leases,
         isDraining: alike.every((network) => isOnLease(network, draining)),
-        named: homesOf(alike[0]),
+        ...homesOf(alike[0]),
       }),
     ),
   ];
 }
 
 /**
- * The networks that the containers of the network `local` may belong on, the likeliest first; none stands for
- * the shared one. Their projects' other containers are on the networks `used`.
+ * The networks that the containers of the network `local` may belong on. Their projects' other containers
+ * are on the networks `used`.
  */
 function likelyNetworks(
   local: string,
   used: readonly string[],
   named: readonly string[],
   shared?: string,
-): readonly string[] {
-  if (used.length > 0) return named.filter((name) => used.includes(name));
+): NetworkChoice {
+  const byUse = named.filter((name) => used.includes(name));
+  if (byUse.length > 0) return { named: byUse, isMatch: true };
+  if (named.length === 0 || used.includes(NETWORK_NAME)) return SHARED;
   // Compose calls a network PROJECT_KEY, unless it is declared as external.
   const byKey = named.filter((name) => local.endsWith(`_${name}`));
   const byProject = named.filter((name) => local.startsWith(`${name}_`));
-  if (byKey.length + byProject.length > 0) return [...new Set([...byKey, ...byProject])];
-  return named.length > 0 && shared === NETWORK_NAME ? [...named, shared] : named;
+  if (byKey.length + byProject.length > 0)
+    return { named: [...new Set([...byKey, ...byProject])], isMatch: true };
+  return { named: shared === NETWORK_NAME ? [...named, shared] : named, isMatch: false };
 }
 
 function overlapProblems(engine: EngineState, wanted: ContainerNetwork): readonly Problem[] {

@@ -1,6 +1,8 @@
 /** Removes the Docker networks of named networks from a host that has left its cluster. */
+
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
+import { commandWord } from '../../../api/problems/definition.ts';
 import { shortList } from '../../../lib/errors.ts';
 import { readEngineInfo, readNetworks } from '../../../runtime/engine/engine.ts';
 import { EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
@@ -29,7 +31,7 @@ export async function removeDockerNetworks(
       if (containers.length > 0) {
         stays.push(
           `Kept the ${runtime.name} network ${name}, which containers still use: ` +
-            `${shortList(containers)}. Remove them, then run "${runtime.cli} network rm ${name}".`,
+            `${shortList(containers)}. Remove them, then run "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}".`,
         );
         continue;
       }

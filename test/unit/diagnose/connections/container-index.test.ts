@@ -167,3 +167,42 @@ test.for([
   ];
   expect(new ContainerIndex({ hosts: [], containers }).unknownName(name, db()).text).toContain(words);
 });
+
+test('a server on :: that refuses IPv4 may be IPv6-only', () => {
+  const textFor = (ip: string, ...bound: readonly string[]): string | undefined => {
+    const listeners = bound.map((address) => ({ address: toIp(address), port: 80 }));
+    return refusal(db(), toIp(ip), 80, listeners)?.text;
+  };
+  expect(textFor('10.6.2.2', '::')).toMatch('may be IPv6-only');
+  expect(textFor('10.6.2.2', '::', '0.0.0.0')).toBeUndefined();
+  expect(textFor('fd05::2', '::')).toBeUndefined();
+});
+
+const onShared = db({ name: 'old', networks: [{ ...on('tsflannel'), kind: 'shared' }] });
+
+test('advice keeps the default route of a client or server on the shared network', () => {
+  for (const { fix } of [separated(db(), onShared), separated(onShared, db())])
+    expect(fix).toContain('"docker network connect --gw-priority=-1 shop old"');
+  const { fix } = separated(db(), { ...onShared, project: 'app', service: 'old' });
+  expect(fix).toContain('"gw_priority: 1"');
+  expect(fix).not.toContain('network connect');
+});
+
+test('a service that is advised to join the shared network keeps its other networks', () => {
+  const server = db({ project: 'app', service: 'db', networks: [{ ...on('app_back'), kind: 'local' }] });
+  expect(separated(onShared, server).fix).toMatch(/add tsflannel to the networks of .*"gw_priority: 1"/);
+});
+
+test.for(['x$(id)', 'x;id', 'x" "id', '--help'])('the name %s is kept out of commands', (name) => {
+  const conclusions = [
+    separated(db({ service: name, networks: [on('blog')] }), db()),
+    separated(db({ name, networks: [on('blog')] }), db()),
+    separated(db(), db({ networks: [on(name)] })),
+    refusal(db({ name }), null, 80, []),
+    containerFault({ ...stopped, name }),
+  ];
+  for (const conclusion of conclusions) {
+    expect(conclusion?.fix).toMatch(/SERVICE|CONTAINER|NETWORK/);
+    expect(conclusion?.fix).not.toContain(name);
+  }
+});

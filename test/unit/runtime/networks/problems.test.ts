@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import type { EngineNetwork, EngineState } from '../../../../src/runtime/engine/engine.ts';
+import { LABELS } from '../../../../src/runtime/networks/network-driver.ts';
 import { engineProblems } from '../../../../src/runtime/networks/problems.ts';
 import { network as bridgeNetwork } from '../networks.ts';
 
@@ -146,4 +147,28 @@ test('harmful options are reported for the managed network only', () => {
   expect(problems(engine([ours, { ...network('own', '172.18.0.0/16'), options }]))).toMatchObject([
     { code: 'docker-network-options', text: expect.stringContaining('enable_icc=false') },
   ]);
+});
+
+describe('the advised network', () => {
+  const named = ['archive', 'blog', 'shop'].map((name) =>
+    bridgeNetwork(name, [], {
+      labels: { [LABELS.network]: name },
+      ...(name === 'archive' && { internal: true }),
+    }),
+  );
+  const fixFor = (local: string, ...used: readonly string[]): string | undefined => {
+    const networks = [...named, network(local, '172.18.0.0/16', ['web'])];
+    return engineProblems(engine(networks), { ...WANTED, projectNetworks: () => used })[0]?.fix;
+  };
+
+  test.for(['bridge', 'wiki_default'])('is a placeholder for %s, which matches none', (local) => {
+    expect(fixFor(local)).toMatch(/--network NETWORK".*choose from blog, shop,/);
+  });
+
+  test('is the one that the name or the project points to, unless that is internal', () => {
+    expect(fixFor('shop_default')).toContain('--network shop"');
+    expect(fixFor('wiki_default', 'tsflannel')).toContain('--network tsflannel"');
+    expect(fixFor('wiki_default', 'archive', 'shop')).toContain('--network shop"');
+    expect(fixFor('wiki_default', 'archive')).toContain('--network NETWORK"');
+  });
 });

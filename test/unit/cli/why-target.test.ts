@@ -1,0 +1,87 @@
+/** What the list of containers changes in the conclusion of `why --from`. Every probe succeeds. */
+import { describe, expect, test, vi } from 'vitest';
+import type { Container } from '../../../src/api/applications.ts';
+import { works } from '../../../src/api/problems/conclusions.ts';
+import { askWhy } from '../../../src/cli/why-target.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+
+function container(name: string, host: string, address: string): Container {
+  const unknown = { id: null, image: null, project: null, service: null, health: null, exitCode: null };
+  const networks = [{ name: 'shop', kind: 'named', addresses: [toIp(address)], names: [name] }] as const;
+  return {
+    ...unknown,
+    node: { id: host, name: host },
+    name,
+    state: 'running',
+    networks,
+    ports: [],
+    stale: false,
+  };
+}
+
+const api = container('api', 'a', '10.6.1.2');
+const db = container('db', 'b', '10.6.2.2');
+const backup: Container = {
+  ...api,
+  name: 'backup',
+  networks: [{ name: 'host', kind: 'local', addresses: [], names: [] }],
+};
+
+function cluster(containers: readonly Container[], hostAccess: 'all' | readonly string[] = []) {
+  const ask = vi.fn(async (method: string, { ip, node }: Record<string, unknown>) => {
+    if (method === 'applications') return { hosts: [], containers };
+    if (method === 'names') return [{ kind: 'container', addresses: ['10.6.2.2'] }];
+    if (method === 'networkInspect') return { name: 'shop', hostAccess };
+    const owner = { kind: node === 'b' ? 'own' : 'peer' };
+    return { facts: { ip, owner, here: null }, conclusion: works('works', 'It responds.') };
+  });
+  const why = async (target: string, from: string) =>
+    (await askWhy(Object({ ask }), target, from)).conclusion;
+  return { ask, why };
+}
+
+describe('a client with the network mode host', () => {
+  test.for([['all'], [['a']]] as const)('is probed from its host with host access %j', async ([access]) => {
+    const { ask, why } = cluster([backup, db], access);
+    expect(await why('db:5432', 'backup')).toMatchObject({ kind: 'works' });
+    expect(ask).toHaveBeenCalledWith('hostWhy', { node: 'a', ip: '10.6.2.2', from: null, port: 5432 });
+  });
+
+  test('without host access gets the command that adds its host', async () => {
+    const { code, fix } = await cluster([backup, db], ['c']).why('db:5432', 'backup');
+    expect(code).toBe('networks-isolated');
+    expect(fix).toContain('"tsflannel network update shop --host-access=c,a"');
+  });
+
+  test('needs no host access for its own host or the shared network', async () => {
+    const onShared: Container = { ...db, networks: db.networks.map((each) => ({ ...each, kind: 'shared' })) };
+    for (const containers of [
+      [{ ...backup, node: db.node }, db],
+      [backup, onShared],
+    ])
+      expect(await cluster(containers).why('db', 'backup')).toMatchObject({ kind: 'works' });
+  });
+
+  test('is reported if it has stopped', async () => {
+    const { why } = cluster([{ ...backup, state: 'stopped' }, db], 'all');
+    await expect(why('db', 'backup')).rejects.toThrow('backup on a is not running');
+  });
+});
+
+test.for(['localhost:5432', '127.0.0.1:5432'])(
+  '%s is a cause only for a client that does not share it',
+  async (target) => {
+    const { why } = cluster([api, db, backup, { ...api, name: 'proxy', networkOwner: 'api', networks: [] }]);
+    for (const client of ['api', 'proxy', 'backup'])
+      expect(await why(target, client)).toMatchObject({ kind: 'unknown' });
+    expect(await why(target, 'db')).toMatchObject({ kind: 'cause' });
+  },
+);
+
+test('a service in two projects is mentioned unless both share it on purpose', async () => {
+  const blue = { ...db, project: 'blue', replicaOf: 'store', sharesService: true };
+  const green = { ...container('db2', 'b', '10.6.2.3'), project: 'green', replicaOf: 'store' };
+  expect((await cluster([api, blue, green]).why('store', 'api')).text).toContain('the wrong one');
+  const shared = cluster([api, blue, { ...green, sharesService: true }]);
+  expect((await shared.why('store', 'api')).text).toBe('It responds.');
+});
