@@ -6,7 +6,7 @@ export { bootstrapState, EMPTY_STATE, type InitialState } from './core/bootstrap
 export type { Transition } from './core/effects.ts';
 export type { Message } from './core/messages.ts';
 export type { RaftOptions } from './core/options.ts';
-export type { Membership, RaftStatus } from './core/raft.ts';
+export type { Membership, RaftStatus, RaftSummary } from './core/raft.ts';
 export {
   type CommandEntry,
   type Configuration,

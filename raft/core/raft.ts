@@ -77,11 +77,13 @@ export interface PeerProgress {
   readonly lastActive: number;
 }
 
-/** The fields of RaftStatus that are cheap to compute. Simulations read them after every step. */
+/** The fields of RaftStatus whose cost does not grow with the number of replicas. */
 export interface RaftSummary {
   readonly role: Role;
   readonly term: Term;
+  readonly leader: ReplicaId | null;
   readonly commit: LogIndex;
+  readonly applied: LogIndex;
   readonly last: EntryId;
   /** The configuration in force. */
   readonly configuration: Configuration;
@@ -89,8 +91,6 @@ export interface RaftSummary {
 
 export interface RaftStatus extends RaftSummary {
   readonly id: ReplicaId;
-  readonly leader: ReplicaId | null;
-  readonly applied: LogIndex;
   /** The log index of `configuration`. The configuration is committed if this is at most `commit`. */
   readonly configurationIndex: LogIndex;
   /** When this replica became leader; null if it is not leader. */
@@ -262,8 +262,16 @@ export class RaftCore {
 
   /** The role, term and log position of this replica, without the cost of `status`. */
   get summary(): RaftSummary {
-    const { publicRole, term, commit, log } = this.#replica;
-    return { role: publicRole, term, commit, last: log.last, configuration: log.configuration };
+    const { publicRole, term, leader, commit, applied, log } = this.#replica;
+    return {
+      role: publicRole,
+      term,
+      leader,
+      commit,
+      applied,
+      last: log.last,
+      configuration: log.configuration,
+    };
   }
 
   get status(): RaftStatus {

@@ -10,7 +10,7 @@
 import { type Effects, needsWrite, type Persist, type Transition } from '../core/effects.ts';
 import type { Message } from '../core/messages.ts';
 import { type RaftOptions, raftOptions } from '../core/options.ts';
-import { type Membership, RaftCore, type RaftStatus } from '../core/raft.ts';
+import { type Membership, RaftCore, type RaftStatus, type RaftSummary } from '../core/raft.ts';
 import type { Entry, HardState, LogIndex, ReplicaId, SnapshotMeta } from '../core/types.ts';
 import { CLOSE_WAIT_MS, COMMIT_HINT_MS, STATE_MEASURED_MS } from '../limits.ts';
 import { copyBytes } from '../storage/bytes.ts';
@@ -155,6 +155,11 @@ export class RaftNode<Result> implements AsyncDisposable {
 
   status(): RaftStatus {
     return this.#core.status;
+  }
+
+  /** The part of `status` that is cheap enough to read for every request, also with hundreds of replicas. */
+  summary(): RaftSummary {
+    return this.#core.summary;
   }
 
   /** The end of the log on this replica's own disk. The other voters can commit entries beyond it. */
@@ -318,7 +323,7 @@ export class RaftNode<Result> implements AsyncDisposable {
       if (effects.persist !== null) this.#waiting.push(effects.persist);
       this.#write();
       this.#apply(effects);
-      if (effects.reads.length > 0) this.#reads.settled(effects.reads, this.#core.status.applied);
+      if (effects.reads.length > 0) this.#reads.settled(effects.reads, this.#core.summary.applied);
       if (effects.transition !== null) this.#changeRole(effects.transition);
       this.#transfers.observe(this.#transition, this.#core.transferTarget);
       this.#timer.set(this.#core.deadline());
@@ -391,7 +396,7 @@ export class RaftNode<Result> implements AsyncDisposable {
       this.#collecting = null;
       this.#heldBack = [];
       // Nobody can tell which of our open commands the snapshot contains.
-      this.#proposals.loseUpTo(this.#core.status.term);
+      this.#proposals.loseUpTo(this.#core.summary.term);
     }
     if (this.#collecting !== null && stateMachine.hasStableSnapshots !== true) {
       for (const entry of effects.apply) this.#heldBack.push(entry);
@@ -517,7 +522,7 @@ export class RaftNode<Result> implements AsyncDisposable {
     this.#timer.close();
     if (this.#hintTimer !== null) clearTimeout(this.#hintTimer);
     for (const timer of this.#loseTimers) clearTimeout(timer);
-    this.#proposals.loseUpTo(this.#core.status.term);
+    this.#proposals.loseUpTo(this.#core.summary.term);
     this.#reads.loseAll();
     this.#transfers.giveUp();
   }

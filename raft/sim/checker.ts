@@ -25,11 +25,14 @@ import type { Recovered } from '../storage/storage.ts';
 import { LogMirror } from './log-mirror.ts';
 import { check, extend, isQuorum, type Prefix, SafetyLedger } from './safety-ledger.ts';
 
+/** What a replica says about itself after a step. */
+type Claim = Omit<RaftSummary, 'leader' | 'applied'>;
+
 /** The checker's record of one replica process, from its start to its crash. */
 interface Watched {
   readonly id: ReplicaId;
   readonly log: LogMirror;
-  status: RaftSummary;
+  status: Claim;
   /** The hard state of the newest batch that was given to the disk. */
   handed: HardState;
   snapshot: LogIndex;
@@ -106,7 +109,7 @@ export class Checker {
    * Checks a replica's steps. Called when effects were taken and before they are carried out. `claims` are the core's
    * summaries after each step since the last call, oldest first.
    */
-  stepped(id: ReplicaId, { persist }: Pick<Effects, 'persist'>, claims: readonly RaftSummary[]): void {
+  stepped(id: ReplicaId, { persist }: Pick<Effects, 'persist'>, claims: readonly Claim[]): void {
     const replica = this.#watched(id);
     const before = replica.status;
     const status = claims.at(-1) ?? before;
@@ -245,7 +248,7 @@ export class Checker {
   }
 
   /** Checks that a replica uses the configuration that its snapshot and log contain. */
-  #checkConfiguration({ id, log }: Watched, { configuration }: RaftSummary): void {
+  #checkConfiguration({ id, log }: Watched, { configuration }: Claim): void {
     const expected = log.configurationAt(log.last.index);
     const { voters, outgoing, learners } = configuration;
     const ok =
@@ -255,7 +258,7 @@ export class Checker {
     });
   }
 
-  #checkClaim(replica: Watched, claim: RaftSummary): void {
+  #checkClaim(replica: Watched, claim: Claim): void {
     const before = replica.status;
     replica.status = claim;
     check(claim.term >= before.term && claim.commit >= before.commit, 'nothing regresses', () => {
@@ -270,7 +273,7 @@ export class Checker {
   /**
    * Checks that no leader truncates its log and no committed entry is removed. `status` is the status after truncating.
    */
-  #checkAppendOnly(replica: Watched, status: RaftSummary, truncateFrom: LogIndex | null): void {
+  #checkAppendOnly(replica: Watched, status: Claim, truncateFrom: LogIndex | null): void {
     const before = replica.status;
     if (truncateFrom === null || truncateFrom > replica.log.last.index) return;
     check(truncateFrom > before.commit, 'committed entries stay', () => {
@@ -320,7 +323,7 @@ export class Checker {
     });
   }
 
-  #checkCommit({ id, log, status }: Watched, before: RaftSummary): void {
+  #checkCommit({ id, log, status }: Watched, before: Claim): void {
     const known = this.facts.lastCommitted.index;
     const top = log.at(status.commit);
     check(top !== null, 'snapshot <= applied <= commit <= last', () => {
@@ -363,12 +366,12 @@ export class Checker {
   }
 
   /** The configuration at the last log index of the given summary, or at the log's end if it was truncated since. */
-  #configurationOf(log: LogMirror, { last }: RaftSummary): Configuration {
+  #configurationOf(log: LogMirror, { last }: Claim): Configuration {
     return log.configurationAt(toLogIndex(Math.min(log.last.index, last.index)));
   }
 
   /** Checks that only one change is open at a time, and that the quorums of consecutive configurations overlap. */
-  #checkMembershipSteps(replica: Watched, status: RaftSummary, entries: readonly Entry[]): void {
+  #checkMembershipSteps(replica: Watched, status: Claim, entries: readonly Entry[]): void {
     const own = entries.filter((entry): entry is ConfigurationEntry => {
       return entry.kind === 'configuration' && entry.term === status.term;
     });
@@ -469,6 +472,6 @@ function same(a: readonly ReplicaId[], b: readonly ReplicaId[]): boolean {
   return a.length === b.length && a.every((id, i) => id === b[i]);
 }
 
-function show({ role, term, commit }: RaftSummary): string {
+function show({ role, term, commit }: Claim): string {
   return `${role} of term ${term} with commit ${commit}`;
 }

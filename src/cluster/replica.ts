@@ -2,6 +2,7 @@
  * This host's replica of the cluster: the Raft node, its transport and the state machine, bound together. Reads are
  * local and need no quorum; writes go through `propose`.
  */
+
 import {
   type Endpoint,
   type NodeCounters,
@@ -10,12 +11,13 @@ import {
   RaftNode,
   type RaftStatus,
   type RaftStorage,
+  type RaftSummary,
   type ReplicaId,
   TransportError,
 } from '../../raft/index.ts';
 import type { NodeRef } from '../api/status.ts';
 import { deadline, untilAborted } from '../lib/deadline.ts';
-import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
+import { TsflannelError, type UserError } from '../lib/errors.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { Credentials, type ShownCertificates } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
@@ -28,7 +30,9 @@ import { LeaderSearch } from './leader-search.ts';
 import { AddressSearch } from './member-addresses.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 import { MemberLevels } from './member-levels.ts';
+import { PeerSet } from './peer-set.ts';
 import { PresenceServer } from './presence.ts';
+import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
 import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
@@ -58,8 +62,8 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly onFatal: (error: Error) => void;
 }
 
-/** How long sessions with former peers stay open, so that a host that leaves gets the answer to its request. */
-const LINGER_MS = 500;
+/** The timeout of a request that is sent only to make the transport dial. */
+const DIAL_MS = 500;
 /** How soon a host behind NAT replaces a silent session. A router that gets a new address drops all sessions without notice. */
 const NAT_SILENCE_MS = 6_000;
 /**
@@ -89,13 +93,7 @@ export class Replica implements AsyncDisposable {
   readonly #addressSearch: AddressSearch;
   readonly #listeners = new Set<() => void>();
   readonly #sessionListeners = new Set<(peer: ReplicaId) => void>();
-  #lingerTimer: NodeJS.Timeout | null = null;
-  /**
-   * The peers that were needed at the last `#dropFormerPeers`. Sessions with them stay open until its next call, which
-   * comes LINGER_MS after a change. At first these are the voters in cluster.json: a new host that replays the log passes
-   * through configurations without some of them, and would connect to those twice.
-   */
-  #lingering: readonly ReplicaId[];
+  readonly #peerSet: PeerSet;
   /** The last member that rejected a session with this replica because the member has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
   /** The callback of `hold`; null while the replica is not held. */
@@ -183,7 +181,11 @@ export class Replica implements AsyncDisposable {
     this.#machine = machine;
     this.#transport = transport;
     this.#node = node;
-    this.#lingering = options.membership.known.map(({ replicaId }) => replicaId);
+    this.#peerSet = new PeerSet({
+      transport,
+      wanted: () => this.#wantedPeers(),
+      initial: options.membership.known.map(({ replicaId }) => replicaId),
+    });
     this.clock = new ClusterClock(this, reading, options.log);
     this.levels = new MemberLevels(this, options.membership.levels);
     this.leadership = new Leadership(node, this, options.log);
@@ -197,7 +199,7 @@ export class Replica implements AsyncDisposable {
         this.#addressSearch.prefer(member, endpoint);
         this.#changed();
         // A request dials at once, whatever the backoff.
-        void this.ask(member, { method: 'probe' }, deadline(LINGER_MS));
+        void this.ask(member, { method: 'probe' }, deadline(DIAL_MS));
       },
       log: options.log,
     });
@@ -213,11 +215,15 @@ export class Replica implements AsyncDisposable {
   }
 
   /** While its disk has a fault, a replica neither leads nor knows a leader. */
-  get raft(): RaftStatus {
-    const status = this.#node.status();
-    if (this.diskFault === null) return status;
-    const role = status.role === 'learner' ? 'learner' : 'follower';
-    return { ...status, role, leader: null, leaderSince: null, progress: new Map() };
+  get raft(): RaftSummary {
+    const summary = this.#node.summary();
+    if (this.diskFault === null) return summary;
+    return { ...summary, role: summary.role === 'learner' ? 'learner' : 'follower', leader: null };
+  }
+
+  /** How far each peer has followed the log; empty unless this replica leads. */
+  progress(): RaftStatus['progress'] {
+    return this.diskFault === null ? this.#node.status().progress : new Map();
   }
 
   /** True if the configuration lists a replica, by default this one, as a voter. It may be unable to vote. */
@@ -460,28 +466,11 @@ export class Replica implements AsyncDisposable {
 
   /** The refusal for a change that needs a quorum. It names the missing voters. */
   noQuorum(): UserError {
-    const halted = this.#voters().find((voter) => this.#transport.haltOf(voter) !== undefined);
-    if (halted !== undefined)
-      return userError(
-        'no-quorum',
-        EXIT.noQuorum,
-        'Cannot make changes because the cluster has no quorum ' +
-          `(on ${this.nameOf(halted)}, ${this.#transport.haltOf(halted)}).`,
-        'Free or repair that disk; "tsflannel status" shows whether more voters are missing. ' +
-          'Containers are not affected.',
-      );
-    const missing = this.missingVoters();
-    const detail =
-      missing.length === 0
-        ? 'no leader is known'
-        : `unreachable: ${missing.map(({ name }) => name).join(', ')}`;
-    return userError(
-      'no-quorum',
-      EXIT.noQuorum,
-      `Cannot make changes because the cluster has no quorum (${detail}).`,
-      'Start the unreachable hosts, or see "tsflannel recover --help" if they ' +
-        'are permanently lost. Containers are not affected.',
-    );
+    for (const voter of this.#voters()) {
+      const diskFault = this.#transport.haltOf(voter);
+      if (diskFault !== undefined) return haltedVoterError(this.nameOf(voter), diskFault);
+    }
+    return missingVotersError(this.missingVoters().map(({ name }) => name));
   }
 
   /** Idempotent. */
@@ -496,7 +485,7 @@ export class Replica implements AsyncDisposable {
 
   async #shutDown(): Promise<void> {
     await this.leaderSearch[Symbol.asyncDispose]();
-    if (this.#lingerTimer !== null) clearTimeout(this.#lingerTimer);
+    this.#peerSet.close();
     await this.#addressSearch[Symbol.asyncDispose]();
     await this.#node.close();
     await this.#transport.close();
@@ -532,9 +521,7 @@ export class Replica implements AsyncDisposable {
     const isBehindNat = memberByReplica(this.state, this.id)?.behindNat === true;
     this.#transport.silenceMsMax = isBehindNat ? NAT_SILENCE_MS : undefined;
     this.leaderSearch.update();
-    const wanted = this.#wantedPeers();
-    this.#transport.setPeers([...new Set([...wanted, ...this.#lingering])]);
-    this.#lingerTimer ??= setTimeout(() => this.#dropFormerPeers(), LINGER_MS);
+    this.#peerSet.update();
     for (const listener of this.#listeners) listener();
   }
 
@@ -552,13 +539,6 @@ export class Replica implements AsyncDisposable {
       `This host was removed from the cluster (reported by ${this.nameOf(by)}).`,
     );
     for (const listener of this.#listeners) listener();
-  }
-
-  #dropFormerPeers(): void {
-    this.#lingerTimer = null;
-    this.#lingering = this.#wantedPeers();
-    this.#transport.setPeers(this.#lingering);
-    this.#transport.reauthenticate();
   }
 
   /**
@@ -602,18 +582,4 @@ export class Replica implements AsyncDisposable {
       return [{ replicaId: voter, nodeId, endpoint: { host, port }, ...others }];
     });
   }
-}
-
-/** The refusal for a port that this host cannot listen on. */
-function portError(bind: Endpoint, cause: unknown): TsflannelError {
-  const errno = cause instanceof Error ? cause.cause : undefined;
-  const code = errno instanceof Error && 'code' in errno ? String(errno.code) : String(cause);
-  const reason = code === 'EADDRINUSE' ? 'address already in use' : code;
-  return TsflannelError.of(
-    'port-unavailable',
-    EXIT.failed,
-    `Cannot listen on port ${bind.port} (UDP and TCP): ${reason}.`,
-    'Stop the other program, or choose another --port.',
-    { cause },
-  );
 }

@@ -3,7 +3,7 @@
  * content of a request. A bad request gets a refusal and has no other effect.
  */
 
-import type { Caller, Endpoint, PeerStatus, RaftStatus, ReplicaId } from '../../raft/index.ts';
+import type { Caller, Endpoint, PeerStatus, RaftSummary, ReplicaId } from '../../raft/index.ts';
 import { statusForLearners } from '../api/problems/for-learners.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
@@ -48,7 +48,7 @@ interface ServingReplica
   extends AdmittingReplica,
     ForwardingReplica,
     Pick<Witness, 'hears' | 'until' | 'endpointsOf'> {
-  readonly raft: RaftStatus;
+  readonly raft: RaftSummary;
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;

@@ -28,7 +28,8 @@ import { change, localState, newestState, type Operation } from '../operation.ts
 import { learnersWithClosedPorts } from './voting.ts';
 
 export function listMembers(replica: Replica, state: ClusterState): readonly MemberEntry[] {
-  const { leader, progress, last } = replica.raft;
+  const { leader, last } = replica.raft;
+  const progress = replica.progress();
   const contact = new Map(replica.peers().map((peer) => [peer.replica, peer.lastHeardMs]));
   return [...state.members.values()].map((member) => ({
     id: member.nodeId,

@@ -46,8 +46,8 @@ export async function scrape(agent: RunningAgent): Promise<string> {
 
 function raftMetrics(replica: Replica): RaftMetrics {
   const { counters, traffic, state } = replica;
-  const { last, progress } = replica.raft;
-  const lag = [...progress].flatMap(([peer, { match }]) => {
+  const { last } = replica.raft;
+  const lag = [...replica.progress()].flatMap(([peer, { match }]) => {
     const member = state === null ? undefined : memberByReplica(state, peer);
     if (member === undefined) return [];
     return [{ node: { id: member.nodeId, name: member.name }, entries: Math.max(0, last.index - match) }];
