@@ -195,7 +195,7 @@ function notShared(facts: NotShared): { readonly text: string; readonly fix: str
       };
     case 'older-hosts':
       return {
-        text: "Other hosts do not know everything about this host's containers, because some hosts run an older version or are unreachable. 0.2.0 lacks services and aliases with a dot. Earlier versions also lack Compose projects, health and more than 16 names, and do not keep projects apart.",
+        text: "Other hosts do not know everything about this host's containers, because some hosts run an older version or are unreachable. Below feature level 8, services and aliases with a dot are missing. Below level 7, so are Compose projects, health and more than 16 names, and projects are not kept apart.",
         fix: 'Upgrade and start tsflannel on all hosts, or remove those that are gone with "tsflannel member rm".',
       };
     case 'error':
