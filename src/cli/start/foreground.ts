@@ -3,8 +3,10 @@
  * and ends the agent within 5 s of SIGTERM or SIGINT. An agent that `--detach` started reports to its parent and prints
  * nothing, so that no token gets into the log.
  */
+
 import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
+import { limitHeapGrowth } from '../../lib/heap-growth.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Context } from '../context.ts';
 import type { Report } from '../text/output.ts';
@@ -66,6 +68,7 @@ async function supervise<R extends Ready>(
     startWatchdog(process.env, (err) =>
       log.warn('sd-notify-failed', "Cannot use systemd's watchdog", { err }),
     );
+    limitHeapGrowth();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();
