@@ -206,6 +206,12 @@ describe('names', () => {
     expect(await shell('docker start --attach eager')).toBe('served\n');
     for (const name of ['api', 'web3', 'api.shop.tsflannel.internal'])
       expect(await connect(on, 'neighbour', name)).toContain('bad address');
+    // The neighbour's query for a name of the cluster takes its own way, through the host's forwarding rules.
+    await shell(
+      `nft 'table ip own { chain out { type filter hook forward priority 0; udp dport 53 counter; }; }'`,
+    );
+    await shell('docker exec neighbour nslookup -type=a api. || true');
+    expect(await shell('nft list table ip own; nft delete table ip own')).toMatch(/packets [1-9]/);
     await shell('docker exec neighbour nslookup -type=a example.org. && docker rm -f eager neighbour');
   });
 

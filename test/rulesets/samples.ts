@@ -180,6 +180,7 @@ const INTERCEPTION: Interception = {
     ['db.example', 'released'],
   ]),
   takesAll: false,
+  nonMembers: [toIp('172.18.0.3')],
   dnsServers: ['10.5.1.53', 'fd05:0:0:1::53'].map(toIp),
 };
 

@@ -304,6 +304,7 @@ export class NameService implements Feature {
       names,
       takesAll: hasTooManyNames(this.#scope.directory),
       dnsServers: this.#attribution.dnsServers,
+      nonMembers: this.#attribution.nonMembers,
     };
   }
 

@@ -84,6 +84,8 @@ export interface Interception {
   readonly takesAll: boolean;
   /** The containers that get no short names, such as DNS servers. Their queries are never held. */
   readonly dnsServers: readonly Ip[];
+  /** The containers in `subnets` that are on no network of the cluster. Only our domain is taken from them. */
+  readonly nonMembers: readonly Ip[];
   /** Whether queries wait for the next agent. The agent then counts as alive for as long as Docker waits for a response. */
   readonly isQueued?: boolean;
 }
@@ -111,7 +113,7 @@ export function namesTables(interception: Interception): (family: Family, divers
 function namesTable(
   family: Family,
   diversion: Diversion,
-  { subnets, networks, takesAll, dnsServers, isQueued }: Interception,
+  { subnets, networks, takesAll, dnsServers, nonMembers, isQueued }: Interception,
   listed: readonly Match[],
 ): Table {
   const { ip, type } = FAMILY_WORDS[family];
@@ -169,6 +171,7 @@ function namesTable(
         // The agent passes queries on as root and with its own mark, which would change the route and rules of others.
         `${fromHost} oif != "lo" meta skuid != 0 accept`,
         `${fromHost} oif != "lo" meta mark != ${hex(0)} accept`,
+        `${fromContainer} ${ip} saddr @tsf-non-members accept`,
         ...listed.flatMap(({ rules }) => rules),
         ...(hasNetworks ? ['jump tsf-unlisted'] : []),
         ...(takesAll ? ['goto tsf-released'] : []),
@@ -213,11 +216,8 @@ function namesTable(
     dynamicSet('tsf-recent', 'inet_service', BEATS_MAX, '30s', [String(DNS_PORT)]),
     dynamicSet('tsf-senders', type, SENDERS_MAX, '10s', []),
     dynamicSet('tsf-flooders', type, SENDERS_MAX, '1s', []),
-    {
-      name: 'tsf-dns-servers',
-      declaration: [`type ${type}`],
-      elements: dnsServers.filter((each) => ipFamily(each) === family),
-    },
+    addressSet('tsf-dns-servers', family, dnsServers),
+    addressSet('tsf-non-members', family, nonMembers),
     TYPES_SET,
     ...[domain, ...listed].flatMap((match) => match.sets),
   ];
@@ -234,6 +234,11 @@ function networkRules(network: NetworkWithSlice): readonly string[] {
     `${fromSlice} ip daddr ${range} ip daddr != ${slice} goto tsf-domain`,
     `${fromSlice} goto tsf-query`,
   ];
+}
+
+function addressSet(name: ObjectName, family: Family, addresses: readonly Ip[]): NamedSet {
+  const elements = addresses.filter((each) => ipFamily(each) === family);
+  return { name, declaration: [`type ${FAMILY_WORDS[family].type}`], elements };
 }
 
 function dynamicSet(

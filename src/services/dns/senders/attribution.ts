@@ -66,6 +66,13 @@ export class Attribution implements Disposable {
     return this.#error;
   }
 
+  /** The addresses in `foreignSources` of the containers that are on no network of the cluster. */
+  get nonMembers(): readonly Ip[] {
+    return this.#containers
+      .filter(({ isOnNetwork, networks }) => !isOnNetwork && networks.length === 0)
+      .flatMap(({ foreign }) => foreign?.addresses.filter((ip) => this.#isForeign(ip)) ?? []);
+  }
+
   /** The addresses of the containers that get no short names: DNS servers, and those outside the cluster. */
   get dnsServers(): readonly Ip[] {
     return this.#containers
