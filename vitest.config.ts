@@ -1,7 +1,13 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
-import { FIRST_RELEASE, LEVEL_6_RELEASE, LEVEL_7_RELEASE, RELEASES } from './test/released/releases.ts';
+import {
+  FIRST_RELEASE,
+  LEVEL_6_RELEASE,
+  LEVEL_7_RELEASE,
+  LEVEL_8_RELEASE,
+  RELEASES,
+} from './test/released/releases.ts';
 import { ProjectOrder } from './test/support/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
@@ -50,12 +56,15 @@ const RARE_SCENARIOS = [
   'disk-faults',
   'exhaustion',
   'fast-path-differential',
+  'feature-levels',
   'first-contact',
   'hostile-traffic',
   'lost-server',
   'members',
   'nat-sites',
+  'refused-rules',
   'renumbering',
+  'two-interfaces',
   'udp-blocked',
   'dropped-pings',
   'wide-network',
@@ -64,11 +73,12 @@ const RARE_SCENARIOS = [
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
 
-/** The files of test/upgrade that are left to the long run, by release. The newest release runs all of its own every day. */
+/** The files of test/upgrade that are left to the long run, by release. The newest release runs `upgrade` every day. */
 const LONG_UPGRADES: Readonly<Record<string, readonly string[]>> = {
   [FIRST_RELEASE]: ['*'],
   [LEVEL_6_RELEASE]: ['*'],
-  [LEVEL_7_RELEASE]: ['upgrade'],
+  [LEVEL_7_RELEASE]: ['*'],
+  [LEVEL_8_RELEASE]: ['level-8'],
 };
 
 /** Lets the projects share transformed modules, in a folder that the guest can write too. Otherwise each transforms the source again. */
@@ -141,6 +151,7 @@ export default defineConfig({
             'test/upgrade/upgrade.test.ts',
             ...(release === LEVEL_6_RELEASE ? ['test/upgrade/level-6.test.ts'] : []),
             ...(release === LEVEL_7_RELEASE ? ['test/upgrade/level-7.test.ts'] : []),
+            ...(release === LEVEL_8_RELEASE ? ['test/upgrade/level-8.test.ts'] : []),
           ],
           exclude: longOnly('upgrade', ...(LONG_UPGRADES[release] ?? [])),
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },

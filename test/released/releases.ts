@@ -11,6 +11,8 @@ export const FIRST_RELEASE = '08b84b3';
 export const LEVEL_6_RELEASE = '7afa099';
 /** 0.2.0, the first release of feature level 7: it has named networks. */
 export const LEVEL_7_RELEASE = '6bb5e76';
+/** 0.3.0, the only release of feature level 8: it has services. */
+export const LEVEL_8_RELEASE = '77e1247';
 
 export function releasePath(release: string, file: string): string {
   return `${DIRECTORY}${release}/${file}`;

@@ -1,4 +1,5 @@
 /** A voter whose disk stalls or fills up: its agent stays in touch, and nobody counts on its vote. */
+
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
@@ -9,9 +10,7 @@ import { Disk } from '../lab/disk.ts';
 import { passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
-
-/** 0.3.0, the last release without halted replicas. */
-const OLD_RELEASE = '77e1247';
+import { LEVEL_8_RELEASE } from '../released/releases.ts';
 
 describe('three voters, of which b has a faulty disk', () => {
   let cluster: Cluster;
@@ -95,7 +94,7 @@ describe('three voters, of which b has a faulty disk', () => {
   });
 
   test('to a host with 0.3.0, the voter is missing until its disk has room', async () => {
-    await using old = await unpackReleasedBuild(OLD_RELEASE);
+    await using old = await unpackReleasedBuild(LEVEL_8_RELEASE);
     c.executable = old.executable;
     await c.restart();
     await c.createToken();
