@@ -55,7 +55,7 @@ export const AGENT_PROBLEMS = {
     title: 'Agent runs another version',
     severity: 'warning',
     check: 'D21',
-    examples: [{ running: '0.1.0', installed: '0.2.0' }],
+    examples: [{ running: '1.0.0', installed: '1.1.0' }],
     text: ({ running, installed }) =>
       `The running agent has version ${running}, but version ${installed} is installed.`,
     fix: () => 'Restart the agent ("systemctl restart tsflannel"); containers stay connected meanwhile.',
