@@ -10,6 +10,8 @@ import type { ListExchange } from '../cluster/lists/list-exchange.ts';
 import { bridgeOf } from '../cluster/state/named-network.ts';
 import type { NodeId } from '../cluster/state/node-id.ts';
 import { messageOf } from '../lib/errors.ts';
+import { Worker } from '../lib/worker.ts';
+import type { Kernel } from '../linux/kernel.ts';
 import { isShuttingDown } from '../linux/system-state.ts';
 import { egressBypass } from '../runtime/containers/default-route.ts';
 import { Balancer } from '../services/addresses/balancer.ts';
@@ -31,6 +33,8 @@ import { Parts } from './parts.ts';
 
 /** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
 const LAST_LIST_MS = 1_000;
+/** How long the events of a new bridge port gather. */
+const PORTS_MS = 200;
 
 export class ContainerServices {
   readonly names: NameService;
@@ -48,7 +52,8 @@ export class ContainerServices {
   readonly #announcers: readonly Announcer[];
   readonly #nameAnnouncer: Announcer;
 
-  constructor(agent: RunningAgent, lists: ListExchange, { tables, urgentTables, start }: HostResources) {
+  constructor(agent: RunningAgent, lists: ListExchange, resources: HostResources) {
+    const { kernel, tables, urgentTables, start } = resources;
     const { nodeId, log, options, dataPlane, engine } = agent;
     this.#agent = agent;
     this.#lists = lists;
@@ -91,6 +96,7 @@ export class ContainerServices {
 
     const parts = [this.#keeper, ...this.#announcers, ...this.#features];
     for (const part of parts) this.#parts.add(part);
+    this.#watchPorts(kernel);
     this.#parts.report(() => this.#staleProblem());
     this.#parts.report(() => this.#egressProblem());
     this.#distribute(this.catalog);
@@ -150,6 +156,27 @@ export class ContainerServices {
     if (!hasContainers || !(await isShuttingDown())) return;
     this.#keeper.withdrawLocal();
     await delay(LAST_LIST_MS);
+  }
+
+  /** `podman network reload` replaces the ports of running containers, and changes nothing that Podman reports. */
+  #watchPorts(kernel: Pick<Kernel, 'onEvent'>): void {
+    const { engine, log } = this.#agent;
+    const notifier = new Worker({
+      run: async () => {
+        for (const feature of this.#features) feature.followPorts?.();
+      },
+      onError: (error) => log.warn('policy-not-applied', messageOf(error)),
+    });
+    const unsubscribe = kernel.onEvent(({ kind }) => {
+      if (engine.runtime.name === 'Podman' && (kind === 'link' || kind === 'overflow'))
+        notifier.wake(PORTS_MS);
+    });
+    this.#parts.add({
+      close: async () => {
+        unsubscribe();
+        await notifier.close();
+      },
+    });
   }
 
   #distribute(catalog: Catalog): void {

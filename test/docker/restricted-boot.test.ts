@@ -8,7 +8,7 @@ import { allTraffic, type Peer, serve, surprises, type Trial } from '../lab/reac
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { installPodman } from '../support/podman.ts';
-import { CAST, ENFORCE, labelOptions, matrix } from '../support/restricted.ts';
+import { ALLOW_FROM, CAST, ENFORCE, labelOptions, matrix } from '../support/restricted.ts';
 
 const ROUTER = { name: 'the LAN', address: '10.99.1.1' };
 /** Another address of the lab's router. */
@@ -88,6 +88,29 @@ describe.each([
     await root.shell('systemctl stop tsflannel');
     expect(await surprises([...inside, ...outside])).toEqual([]);
   });
+
+  if (runtime === 'podman')
+    test('the matrix holds after "podman network reload", and a pod counts as one container', async () => {
+      await root.shell('podman stop --all; systemctl start tsflannel');
+      const { inside } = await startAll();
+      const settle = 'tsflannel network update web --policy enforce --timeout 60s';
+      await root.shell(`${settle}; podman network reload --all`);
+      await comesToHold(inside);
+
+      await root.shell(`
+        podman pod create --name cache --network web --label ${ALLOW_FROM}=/backup:80 \\
+          --infra-image tools --infra-command '/busybox sleep 3600'
+        podman run --detach --pod cache --label '${ALLOW_FROM}=*/*' tools /busybox httpd -f
+        ${settle}`);
+      const connect = (client: string): Promise<string> =>
+        root.shell(`podman exec ${client} /busybox nc -w 2 cache 80 </dev/null`);
+      await passes("the pod's label admits a client", () => connect('backup'));
+      await expect(connect('api-a')).rejects.toThrow(/timed out/);
+      const status = await root.shell('tsflannel status --json');
+      expect(status).toContain('allow-from-bypassed');
+      expect(status).not.toMatch(/not-admitted|not-applied|not-shared/);
+      await root.shell('podman pod rm --force --time 0 cache');
+    });
 
   test('after a boot without the agent, containers reach only the internet until it starts', async () => {
     await root.shell('systemctl --quiet disable tsflannel; mv /etc/systemd/system/tsflannel.service /root/');

@@ -288,7 +288,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
   test('--egress internet closes the hosts and the LAN, but not DNS, published ports or the exceptions', async () => {
     // An address of the lab's router stands for the internet, and a subnet of the hosts for a public LAN.
     await router.configure(['address add 192.0.2.1/32 dev lo']);
-    await host('b').agent.host.ip('address add 192.0.2.130/25 dev eth0');
+    await host('b').agent.host.ip('address add 192.0.2.130/25 dev br0');
     await router.ip('address add 192.0.2.129/25 dev eth0');
     for (const namespace of [router, host('b').agent.host]) await serve(namespace);
     const site = await start('site', 'b', {}, '--publish=8080:80');

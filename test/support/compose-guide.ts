@@ -78,6 +78,14 @@ export async function composeHosts(
     lab.host('b', { l2: near, address: '10.99.1.12/24', gateway: ROUTER }),
     lab.host('c', { l2: far, address: '10.99.2.13/24', gateway: '10.99.2.1' }),
   ]);
+  // As on a host that also runs virtual machines, b's address is on a bridge.
+  await b.configure([
+    'link add br0 up type bridge',
+    'address flush dev eth0',
+    'link set eth0 master br0',
+    'address add 10.99.1.12/24 dev br0',
+    `route add default via ${ROUTER}`,
+  ]);
   await router.start([process.execPath, join(ROOT, 'dist/test/support/dns-server.js')]).line(/listening/);
   await a.start(dnsmasq(ROUTER)).line(/started/);
   for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);

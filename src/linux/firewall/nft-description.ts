@@ -11,7 +11,6 @@ export const TABLE_NAMES = [
   'tsflannel-policy',
   'tsflannel-services',
   'tsflannel-relay',
-  // Only earlier versions create these two.
   'tsflannel-fast',
   'tsflannel-fast6',
 ] as const satisfies readonly `tsflannel${'' | `-${string}`}`[];

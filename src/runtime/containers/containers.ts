@@ -87,7 +87,6 @@ export function parseContainer(value: unknown): ListedContainer {
   // Each `--link` to the container adds a name of the form /linker/alias, which may come before its own.
   const names = optionalField(fields, 'Names', array(word)) ?? [];
   const name = names.find((each) => each.lastIndexOf('/') <= 0) ?? id.slice(0, 12);
-  const networkMode = optionalField(section(fields, 'HostConfig'), 'NetworkMode', word) ?? '';
   const labels = optionalField(fields, 'Labels', plainObject) ?? {};
   return {
     id,
@@ -96,7 +95,7 @@ export function parseContainer(value: unknown): ListedContainer {
     // A list that is too long to keep counts as empty, and not as missing, which would grant more.
     labels: { ...(ALLOW_FROM_LABEL in labels && { [ALLOW_FROM_LABEL]: '' }), ...containerLabels(labels) },
     labelPrefixes: prefixesOf(Object.keys(labels)),
-    networkOwner: /^container:(.+)$/.exec(networkMode)?.[1] ?? null,
+    networkOwner: parseNetworkOwner(section(fields, 'HostConfig')),
     endpoints: parseEndpoints(fields),
     summary: listedSummary(value),
   };
@@ -118,10 +117,13 @@ export function parseInspection(
   const hostConfig = section(fields, 'HostConfig');
   const dnsServers = optionalField(hostConfig, 'Dns', array(word)) ?? [];
   const dnsSearch = optionalField(hostConfig, 'DnsSearch', array(word)) ?? [];
+  // Podman names the owner only here, and repeats the owner's endpoints for each container of a pod.
+  const networkOwner = listed.networkOwner ?? parseNetworkOwner(hostConfig);
   return {
     ...listed,
     ...optionalField(state, 'Status', parseState),
-    endpoints: parseEndpoints(fields),
+    networkOwner,
+    endpoints: networkOwner === null ? parseEndpoints(fields) : [],
     ...(listed.summary && { summary: inspectedSummary(listed.summary, value) }),
     details: {
       hostname: optionalField(config, 'Hostname', word) ?? '',
@@ -136,6 +138,11 @@ export function parseInspection(
       stopSignal: signalNumber(optionalField(config, 'StopSignal', stopSignal) || 'SIGTERM'),
     },
   };
+}
+
+function parseNetworkOwner(hostConfig: Fields): string | null {
+  const networkMode = optionalField(hostConfig, 'NetworkMode', word) ?? '';
+  return /^container:(.+)$/.exec(networkMode)?.[1] ?? null;
 }
 
 function prefixesOf(keys: readonly string[]): readonly string[] {

@@ -64,6 +64,11 @@ export class Balancer implements Feature {
     this.#writer.wake();
   }
 
+  followPorts(): void {
+    this.#hairpinned = new Set();
+    this.#writer.wake();
+  }
+
   /** Resolves with whether the kernel has the table for the last catalog. */
   async flush(): Promise<boolean> {
     await this.#writer.finish();

@@ -79,5 +79,7 @@ export interface Service extends ServiceId {
 export interface Feature extends AsyncDisposable {
   /** Gets each new catalog. Slow work belongs in the background, so that it delays no other feature. */
   update(catalog: Catalog): void;
+  /** Called when local containers may have got new bridge ports, which the catalog does not show. */
+  followPorts?(): void;
   readonly problems: readonly Problem[];
 }

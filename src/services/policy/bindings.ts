@@ -5,10 +5,15 @@ import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import type { Binding } from './port-table.ts';
 
+/** A running container whose port or MAC on a network is not known. */
+interface UnboundContainer {
+  readonly name: string;
+  readonly networkId: string;
+}
+
 export interface Bindings {
   readonly bound: readonly Binding[];
-  /** The names of the running containers whose port or MAC is not known. */
-  readonly unbound: readonly string[];
+  readonly unbound: readonly UnboundContainer[];
 }
 
 /** A port is found by the container's process, and never by its frames, which it could forge. Throws a NetlinkError. */
@@ -21,22 +26,22 @@ export async function readBindings(
   const attached = running.flatMap((container) =>
     container.attachments.flatMap(({ network: id, addresses: [address], mac }) => {
       const network = networks.find((each) => each.id === id);
-      return network && address ? { container, bridge: bridgeOf(network), address, mac } : [];
+      return network && address ? { container, network, address, mac } : [];
     }),
   );
   const pids = attached.map(({ container }) => container.pid).filter((pid) => pid > 0);
   const ports = pids.length === 0 ? [] : await findBridgePorts(BRIDGE_PREFIX, pids);
 
   const bound: Binding[] = [];
-  const unbound: string[] = [];
-  for (const { container, bridge, address, mac } of attached) {
-    const port = ports.find((each) => each.pid === container.pid && each.bridge === bridge);
+  const unbound: UnboundContainer[] = [];
+  for (const { container, network, address, mac } of attached) {
+    const port = ports.find((each) => each.pid === container.pid && each.bridge === bridgeOf(network));
     // A failed inspection hides the process of a running container. A port's index is never reused.
     const earlier =
       container.pid === 0 && before.bound.find((each) => each.address === address && each.mac === mac);
     if (earlier) bound.push(earlier);
     else if (port !== undefined && mac !== undefined) bound.push({ port: port.index, mac, address });
-    else if (container.listing.isServing) unbound.push(container.name);
+    else if (container.listing.isServing) unbound.push({ name: container.name, networkId: network.id });
   }
   return { bound, unbound };
 }

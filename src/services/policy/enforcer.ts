@@ -20,7 +20,7 @@ import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { type Bindings, readBindings } from './bindings.ts';
 import { DenialLog } from './denial-log.ts';
-import { type PolicyNetwork, policyNetworks } from './policy-networks.ts';
+import { allPolicyNetworks, type PolicyNetwork, policyNetworks } from './policy-networks.ts';
 import { policyTables } from './policy-table.ts';
 import { type Binding, portTables } from './port-table.ts';
 import { beyondLimit, policyProblems } from './problems.ts';
@@ -51,6 +51,7 @@ export class Enforcer implements Feature {
   #bindings: Bindings = { bound: [], unbound: [] };
   /** The catalog from which the bindings were read. */
   #boundFor: Catalog | null = null;
+  #havePortsChanged = false;
 
   constructor({ tables, denialFile, log }: EnforcerOptions) {
     this.#log = log;
@@ -68,19 +69,20 @@ export class Enforcer implements Feature {
     });
   }
 
-  /** Why the kernel lacks the rules for a network or a container; null if it has them all. */
-  get failure(): Problem | null {
+  /** Why the kernel lacks the rules for one of these networks or its containers; null if it has them all. */
+  failureOn(networkIds: readonly string[]): Problem | null {
     if (this.#obstacle !== null) return problem('policy-outdated', { cause: this.#obstacle });
     const error = this.#tables.claim.error ?? this.#writer.error;
     if (error !== null && this.#networks?.length)
       return problem('policy-not-applied', { reason: messageOf(error) });
-    const containers = this.#bindings.unbound;
+    const unbound = this.#bindings.unbound.filter(({ networkId }) => networkIds.includes(networkId));
+    const containers = unbound.map(({ name }) => name);
     if (containers.length > 0) return problem('containers-not-admitted', { cause: 'no-port', containers });
-    return this.#catalog && beyondLimit(this.#catalog);
+    return this.#catalog && beyondLimit(this.#catalog, networkIds);
   }
 
   get problems(): readonly Problem[] {
-    const { failure } = this;
+    const failure = this.failureOn(this.#catalog?.settings.policedNetworks ?? []);
     const warnings = this.#catalog === null ? [] : policyProblems(this.#catalog);
     return failure === null ? warnings : [failure, ...warnings];
   }
@@ -98,7 +100,13 @@ export class Enforcer implements Feature {
     void this.#writer.finish();
   }
 
-  /** Resolves with whether a write for the last catalog has ended. `failure` tells how. */
+  followPorts(): void {
+    if (!this.#networks?.length) return;
+    this.#havePortsChanged = true;
+    this.#writer.wake();
+  }
+
+  /** Resolves with whether a write for the last catalog has ended. `failureOn` tells how. */
   async flush(): Promise<boolean> {
     await this.#writer.finish();
     return this.#catalog !== null || this.#obstacle !== null;
@@ -115,7 +123,10 @@ export class Enforcer implements Feature {
     if (catalog === null || networks === null) return;
     const knownPorts = new Set(this.#bindings.bound.map(({ port }) => port));
     const hasNewSettings = catalog.settings !== this.#boundFor?.settings;
-    if (hasNewSettings || catalog.local !== this.#boundFor?.local) {
+    if (hasNewSettings || this.#havePortsChanged || catalog.local !== this.#boundFor?.local) {
+      this.#havePortsChanged = false;
+      // If the read fails, the next run repeats it.
+      this.#boundFor = null;
       this.#bindings = await readBindings(catalog.local ?? [], networks, this.#bindings);
       this.#boundFor = catalog;
     }
@@ -125,7 +136,7 @@ export class Enforcer implements Feature {
     );
 
     // New settings may replace the tables with their records. Otherwise a new container should not wait for those.
-    if (hasNewSettings) await this.denials.collect(networks);
+    if (hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
     const packetTables = policyTables(networks);
     await this.#tables.set(
       (match) => [...packetTables, ...portTables(networks, bound, match)],
@@ -135,7 +146,7 @@ export class Enforcer implements Feature {
       enforced,
       bound.filter(({ port }) => !knownPorts.has(port)),
     );
-    if (!hasNewSettings) await this.denials.collect(networks);
+    if (!hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
   }
 
   /** A new container's own announcement was dropped, so this host may still send to the address's last owner. */

@@ -1,5 +1,7 @@
 /** The networks that have a policy, each with its containers. Pure. */
+
 import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { cached } from '../../lib/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
@@ -11,10 +13,14 @@ export interface PolicyNetwork extends NetworkWithSlice {
   readonly remote: readonly ContainerIdentity[];
 }
 
-export function policyNetworks({ settings, hosts }: Catalog): readonly PolicyNetwork[] {
+/** Those that are routed on this host. The range of another may belong to its LAN. */
+export function policyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
+  return allPolicyNetworks(catalog).filter(({ id }) => catalog.settings.policedNetworks.includes(id));
+}
+
+export function allPolicyNetworks({ settings, hosts }: Catalog): readonly PolicyNetwork[] {
   const { named } = settings.networks;
-  const policed = named.filter(({ id }) => settings.policedNetworks.includes(id));
-  return policed.map((network) => {
+  return named.filter(hasPolicy).map((network) => {
     const on = ({ identities }: CatalogHost): readonly ContainerIdentity[] =>
       byNetwork(named)(identities).get(network.id) ?? [];
     return {

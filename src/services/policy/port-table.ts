@@ -77,6 +77,7 @@ function bindingRules(
     setOf('tsf-addresses', 'ipv4_addr', ({ address }) => address),
     hashSet('tsf-host', 'ipv4_addr', ofHost),
     rangeSet('tsf-ranges', networks),
+    intervalSet('tsf-slices', 'ipv4_addr', mergeCidrs(networks.map(({ slice }) => slice))),
   ];
   const chains = [
     // A container that the agent does not know yet has DNS and external networks.
@@ -100,7 +101,8 @@ function bindingRules(
       'oif . ip daddr @tsf-receivers accept',
       'ether type arp accept',
       'oif @tsf-ports drop',
-      `${IS_PERMITTED} ip daddr @tsf-ranges drop`,
+      // Packets for other slices pass this hook too if the host's uplink is a bridge.
+      `${IS_PERMITTED} ip daddr @tsf-slices drop`,
     ]),
   ];
   return { sets, chains };

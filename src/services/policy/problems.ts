@@ -73,10 +73,9 @@ function bypassOf(
   return container.publishesPorts && !isPublic ? { cause: 'published-port', network: '' } : null;
 }
 
-/** Names the containers that have got no identity. */
-export function beyondLimit({ settings, own, local }: Catalog): Problem | null {
+/** Names the containers that have got no identity on one of the networks with these ids. */
+export function beyondLimit({ own, local }: Catalog, ids: readonly string[]): Problem | null {
   const running = local?.filter(({ isRunning }) => isRunning) ?? [];
-  const ids = settings.networks.named.filter(hasPolicy).map(({ id }) => id);
   const listed = new Set(own?.identities.map(({ address }) => address));
   const isLeftOut = ({ attachments }: LocalContainer): boolean =>
     attachments.some(

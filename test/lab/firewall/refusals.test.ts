@@ -152,8 +152,10 @@ test('each table is refused by some test', () => {
 test.each(['ip', 'bridge'])(
   'a network whose restrictions are refused in the family %s is closed, and no other',
   async (family) => {
+    // Egress rules need no table of the family `bridge`.
+    const other = family === 'bridge' ? { egress: 'internet' as const } : {};
     const local = localNetworks(ENCRYPTED).map((one) =>
-      one.bridge === SHOP ? { ...one, policy: 'enforce' as const } : one,
+      one.bridge === SHOP ? { ...one, policy: 'enforce' as const } : { ...one, ...other },
     );
     const families = ENCRYPTED.families.map((one) =>
       one.named ? { ...one, named: { ...one.named, local } } : one,

@@ -17,7 +17,7 @@ import {
   stillDenied,
   withoutStragglers,
 } from '../../../src/services/policy/denials.ts';
-import { policyNetworks } from '../../../src/services/policy/policy-networks.ts';
+import { allPolicyNetworks, policyNetworks } from '../../../src/services/policy/policy-networks.ts';
 import { beyondLimit, policyProblems } from '../../../src/services/policy/problems.ts';
 import { ALLOW_FROM, composeLabels } from '../../support/restricted.ts';
 import { node } from '../cluster/state/samples.ts';
@@ -147,7 +147,18 @@ describe('identities', () => {
     const previous = catalogWith(...all.slice(-1));
     const catalog = catalogOf(cluster().log.state, all, { previous });
     expect(catalog.own?.identities.at(-1)?.name).toBe('shop-db-81');
-    expect(beyondLimit(catalog)?.text).toContain('the limit');
+    expect(beyondLimit(catalog, [SHOP])?.text).toContain('the limit');
+    expect(beyondLimit(catalog, ['another'])).toBeNull();
+  });
+
+  test("a pod's address has one identity, even if one of its containers cannot be inspected", () => {
+    const { details, ...listed } = member('/infra', 2);
+    const pod = [
+      { ...listed, details: details && { ...details, pid: 7 } },
+      { ...member('/app', 2, '*/*'), details: null },
+    ];
+    for (const containers of [pod, pod.toReversed()])
+      expect(catalogWith(...containers).own?.identities).toMatchObject([{ name: 'infra' }]);
   });
 });
 
@@ -197,6 +208,15 @@ describe('denials', () => {
     const [suggestion] = suggestLabels(describeDenials(records, networks, 0));
     expect(suggestion).toMatchObject({ server: 'shop/db', label: '*, ops/dump:5432' });
     expect(stillDenied(records, networksWith(member('shop/db', 9, suggestion?.label)), 0)).toEqual([]);
+  });
+
+  test('they outlast a time in which the network has no routes', () => {
+    const catalog = catalogWith(member('shop/db', 2));
+    const unrouted = { ...catalog, settings: { ...catalog.settings, policedNetworks: [] } };
+    expect(policyNetworks(unrouted)).toEqual([]);
+    expect(stillDenied(attribute([attempt(3, 80)], networks), allPolicyNetworks(unrouted), 0)).toHaveLength(
+      1,
+    );
   });
 
   test('they last for a week', () => {

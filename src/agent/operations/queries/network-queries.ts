@@ -61,7 +61,7 @@ async function unappliedState(
   const refused =
     dataPlane.failures.find(
       ({ text }) => text.includes(ISOLATION_TABLE) || text.includes(RESTRICTION_TABLE),
-    ) ?? (needsPolicy ? services?.enforcer.failure : null);
+    ) ?? (needsPolicy ? services?.enforcer.failureOn([id]) : null);
   return refused ? { state: 'failed', reason: refused.text, rulesRefused: true, containers: null } : null;
 }
 

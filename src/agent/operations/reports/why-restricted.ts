@@ -19,9 +19,10 @@ export async function restrictionVerdict(agent: RunningAgent, params: Params<'wh
 }
 
 function unappliedPolicy({ services }: RunningAgent, { ip }: Params<'why'>): Conclusion | null {
-  const failure = services?.enforcer.failure;
   const network = services && networkAt(services.catalog.settings.networks.named, ip);
-  if (failure?.code !== 'policy-not-applied' || network?.policy !== 'enforce') return null;
+  if (network?.policy !== 'enforce') return null;
+  const failure = services?.enforcer.failureOn([network.id]);
+  if (failure?.code !== 'policy-not-applied') return null;
   return cause('network-unavailable', failure.text, failure.fix);
 }
 

@@ -219,8 +219,8 @@ async function keepBridgeFilter(
   if (hasBridgeFilter) {
     if (isService) await bootFilter.write();
     return [
-      `Kept the nftables table ${ISOLATION_TABLE}, which isolates named networks. To remove it, delete ` +
-        `them with "${runtime.cli} network rm", then run "tsflannel ${isTrusted ? 'leave' : 'down'}".`,
+      `Kept the nftables table ${ISOLATION_TABLE}, which isolates named networks, and any rules of restricted ` +
+        `networks. To remove them, delete the networks with "${runtime.cli} network rm", then run "tsflannel ${isTrusted ? 'leave' : 'down'}".`,
     ];
   }
   if (isTrusted || !isService || !bootFilter.exists()) return [];

@@ -27,7 +27,7 @@ import { FrameTables } from './frame-tables.ts';
 
 export interface Restricted {
   readonly wrote: boolean;
-  /** The tables that the kernel has taken; null if it has refused one. */
+  /** The tables that the kernel has taken; null if it has refused those for packets. */
   readonly tables: readonly Table[] | null;
   /** The bridges of the networks whose restrictions are not in place, and why. */
   readonly unprotected: readonly string[];
@@ -77,13 +77,17 @@ export class RestrictionDriver {
       const tables = [...packetTables, ...closedBridgeTables(networks, this.#frames.match)];
       return { wrote, tables, unprotected: [], failure: null };
     }
-    const changed = networks.filter(
+    // Only a policy needs the table of the `bridge` family.
+    const affected = this.#packets.error === null ? networks.filter(isEnforced) : networks;
+    const changed = affected.filter(
       (network) => !this.#inKernel.some((one) => isDeepStrictEqual(one, network)),
     );
     const effect = `Cannot update the rules of restricted networks (nftables table ${RESTRICTION_TABLE}), so new options have no effect on this host, and their networks are cut off from other hosts`;
     const isUsed = networks.length + this.#inKernel.length > 0;
     const failure = isUsed ? failures.add(effect, error) : null;
-    return { wrote, tables: null, unprotected: changed.map(({ bridge }) => bridge), failure };
+    const frameTables = closedBridgeTables(this.#inKernel, this.#frames.match);
+    const tables = this.#packets.error === null ? [...packetTables, ...frameTables] : null;
+    return { wrote, tables, unprotected: changed.map(({ bridge }) => bridge), failure };
   }
 
   /** Throws TsflannelError. */

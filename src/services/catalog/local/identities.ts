@@ -1,4 +1,5 @@
 /** The identities of this host's containers on networks with a policy. Pure. */
+
 import { sizeOf } from '../../../cluster/state/digest.ts';
 import { type ContainerIdentity, inAddressOrder } from '../../../cluster/state/identities.ts';
 import { ALLOW_ENTRIES_MAX } from '../../../config/limits.ts';
@@ -10,6 +11,7 @@ import {
   networkEntry,
   splitEntries,
 } from '../../../config/restrictions.ts';
+import { groupBy } from '../../../lib/group-by.ts';
 import { cached, NONE } from '../../../lib/immutable.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
 import type { NetworkWithSlice } from '../container-networks.ts';
@@ -61,7 +63,9 @@ export function localIdentities(
   const ids = new Set(networks.filter(hasPolicy).map(({ id }) => id));
   if (ids.size === 0) return NONE;
   const attached = containers.flatMap(recordsOf).filter(({ network }) => ids.has(network));
-  const all = inAddressOrder(attached.map(({ record }) => record));
+  // Until it has been inspected, a container of a Podman pod claims the pod's address too.
+  const claims = [...groupBy(attached, ({ record }) => record.address).values()];
+  const all = inAddressOrder(claims.map((same) => (same.find(({ pid }) => pid > 0) ?? same[0]).record));
   if (sizeOf(all) <= roomBytes) return all;
 
   const known = new Set(before.map(({ address }) => address));
@@ -74,10 +78,10 @@ export function localIdentities(
   return inAddressOrder(fitting);
 }
 
-const recordsOf = cached(({ isRunning, identity, attachments }: LocalContainer) =>
+const recordsOf = cached(({ isRunning, pid, identity, attachments }: LocalContainer) =>
   attachments.flatMap(({ network, addresses }) =>
     isRunning && network !== undefined
-      ? addresses.map((address) => ({ network, record: { address, ...identity } }))
+      ? addresses.map((address) => ({ network, pid, record: { address, ...identity } }))
       : [],
   ),
 );
