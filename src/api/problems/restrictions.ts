@@ -91,7 +91,7 @@ export const RESTRICTION_PROBLEMS = {
     examples: [{ name: 'db', network: 'web', client: 'shop-api-1', server: 'blog-db-1', count: 1 }],
     text: ({ name, network, client, server, count }, runtime) =>
       `${runtime.name} may resolve the name ${name} to ${server}, which the policy of network ${network} does not let ${client} reach${andMore(count)}.`,
-    fix: ({ name }) => `Use ${name}.PROJECT.${DOMAIN}, or give the services different names.`,
+    fix: ({ name }) => `Use ${name}.PROJECT.project.${DOMAIN}, or give the services different names.`,
   }),
   'policy-not-applied': define({
     title: 'Policies are not applied',
