@@ -17,6 +17,7 @@ export interface BridgePort {
   readonly bridge: string;
   /** The process into whose network namespace the port leads. */
   readonly pid: number;
+  readonly isHairpin: boolean;
 }
 
 /**
@@ -38,14 +39,20 @@ export async function findBridgePorts(
         writer.zeros(LINK_BYTES);
         writer.attributeU32(IFLA.extMask, RTEXT_FILTER.skipStats);
       },
-      decode: (data) => ({ ...decodeLink(data), peer: numberIn(data, LINK_BYTES, IFLA.linkNamespace) }),
+      decode: (data) => ({
+        ...decodeLink(data),
+        peer: numberIn(data, LINK_BYTES, IFLA.linkNamespace),
+        isHairpin: hasHairpinMode(data),
+      }),
     });
     const names = new Map(links.map(({ index, name }) => [index, name]));
     const pidByNamespace = new Map(namespaceIds(pids).map((id, place) => [id, pids[place]]));
-    return links.flatMap(({ index, name, master, peer }) => {
+    return links.flatMap(({ index, name, master, peer, isHairpin }) => {
       const bridge = names.get(master ?? 0);
       const pid = peer === null ? undefined : pidByNamespace.get(peer);
-      return bridge?.startsWith(bridgePrefix) && pid !== undefined ? { index, name, bridge, pid } : [];
+      return bridge?.startsWith(bridgePrefix) && pid !== undefined
+        ? { index, name, bridge, pid, isHairpin }
+        : [];
     });
   } finally {
     handle.close();
@@ -54,7 +61,8 @@ export async function findBridgePorts(
 
 /** Lets frames leave those ports after they came in there. A port that is gone is no error. Throws a NetlinkError. */
 export async function enableHairpin(bridgePrefix: string, pids: readonly number[]): Promise<void> {
-  const ports = await findBridgePorts(bridgePrefix, pids);
+  // Even a write that changes nothing causes a link event, after which this may be called again.
+  const ports = (await findBridgePorts(bridgePrefix, pids)).filter(({ isHairpin }) => !isHairpin);
   const handle = new NetlinkHandle();
   try {
     const errors = await handle.change(ports.map(({ name }) => hairpinRequest(name)));
@@ -83,6 +91,13 @@ function namespaceIds(pids: readonly number[]): readonly (number | null)[] {
   } finally {
     socket.close();
   }
+}
+
+/** Meaningful only for the port of a bridge. */
+function hasHairpinMode(link: Buffer): boolean {
+  const info = attributes(link, LINK_BYTES).get(IFLA.linkinfo);
+  const port = info && attributes(info, 0).get(IFLA_INFO.slaveData);
+  return port !== undefined && attributes(port, 0).get(IFLA_BRPORT_MODE)?.[0] === 1;
 }
 
 function hairpinRequest(port: string): Request {
