@@ -275,7 +275,7 @@ export class RaftCore {
   }
 
   get status(): RaftStatus {
-    const { id, publicRole, term, leader, commit, applied, log, role } = this.#replica;
+    const { id, log, role } = this.#replica;
     const progress = new Map<ReplicaId, PeerProgress>();
     if (role.kind === 'leader') {
       for (const [peer, { match, state, activeAt }] of role.peers) {
@@ -284,13 +284,7 @@ export class RaftCore {
     }
     return {
       id,
-      role: publicRole,
-      term,
-      leader,
-      commit,
-      applied,
-      last: log.last,
-      configuration: log.configuration,
+      ...this.summary,
       configurationIndex: log.configurationIndex,
       leaderSince: role.kind === 'leader' ? role.since : null,
       transferTarget: this.transferTarget,
