@@ -53,6 +53,18 @@ export const DNS_PROBLEMS = {
     fix: () =>
       `Use NAME.NETWORK.${DOMAIN} in the application, or take the other container off the network that they share.`,
   }),
+  'names-projects-merged': define({
+    title: 'Several Compose projects use one name on a network',
+    severity: 'warning',
+    check: 'D24',
+    examples: [
+      { network: 'web', conflicts: ['"db" may resolve to blog-db-1 for shop-api-1'] as readonly string[] },
+    ],
+    text: ({ network, conflicts }) =>
+      `Several Compose projects use the same name on network ${network}: ${sorted(conflicts)}.`,
+    fix: () =>
+      `Rename one of the services, or give each application its own network. Until then, use NAME.PROJECT.project.${DOMAIN}.`,
+  }),
   'names-network-ambiguous': define({
     title: 'Name is on several networks of a container',
     severity: 'warning',

@@ -27,6 +27,7 @@ export function namingProblems(scope: Scope, containers: readonly LocalContainer
   return [
     ...dockerConflicts(holders, containers),
     ...networkConflicts(scope, containers),
+    ...mergedNames(scope, containers),
     ...ambiguousNames(holders),
     ...hostLikeProjects(directory, holders),
     ...omittedNames(containers),
@@ -34,7 +35,7 @@ export function namingProblems(scope: Scope, containers: readonly LocalContainer
   ];
 }
 
-/** For each name of a running container, the projects of its holders; null stands for no project. */
+/** For each name in a directory, the projects of its holders; null stands for no project. */
 type ProjectsByName = ReadonlyMap<string, ReadonlySet<string | null>>;
 
 function projectsByName({ hosts }: Directory): ProjectsByName {
@@ -84,6 +85,38 @@ function networkConflicts(scope: Scope, containers: readonly LocalContainer[]): 
     }),
   );
   return problemIf(conflicts, (conflicts) => problem('names-network-conflict', { conflicts }));
+}
+
+/** All projects on a named network share its names. Under an enforced policy, no connection goes astray. */
+function mergedNames(scope: Scope, containers: readonly LocalContainer[]): readonly Problem[] {
+  const running = containers.filter(({ isRunning }) => isRunning);
+  return scope.directory.networks.flatMap(({ id, name: network, policy }) => {
+    const clients = running.filter(({ networks }) => networks.includes(id));
+    if (policy === 'enforce' || clients.length === 0) return [];
+    const contested = [...projectsByName(scope.directory.on(id))].filter(([, projects]) => projects.size > 1);
+    const conflicts = contested.flatMap(([name, projects]) => {
+      for (const client of clients.filter(({ project }) => project !== null && projects.has(project))) {
+        const stranger = holderInOtherProject(scope, client, name, id);
+        if (stranger !== undefined) return `"${name}" may resolve to ${stranger} for ${client.name}`;
+      }
+      return [];
+    });
+    return problemIf(conflicts, (conflicts) => problem('names-projects-merged', { network, conflicts }));
+  });
+}
+
+/** A container of another Compose project that a client gets for a short name, on the network with this id. */
+function holderInOtherProject(
+  scope: Scope,
+  client: LocalContainer,
+  name: string,
+  network: string,
+): string | undefined {
+  // A container has no reason to look up its own name.
+  if (client.attachments.some(({ names }) => names.includes(name))) return undefined;
+  const holders = resolveShort(scope, client, name)?.flatMap((target) => containerOf(target) ?? []) ?? [];
+  const strangers = holders.filter(({ project }) => project && project !== client.project);
+  return strangers.find((holder) => holder.network === network)?.names[0];
 }
 
 function ambiguousNames(holders: ProjectsByName): readonly Problem[] {

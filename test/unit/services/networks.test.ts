@@ -433,6 +433,40 @@ describe('a container on several networks', () => {
   });
 });
 
+describe('a name that two projects have on one named network', () => {
+  const [API, MINE, OTHER] = ['api@shop prod', 'mine@shop prod:db', 'other@blog prod:db'];
+
+  test.each([
+    ['both on another host', [API], [MINE, OTHER]],
+    ['both on this host', [API, MINE, OTHER], []],
+    ["while the client's own is stopped", [API], [`${MINE} stopped`, OTHER]],
+  ])('is reported: %s', (_, here, there) => {
+    const { scope, containers } = cluster(here, there);
+    expect(namingProblems(scope, containers).map(({ text }) => text)).toEqual([
+      'Several Compose projects use the same name on network prod: "db" may resolve to other for api.',
+    ]);
+  });
+
+  test.each([
+    ['only its holders and a proxy are there', ['proxy@edge prod', MINE], [OTHER]],
+    ["the project's own network decides", [`${API} staging`], [`${MINE} staging:db`, OTHER]],
+    ['the other holder is stopped', [API], [MINE, `${OTHER} stopped`]],
+  ])('is not reported if %s', (_, here, there) => {
+    const { scope, containers } = cluster(here, there);
+    expect(namingProblems(scope, containers)).toEqual([]);
+  });
+
+  test.each([
+    ['audit', ['names-projects-merged']],
+    ['enforce', []],
+  ] as const)('under the policy %s gives the problems %j', (policy, codes) => {
+    const { scope, containers } = cluster([API], [MINE, OTHER]);
+    const networks = scope.directory.networks.map((network) => ({ ...network, policy }));
+    const directory = new Directory(scope.directory.hosts, networks);
+    expect(namingProblems({ ...scope, directory }, containers).map(({ code }) => code)).toEqual(codes);
+  });
+});
+
 describe('an uncertain sender', () => {
   test('gets an error where the containers of the host disagree, and the address where they agree', async () => {
     const ask = (here: readonly string[], name: string) => {
