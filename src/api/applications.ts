@@ -51,6 +51,8 @@ const containerNetwork = openObject({
   name: reportedName,
   /** `shared`: the cluster's default network. `named`: from `network create`. `local`: it exists on this host only. */
   kind: oneOf('shared', 'named', 'local'),
+  /** Set for a named network that was created with `--internal`. */
+  internal: optional(boolean),
   /** None while the container is stopped. */
   addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
   /** The container's names in the cluster's DNS on this network. */

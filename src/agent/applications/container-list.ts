@@ -108,7 +108,7 @@ export function forLearners(containers: readonly HostContainer[]): readonly Host
 /** The containers that ran when their host last announced its DNS names. */
 export function announcedContainers(
   announced: readonly NamedContainer[],
-  named: readonly Pick<NamedNetwork, 'id' | 'name'>[],
+  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal'>[],
 ): readonly HostContainer[] {
   return [...groupBy(announced, ({ names }) => names[0] ?? '')].map(([name, records]) => {
     const [{ names, project = null, healthy }] = records;
@@ -135,8 +135,9 @@ export function announcedContainers(
 
 function networkOf(
   id: string | undefined,
-  named: readonly Pick<NamedNetwork, 'id' | 'name'>[],
-): Pick<ContainerNetwork, 'name' | 'kind'> {
+  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal'>[],
+): Pick<ContainerNetwork, 'name' | 'kind' | 'internal'> {
   if (id === undefined) return { name: NETWORK_NAME, kind: 'shared' };
-  return { name: named.find((network) => network.id === id)?.name ?? id, kind: 'named' };
+  const network = named.find((each) => each.id === id);
+  return { name: network?.name ?? id, kind: 'named', ...(network?.internal && { internal: true }) };
 }

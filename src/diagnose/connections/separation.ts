@@ -11,7 +11,7 @@ import type { Conclusion } from '../../api/why.ts';
 import { NETWORK_NAME_PATTERN } from '../../cluster/state/named-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 
-type Network = Pick<ContainerNetwork, 'name' | 'kind'>;
+type Network = Pick<ContainerNetwork, 'name' | 'kind' | 'internal'>;
 
 /** The values of `network_mode`. A container with one of the first two cannot be connected to a network. */
 const EXCLUSIVE_MODES: readonly string[] = ['host', 'none'];
@@ -143,7 +143,8 @@ function composeChange(
   if (hasNetworkMode(container))
     return `remove network_mode, ${serviceNetworkLines(subject, network.name, [])}`;
   const isOnDefault = isOnProjectDefault(container);
-  if (isOnDefault && (movesProject || network.kind === 'shared'))
+  // An internal network in place of its own would cut the project off from the internet.
+  if (isOnDefault && !network.internal && (movesProject || network.kind === 'shared'))
     return `add ${defaultNetworkLine(network.name)} at the top level`;
   // The keys of other networks in compose.yaml are not known.
   return serviceNetworkLines(subject, network.name, isOnDefault ? ['default'] : null);

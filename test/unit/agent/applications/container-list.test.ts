@@ -10,13 +10,13 @@ test("the DNS records of a host that nobody has looked at give its containers wi
     { names, addresses: [toIp('10.6.1.2')], project: 'shop', network: '00000000aa' },
     { names: ['cache', 'redis'], addresses: [toIp('10.5.1.3')] },
   ];
-  expect(announcedContainers(records, [{ id: '00000000aa', name: 'back' }])).toMatchObject([
+  expect(announcedContainers(records, [{ id: '00000000aa', name: 'back', internal: true }])).toMatchObject([
     {
       name: 'shop-web-1',
       id: '0123456789ab',
       service: 'web',
       health: 'unhealthy',
-      networks: [{ name: 'tsflannel' }, { name: 'back', addresses: ['10.6.1.2'] }],
+      networks: [{ name: 'tsflannel' }, { name: 'back', internal: true, addresses: ['10.6.1.2'] }],
     },
     { name: 'cache', project: null, service: null },
   ]);

@@ -206,3 +206,13 @@ test.for(['x$(id)', 'x;id', 'x" "id', '--help'])('the name %s is kept out of com
     expect(conclusion?.fix).not.toContain(name);
   }
 });
+
+test("an internal network is advised beside a project's default network, not in its place", () => {
+  const client = db({
+    project: 'shop',
+    service: 'api',
+    networks: [{ ...on('shop_default'), kind: 'local' }],
+  });
+  const server = db({ project: 'shop', networks: [{ ...on('back'), internal: true }] });
+  expect(separated(client, server).fix).toContain('"networks: [default, back]"');
+});
