@@ -96,8 +96,8 @@ function mergedNames(scope: Scope, containers: readonly LocalContainer[]): reado
     const contested = [...projectsByName(scope.directory.on(id))].filter(([, projects]) => projects.size > 1);
     const conflicts = contested.flatMap(([name, projects]) => {
       for (const client of clients.filter(({ project }) => project !== null && projects.has(project))) {
-        const stranger = holderInOtherProject(scope, client, name, id);
-        if (stranger !== undefined) return `"${name}" may resolve to ${stranger} for ${client.name}`;
+        const holder = holderInOtherProject(scope, client, name, id);
+        if (holder !== undefined) return `"${name}" may resolve to ${holder} for ${client.name}`;
       }
       return [];
     });
@@ -115,8 +115,8 @@ function holderInOtherProject(
   // A container has no reason to look up its own name.
   if (client.attachments.some(({ names }) => names.includes(name))) return undefined;
   const holders = resolveShort(scope, client, name)?.flatMap((target) => containerOf(target) ?? []) ?? [];
-  const strangers = holders.filter(({ project }) => project && project !== client.project);
-  return strangers.find((holder) => holder.network === network)?.names[0];
+  const others = holders.filter(({ project }) => project && project !== client.project);
+  return others.find((holder) => holder.network === network)?.names[0];
 }
 
 function ambiguousNames(holders: ProjectsByName): readonly Problem[] {
