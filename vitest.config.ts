@@ -165,6 +165,7 @@ export default defineConfig({
           'compose',
           'differential',
           'examples',
+          'failover',
           'flush',
           'managed-network',
           'mistakes',

@@ -116,6 +116,11 @@ need_debian_ssh() {
   releases=bookworm need_unpacked /var/cache/tsflannel-ssh openssh-server openssh-client sudo libwrap0 libnsl2
 }
 
+need_keepalived() {
+  need_tools curl:curl && releases=bookworm need_unpacked /var/cache/tsflannel-keepalived keepalived libnl-3-200 libnl-genl-3-200 \
+    libsnmp40 libpci3 libsensors5 libwrap0 libnsl2 libperl5.36 libglib2.0-0
+}
+
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
 
 # docker-py and the libraries that it imports, which are all plain Python.

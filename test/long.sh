@@ -14,13 +14,14 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts | sort | xargs)"
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name failover.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts test/docker/examples.test.ts'
   'differential --project docker test/docker/differential.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'restarts --project docker test/docker/restarts.test.ts'
   'restricted test/docker/restricted.test.ts test/docker/restricted-boot.test.ts test/lab/firewall/policy.test.ts'
   'traefik --project docker test/docker/traefik.test.ts test/docker/patching.test.ts'
+  'failover --project docker test/docker/failover.test.ts'
   'packages --project packages'
   'operations --project scenarios test/scenarios/operations.test.ts'
   'first-contact --project scenarios test/scenarios/first-contact.test.ts'
@@ -74,6 +75,7 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = docker ]; then (. deploy/prepare.sh && need_prometheus) || true; fi
   if [ "$name" = compose ]; then (. deploy/prepare.sh && need_example_root && need_traefik) || true; fi
   if [ "$name" = traefik ] || [ "$name" = vm-rented-server ]; then (. deploy/prepare.sh && need_traefik) || true; fi
+  if [ "$name" = failover ]; then (. deploy/prepare.sh && need_traefik && need_keepalived) || true; fi
   if [ "$name" = differential ]; then (. deploy/prepare.sh && need_traefik && need_docker_py) || true; fi
   vitest=(node_modules/.bin/vitest)
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi

@@ -5,11 +5,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { run } from '../lab/command.ts';
 import { passes, until } from '../lab/eventually.ts';
-import type { L2, Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { DebianRoot } from '../support/debian-root.ts';
+import { bootDockerHost } from '../support/booted-host.ts';
+import type { DebianRoot } from '../support/debian-root.ts';
 import { TRAEFIK } from '../support/discovery.ts';
 import { repository } from '../support/packages.ts';
 import { runbook } from '../support/runbook.ts';
@@ -54,23 +53,6 @@ async function deployReplica(root: DebianRoot, onStop: string): Promise<void> {
   await until('the replica is healthy', async () => (await root.shell('docker ps')).includes('(healthy)'));
 }
 
-async function createHost(lab: Lab, l2: L2, name: string, address: string): Promise<DebianRoot> {
-  const host = await lab.host(name, { l2, address: `${address}/24`, gateway: '10.99.1.1' });
-  // Docker's overlays cannot be on the root, which is one itself.
-  const docker = join(host.directory, 'docker');
-  await run(['mount', '--mkdir', '--types', 'tmpfs', 'none', docker]);
-  const root = await DebianRoot.on(host, { '/var/lib/docker': docker });
-  await root.installProgram();
-  await root.shell(`
-    echo ${name} >/etc/hostname
-    hostname ${name}
-    echo 'nameserver 10.99.1.1' | install -m 644 /dev/stdin /etc/resolv.conf
-    systemctl --quiet enable --now docker
-    ln -s usr/bin /tmp/bin
-    tar -c -C /tmp bin | docker import - tools`);
-  return root;
-}
-
 describe('patching hosts behind nginx and Traefik', { timeout: 600_000 }, () => {
   let a: DebianRoot;
   let b: DebianRoot;
@@ -79,9 +61,9 @@ describe('patching hosts behind nginx and Traefik', { timeout: 600_000 }, () => 
   useLab(async (lab) => {
     const lan = await lab.l2('lan');
     await lan.ip(`address add 10.99.1.1/24 dev ${lan.bridge}`);
-    a = await createHost(lab, lan, 'host-a', '10.99.1.11');
-    b = await createHost(lab, lan, 'host-b', '10.99.1.12');
-    c = await createHost(lab, lan, 'host-c', '10.99.1.13');
+    a = await bootDockerHost(lab, lan, 'host-a', '10.99.1.11');
+    b = await bootDockerHost(lab, lan, 'host-b', '10.99.1.12');
+    c = await bootDockerHost(lab, lan, 'host-c', '10.99.1.13');
   });
 
   function allReplicasServe(): Promise<void> {
