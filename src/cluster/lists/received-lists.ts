@@ -35,6 +35,8 @@ interface Received {
 
 export class ReceivedLists {
   readonly #hosts = new Map<NodeId, Received>();
+  /** Those of `#hosts` that nobody offers. `prune` runs for each entry of the log, and visits only these. */
+  readonly #withdrawn = new Map<NodeId, Received>();
 
   /** The newest version of a host's list, while some agent that is in contact with the owner offers it. */
   offerOf(host: NodeId): Offer | null {
@@ -73,6 +75,7 @@ export class ReceivedLists {
     const offer = { run, sequence, settledAt, isRelayed, list };
     const entry = received ?? { offers: new Map(), newest: offer, outdated: [], checked: null };
     this.#hosts.set(host, entry);
+    this.#withdrawn.delete(host);
     entry.offers.delete(sender);
     entry.offers.set(sender, offer);
     chooseNewest(entry);
@@ -82,7 +85,9 @@ export class ReceivedLists {
 
   withdraw(sender: ReplicaId, host: NodeId): void {
     const received = this.#hosts.get(host);
-    if (received?.offers.delete(sender)) chooseNewest(received);
+    if (!received?.offers.delete(sender)) return;
+    if (received.offers.size === 0) this.#withdrawn.set(host, received);
+    else chooseNewest(received);
   }
 
   /** The hosts whose lists a sender offers. */
@@ -92,8 +97,11 @@ export class ReceivedLists {
 
   /** Forgets the lists that nobody offers any more, once the log has overtaken them. */
   prune(state: ClusterState): void {
-    for (const [host, received] of this.#hosts)
-      if (received.offers.size === 0 && isOvertaken(state, host, received)) this.#hosts.delete(host);
+    for (const [host, received] of this.#withdrawn) {
+      if (!isOvertaken(state, host, received)) continue;
+      this.#hosts.delete(host);
+      this.#withdrawn.delete(host);
+    }
   }
 
   /** All lists together may be as large as in the log. A list that does not grow always fits. */

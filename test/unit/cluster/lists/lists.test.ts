@@ -98,6 +98,15 @@ describe('a received list', () => {
     expect(used()).toBeUndefined();
   });
 
+  test('wins against any entry of the log again when its owner is back', () => {
+    const { accept, commit, used, lists } = receiver();
+    accept(sentWhole(listOf('first'), 1));
+    lists.withdraw(OWNER, node(2));
+    accept(sentWhole(listOf('third'), 3));
+    commit(listOf('second'));
+    expect(used()).toEqual(listOf('third'));
+  });
+
   test('is not replaced by an older version that comes late through a voter', () => {
     const { accept, used } = receiver();
     accept(sentWhole(listOf('new'), 2));
