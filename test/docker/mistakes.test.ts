@@ -155,6 +155,14 @@ describe('a missing network', () => {
     await reaches('c', `${name}-${name}-1`, 'store');
   });
 
+  test("that is internal is added beside the project's default", async () => {
+    await up('a', 'bank', 'teller');
+    await up('b', 'bank', 'ledger', '', ON_SHOP.replace('shop', 'vault'));
+    const advice = await says('why ledger:80 --from teller', 'networks: [default, vault]');
+    await up('a', 'bank', 'teller', quoted(advice, 'networks: ['), quoted(advice, 'networks: {'));
+    await reaches('a', 'bank-teller-1', 'ledger');
+  });
+
   test.for(['bridge', 'blog'])('of a plain container on %s gets a command', async (network) => {
     await run('b', 'plain', `--network ${network}`);
     const advice = await says('why api:80 --from plain', 'On b, run');
@@ -316,6 +324,17 @@ describe('status', () => {
     await run('a', 'job', right);
     await says('why job:80 --from job', /^works/);
     await clears('a', code);
+  });
+
+  test('warns of a name in two projects until one service is renamed', async () => {
+    await up('a', 'wiki', 'pages', '', ON_SHOP);
+    await up('b', 'wiki', 'cache', '', ON_SHOP);
+    await up('c', 'forum', 'cache', '', ON_SHOP);
+    await says('status', '"cache" may resolve to forum-cache-1 for wiki-pages-1');
+    await reaches('a', 'wiki-pages-1', 'cache.wiki.project.tsflannel.internal');
+    await host('c').shell('docker compose down');
+    await up('c', 'forum', 'forum-cache', '', ON_SHOP);
+    await clears('a', 'names-projects-merged');
   });
 
   test('warns of a service in two projects on each host, until its replicas there say that it is shared', async () => {
