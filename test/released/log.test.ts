@@ -7,7 +7,12 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { type Command, type CommandResult, encodeCommand } from '../../src/cluster/state/command.ts';
+import {
+  type Command,
+  type CommandResult,
+  encodeCommand,
+  FEATURE_LEVEL,
+} from '../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../src/cluster/state/lease.ts';
 import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
@@ -26,7 +31,14 @@ import {
   node,
   Replica,
 } from '../unit/cluster/state/samples.ts';
-import { FIRST_RELEASE, LEVEL_6_RELEASE, LEVEL_7_RELEASE, RELEASES, releasePath } from './releases.ts';
+import {
+  FIRST_RELEASE,
+  LEVEL_6_RELEASE,
+  LEVEL_7_RELEASE,
+  LEVEL_8_RELEASE,
+  RELEASES,
+  releasePath,
+} from './releases.ts';
 import { RECORDED } from './surface.ts';
 
 interface Log {
@@ -53,13 +65,29 @@ const LEVEL_8_FIELDS = [
   '"api.example.org"',
   '"dnsName":',
 ];
+const LEVEL_9_FIELDS = [
+  '"drained":true',
+  '"policy":"enforce"',
+  '"allowFrom":["edge/traefik"]',
+  '"egress":"internet"',
+  '"allowTo":["192.168.1.5:25"]',
+  '"allowFrom":["api:5432"]',
+  '"name":"shop-metrics-1"',
+];
 const OLDER_FIELDS: Readonly<Record<string, readonly string[]>> = {
   [LEVEL_6_RELEASE]: LEVEL_6_FIELDS,
   [LEVEL_7_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS],
+  [LEVEL_8_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS],
 };
+const ALL_FIELDS = [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS];
 
 if (RECORDED !== undefined)
   writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(sampleLogs())));
+
+test('the logs for the next release include a cluster at the highest feature level', () => {
+  const levels = sampleLogs().map(({ snapshot }) => JSON.parse(snapshot).state.featureLevel);
+  expect(levels).toContain(FEATURE_LEVEL);
+});
 
 // No logs were recorded from the first release; test/upgrade runs it against this build.
 describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))(
@@ -74,7 +102,7 @@ describe.each(RELEASES.filter((release) => release !== FIRST_RELEASE))(
 
     test('have snapshots that restore without loss, including DNS records, encryption and keys', () => {
       const snapshots = logs.map(({ snapshot }) => snapshot);
-      for (const field of OLDER_FIELDS[release] ?? [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS])
+      for (const field of OLDER_FIELDS[release] ?? ALL_FIELDS)
         expect(snapshots.join().includes(field), field).toBe(true);
       for (const snapshot of snapshots) {
         const machine = new ClusterStateMachine();
@@ -106,7 +134,65 @@ function sampleLogs(): readonly Log[] {
     .map(({ config, flannelHosts, steps }) =>
       logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
     );
-  return [encryptedLog(), applicationsLog(), servicesLog(), ...random];
+  return [encryptedLog(), applicationsLog(), servicesLog(), restrictedLog(), ...random];
+}
+
+/** A cluster with a restricted network, a drained host, a discovered sidecar, and a service that was removed. */
+function restrictedLog(): Log {
+  const time = toClusterTime(0);
+  const network = '00000000a1';
+  const nodeId = node(1);
+  const db = { address: toIp('10.64.1.2'), name: 'shop-db-1', project: 'shop', service: 'db' };
+  const job = { address: toIp('10.64.1.3'), name: 'job', project: null, service: null };
+  const sharedDb = { id: 'c'.repeat(64), name: db.name, address: db.address, health: null };
+  const sidecar = { id: 'd'.repeat(64), name: 'shop-metrics-1', address: db.address, health: null };
+  const sharedJob = { id: 'e'.repeat(64), name: job.name, address: job.address, health: null };
+  const group = { network, labels: { 'prometheus.port': '9187' }, ports: ['9187/tcp'] };
+  const commands: readonly Command[] = [
+    acquireCommand(1, { wanted: toCidr('10.5.1.0/24') }),
+    {
+      kind: 'network-create',
+      time,
+      id: network,
+      name: 'web',
+      range: toCidr('10.64.0.0/16'),
+      internal: false,
+      shareLabels: ['prometheus'],
+      policy: 'audit',
+      allowFrom: ['edge/traefik'],
+    },
+    {
+      kind: 'network-update',
+      time,
+      id: network,
+      policy: 'enforce',
+      egress: 'internet',
+      allowTo: ['192.168.1.5:25'],
+    },
+    {
+      kind: 'change-identities',
+      time,
+      nodeId,
+      identities: [{ ...db, allowFrom: ['api:5432'] }, job],
+      gone: [],
+    },
+    { kind: 'change-identities', time, nodeId, identities: [], gone: [job.address] },
+    {
+      kind: 'change-labels',
+      time,
+      nodeId,
+      groups: [{ ...group, containers: [sharedDb, sidecar, sharedJob] }],
+      gone: [],
+    },
+    { kind: 'change-labels', time, nodeId, groups: [], gone: [{ network, id: sharedJob.id }] },
+    { kind: 'assign-addresses', time, nodeId, services: [{ network, name: 'backend' }] },
+    { kind: 'release-address', time, network, name: 'backend' },
+    { kind: 'member-drain', time, nodeId: node(2), drained: true },
+    { kind: 'member-drain', time, nodeId: node(3), drained: true },
+    { kind: 'member-drain', time, nodeId: node(3), drained: false },
+  ];
+  const steps = commands.map((command) => () => command);
+  return logOf(bootstrapCommand({ featureLevel: 9 }), steps);
 }
 
 /** A cluster with a service, shared labels, host access, an alias with a dot, and a host with a DNS name. */
