@@ -7,13 +7,15 @@ import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, expect, test } from 'vitest';
+import type { Applications } from '../../src/api/applications.ts';
 import { byName, type Named } from '../lab/cluster.ts';
 import { passes, until } from '../lab/eventually.ts';
+import { listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Lab } from '../lab/lab.ts';
 import { Machine } from '../lab/machine.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { readExposition } from '../support/exposition.ts';
-import { FakeEngine } from '../support/fake-engine.ts';
+import { LightHost } from '../support/light-containers.ts';
 import { RELEASES } from './releases.ts';
 import { shapeOf } from './shape.ts';
 import { lacking, missing, releasedData } from './surface.ts';
@@ -22,8 +24,11 @@ const released = releasedData('documents');
 const today: Record<string, unknown> = {};
 let lab: Lab;
 let machine: Named<Machine>;
-const engine = await FakeEngine.start();
-afterAll(() => engine[Symbol.asyncDispose]());
+const dockers: [string, LightHost][] = [];
+let docker: Named<LightHost>;
+afterAll(async () => {
+  for (const [, { engine }] of dockers) await engine[Symbol.asyncDispose]();
+});
 
 /** The values of placeholders in commands, such as TOKEN, which differ from run to run. */
 const words: Record<string, string> = {};
@@ -37,7 +42,9 @@ useLab(async (made) => {
     const created = await Machine.create(lab, host);
     await created.sh('chmod 700 /var/lib/tsflannel');
     machines.push([name, created]);
+    dockers.push([name, await LightHost.on(lab, host)]);
   }
+  docker = byName(dockers);
   machine = byName(machines);
 });
 
@@ -45,7 +52,7 @@ useLab(async (made) => {
 async function does<T>(host: string, command: string): Promise<T> {
   const typed = command.replace(/\b[A-Z]+\b/g, (word) => words[word] ?? word);
   const { code, stdout, stderr } = await machine(host).type(
-    `DOCKER_HOST=unix://${engine.socket} tsflannel ${typed} --json`,
+    `DOCKER_HOST=unix://${docker(host).engine.socket} tsflannel ${typed} --json`,
   );
   if (stdout === '') throw new Error(`tsflannel ${typed}: exit ${code}, ${stderr}`);
   const document = JSON.parse(stdout);
@@ -160,6 +167,52 @@ test('collects the JSON output of Docker commands', async () => {
   await does('a', 'docker-opts --format dropin --apply');
   await machine('a').sh('umount /etc/systemd');
   await does('a', 'docker-opts --apply');
+});
+
+/** Starts a container of a Compose project on the network `web`. It serves port 8000. */
+async function run(host: string, project: string, service: string, labels: Record<string, string> = {}) {
+  const container = await docker(host).create(`${project}-${service}-${host}`, 'web', {
+    'com.docker.compose.project': project,
+    'com.docker.compose.service': service,
+    ...labels,
+  });
+  await listen(container.namespace, [8000]);
+  docker(host).start({ ...container.entry, Image: service });
+  return container;
+}
+
+test('collects the JSON output of commands for networks, services and containers', async () => {
+  await does('a', 'network create web --share-labels traefik');
+  await does('a', 'network update web --host-access=a');
+  await does('a', 'network update web --policy audit --allow-from edge/traefik');
+  await does('a', 'network update web --egress internet --allow-to 192.168.1.5:25');
+  const replica = { 'io.tsflannel.service': 'backend' };
+  await run('a', 'shop', 'api', replica);
+  const server = await run('b', 'shop', 'api', replica);
+  const client = await run('a', 'blog', 'app');
+  const applications = (): Promise<Applications> =>
+    machine('a').ask('applications', { withConnections: true });
+  await until('two replicas', async () => (await applications()).services?.[0]?.replicas.length === 2);
+  await until('a denied connection', async () => {
+    await seenAs(client.namespace, server.address, 8000);
+    return (await applications()).denials?.length === 1;
+  });
+  await asks(
+    'a',
+    'network ls',
+    'network inspect web',
+    'service ls',
+    'service inspect backend',
+    'names backend',
+  );
+  await asks('a', 'ps', 'connections', 'connections --suggest', 'status --all', 'config get Backend.Type');
+  await does('a', 'member drain b');
+  await does('a', 'member resume b');
+
+  for (const host of ['a', 'b']) docker(host).removeAll();
+  await until('no replica', async () => (await applications()).services?.[0]?.replicas.length === 0);
+  await does('a', 'service rm backend');
+  await does('a', 'network rm web');
 });
 
 test('collects the JSON output of teardown commands', async () => {

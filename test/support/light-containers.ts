@@ -78,6 +78,14 @@ export class LightHost {
     this.engine.containers = [...this.engine.containers, ...entries];
     for (const { Id } of entries) this.engine.emit({ Type: 'container', Action: 'start', Actor: { ID: Id } });
   }
+
+  /** The engine forgets its containers. Their namespaces stay. */
+  removeAll(): void {
+    const removed = this.engine.containers;
+    this.engine.containers = [];
+    for (const { Id } of removed)
+      this.engine.emit({ Type: 'container', Action: 'destroy', Actor: { ID: Id } });
+  }
 }
 
 interface CreatedNetwork {
