@@ -78,7 +78,7 @@ const LONG_UPGRADES: Readonly<Record<string, readonly string[]>> = {
   [FIRST_RELEASE]: ['*'],
   [LEVEL_6_RELEASE]: ['*'],
   [LEVEL_7_RELEASE]: ['*'],
-  [LEVEL_8_RELEASE]: ['level-8'],
+  [LEVEL_8_RELEASE]: ['*'],
 };
 
 /** Lets the projects share transformed modules, in a folder that the guest can write too. Otherwise each transforms the source again. */
