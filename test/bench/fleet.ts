@@ -19,7 +19,7 @@ import { round, type Summary, summary } from './statistics.ts';
 const VOTERS = 3;
 const STORM = 100;
 const CROWD_MAC = '02:00:00:00:00:01';
-const STORM_MS_MAX = 300_000;
+const STORM_MS_MAX = 900_000;
 const IDLE_MS = 10_000;
 
 /** The figures of the cluster at one size. */

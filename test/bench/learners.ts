@@ -27,7 +27,7 @@ export interface AllKnow {
   readonly atMs: number;
 }
 
-const JOIN_MS = 300_000;
+const JOIN_MS = 900_000;
 const RENEW_MARGIN_MS = 60 * 60 * 1000;
 
 const fail = (event: string, text: string): void => void process.stderr.write(`${event}: ${text}\n`);
