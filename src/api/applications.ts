@@ -91,6 +91,10 @@ export const containerFields = {
   sharesService: optional(boolean),
   /** The container of the same host whose network namespace it uses. */
   networkOwner: optional(reportedName),
+  /** Its `--hostname` in lower case, if that has a dot and so is no name in the cluster's DNS. */
+  hostname: optional(reportedName),
+  /** Whether it has got its stop signal, and still runs. */
+  stopping: optional(boolean),
   networks: list(containerNetwork, NETWORKS_PER_CONTAINER_MAX),
   ports: list(publishedPort, PORTS_PER_CONTAINER_MAX),
 };

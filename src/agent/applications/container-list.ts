@@ -43,6 +43,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     const networkOwner = local.get(container.networkOwner ?? '')?.name;
     const { attachments = [], isPublished = false, service: replicaOf, sharesService } = local.get(id) ?? {};
     const { project, service } = composeOf(labels);
+    const hostname = container.details?.hostname.toLowerCase();
     const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
       ...networkOf(network, named),
       addresses: addresses.slice(0, ADDRESSES_PER_NETWORK_MAX),
@@ -66,6 +67,8 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       ...(replicaOf && { replicaOf }),
       ...(sharesService && { sharesService }),
       ...(networkOwner && { networkOwner }),
+      ...(hostname?.includes('.') && { hostname }),
+      ...(container.isStopping && state !== 'stopped' && { stopping: true }),
       networks: [...clusterNetworks, ...localNetworks].slice(0, NETWORKS_PER_CONTAINER_MAX),
       ports: summary?.ports ?? [],
     };
