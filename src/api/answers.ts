@@ -198,12 +198,20 @@ const tokenFields = {
   expiresAt: string,
   /** How many hosts may still join with the token; null for any number. */
   usesLeft: nullable(number),
+  /** Set if those hosts stay learners until `member promote`. */
+  binding: optional(boolean),
 };
 export const tokenEntry = looseObject(tokenFields);
 export type TokenEntry = ReturnType<typeof tokenEntry>;
 
 /** A new token. `token` contains the secret, which is never shown again. */
-export const createdToken = looseObject({ ...tokenFields, token: string, joinCommand: string });
+export const createdToken = looseObject({
+  ...tokenFields,
+  token: string,
+  joinCommand: string,
+  /** The present and possible voters that are not known to honour `binding`; left out if there are none. */
+  olderVoters: optional(array(string)),
+});
 export type CreatedToken = ReturnType<typeof createdToken>;
 
 /** The replicated state, encoded as in snapshots of the state machine, with the term and voters of this host's replica. */

@@ -107,7 +107,12 @@ export const METHODS = {
   serviceRemove: { params: looseObject({ service: string, yes: boolean }), answer: serviceEntry },
   /** `uses` is how many hosts may join with the token; null for any number. */
   tokenCreate: {
-    params: looseObject({ role: answers.memberRole, ttlMs: number, uses: nullable(number) }),
+    params: looseObject({
+      role: answers.memberRole,
+      binding: optional(boolean),
+      ttlMs: number,
+      uses: nullable(number),
+    }),
     answer: answers.createdToken,
   },
   tokenList: { params: none, answer: localRead(array(answers.tokenEntry)) },

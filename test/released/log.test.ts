@@ -134,7 +134,9 @@ function sampleLogs(): readonly Log[] {
     .map(({ config, flannelHosts, steps }) =>
       logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
     );
-  return [encryptedLog(), applicationsLog(), servicesLog(), restrictedLog(), ...random];
+  // No command needs level 10. It only tells which hosts honour binding tokens.
+  const newest = logOf(bootstrapCommand({ featureLevel: 10 }), []);
+  return [encryptedLog(), applicationsLog(), servicesLog(), restrictedLog(), newest, ...random];
 }
 
 /** A cluster with a restricted network, a drained host, a discovered sidecar, and a service that was removed. */

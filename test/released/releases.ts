@@ -13,6 +13,8 @@ export const LEVEL_6_RELEASE = '7afa099';
 export const LEVEL_7_RELEASE = '6bb5e76';
 /** 0.3.0, the only release of feature level 8: it has services. */
 export const LEVEL_8_RELEASE = '77e1247';
+/** 0.4.0, the only release of feature level 9: it has restricted networks and drains. */
+export const LEVEL_9_RELEASE = 'f979119';
 
 export function releasePath(release: string, file: string): string {
   return `${DIRECTORY}${release}/${file}`;

@@ -5,6 +5,7 @@ import type { TokenCreateParams } from '../../api/protocol.ts';
 import { parseToken } from '../../cluster/admission/token.ts';
 import { tokenId } from '../../cluster/state/token.ts';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../config/limits.ts';
+import { shortList } from '../../lib/errors.ts';
 import { accepts } from '../../lib/strict-json.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import { durationOption, type Flags, integerOption, wordOption } from '../options.ts';
@@ -15,7 +16,8 @@ import { usageError } from '../usage-errors.ts';
 const ROLE = wordOption(
   'role',
   ['voter', 'learner'],
-  'highest role that a joining host can get (default learner)',
+  'learner: hosts stay learners until "member promote"; voter: they may join with --voter; ' +
+    'without this option, the cluster promotes them when it needs voters (default learner)',
 );
 const DAY_MS = 86_400_000;
 const TTL = durationOption(
@@ -36,24 +38,48 @@ const create: CommandSpec = {
   options: [ROLE, TTL, USES],
   examples: ['tsflannel token create', 'tsflannel token create --role voter --ttl 1h --uses 1'],
   async run(context) {
-    const created = await context.ask('tokenCreate', readTerms(context.flags));
-    const line = await joinLineLikeThisHost(context, created.joinCommand);
+    const terms = readTerms(context.flags);
+    const created = await context.ask('tokenCreate', terms);
+    const warning = terms.binding ? bindingWarning(created) : null;
+    const plainLine = await joinLineLikeThisHost(context, created.joinCommand);
+    const line = warning === null ? plainLine : `${plainLine} --learner`;
     context.output.report({ document: created, text: pastable(createdText(created, line), context) });
+    if (warning !== null) context.output.remark(warning);
   },
 };
 
 function readTerms(flags: Flags): TokenCreateParams {
   const ttlMs = flags.get(TTL) ?? DAY_MS;
   if (ttlMs === 0) throw usageError('--ttl must be greater than zero.');
-  return { role: flags.get(ROLE) ?? 'learner', ttlMs, uses: flags.get(USES) ?? null };
+  const role = flags.get(ROLE);
+  const uses = flags.get(USES) ?? null;
+  return { role: role ?? 'learner', ...(role === 'learner' && { binding: true }), ttlMs, uses };
 }
 
-function createdText({ id, role, expiresAt, usesLeft }: CreatedToken, line: string): string {
+/** Says why the cluster may not honour `--role learner`; null if it does. */
+function bindingWarning({ binding, olderVoters }: CreatedToken): string | null {
+  const risk = 'a host that joins without --learner may become a voter';
+  if (!binding)
+    return `Warning: the running agent is too old to enforce --role learner: ${risk}. Restart the agent, and create another token.`;
+  if (olderVoters === undefined) return null;
+  return (
+    `Warning: --role learner is not enforced while an older version of tsflannel leads the cluster: ${risk}. ` +
+    `Upgrade ${shortList(olderVoters)} first.`
+  );
+}
+
+function promotionText({ binding }: TokenEntry): string {
+  return binding ? 'manual' : 'automatic';
+}
+
+function createdText(created: CreatedToken, line: string): string {
+  const { id, role, expiresAt, usesLeft } = created;
   const details = pairs([
     ['token', id],
     ['role', role],
     ['expires', fromNow(expiresAt)],
     ['uses', usesLeft === null ? 'unlimited' : String(usesLeft)],
+    ['promotion', promotionText(created)],
   ]);
   return `${details}\n\nTo add a host, run this on it:\n\n  ${line}\n`;
 }
@@ -65,10 +91,13 @@ const generate: CommandSpec = {
   options: [ROLE, { ...TTL, help: 'how long the token is valid, counted from init (default 24h)' }, USES],
   examples: ['tsflannel token generate credentials > token', 'tsflannel init --credentials credentials'],
   async run(context, [file = '']) {
-    const { role, ttlMs, uses } = readTerms(context.flags);
+    const { role, binding, ttlMs, uses } = readTerms(context.flags);
     const { writeNewCredentials } = await import('../setup/credentials.ts');
-    const { token, grant } = await writeNewCredentials(file, { role, ttlMs, usesMax: uses });
-    context.output.report({ document: { id: grant.id, role, ttlMs, uses, token, file }, text: token });
+    const { token, grant } = await writeNewCredentials(file, { role, binding, ttlMs, usesMax: uses });
+    context.output.report({
+      document: { id: grant.id, role, binding, ttlMs, uses, token, file },
+      text: token,
+    });
     if (context.output.isTerminal && !context.output.json)
       context.output.remark(
         `Give ${file} to "tsflannel init --credentials" on one host, and the token to "tsflannel join" on the others.`,
@@ -86,13 +115,14 @@ const list: CommandSpec = {
 };
 
 function tokenTable(all: readonly TokenEntry[]): string {
-  const rows = all.map(({ id, role, expiresAt, usesLeft }) => [
-    id,
-    role,
-    fromNow(expiresAt),
-    usesLeft === null ? 'unlimited' : String(usesLeft),
+  const rows = all.map((entry) => [
+    entry.id,
+    entry.role,
+    fromNow(entry.expiresAt),
+    entry.usesLeft === null ? 'unlimited' : String(entry.usesLeft),
+    promotionText(entry),
   ]);
-  return table(['ID', 'ROLE', 'EXPIRES', 'USES LEFT'], rows);
+  return table(['ID', 'ROLE', 'EXPIRES', 'USES LEFT', 'PROMOTION'], rows);
 }
 
 /** `token rm`. Also takes a whole token, because that is what the user has at hand after a leak. */

@@ -35,6 +35,7 @@ import {
 import { FEATURE_LEVEL } from '../state/command.ts';
 import { type Location, nodeIdOf } from '../state/member.ts';
 import type { NodeId } from '../state/node-id.ts';
+import { hashSecret, isBinding } from '../state/token.ts';
 import { announcePublicAddress } from './join-address.ts';
 import { proveIdentity, provesLeadership } from './join-proofs.ts';
 import { certificateDigest, type JoinToken } from './token.ts';
@@ -108,7 +109,10 @@ const ATTEMPT_MS_MAX = 30_000;
  * 7), no answer (exit 8), no leader (exit 4).
  */
 export async function joinCluster(parameters: JoinParameters, signal: AbortSignal): Promise<JoinAnswer> {
-  const { token, identity, requestId, name, port, role } = parameters;
+  const { token, identity, requestId, name, port } = parameters;
+  // An older leader does not know binding tokens, but honours the request to stay a learner.
+  const isBound = isBinding({ id: token.id, secretHash: hashSecret(token.secret) });
+  const role = parameters.role ?? (isBound ? 'learner' : null);
   const call: Call<'joined'> = {
     ...parameters,
     // Search the whole chain: a token made before the CA was replaced names an earlier CA.

@@ -16,7 +16,7 @@ import { leaseKey, subnetsOf } from '../state/lease.ts';
 import { type Member, nodeIdOf } from '../state/member.ts';
 import type { NodeId } from '../state/node-id.ts';
 import { type ClusterState, leasesHeldBy } from '../state/state.ts';
-import { checkToken, secretMatches } from '../state/token.ts';
+import { checkToken, isBinding, secretMatches } from '../state/token.ts';
 import { addressError, joinLocation, natNeedsUpgrade } from './join-address.ts';
 import { provesIdentity } from './join-proofs.ts';
 
@@ -63,9 +63,9 @@ async function answerJoin(
   const voters = replica.knownVoters().flatMap(({ nodeId }) => state.members.get(nodeId) ?? []);
   const refusal = joinError(state, request, caller) ?? addressError(state, voters, request, seenAt);
   if (refusal !== null) return refused(refusal);
-  const { requestId, tokenId, publicKey, name, role } = request;
+  const { requestId, tokenId, publicKey, name } = request;
   const location = joinLocation(state, request, seenAt);
-  const wantsVoter = role === null ? null : role === 'voter';
+  const wantsVoter = requestedVote(state, request);
   const profile = { nodeId: nodeIdOf(publicKey), publicKey, name, ...location, wantsVoter };
   try {
     const answer = await admit(replica, { kind: 'join', requestId, tokenId, ...profile });
@@ -76,6 +76,15 @@ async function answerJoin(
     if (!isAboveLevel || !location.behindNat) throw error;
     return refused(natNeedsUpgrade(location.localAddress ?? location.address, seenAt, error.refusal));
   }
+}
+
+/** Whether a joining host is to vote; null leaves that to the cluster. A member cannot lift its binding by joining again. */
+function requestedVote(state: ClusterState, { tokenId, publicKey, role }: RequestOf<'join'>): boolean | null {
+  const token = state.tokens.get(tokenId);
+  if (token !== undefined && isBinding(token)) return false;
+  if (role !== null) return role === 'voter';
+  const member = state.members.get(nodeIdOf(publicKey));
+  return member?.wantsVoter === false ? false : null;
 }
 
 /** Releases the leases that are kept for a removed host. Only that host knows when no container uses them any more. */

@@ -10,8 +10,15 @@ import { randomBytes, X509Certificate } from 'node:crypto';
 import { object, type Parsed, parseJsonBytes, string, text, unlessMalformed } from '../../lib/strict-json.ts';
 import { isKeyOf, makeCa } from '../certificates/certificate-authority.ts';
 import { FIRST_EPOCH } from '../cluster-file.ts';
-import { hashSecret, type TokenGrant, tokenGrant } from '../state/token.ts';
-import { certificateDigest, formatToken, type NewToken, newToken, parseToken } from './token.ts';
+import { hashSecret, tokenGrant } from '../state/token.ts';
+import {
+  certificateDigest,
+  formatToken,
+  type NewToken,
+  newToken,
+  parseToken,
+  type TokenTerms,
+} from './token.ts';
 
 export const CREDENTIALS_BYTES_MAX = 8_192;
 export const CREDENTIALS_PREFIX = 'tsfc1.';
@@ -26,7 +33,7 @@ const initCredentials = object({
 });
 export type InitCredentials = Parsed<typeof initCredentials>;
 
-export function generateCredentials(terms: Pick<TokenGrant, 'role' | 'ttlMs' | 'usesMax'>): InitCredentials {
+export function generateCredentials(terms: TokenTerms): InitCredentials {
   const { caCert, caKey } = makeCa(randomBytes(16).toString('hex'), FIRST_EPOCH);
   const { grant, text } = newToken(terms);
   return { caCert, caKey, token: text(caCert), grant };

@@ -7,7 +7,7 @@ import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { type Contact, formatAddress, parseAddress, parseContact } from '../../config/user-input.ts';
 import { certificatesOf } from '../certificates/certificate-authority.ts';
-import { hashSecret, type TokenGrant } from '../state/token.ts';
+import { bindingId, hashSecret, type TokenGrant } from '../state/token.ts';
 
 export interface JoinToken {
   readonly id: string;
@@ -26,10 +26,17 @@ export interface NewToken {
   readonly text: (caCert: string) => string;
 }
 
-export function newToken(terms: Pick<TokenGrant, 'role' | 'ttlMs' | 'usesMax'> = FIRST_TOKEN): NewToken {
-  const { id, secret } = newTokenSecret();
+export interface TokenTerms extends Pick<TokenGrant, 'role' | 'ttlMs' | 'usesMax'> {
+  /** Whether hosts that join with the token stay learners until `member promote`. */
+  readonly binding?: boolean | undefined;
+}
+
+export function newToken({ binding, ...terms }: TokenTerms = FIRST_TOKEN): NewToken {
+  const { id: randomId, secret } = newTokenSecret();
+  const secretHash = hashSecret(secret);
+  const id = binding ? bindingId(secretHash) : randomId;
   return {
-    grant: { id, secretHash: hashSecret(secret), ...terms },
+    grant: { id, secretHash, ...terms },
     text: (caCert) =>
       formatToken({ id, caDigest: certificateDigest(new X509Certificate(caCert).raw), secret }),
   };

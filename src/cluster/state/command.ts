@@ -50,7 +50,7 @@ import { token, tokenGrant, tokenId } from './token.ts';
  * members can read. The cluster's level changes only by the command `raise-level`, so that hosts can be upgraded one by
  * one.
  */
-export const FEATURE_LEVEL = 9;
+export const FEATURE_LEVEL = 10;
 /** The lowest feature level. A new cluster starts at this level unless its configuration needs a higher one. */
 export const FEATURE_LEVEL_MIN = 5;
 

@@ -52,7 +52,7 @@ export const PROFILE = {
   publicKey: text(/^[A-Za-z0-9+/]{40,1024}={0,2}$/),
   name: text(NAME_PATTERN),
   ...LOCATION,
-  /** Whether the host is to vote: true for `--voter`, false for `--learner`, null if the cluster decides. */
+  /** Whether the host is to vote: true for `--voter`, false for `--learner` or a binding token, null if the cluster decides. */
   wantsVoter: nullable(boolean),
 };
 export const memberProfile = object(PROFILE);

@@ -14,7 +14,7 @@ const TOKEN_BASE = {
   id: tokenId,
   /** The SHA-256 of the secret, in hex. */
   secretHash: text(/^[0-9a-f]{64}$/),
-  /** The highest role that a host may ask for when it joins with the token. */
+  /** The highest role that a host may ask for when it joins. Unless the token is binding, the cluster may promote it. */
   role: oneOf('voter', 'learner'),
 };
 /** How many hosts may join with the token; null for any number. */
@@ -41,6 +41,23 @@ export function tokenOf({ id, secretHash, role, ttlMs, usesMax }: TokenGrant, no
 
 export function hashSecret(secret: string): string {
   return createHash('sha256').update(secret, 'utf8').digest('hex');
+}
+
+/** The feature level that a leader must support to honour a binding token. The cluster's own level may be lower. */
+export const BINDING_LEVEL = 10;
+const BINDING_ID_LENGTH = 10;
+
+/**
+ * A binding token keeps its hosts learners until `member promote`. It is marked by an id that repeats the start of its hash,
+ * where other ids are random. A new field would raise the cluster's feature level, and lock out the older hosts that
+ * join with such tokens.
+ */
+export function bindingId(secretHash: string): string {
+  return secretHash.slice(0, BINDING_ID_LENGTH);
+}
+
+export function isBinding({ id, secretHash }: Pick<Token, 'id' | 'secretHash'>): boolean {
+  return id === bindingId(secretHash);
 }
 
 export function secretMatches(token: Token, secret: string): boolean {

@@ -258,11 +258,19 @@ describe('token', () => {
     ]);
   });
 
+  test('create --role learner requests a binding token, and warns if an older agent ignores that', async () => {
+    const { asked } = await agent();
+    const { stdout, stderr } = await run('token create --role learner');
+    expect(asked('tokenCreate')).toMatchObject([{ role: 'learner', binding: true }]);
+    expect(stdout).toContain('--detach --learner\n');
+    expect(stderr).toContain('too old to enforce --role learner');
+  });
+
   test('list shows tokens, and revoke revokes one', async () => {
     await agent();
     expect(await text('token list')).toBe(
-      `ID          ROLE     EXPIRES  USES LEFT
-0123456789  learner  in 23 h  unlimited
+      `ID          ROLE     EXPIRES  USES LEFT  PROMOTION
+0123456789  learner  in 23 h  unlimited  automatic
 `,
     );
     expect(await text('token revoke abc')).toBe('token abc is revoked\n');

@@ -5,20 +5,36 @@ import type { TokenCreateParams } from '../../../api/protocol.ts';
 import { joinLine, newToken } from '../../../cluster/admission/token.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
-import { checkToken, type Token } from '../../../cluster/state/token.ts';
+import { BINDING_LEVEL, checkToken, isBinding, type Token } from '../../../cluster/state/token.ts';
 import { controlAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import { change, type Operation, type RunningAgent, wallClock } from '../operation.ts';
+import { change, localState, type Operation, type RunningAgent, wallClock } from '../operation.ts';
 
 export async function createToken(
   operation: Operation,
-  { role, ttlMs, uses }: TokenCreateParams,
+  { role, binding, ttlMs, uses }: TokenCreateParams,
 ): Promise<CreatedToken> {
   const { agent, replica } = operation;
-  const made = newToken({ role, ttlMs, usesMax: uses });
+  const made = newToken({ role, binding, ttlMs, usesMax: uses });
+  const older = binding ? await olderVoters(replica) : [];
   const { token } = await change(operation, { kind: 'token-create', token: made.grant }, 'token-created');
   const text = made.text(replica.credentials.shown.caCert);
-  return { ...tokenEntry(replica, token), token: text, joinCommand: joinCommand(agent, text) };
+  return {
+    ...tokenEntry(replica, token),
+    token: text,
+    joinCommand: joinCommand(agent, text),
+    ...(older.length > 0 && { olderVoters: older }),
+  };
+}
+
+/** The names of the hosts that may become the leader, and are not known to honour binding tokens. */
+async function olderVoters(replica: Replica): Promise<readonly string[]> {
+  const obstacles = await replica.levels.obstacles(BINDING_LEVEL, true);
+  const older = new Set(obstacles.map(({ name }) => name));
+  return [...localState(replica).members.values()]
+    .filter(({ replicaId, wantsVoter }) => replica.isVoter(replicaId) || wantsVoter !== false)
+    .map(({ name }) => name)
+    .filter((name) => older.has(name));
 }
 
 export async function revokeToken(operation: Operation, id: string): Promise<{ id: string }> {
@@ -43,7 +59,14 @@ export function listTokens(replica: Replica, state: ClusterState): readonly Toke
     .map((token) => tokenEntry(replica, token));
 }
 
-function tokenEntry(replica: Replica, { id, role, expiresAt, usesMax, uses }: Token): TokenEntry {
+function tokenEntry(replica: Replica, token: Token): TokenEntry {
+  const { id, role, expiresAt, usesMax, uses } = token;
   const usesLeft = usesMax === null ? null : usesMax - uses;
-  return { id, role, expiresAt: wallClock(expiresAt, replica.clusterTime), usesLeft };
+  return {
+    id,
+    role,
+    expiresAt: wallClock(expiresAt, replica.clusterTime),
+    usesLeft,
+    ...(isBinding(token) && { binding: true }),
+  };
 }

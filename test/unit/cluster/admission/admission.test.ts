@@ -11,6 +11,7 @@ import type { AnswerOf, RequestOf, SignedRequest } from '../../../../src/cluster
 import type { Proposal } from '../../../../src/cluster/state/command.ts';
 import { leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+import { bindingId } from '../../../../src/cluster/state/token.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { acquireCommand, cluster, grant, joinCommand } from '../state/samples.ts';
 
@@ -86,6 +87,22 @@ describe('a join', () => {
   it('is written to the log if valid, even when it is a retry that has used up the token', async () => {
     for (const state of [before, joined])
       expect(await ask(join, { state })).toMatchObject({ proposed: [{ kind: 'join', nodeId }] });
+  });
+
+  it('fixes the learner role only with a binding token, although the host does not ask for that', async () => {
+    const plain = grant('t1');
+    const binding = { ...plain, id: bindingId(plain.secretHash) };
+    const { state } = cluster(1, { token: binding });
+    expect(await ask({ ...join, tokenId: binding.id }, { state })).toMatchObject({
+      proposed: [{ wantsVoter: false }],
+    });
+    expect(await ask(join, { state: before })).toMatchObject({ proposed: [{ wantsVoter: null }] });
+  });
+
+  it('keeps the fixed learner role of a member that joins again with an ordinary token', async () => {
+    const bound = cluster(1);
+    bound.expect('joined', joinCommand(2, { nodeId, publicKey, address, wantsVoter: false }));
+    expect(await ask(join, { state: bound.state })).toMatchObject({ proposed: [{ wantsVoter: false }] });
   });
 
   it('from behind NAT is rejected as before while an older member keeps the feature level down', async () => {
