@@ -10,6 +10,7 @@ import { startCertificateRenewal } from '../cluster/certificates/certificate-ren
 import type { WireguardKeys } from '../cluster/certificates/wireguard-keys.ts';
 import { type Membership, removeOtherEpochs } from '../cluster/cluster-file.ts';
 import { EpochWatch } from '../cluster/epoch-watch.ts';
+import { restoreFormerMembers } from '../cluster/former-members.ts';
 import { startLeaderDuties } from '../cluster/leader.ts';
 import { LeaseHolder } from '../cluster/lease-holder.ts';
 import { ListExchange } from '../cluster/lists/list-exchange.ts';
@@ -369,6 +370,7 @@ export class Agent implements RunningAgent {
     parts.add(replica.levels.keep(dataDir, log));
     parts.add(startCertificateRenewal(replica, dataDir, log));
     parts.add(keepClock(replica, dataDir, membership.clusterId, log));
+    parts.add(restoreFormerMembers(replica, dataDir, log));
     parts.add(startLeaderDuties(replica, log));
     const { watcher, dataPlane } = this;
     if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));

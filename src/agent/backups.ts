@@ -154,7 +154,7 @@ function fingerprintOf({
   return JSON.stringify([
     epoch,
     configRevision,
-    [...members.values()].map(({ nodeId, replicaId, wantsVoter }) => [nodeId, replicaId, wantsVoter]),
+    [...members.values()].map((one) => [one.nodeId, one.replicaId, one.wantsVoter, one.drained]),
     [...leases.values()].map((lease) => [lease.nodeId, lease.state, ...subnetsOf(lease)]),
     [...reservations],
     networks,

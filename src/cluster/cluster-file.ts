@@ -53,6 +53,10 @@ const levelRecord = openObject({ replicaId, level: integer(0), seenAt: integer(0
 export type LevelRecord = Parsed<typeof levelRecord>;
 export const levelRecords = list(levelRecord, KNOWN_MEMBERS_MAX);
 
+/** What a host of an earlier epoch gets back when it joins (former-members.ts). */
+const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
+export type FormerMember = Parsed<typeof formerMember>;
+
 /** The fields of cluster.json in each `state`. */
 const STATES = {
   /** An `init` or `join` has begun but not finished. Repeating the command reuses the request id. */
@@ -73,6 +77,8 @@ const STATES = {
      */
     levels: (value: unknown): readonly LevelRecord[] | undefined =>
       unlessMalformed(() => levelRecords(value)),
+    /** Only on the host that began the epoch. */
+    formerMembers: optional(list(formerMember, KNOWN_MEMBERS_MAX)),
     /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */
     announced: boolean,
   },

@@ -7,6 +7,7 @@
 import type { MemberRole } from '../../api/answers.ts';
 import type { LeaseStatus, NodeRef, NodeStatus, Problem } from '../../api/status.ts';
 import type { InitCredentials } from '../../cluster/admission/init-credentials.ts';
+import type { EpochEffects } from '../../cluster/epoch-effects.ts';
 import type { FlannelHost } from '../../cluster/state/flannel-host.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
@@ -152,6 +153,7 @@ export interface Survey {
   readonly dropped: number;
   readonly members: readonly MemberOverview[];
   readonly leases: readonly LeaseOverview[];
+  readonly effects: EpochEffects;
 }
 
 export interface NewEpoch {
@@ -160,6 +162,7 @@ export interface NewEpoch {
   readonly node: NodeRef;
   readonly token: string;
   readonly joinCommand: string;
+  readonly effects: EpochEffects;
 }
 
 export interface RestoreOptions extends StartOptions {
@@ -173,5 +176,7 @@ export interface Recovery {
   recover(options: RecoverOptions): Promise<NewEpoch>;
   /** The id of the cluster that this host is in; null when it is in none. */
   clusterOf(directories: Directories): Promise<string | null>;
+  /** What restoring a snapshot on a member of its cluster would do. Changes nothing. */
+  restoreEffects(directories: Directories, snapshot: SnapshotFile): Promise<EpochEffects>;
   restore(options: RestoreOptions): Promise<NewEpoch>;
 }

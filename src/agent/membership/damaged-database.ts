@@ -117,7 +117,8 @@ export class DamagedDatabase {
       deadline(ATTEMPT_MS, signal),
     );
     const { replicaId, nodeCert, caCert, known } = answer;
-    await this.#store({ ...this.#membership, replicaId, nodeCert, caCert, known });
+    // The new replica is a learner, which cannot restore other hosts' drains and roles.
+    await this.#store({ ...this.#membership, replicaId, nodeCert, caCert, known, formerMembers: [] });
     try {
       return await this.#startEmptyReplica();
     } catch (error) {

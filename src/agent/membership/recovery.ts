@@ -27,9 +27,12 @@ import {
   saveClusterFile,
 } from '../../cluster/cluster-file.ts';
 import { afterDowntime, type Checkpoint, checkpointOf } from '../../cluster/downtime.ts';
+import { type EpochEffects, epochEffects } from '../../cluster/epoch-effects.ts';
+import { formerMembersOf } from '../../cluster/former-members.ts';
 import { locationOf, type Member, type MemberProfile } from '../../cluster/state/member.ts';
 import { newEpoch } from '../../cluster/state/member-commands.ts';
 import { leaseOverview, memberOverview } from '../../cluster/state/overview.ts';
+import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
 import { networkFamilies } from '../../config/network-config.ts';
@@ -52,7 +55,7 @@ import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
 import { withOwnLease } from './own-lease.ts';
 import { createDatabase, openDatabase } from './replica-start.ts';
 
-export const recovery: Recovery = { survey, recover, clusterOf, restore };
+export const recovery: Recovery = { survey, recover, clusterOf, restoreEffects, restore };
 
 /** The input of a recovery: the membership of this host and the content of its database. */
 interface SurvivingMember {
@@ -83,6 +86,7 @@ async function survey(options: RecoverOptions): Promise<Survey> {
     dropped,
     members: memberOverview(state, configuration.voters),
     leases: leaseOverview(state),
+    effects: epochEffects(state, member.nodeId, membership.formerMembers),
   };
 }
 
@@ -93,7 +97,7 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
   const { nodeId, publicKey, name, wantsVoter } = member;
   return await beginEpoch({
     dataDir,
-    currentEpoch: membership.epoch,
+    current: membership,
     epoch: membership.epoch + 1,
     last: survivor.kept,
     term: survivor.term,
@@ -141,6 +145,12 @@ async function clusterOf({ dataDir }: Directories): Promise<string | null> {
   return file?.state === 'member' ? file.clusterId : null;
 }
 
+async function restoreEffects({ dataDir }: Directories, { state }: SnapshotFile): Promise<EpochEffects> {
+  const stored = await loadLife(dataDir);
+  const pending = membershipFor(stored, state.clusterId)?.formerMembers;
+  return epochEffects(state, stored.identity?.nodeId ?? null, pending);
+}
+
 /**
  * Restores a snapshot on a host that is in no cluster, or in the cluster of the snapshot. The host keeps its identity, and
  * gets the lease back that its node id has in the snapshot.
@@ -168,7 +178,7 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
   const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
   return await beginEpoch({
     dataDir,
-    currentEpoch: membership?.epoch ?? null,
+    current: membership,
     epoch: Math.max(state.epoch, membership?.epoch ?? 0) + 1,
     last: { term, index: toLogIndex(state.index) },
     term,
@@ -193,8 +203,8 @@ function membershipFor({ dataDir, file }: StoredLife, clusterId: string): Member
 
 interface EpochOrigin {
   readonly dataDir: string;
-  /** The epoch that this host is in now; null on a host that is in no cluster. */
-  readonly currentEpoch: number | null;
+  /** The membership that this host has now; null on a host that is in no cluster. */
+  readonly current: Membership | null;
   /** The number of the new epoch, above every epoch that the cluster is known to have had. */
   readonly epoch: number;
   /** `last` is the last log entry that `state` includes, and `term` the highest Raft term that was seen. */
@@ -217,7 +227,7 @@ interface EpochOrigin {
  * epoch. The caller holds the directory lock.
  */
 async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
-  const { dataDir, currentEpoch, epoch, profile, last, term } = origin;
+  const { dataDir, current, epoch, profile, last, term } = origin;
   const { clusterId } = origin.state;
   const token = newToken();
   const authority = makeCa(clusterId, epoch);
@@ -234,7 +244,8 @@ async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   const { nodeId, replicaId } = member;
   const names = { clusterId, epoch, nodeId, replicaId };
   const nodeCert = issue({ ...authority, publicKey: profile.publicKey, names });
-  await removeOtherEpochs(dataDir, currentEpoch); // an interrupted command may have left files
+  await removeOtherEpochs(dataDir, current?.epoch ?? null); // an interrupted command may have left files
+  const former = formerMembersOf(present, current?.formerMembers);
   const membership: Membership = {
     state: 'member',
     clusterId,
@@ -243,6 +254,7 @@ async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
     caCert,
     nodeCert,
     known: [],
+    formerMembers: former.filter((one) => one.nodeId !== nodeId),
     announced: true,
   };
   const storage = await createDatabase(
@@ -255,7 +267,8 @@ async function beginEpoch(origin: EpochOrigin): Promise<NewEpoch> {
   await saveClusterFile(dataDir, membership);
   const text = token.text(caCert);
   const joinCommand = joinLine(text, origin.dnsName ?? profile.dnsName ?? profile.address, profile.port);
-  return { clusterId, epoch, node: { id: nodeId, name: profile.name }, token: text, joinCommand };
+  const effects = epochEffects(present, nodeId, current?.formerMembers);
+  return { clusterId, epoch, node: { id: nodeId, name: profile.name }, token: text, joinCommand, effects };
 }
 
 function damaged(error: StorageDamagedError): UserError {

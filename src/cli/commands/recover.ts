@@ -10,6 +10,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { switchOption, YES } from '../options.ts';
 import { joinLineLikeThisHost, pastable } from '../setup/join-line.ts';
+import { effectSentences } from '../text/epoch-text.ts';
 import { both, count, orDash, pairs, shortId, table } from '../text/format.ts';
 import type { Report } from '../text/output.ts';
 import { usageError } from '../usage-errors.ts';
@@ -65,6 +66,7 @@ function warning({ clusterId, epoch, node, members, lastIndex, lastTerm, ...surv
     ` (${uncommittedText(survey)}).`,
     others.length === 0 ? '' : ` ${others.join(', ')} keep their leases and have to join again.`,
     ' Every token becomes invalid.',
+    ...effectSentences(survey.effects).map((sentence) => ` ${sentence}`),
   ].join('');
 }
 
@@ -83,8 +85,8 @@ function surveyReport(survey: Survey, note: string): Report {
     ['committed', `index ${commitIndex}; ${uncommittedText(survey)}`],
     ['term', String(term)],
   ]);
-  const advice =
-    `Recover on the host with the highest last term, then the highest last index.\n${note}`.trimEnd();
+  const choice = 'Recover on the host with the highest last term, then the highest last index.';
+  const advice = [choice, ...effectSentences(survey.effects), note].join('\n').trimEnd();
   return { document: survey, text: `${details}\n\n${overviewText(members, leases)}\n\n${advice}\n` };
 }
 
@@ -117,6 +119,7 @@ export async function newEpochReport(context: Context, newEpoch: NewEpoch, note:
     ['host', `${node.name} (${shortId(node.id)})`],
   ]);
   const next = [
+    ...effectSentences(newEpoch.effects),
     'Start the agent on this host ("systemctl start tsflannel" or "tsflannel agent").',
     ...(note === '' ? [] : [note]),
     'On every other host that stays in the cluster, stop the agent and run',

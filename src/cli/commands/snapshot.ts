@@ -21,6 +21,7 @@ import { readInputBytes } from '../input-file.ts';
 import { YES } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
 import { AGENT_OPTIONS, startOptions } from '../start/agent-start.ts';
+import { effectSentences } from '../text/epoch-text.ts';
 import { duration, moment, pairs } from '../text/format.ts';
 import { type Report, unwritable } from '../text/output.ts';
 import { newEpochReport, overviewText } from './recover.ts';
@@ -114,7 +115,10 @@ const restore: CommandSpec = {
     const ownCluster = await recovery.clusterOf(context.directories);
     // Asks for confirmation only on a member of the snapshot's cluster. A host in no cluster has nothing to lose, and
     // the restore refuses a host in another cluster.
-    if (ownCluster === snapshot.state.clusterId) await context.confirm(restoreWarning(snapshot));
+    if (ownCluster === snapshot.state.clusterId) {
+      const effects = await recovery.restoreEffects(context.directories, snapshot);
+      await context.confirm([restoreWarning(snapshot), ...effectSentences(effects)].join(' '));
+    }
     const newEpoch = await recovery.restore({ ...(await startOptions(context)), snapshot });
     const { services, directories, output } = context;
     // The restore has succeeded, so a failure must not keep its token from being shown.

@@ -94,7 +94,8 @@ export function newEpoch(
   { epoch, profile, token, caCertificates }: EpochStart,
 ): { readonly state: ClusterState; readonly member: Member } {
   const replicaId = state.nextReplicaId;
-  const member: Member = { ...profile, replicaId, joinedAt: state.time };
+  const drained = state.members.get(profile.nodeId)?.drained;
+  const member: Member = { ...profile, replicaId, joinedAt: state.time, ...(drained && { drained }) };
   const next: ClusterState = {
     ...state,
     epoch,
@@ -355,7 +356,7 @@ function identityError({ nodeId, publicKey }: MemberProfile, known?: Member): Us
 /**
  * Decides whether a joining host should be a voter; null leaves that to the cluster. The address is compared with
  * `--peers` only at the join, when the leader has verified it, so a member cannot become a voter by changing its
- * address. Hosts named by `--peers` vote whatever their token allows, unless they join with `--learner`. An
+ * address. Hosts named by `--peers` vote, unless they join with `--learner` or a binding token. An
  * address behind NAT names no host, because others may share it.
  */
 function roleAtJoin(

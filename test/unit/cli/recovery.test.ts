@@ -12,7 +12,10 @@ import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 import { cli, useFakeHost } from './harness.ts';
 import { noServices } from './samples.ts';
 
+const effects = { rejoining: [], cutNetworks: [], drained: [], learners: [] };
+
 const survey: Survey = {
+  effects,
   clusterId: 'c1',
   epoch: 3,
   node: { id: 'c'.repeat(32), name: 'host-c' },
@@ -42,6 +45,7 @@ const survey: Survey = {
 };
 
 const made: NewEpoch = {
+  effects,
   clusterId: 'c1',
   epoch: 4,
   node: survey.node,
@@ -53,6 +57,7 @@ const recovery = {
   survey: vi.fn<Recovery['survey']>(async () => survey),
   recover: vi.fn<Recovery['recover']>(async () => made),
   clusterOf: vi.fn<Recovery['clusterOf']>(async () => null),
+  restoreEffects: vi.fn<Recovery['restoreEffects']>(async () => effects),
   restore: vi.fn<Recovery['restore']>(async () => made),
 };
 beforeEach(() => {
@@ -260,4 +265,27 @@ describe('snapshot restore', () => {
     expect(await refusal(snapshot('restore'))).toMatchObject({ code: 'snapshot-damaged', exitCode: 1 });
     expect(recovery.restore).not.toHaveBeenCalled();
   });
+});
+
+test('both commands name what is cut and what is kept, before and after they act', async () => {
+  const some = { rejoining: ['a', 'b'], cutNetworks: ['shop'], drained: ['a'], learners: ['b'] };
+  writeSnapshot();
+  recovery.clusterOf.mockResolvedValue('c1');
+  recovery.survey.mockResolvedValue({ ...survey, effects: some });
+  recovery.restoreEffects.mockResolvedValue(some);
+  recovery.recover.mockResolvedValue({ ...made, effects: some });
+  recovery.restore.mockResolvedValue({ ...made, effects: some });
+  const restore = snapshot('restore');
+  for (const command of [
+    RECOVER,
+    `${RECOVER} --dry-run`,
+    `${RECOVER} --yes`,
+    restore,
+    [...restore, '--yes'],
+  ]) {
+    const { stdout, stderr } = await run(command);
+    expect(stdout + stderr).toMatch(
+      /missing .*: a, b\.\s.* cut .*: shop\.\s.* drained .*: a\.\s.* learners .*: b\./,
+    );
+  }
 });

@@ -1,0 +1,38 @@
+/** What `recover` and `snapshot restore` interrupt, and what they keep. Pure. */
+import type { FormerMember } from './cluster-file.ts';
+import { formerMembersOf } from './former-members.ts';
+import { isRemoved } from './state/named-network.ts';
+import type { NodeId } from './state/node-id.ts';
+import type { ClusterState } from './state/state.ts';
+
+/** Hosts and networks, by name. */
+export interface EpochEffects {
+  /** The hosts whose containers are unknown until they join again. */
+  readonly rejoining: readonly string[];
+  /** The enforced networks, which drop the traffic of unknown containers. */
+  readonly cutNetworks: readonly string[];
+  readonly drained: readonly string[];
+  /** The hosts that are not promoted automatically. */
+  readonly learners: readonly string[];
+}
+
+/** The effects of an epoch that `self` begins from `state`. Null stands for a host without an identity. */
+export function epochEffects(
+  state: ClusterState,
+  self: NodeId | null,
+  pending: readonly FormerMember[] = [],
+): EpochEffects {
+  const others = [...state.members.values()].filter(({ nodeId }) => nodeId !== self);
+  const enforced = state.networks.filter((network) => network.policy === 'enforce' && !isRemoved(network));
+  const former = formerMembersOf(state, pending);
+  return {
+    rejoining: namesOf(others),
+    cutNetworks: namesOf(enforced),
+    drained: namesOf(former.filter(({ drained }) => drained)),
+    learners: namesOf(former.filter(({ nodeId, learner }) => learner && nodeId !== self)),
+  };
+}
+
+function namesOf(items: readonly { readonly name: string }[]): readonly string[] {
+  return items.map(({ name }) => name);
+}

@@ -1,0 +1,71 @@
+/** Binding tokens and a recovery, beside hosts with 0.4.0. */
+import { afterAll, expect, test } from 'vitest';
+import type { NewEpoch } from '../../src/agent/control/local-api.ts';
+import type { CreatedToken } from '../../src/api/answers.ts';
+import { decodeState } from '../../src/cluster/state/state.ts';
+import { canonicalJson } from '../../src/lib/strict-json.ts';
+import { Agent } from '../lab/agent.ts';
+import { passes } from '../lab/eventually.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { unpackReleasedBuild } from '../released/build.ts';
+import { LEVEL_9_RELEASE } from '../released/releases.ts';
+import { commits, exchange } from './rolling.ts';
+
+const CREATE = ['token', 'create', '--role', 'learner'];
+
+const released = await unpackReleasedBuild(LEVEL_9_RELEASE);
+afterAll(() => released[Symbol.asyncDispose]());
+
+let a: Agent;
+let b: Agent;
+let c: Agent;
+let d: Agent;
+
+useLab(async (lab) => {
+  const l2 = await lab.l2('x');
+  a = new Agent(await lab.host('a', { l2, address: '10.99.1.11/24' }));
+  b = new Agent(await lab.host('b', { l2, address: '10.99.1.12/24' }), released.executable);
+  c = new Agent(await lab.host('c', { l2, address: '10.99.1.13/24' }), released.executable);
+  d = new Agent(await lab.host('d', { l2, address: '10.99.1.14/24' }));
+  await a.init(['--iface', 'eth0']);
+});
+
+async function recordOf({ host }: Agent) {
+  const { data } = await a.ask('snapshotSave', {});
+  const state = decodeState(Buffer.from(canonicalJson(data.state)));
+  return [...(state?.members.values() ?? [])].find(({ name }) => name === host.name);
+}
+
+test('a host with 0.4.0 joins with a binding token, and is bound', async () => {
+  const { token } = await a.json<CreatedToken>(CREATE);
+  await b.join(token, [a.host.address]);
+  expect(await recordOf(b)).toMatchObject({ wantsVoter: false });
+  expect((await a.cli(CREATE)).stderr).toBe('');
+});
+
+test('a host with 0.4.0 joins a recovered cluster, and keeps its drain and its binding', async () => {
+  await a.json(['member', 'drain', 'b']);
+  await Promise.all([a.stop(), b.stop()]);
+  const { token } = await a.json<NewEpoch>(['recover', '--force-new-cluster', '--yes']);
+  await a.agent();
+  await b.join(token, [a.host.address]);
+  await passes('the record of b', async () =>
+    expect(await recordOf(b)).toMatchObject({ wantsVoter: false, drained: true }),
+  );
+});
+
+test('token create names the older hosts that may become the leader', async () => {
+  await c.join(await a.createToken(), [a.host.address]);
+  const { code, stdout, stderr } = await a.cli(CREATE);
+  expect(code).toBe(0);
+  expect(stderr).toContain('Upgrade c first.');
+  expect(stdout).toContain(' --learner\n');
+});
+
+test('after a downgrade of the leader, a newer host binds itself', async () => {
+  const { token } = await a.json<CreatedToken>(CREATE);
+  await exchange(a, released.executable);
+  await commits([a, b, c]);
+  await d.join(token, [a.host.address]);
+  expect(await recordOf(d)).toMatchObject({ wantsVoter: false });
+});
