@@ -23,7 +23,7 @@ import {
   regularChain,
   type Table,
 } from '../../linux/firewall/nft-description.ts';
-import { anyOf, growingSet, hashSet, intervalSet } from '../../linux/firewall/nft-text.ts';
+import { anyOf, expiringSet, growingSet, hashSet, intervalSet } from '../../linux/firewall/nft-text.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import { ATTEMPT_RECORD, CLIENT_PORT_MIN } from './attempt-record.ts';
 
@@ -35,6 +35,11 @@ export interface Binding {
 }
 
 type Networks = readonly NetworkWithSlice[];
+
+/** The most pairs of port and address whose requests are counted. Further ones get a response at once. */
+const ARP_REQUESTS_MAX = 4_096;
+const IS_EARLY_ARP_REQUEST =
+  'update @tsf-arp-requests { iif . arp daddr ip limit rate 1/hour burst 2 packets }';
 
 export function portTables(
   networks: Networks,
@@ -77,6 +82,7 @@ function bindingRules(
     setOf('tsf-addresses', 'ipv4_addr', ({ address }) => address),
     hashSet('tsf-host', 'ipv4_addr', ofHost),
     rangeSet('tsf-ranges', networks),
+    expiringSet('tsf-arp-requests', 'iface_index . ipv4_addr', ARP_REQUESTS_MAX, 'timeout 5s'),
     intervalSet('tsf-slices', 'ipv4_addr', mergeCidrs(networks.map(({ slice }) => slice))),
   ];
   const chains = [
@@ -85,8 +91,9 @@ function bindingRules(
       'ether saddr @tsf-macs drop',
       'ip saddr @tsf-addresses drop',
       'arp saddr ip @tsf-addresses drop',
-      // Without a response to ARP, it queues its first packets instead of losing them.
-      'arp daddr ip @tsf-ranges arp daddr ip != @tsf-host drop',
+      // Without a response to ARP, it queues its first packets instead of losing them. But after three requests
+      // its kernel would fail them with "No route to host", so the third gets a response, and TCP keeps retrying.
+      `arp daddr ip @tsf-ranges arp daddr ip != @tsf-host ${IS_EARLY_ARP_REQUEST} drop`,
       'ip daddr @tsf-ranges ip daddr != @tsf-host drop',
       // The host takes a frame with VLAN 0 as untagged, but the rules above would not.
       'ether type { 0x8100, 0x88a8 } @ll,112,16 & 0xfff == 0x0 drop',
