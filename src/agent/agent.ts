@@ -84,6 +84,7 @@ export class Agent implements RunningAgent {
   readonly networks: DockerNetworks;
   readonly outages: Outages = new Outages(this);
   readonly engine: EngineWatcher;
+  readonly resolvers: HostResources['resolvers'];
   readonly containers: ContainerReader = new ContainerReader(this);
   readonly flows: RunningAgent['flows'];
   readonly survey: RunningAgent['survey'];
@@ -148,6 +149,7 @@ export class Agent implements RunningAgent {
     this.nodeId = nodeId;
     this.kernel = kernel;
     this.watcher = watcher;
+    this.resolvers = resources.resolvers;
     this.keys = keys;
     this.log = log;
     this.membership = member.membership;
@@ -196,6 +198,7 @@ export class Agent implements RunningAgent {
         dataPlane.setEngine(engine.state);
         this.containers.update();
         this.services?.followEngine();
+        this.resolvers.wake();
         this.networks.wake();
         this.#managedNetwork.wake();
       },
@@ -203,6 +206,11 @@ export class Agent implements RunningAgent {
       keepsLabels: () => dataPlane.snapshot?.networks?.list.some(sharesLabels) === true,
     });
     this.engine = this.#parts.add(engine);
+    this.resolvers.follow({
+      engine,
+      catalog: () => this.services?.catalog,
+      onChange: () => dataPlane.setEngine(engine.state),
+    });
     this.#parts.report(() => this.#engineProblems());
     this.networks = this.#parts.add(
       new DockerNetworks({

@@ -32,8 +32,8 @@ import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
-import { readAllResolvers } from '../../services/dns/upstream/resolver-settings.ts';
 import { POLICY_TABLE } from '../../services/policy/attempt-record.ts';
+import { ContainerResolvers } from '../container-resolvers.ts';
 import type { StartOptions } from '../control/local-api.ts';
 import type { DiskFault } from '../disk-fault.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
@@ -48,6 +48,7 @@ export interface HostResources extends FormerPlace, AsyncDisposable {
   readonly tables: NftTables;
   /** For the table of policies, so that a new container or a revocation waits for no other. */
   readonly urgentTables: NftTables;
+  readonly resolvers: ContainerResolvers;
   readonly fastPath: FastPath;
   readonly macStore: MacStore;
   readonly previous: PreviousSubnets;
@@ -75,7 +76,8 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     const stored = await readAgentOptions(files.options);
     const { options, raw } = orThrow(resolveAgentOptions({ flags, stored, hostName: hostname() }));
     const watch = cleanup.add(RulesetWatch.open());
-    const firewall = openFirewall(start, options, kernel, watch, cleanup);
+    const resolvers = cleanup.add(await ContainerResolvers.open(start.runDir, log));
+    const firewall = openFirewall(start, options, kernel, watch, resolvers, cleanup);
     const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
     const own = leases?.own ?? null;
     const known = await readLastInterface(dataDir, options, leases);
@@ -95,6 +97,7 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
       firewall,
       tables: firewall.tables,
       urgentTables: firewall.urgentTables,
+      resolvers,
       fastPath: new FastPath(firewall.tables, watch, start.runDir),
       macStore: new Records(foundFile(start.runDir), procSysctls),
       disqualification: new AbortController(),
@@ -119,6 +122,7 @@ function openFirewall(
   options: AgentOptions,
   kernel: NetlinkKernel,
   watch: RulesetWatch,
+  resolvers: ContainerResolvers,
   cleanup: Cleanup,
 ): HostFirewall {
   const onFailure = (reason: string): void =>
@@ -137,7 +141,7 @@ function openFirewall(
     counters: cleanup.add(NftablesCounters.open()),
     exec: inSession,
     interfaces: () => kernel.interfaces(),
-    resolvers: readAllResolvers,
+    resolvers: () => resolvers.permitted(),
     adoptsFlannel: options.adoptFlannel,
     ...(runtime !== null && { bootFilter: new NetworksBootFilter('/', runtime) }),
   });

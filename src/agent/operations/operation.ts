@@ -29,6 +29,7 @@ import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
 import type { Enforcer } from '../../services/policy/enforcer.ts';
+import type { ContainerResolvers } from '../container-resolvers.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
 import { explainLevel } from './cluster/feature-level.ts';
 
@@ -63,6 +64,7 @@ export interface RunningAgent {
     diagnose(dead: DeadSubnet): PeerFault;
   };
   readonly engine: EngineWatcher;
+  readonly resolvers: Pick<ContainerResolvers, 'permitted'>;
   readonly containers: { report(role: 'voter' | 'learner', known: string | null): ContainerReport };
   /** These two list the connections of this host and the applications of all. Each exists only while somebody looks. */
   readonly flows: OnDemand<Disposable & { report(max: number): Promise<object> }>;

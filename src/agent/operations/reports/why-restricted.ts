@@ -8,7 +8,6 @@ import { isEgressDenied } from '../../../dataplane/firewall/rules/egress.ts';
 import { type PolicyVerdict, policyVerdict } from '../../../diagnose/why/policy.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { networkAt } from '../../../services/catalog/container-networks.ts';
-import { readAllResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
 import { policyNetworks } from '../../../services/policy/policy-networks.ts';
 import type { RunningAgent } from '../operation.ts';
 
@@ -37,6 +36,6 @@ async function egressDenial(
     networkAt(named, ip) !== undefined || sharedRanges.some((range) => cidrContains(range, ip));
   if (source?.egress !== 'internet' || source.internal || (isContainer && ip !== source.gateway)) return null;
   const memberIps = agent.dataPlane.snapshot?.memberIps ?? [];
-  const around = surroundingsOf(await agent.kernel.interfaces(), memberIps, readAllResolvers());
+  const around = surroundingsOf(await agent.kernel.interfaces(), memberIps, agent.resolvers.permitted());
   return isEgressDenied(source, around, ip, port ?? null) ? egressCause(source, ip, port ?? null) : null;
 }

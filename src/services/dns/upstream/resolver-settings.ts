@@ -3,6 +3,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import { DOCKER_TERMS } from '../../../api/problems/runtime-terms.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
+import { optionValues } from '../../../runtime/startup/daemon-arguments.ts';
 import { daemonJsonPath } from '../../../runtime/startup/snap.ts';
 
 export interface ResolverSettings {
@@ -27,10 +28,15 @@ export function readResolverSettings(): ResolverSettings {
 }
 
 /** The DNS servers of the host and of its containers, which are often reached by the default route only. */
-export function readAllResolvers(): readonly Ip[] {
+export function readAllResolvers(daemonArguments: readonly string[] = []): readonly Ip[] {
+  const daemonJson = optionValues(daemonArguments, '--config-file').at(-1) ?? daemonJsonPath();
+  const ofDocker = [
+    ...stringsOf(readText(daemonJson), 'dns'),
+    ...optionValues(daemonArguments, '--dns').flatMap((value) => value.split(',')),
+  ];
   return [
     ...[RESOLV_CONF, RESOLVED_CONF].flatMap((path) => parseResolverSettings(readText(path), '').resolvers),
-    ...stringsOf(readText(daemonJsonPath()), 'dns').flatMap((text) => parseIp(text) ?? []),
+    ...ofDocker.flatMap((text) => parseIp(text.trim()) ?? []).slice(0, RESOLVERS_MAX),
   ];
 }
 

@@ -1,0 +1,129 @@
+/**
+ * Tracks the DNS servers that `--egress internet` has to permit. resolvers.json in the run directory passes them on to
+ * the next agent, and exists while a container runs on a named network.
+ */
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
+import { messageOf } from '../lib/errors.ts';
+import { reuse } from '../lib/immutable.ts';
+import type { Log } from '../lib/log.ts';
+import type { Ip } from '../lib/net/ip.ts';
+import { canonicalJson, parseJsonBytes, unlessMalformed } from '../lib/strict-json.ts';
+import { Worker } from '../lib/worker.ts';
+import type { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
+import { readDaemonArguments } from '../runtime/startup/daemon-arguments.ts';
+import type { Catalog } from '../services/catalog/catalog.ts';
+import {
+  NO_HISTORY,
+  type ResolverHistory,
+  resolverHistory,
+  resolversOf,
+  withObservation,
+} from '../services/dns/upstream/resolver-history.ts';
+import { readAllResolvers } from '../services/dns/upstream/resolver-settings.ts';
+
+interface Sources {
+  readonly engine: Pick<EngineWatcher, 'isCurrent' | 'client'>;
+  readonly catalog: () => Pick<Catalog, 'local' | 'settings'> | undefined;
+  /** Called when dockerd's command line has changed. */
+  readonly onChange: () => void;
+}
+
+const FILE_BYTES_MAX: number = 16 << 20;
+
+export class ContainerResolvers implements AsyncDisposable {
+  readonly #path: string;
+  readonly #worker: Worker;
+  #sources: Sources | null = null;
+  #history: ResolverHistory;
+  /** What the file holds; null if there is none. */
+  #saved: ResolverHistory | null;
+  #daemonArguments: readonly string[] = [];
+  /** The connection to the run of Docker that has those arguments. */
+  #argumentsOf: EngineWatcher['client'] = null;
+
+  /** A file that cannot be read counts as missing. */
+  static async open(runDir: string, log: Log): Promise<ContainerResolvers> {
+    const path = join(runDir, 'resolvers.json');
+    const bytes = await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined);
+    const saved = bytes && unlessMalformed(() => resolverHistory(parseJsonBytes(bytes, FILE_BYTES_MAX)));
+    return new ContainerResolvers(path, saved ?? null, log);
+  }
+
+  private constructor(path: string, saved: ResolverHistory | null, log: Log) {
+    this.#path = path;
+    this.#saved = saved;
+    this.#history = saved ?? NO_HISTORY;
+    this.#worker = new Worker({
+      run: () => this.#refresh(),
+      onError: (error) => log.warn('resolvers-not-saved', `Cannot write ${path}: ${messageOf(error)}`),
+    });
+  }
+
+  /** The firewall starts before these parts exist. Until then, all servers of the previous agent are permitted. */
+  follow(sources: Sources): void {
+    this.#sources = sources;
+  }
+
+  /** To be called when the containers have changed. */
+  wake(): void {
+    this.#worker.wake();
+  }
+
+  /** The servers that containers get now, and those that running containers on a confined network have got earlier. */
+  permitted(): readonly Ip[] {
+    this.#observe();
+    this.wake();
+    const catalog = this.#sources?.catalog();
+    const networks = catalog?.settings.networks.named.filter(({ egress = 'all' }) => egress !== 'all') ?? [];
+    const confined = catalog?.local?.filter(
+      (container) => container.isRunning && networks.some(({ id }) => container.networks.includes(id)),
+    );
+    return resolversOf(this.#history, confined ?? null);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#worker.close();
+  }
+
+  #observe(): void {
+    const engine = this.#sources?.engine;
+    const isInformed = engine?.isCurrent && (engine.client === null || engine.client === this.#argumentsOf);
+    const local = isInformed ? this.#sources?.catalog()?.local : null;
+    const running = local?.filter(({ isRunning }) => isRunning) ?? null;
+    const configured = readAllResolvers(this.#daemonArguments);
+    this.#history = reuse(this.#history, withObservation(this.#history, configured, running));
+  }
+
+  async #refresh(): Promise<void> {
+    const sources = this.#sources;
+    const catalog = sources?.catalog();
+    if (!sources || !catalog) return;
+    if (catalog.settings.networks.named.length > 0) {
+      await this.#readArguments(sources);
+      this.#observe();
+    }
+    if (catalog.local === null) return;
+    const isNeeded = catalog.local.some(({ isRunning, networks }) => isRunning && networks.length > 0);
+    await this.#save(isNeeded ? this.#history : null);
+  }
+
+  async #readArguments({ engine, onChange }: Sources): Promise<void> {
+    const { client } = engine;
+    // A Docker that is starting runs containers before it takes a connection.
+    const isStarting = client === null && !engine.isCurrent;
+    if (!isStarting && (client === null || client === this.#argumentsOf)) return;
+    const before = this.#daemonArguments;
+    this.#daemonArguments = reuse(before, await readDaemonArguments());
+    this.#argumentsOf = client;
+    if (this.#daemonArguments !== before) onChange();
+  }
+
+  async #save(history: ResolverHistory | null): Promise<void> {
+    if (history === this.#saved) return;
+    if (history === null) await rm(this.#path, { force: true });
+    else await writeFileAtomic(this.#path, `${canonicalJson(history)}\n`, { mode: 0o600, parentMode: 0o755 });
+    this.#saved = history;
+  }
+}
