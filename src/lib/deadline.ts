@@ -35,3 +35,15 @@ export function untilAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<
     work.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
   });
 }
+
+/** Whether `work` resolves or rejects within `ms`. The work itself continues. */
+export function settlesWithin(work: Promise<unknown>, ms: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, ms, false);
+    const onSettled = (): void => {
+      clearTimeout(timer);
+      resolve(true);
+    };
+    work.then(onSettled, onSettled);
+  });
+}

@@ -63,6 +63,15 @@ export const DOCKER_PROBLEMS = {
     fix: (_, runtime) =>
       `Look at them with "${runtime.cli} inspect NAME", and recreate them without the value that is named.`,
   }),
+  'container-stuck': define({
+    title: 'Container hangs while it starts or stops',
+    severity: 'warning',
+    check: 'D15',
+    examples: [{ containers: ['shop-api-1'] as readonly string[] }],
+    text: ({ containers }, runtime) =>
+      `${runtime.name} is not responding to the inspection of ${list(containers)}, as when a start or stop hangs. Other containers are not affected.`,
+    fix: () => 'Check the servers of its log driver and its network volumes, such as syslog or NFS.',
+  }),
   'docker-too-old': define({
     title: 'Docker is too old',
     severity: 'warning',

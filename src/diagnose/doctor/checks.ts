@@ -272,9 +272,9 @@ function stateOf(findings: readonly Problem[]): CheckResult['state'] {
 function statusProblems(record: HostRecord): readonly Problem[] {
   const [settings, docker] = [settingProblems(record), dockerProblems(record)];
   const replaced = { ...(settings && HOST_SETTING_PROBLEMS), ...(docker && DOCKER_PROBLEMS) };
-  // Only the agent knows whether systemd starts Docker without the ingress filter.
-  const isReplaced = (code: string): boolean =>
-    Object.hasOwn(replaced, code) && code !== 'docker-network-open-at-boot';
+  // Only the agent knows whether systemd starts Docker without the ingress filter, and inspects containers.
+  const ofAgentOnly = ['docker-network-open-at-boot', 'container-stuck'];
+  const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !ofAgentOnly.includes(code);
   const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
   // For the same finding the agent has better advice, because it knows the containers of other hosts.
   const advised = (docker ?? []).map((found) => reported.find(({ text }) => text === found.text) ?? found);

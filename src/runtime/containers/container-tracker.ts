@@ -5,27 +5,18 @@
  */
 import { constants } from 'node:os';
 import { isDeepStrictEqual } from 'node:util';
-import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
 import type { EngineNetwork, UnreadableObject } from '../engine/engine.ts';
-import { type EngineClient, EngineError, isAbsent } from '../engine/engine-client.ts';
+import { type EngineClient, EngineError } from '../engine/engine-client.ts';
 import type { EngineEvent } from '../engine/engine-event.ts';
-import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
-import {
-  COMPOSE_PROJECT,
-  type EngineContainer,
-  type ListedContainer,
-  parseInspection,
-} from './containers.ts';
+import { ContainerInspector } from './container-inspector.ts';
+import type { EngineContainer, ListedContainer } from './containers.ts';
+import { markInitContainers } from './init-containers.ts';
+import { worthInspecting } from './worth-inspecting.ts';
 
 /** What the events since the last read say about one container. */
 interface Change {
   hasStopped: boolean;
   readonly leftNetworks: Set<string>;
-}
-
-interface Inspection {
-  readonly listed: ListedContainer;
-  readonly container: EngineContainer;
 }
 
 /** The most changed containers to remember while the engine does not respond. Beyond that, the list shows the changes. */
@@ -34,20 +25,20 @@ const CHANGES_MAX = 65_536;
 const END_OF_RUN: readonly string[] = ['die', 'start', 'destroy', 'remove'];
 
 export class ContainerTracker {
-  readonly #client: EngineClient;
+  readonly #inspector: ContainerInspector;
   /** In the order of Docker's list. */
   #byId = new Map<string, EngineContainer>();
   /** The values of `#byId`; null after a change, until they are needed. */
   #list: readonly EngineContainer[] | null = null;
-  readonly #inspections = new Map<string, Inspection>();
   readonly #changes = new Map<string, Change>();
   /** The signals that Docker has sent to each container in its current run. */
   readonly #signals = new Map<string, Set<number>>();
   #isReadingChanges = false;
-  #keepsLabels = false;
+  #hasRead = false;
 
-  constructor(client: EngineClient) {
-    this.#client = client;
+  /** `onLateResponse` is called when a read would show a container that the last one has not waited for. */
+  constructor(client: EngineClient, onLateResponse: () => void = () => undefined) {
+    this.#inspector = new ContainerInspector(client, onLateResponse);
   }
 
   /** The list and each container keep their identity until they change. */
@@ -56,15 +47,20 @@ export class ContainerTracker {
     return this.#list;
   }
 
-  /** True if `containers` reflects every event about a container. */
+  /** True if `containers` reflects every event about a container that is not stuck. */
   get isCurrent(): boolean {
-    return this.#changes.size === 0 && !this.#isReadingChanges;
+    return this.#changes.size === 0 && !this.#isReadingChanges && !this.#inspector.isBehind;
+  }
+
+  /** The names of the containers whose inspection hangs. */
+  get stuck(): readonly string[] {
+    return this.#inspector.stuck;
   }
 
   /** Takes constant time, because a prune sends thousands of events. */
   noteEvent(event: EngineEvent | undefined): void {
     // An event that cannot be read may concern any container.
-    if (event === undefined) this.#inspections.clear();
+    if (event === undefined) this.#inspector.forgetAll();
     if (event?.container == null) return;
     const id = event.container;
     this.noteSignals(event);
@@ -93,9 +89,8 @@ export class ContainerTracker {
 
   /** To be called before the list is requested: it will reflect the events up to now. */
   beginRead(keepsLabels = false): void {
-    if (keepsLabels !== this.#keepsLabels) this.#inspections.clear();
-    this.#keepsLabels = keepsLabels;
-    for (const id of this.#changes.keys()) this.#inspections.delete(id);
+    this.#inspector.keepsLabels = keepsLabels;
+    for (const id of this.#changes.keys()) this.#inspector.forget(id);
     this.#isReadingChanges ||= this.#changes.size > 0;
     this.#changes.clear();
   }
@@ -111,25 +106,27 @@ export class ContainerTracker {
     // A container that has stopped since keeps its names, and tells how it has ended.
     const known = this.containers.flatMap(({ id, details }) => (details === null ? [] : id));
     const wanted = new Set([...worthInspecting(list.containers, list.networks), ...known]);
+    const results = await this.#inspector.inspect(list.containers.filter(({ id }) => wanted.has(id)));
     const containers: EngineContainer[] = [];
     const unreadable: UnreadableObject[] = [];
-    for (const id of this.#inspections.keys()) if (!wanted.has(id)) this.#inspections.delete(id);
     for (const listed of list.containers) {
-      try {
-        containers.push(wanted.has(listed.id) ? await this.#inspect(listed) : { ...listed, details: null });
-      } catch (error) {
-        if (!(error instanceof EngineError) || isAbsent(error)) throw error;
-        if (error.status === 404) continue; // removed since it was listed
-        containers.push({ ...listed, details: null });
-        unreadable.push({
-          kind: 'container',
-          name: listed.name,
-          reason: `cannot inspect it: ${error.message}`,
-        });
+      const result = wanted.has(listed.id) ? results.get(listed.id) : { ...listed, details: null };
+      if (!(result instanceof EngineError)) {
+        containers.push(result ?? this.#lastKnown(listed));
+        continue;
       }
+      if (result.status === 404) continue; // removed since it was listed
+      containers.push({ ...listed, details: null });
+      unreadable.push({
+        kind: 'container',
+        name: listed.name,
+        reason: `cannot inspect it: ${result.message}`,
+      });
     }
-    this.#replace(containers.map((each) => this.#withEvents(each, this.#changes.get(each.id))));
+    const marked = markInitContainers(containers);
+    this.#replace(marked.map((each) => this.#withEvents(each, this.#changes.get(each.id))));
     this.#isReadingChanges = false;
+    this.#hasRead = true;
     return unreadable;
   }
 
@@ -148,45 +145,18 @@ export class ContainerTracker {
     return known !== undefined && isDeepStrictEqual(known, result) ? known : result;
   }
 
-  async #inspect(listed: ListedContainer): Promise<EngineContainer> {
-    const known = this.#inspections.get(listed.id);
-    if (known !== undefined && isDeepStrictEqual(known.listed, listed)) return known.container;
-    const path = `/containers/${listed.id}/json`;
-    const container = await this.#client.get(path, (value) =>
-      parseInspection(listed, value, this.#keepsLabels),
-    );
-    this.#inspections.set(listed.id, { listed, container });
-    return container;
+  /** Stands in for a container whose inspection is late. Docker's list is not up to date for it either. */
+  #lastKnown(listed: ListedContainer): EngineContainer {
+    const known = this.#byId.get(listed.id);
+    if (known === undefined) {
+      const container = { ...listed, details: null };
+      // Without its details, a new container would count as healthy.
+      return this.#hasRead ? changed(container, { hasStopped: true, leftNetworks: new Set() }) : container;
+    }
+    // Discovery would wait for its labels.
+    const lacksLabels = this.#inspector.keepsLabels && known.details?.labels === undefined;
+    return lacksLabels ? { ...known, details: null } : known;
   }
-}
-
-/**
- * The ids of the running containers on a network that may have this host's subnet, of their Compose projects'
- * containers, of all containers on named networks, and of those that share the namespace of any of these.
- */
-function worthInspecting(
-  containers: readonly ListedContainer[],
-  networks: readonly EngineNetwork[],
-): ReadonlySet<string> {
-  const ours = networks.filter(({ name }) => name === NETWORK_NAME || name === DEFAULT_BRIDGE);
-  const keys = new Set(ours.flatMap(({ id, name }) => [id, name]));
-  const isAttached = ({ endpoints }: ListedContainer): boolean =>
-    endpoints.some(({ network }) => keys.has(network));
-  const projects = new Set(
-    containers.filter(isAttached).flatMap(({ labels }) => labels[COMPOSE_PROJECT] ?? []),
-  );
-  const named = new Set(
-    networks.filter(({ device }) => device?.startsWith(BRIDGE_PREFIX)).flatMap(({ id, name }) => [id, name]),
-  );
-  const isWanted = (container: ListedContainer): boolean =>
-    container.endpoints.some(({ network }) => named.has(network)) ||
-    projects.has(container.labels[COMPOSE_PROJECT] ?? '') ||
-    (container.state !== 'stopped' && isAttached(container));
-  const wanted = new Set(containers.filter(isWanted).map(({ id }) => id));
-  for (const { id, networkOwner } of containers) {
-    if (networkOwner !== null && wanted.has(networkOwner)) wanted.add(id);
-  }
-  return wanted;
 }
 
 /**

@@ -61,6 +61,10 @@ export interface ContainerDetails {
   readonly exposedPorts: readonly string[];
   /** The named volumes of the driver `local` that it can write to. */
   readonly volumes: readonly string[];
+  /** The first value of `--volumes-from`; left out without one. */
+  readonly volumesFrom?: string;
+  /** Set if Podman shows it with the endpoints of its network's owner, as for each member of a pod. */
+  readonly isInPod?: true;
   /** All labels, for `--share-labels` and left out without it; null if they are too large to keep. They may hold secrets. */
   readonly labels?: Readonly<Record<string, string>> | null;
   /** The values of `--dns-option`. */
@@ -117,13 +121,15 @@ export function parseInspection(
   const hostConfig = section(fields, 'HostConfig');
   const dnsServers = optionalField(hostConfig, 'Dns', array(word)) ?? [];
   const dnsSearch = optionalField(hostConfig, 'DnsSearch', array(word)) ?? [];
+  const [volumesFrom] = optionalField(hostConfig, 'VolumesFrom', array(word)) ?? [];
+  const endpoints = parseEndpoints(fields);
   // Podman names the owner only here, and repeats the owner's endpoints for each container of a pod.
   const networkOwner = listed.networkOwner ?? parseNetworkOwner(hostConfig);
   return {
     ...listed,
     ...optionalField(state, 'Status', parseState),
     networkOwner,
-    endpoints: networkOwner === null ? parseEndpoints(fields) : [],
+    endpoints: networkOwner === null ? endpoints : [],
     ...(listed.summary && { summary: inspectedSummary(listed.summary, value) }),
     details: {
       hostname: optionalField(config, 'Hostname', word) ?? '',
@@ -131,6 +137,8 @@ export function parseInspection(
       pid: optionalField(state, 'Pid', integer(0)) ?? 0,
       exposedPorts: normalisePorts(Object.keys(optionalField(config, 'ExposedPorts', plainObject) ?? {})),
       volumes: optionalField(fields, 'Mounts', array(localVolume))?.flat() ?? [],
+      ...(volumesFrom !== undefined && { volumesFrom }),
+      ...(networkOwner !== null && endpoints.length > 0 && { isInPod: true }),
       ...(keepsLabels && { labels: allLabels(config) }),
       dnsOptions: optionalField(hostConfig, 'DnsOptions', array(word)) ?? [],
       ...(dnsServers.length > 0 && { dnsServers }),

@@ -1,13 +1,12 @@
 /**
- * A client for the Docker engine's API on a unix socket, in the newest version that both sides know. It never reconnects
- * to Docker: systemd listens at the socket of a stopped engine, and starts the engine again for anybody who connects.
- * engine.ts parses the answers.
+ * A client for the Docker engine's API on a unix socket, in the newest version that both sides know. It lasts for one run
+ * of the engine. engine.ts parses the answers.
  */
-import { Agent, type IncomingMessage, request } from 'node:http';
-import { connect, Socket } from 'node:net';
-import { deadline } from '../../lib/deadline.ts';
+import { type Agent, type IncomingMessage, request } from 'node:http';
+import { deadline, settlesWithin } from '../../lib/deadline.ts';
 import { array, DecodeError, Fields, parseJsonBytes, text } from '../../lib/strict-json.ts';
 import type { RuntimeName } from '../names.ts';
+import { type Calls, Connection, ConnectionPerCall, SharedConnection } from './connections.ts';
 import { optionalField, word } from './engine-fields.ts';
 import { type JsonItem, jsonItems } from './json-items.ts';
 
@@ -33,6 +32,8 @@ export function isAbsent({ cause }: EngineError): boolean {
 const API_MINOR_MAX = 49;
 /** The time that an engine has to answer all queries of one command. */
 const COMMAND_TIMEOUT_MS = 30_000;
+/** The time that an engine has for a change, such as the creation of a network. */
+const CHANGE_TIMEOUT_MS = 30_000;
 /** The size limit of one object, such as a container with its labels. A typical container takes 2 kB. */
 export const OBJECT_BYTES_MAX: number = 16 << 20;
 /** The size limit of a response. Up to it, an oversized object is skipped and the connection stays usable. */
@@ -51,18 +52,22 @@ export class EngineClient implements Disposable {
   readonly eventsEnded: Promise<unknown>;
   readonly socketPath: string;
   readonly #signal: AbortSignal;
-  #calls: Agent;
+  #calls: Calls;
   readonly #events: Connection;
   #runtime: RuntimeName = 'Docker';
   #version = '';
   #apiMinor = 0;
 
-  /** Connects to the engine and waits for its answer, however long. The signal ends the client. Throws EngineError. */
+  /**
+   * Connects to the engine and waits for its answer, however long. The signal ends the client. While `isRunning` holds,
+   * a late request does not hold up the others. Throws EngineError.
+   */
   static async connect(
     socketPath: string,
     signal: AbortSignal = deadline(COMMAND_TIMEOUT_MS),
+    isRunning: () => Promise<boolean> = async () => false,
   ): Promise<EngineClient> {
-    const client = new EngineClient(socketPath, signal);
+    const client = new EngineClient(socketPath, signal, isRunning);
     try {
       await client.#negotiate();
       return client;
@@ -72,11 +77,11 @@ export class EngineClient implements Disposable {
     }
   }
 
-  private constructor(socketPath: string, signal: AbortSignal) {
+  private constructor(socketPath: string, signal: AbortSignal, isRunning: () => Promise<boolean>) {
     this.#signal = signal;
     this.socketPath = socketPath;
     // Opens both connections now: connecting later, after Docker was stopped, would make systemd start it again.
-    const calls = new Connection(socketPath, signal, { keepAlive: true });
+    const calls = new SharedConnection(socketPath, signal, isRunning);
     this.#calls = calls;
     this.#events = new Connection(socketPath, signal, { keepAlive: false });
     const callsEnded = calls.ended.then(() => (this.#calls === calls ? undefined : this.#events.ended));
@@ -124,11 +129,11 @@ export class EngineClient implements Disposable {
   }
 
   async post(path: string, body: unknown): Promise<void> {
-    await this.#call('POST', this.#versioned(path), body);
+    await this.#change('POST', path, body);
   }
 
   async delete(path: string): Promise<void> {
-    await this.#call('DELETE', this.#versioned(path));
+    await this.#change('DELETE', path);
   }
 
   /**
@@ -184,6 +189,14 @@ export class EngineClient implements Disposable {
     return /^\/v\d/.test(path) ? path : `/v${this.apiVersion}${path}`;
   }
 
+  /** Gives up on a change that hangs, so that the caller can go on with others. It may still take effect. */
+  async #change(method: string, path: string, body?: unknown): Promise<void> {
+    const response = this.#call(method, this.#versioned(path), body);
+    if (!(await settlesWithin(response, CHANGE_TIMEOUT_MS)))
+      throw new EngineError(`${method} ${path}: no response within ${CHANGE_TIMEOUT_MS / 1_000} s`);
+    await response;
+  }
+
   #call(method: string, path: string, body?: unknown): Promise<unknown> {
     return this.#exchange(method, path, body, async (response) => {
       const bytes = await readObject(response);
@@ -192,22 +205,24 @@ export class EngineClient implements Disposable {
   }
 
   /** Sends a request and reads a successful response with `read`. */
-  async #exchange<T>(
+  #exchange<T>(
     method: string,
     path: string,
     body: unknown,
     read: (response: IncomingMessage) => Promise<T>,
   ): Promise<T> {
-    const response = await this.#head(this.#calls, method, path, body);
-    try {
-      const status = response.statusCode ?? 0;
-      if (status < 400) return await read(response);
-      throw new EngineError(refusalText(await readObject(response)) ?? `status ${status}`, { status });
-    } catch (error) {
-      // Discards the rest of the response, so that the only connection can carry the next request.
-      response.on('error', () => undefined).resume();
-      throw this.#failure(`${method} ${path}`, error);
-    }
+    return this.#calls.run(async (agent) => {
+      const response = await this.#head(agent, method, path, body);
+      try {
+        const status = response.statusCode ?? 0;
+        if (status < 400) return await read(response);
+        throw new EngineError(refusalText(await readObject(response)) ?? `status ${status}`, { status });
+      } catch (error) {
+        // Discards the rest of the response, so that the connection can carry the next request.
+        response.on('error', () => undefined).resume();
+        throw this.#failure(`${method} ${path}`, error);
+      }
+    });
   }
 
   /** Sends a request, and resolves when the response headers arrive. Later errors are reported by the body. */
@@ -231,61 +246,6 @@ export class EngineClient implements Disposable {
     const cause = this.#signal.aborted ? this.#signal.reason : error;
     return new EngineError(`${what}: ${messageOf(cause)}`, { cause });
   }
-}
-
-/** An HTTP agent with one connection, opened at once and never reopened. Node's own agent would reconnect. */
-class Connection extends Agent {
-  readonly ended: Promise<unknown>;
-  readonly #socket: Socket;
-  #isTaken = false;
-
-  constructor(path: string, signal: AbortSignal, options: { readonly keepAlive: boolean }) {
-    super({ ...options, maxSockets: 1 });
-    this.#socket = connect({ path, signal });
-    // A socket error is reported by the request in progress.
-    this.#socket.on('error', () => undefined);
-    this.ended = new Promise((resolve) => this.#socket.once('close', resolve));
-  }
-
-  override createConnection(...[, done]: Parameters<Agent['createConnection']>): Socket | undefined {
-    if (!this.#isTaken && !this.#socket.destroyed) {
-      this.#isTaken = true;
-      return this.#socket;
-    }
-    done?.(endedError(), this.#socket);
-    return undefined;
-  }
-
-  override destroy(): void {
-    this.#socket.destroy();
-    super.destroy();
-  }
-}
-
-/** An HTTP agent that opens a connection for each request, until it is destroyed. */
-class ConnectionPerCall extends Agent {
-  readonly #path: string;
-  #isDestroyed = false;
-
-  constructor(path: string) {
-    super({ keepAlive: false });
-    this.#path = path;
-  }
-
-  override createConnection(...[, done]: Parameters<Agent['createConnection']>): Socket | undefined {
-    if (!this.#isDestroyed) return connect({ path: this.#path });
-    done?.(endedError(), new Socket());
-    return undefined;
-  }
-
-  override destroy(): void {
-    this.#isDestroyed = true;
-    super.destroy();
-  }
-}
-
-function endedError(): Error {
-  return Object.assign(new Error('the connection has ended'), { code: 'ECONNRESET' });
 }
 
 async function* boundedChunks(response: IncomingMessage): AsyncGenerator<Buffer, void> {

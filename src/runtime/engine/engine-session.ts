@@ -93,7 +93,7 @@ export class EngineSession implements AsyncDisposable {
 
   constructor(options: EngineSessionOptions) {
     this.#options = options;
-    this.#tracker = new ContainerTracker(options.client);
+    this.#tracker = new ContainerTracker(options.client, () => void this.refresh());
     this.#reader = repeat(READ_ANYWAY_MS, (signal) => this.#readWhenDue(signal));
   }
 
@@ -201,7 +201,16 @@ export class EngineSession implements AsyncDisposable {
 
     const uninspected = await this.#tracker.finishRead(listed);
     const unreadable = [...listed.unreadable, ...uninspected];
-    const state = { ...info, networks: listed.networks, stranded, unreadable };
+    const { stuck, isCurrent } = this.#tracker;
+    // No event tells when a late container begins to count as stuck.
+    if (!isCurrent) this.#reader.wake(READ_GAP_MS_MIN);
+    const state = {
+      ...info,
+      networks: listed.networks,
+      stranded,
+      unreadable,
+      ...(stuck.length > 0 && { stuck }),
+    };
     if (!isDeepStrictEqual(state, this.#state)) this.#state = state;
     this.#update();
   }

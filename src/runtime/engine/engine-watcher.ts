@@ -13,7 +13,14 @@ import type { EngineState } from './engine.ts';
 import { EngineClient, EngineError, isAbsent } from './engine-client.ts';
 import type { EngineEvent } from './engine-event.ts';
 import { EngineSession, repeat, STOP_LIMIT_MS } from './engine-session.ts';
-import { accepts, type EngineSocket, type EngineStart, isAnotherStart, lastStart } from './engine-socket.ts';
+import {
+  accepts,
+  type EngineSocket,
+  type EngineStart,
+  isAnotherStart,
+  isEngineRunning,
+  lastStart,
+} from './engine-socket.ts';
 
 interface EngineWatcherOptions {
   /** Called again while the agent runs, because a runtime may be installed later. */
@@ -79,7 +86,7 @@ export class EngineWatcher implements AsyncDisposable {
     return this.#containers;
   }
 
-  /** False while a container may run that `containers` lacks: an engine is starting, or an event is not followed yet. */
+  /** False while a container may run that `containers` lacks: an engine is starting, or an event is not followed yet. Stuck ones do not count. */
   get isCurrent(): boolean {
     return this.#isCurrent;
   }
@@ -130,7 +137,8 @@ export class EngineWatcher implements AsyncDisposable {
   /** Follows one run of an engine, from the connection to its end. Throws EngineError. */
   async #follow(socket: EngineSocket, signal: AbortSignal): Promise<void> {
     const { log } = this.#options;
-    using client = await this.#reportIfLate(EngineClient.connect(socket.path, signal), START_LIMIT_MS);
+    const connecting = EngineClient.connect(socket.path, signal, () => isEngineRunning(socket));
+    using client = await this.#reportIfLate(connecting, START_LIMIT_MS);
     const runtime = runtimeOf({ ...socket, runtime: client.runtime });
     this.#connectedRuntime = runtime;
     await using session: EngineSession = new EngineSession({

@@ -37,6 +37,8 @@ export interface EngineState extends EngineInfo {
   /** The names of stopped containers that cannot start, because the network `tsflannel` was removed meanwhile. */
   readonly stranded: readonly string[];
   readonly unreadable: readonly UnreadableObject[];
+  /** The names of the containers whose inspection hangs; left out if there are none. */
+  readonly stuck?: readonly string[];
 }
 
 /** A container or network whose description could not be read. */

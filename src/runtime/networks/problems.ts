@@ -44,7 +44,7 @@ export function engineProblems(
   wanted: ContainerNetwork,
   isFilteredAtBoot = true,
 ): readonly Problem[] {
-  const { networks, version, stranded, unreadable } = engine;
+  const { networks, version, stranded, unreadable, stuck } = engine;
   const runtime = runtimeOf(engine);
   const misplaced = placementProblem(engine);
   if (misplaced !== null) return [inTermsOf(runtime, misplaced)];
@@ -60,6 +60,7 @@ export function engineProblems(
       ? [problem('docker-network-gone', { network: NETWORK_NAME, containers: stranded })]
       : []),
     ...(unreadable.length > 0 ? [unreadableObjects(unreadable)] : []),
+    ...(stuck === undefined ? [] : [problem('container-stuck', { containers: stuck })]),
     ...networks.filter(isManagedNetwork).flatMap(optionProblems),
     ...outsideProblems(networks, wanted),
     ...overlapProblems(engine, wanted),

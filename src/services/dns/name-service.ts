@@ -88,6 +88,7 @@ export class NameService implements Feature {
     this.#scope = this.#scopeOf(catalog);
     this.#attribution = new Attribution({
       isCurrent: () => engine.isCurrent,
+      hasStuckContainers: () => engine.state?.stuck !== undefined,
       forwardsRemotely: () => this.#forwardsRemotely(),
       networks: () => this.#catalog.settings.networks.named,
       hasDnsOnBridges: () => engine.runtime.hasDnsOnBridges,

@@ -11,6 +11,7 @@ vi.mock('../../../src/services/dns/senders/query-senders.ts', () => ({
 test('a held DNS query keeps its sender when another container sends the same query', () => {
   const attribution = new Attribution({
     isCurrent: () => true,
+    hasStuckContainers: () => false,
     forwardsRemotely: () => true,
     networks: () => [],
     hasDnsOnBridges: () => false,

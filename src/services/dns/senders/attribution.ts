@@ -27,6 +27,8 @@ export type Sender =
 export interface AttributionOptions {
   /** Whether Docker's list of containers is up to date. */
   readonly isCurrent: () => boolean;
+  /** Whether a container hangs in its start. Its program may run before Docker describes it. */
+  readonly hasStuckContainers: () => boolean;
   /** Whether Docker forwards queries to resolvers on other machines from the host's network namespace. */
   readonly forwardsRemotely: () => boolean;
   readonly networks: () => readonly NetworkWithSlice[];
@@ -116,9 +118,10 @@ export class Attribution implements Disposable {
   senderOf(query: Query): Sender {
     const { origin, from, payload } = query;
     const isCurrent = this.#options.isCurrent();
+    const isComplete = isCurrent && !this.#options.hasStuckContainers();
     if (origin === 'container') {
       const container = this.#byAddress.get(from);
-      if (container === undefined && !isCurrent) return { kind: 'pending' };
+      if (container === undefined && !isComplete) return { kind: 'pending' };
       const client = container ? this.asClient(container) : this.#unlisted(from);
       return { kind: 'container', clients: [client] };
     }
@@ -146,6 +149,7 @@ export class Attribution implements Disposable {
     }
     // A container's networks may have changed since it was last seen running.
     if (!isCurrent && !containers.every((each) => each?.isRunning)) return { kind: 'pending' };
+    if (!isComplete && containers.some((each) => each?.isRunning === false)) return { kind: 'pending' };
     return {
       kind: 'container',
       clients: containers.map((each) => (each ? this.asClient(each) : OUTSIDE_CLIENT)),

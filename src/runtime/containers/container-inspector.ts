@@ -1,0 +1,150 @@
+/**
+ * Inspects containers, and remembers the results. Docker holds a container's lock while it starts or stops it, so with a
+ * dead log server or NFS mount the inspection of that one container does not return. It is then left to finish by itself.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { settlesWithin } from '../../lib/deadline.ts';
+import { PATIENCE_MS } from '../engine/connections.ts';
+import { type EngineClient, EngineError, isAbsent } from '../engine/engine-client.ts';
+import { type EngineContainer, type ListedContainer, parseInspection } from './containers.ts';
+
+export type InspectionResult = EngineContainer | EngineError;
+
+interface Inspection {
+  readonly listed: ListedContainer;
+  readonly result: InspectionResult;
+}
+
+interface Request {
+  readonly sentAtMs: number;
+  /** Whether the container has changed since, so that the response is of no use. */
+  isOutdated: boolean;
+}
+
+/** A container counts as stuck once its inspection has taken this long. */
+const STUCK_MS = 5_000;
+/** A start can hang before its first event, so each round inspects this many stopped containers again, in turn. */
+const RECHECKS_MAX = 4;
+
+export class ContainerInspector {
+  /** The names of the stuck containers, as of the last round. */
+  stuck: readonly string[] = [];
+  /** Whether the last round has ended without a container that is not stuck. Another round has to follow. */
+  isBehind = false;
+  readonly #client: Pick<EngineClient, 'get'>;
+  readonly #onLateResponse: () => void;
+  /** The oldest first. */
+  readonly #inspections = new Map<string, Inspection>();
+  readonly #requests = new Map<string, Request>();
+  #keepsLabels = false;
+  #isFirstRound = true;
+
+  constructor(client: Pick<EngineClient, 'get'>, onLateResponse: () => void) {
+    this.#client = client;
+    this.#onLateResponse = onLateResponse;
+  }
+
+  /** Whether results have all labels of their containers. */
+  get keepsLabels(): boolean {
+    return this.#keepsLabels;
+  }
+
+  set keepsLabels(value: boolean) {
+    if (value !== this.#keepsLabels) this.forgetAll();
+    this.#keepsLabels = value;
+  }
+
+  /** Has the next round inspect a container again. */
+  forget(id: string): void {
+    this.#inspections.delete(id);
+    const request = this.#requests.get(id);
+    if (request !== undefined) request.isOutdated = true;
+  }
+
+  forgetAll(): void {
+    for (const id of [...this.#inspections.keys(), ...this.#requests.keys()]) this.forget(id);
+  }
+
+  /** Runs one round. Returns the results by id, without the late ones. Throws EngineError if the engine has ended. */
+  async inspect(containers: readonly ListedContainer[]): Promise<ReadonlyMap<string, InspectionResult>> {
+    const byId = new Map(containers.map((each) => [each.id, each]));
+    this.#forgetChanged(byId);
+    const missing = containers.filter(({ id }) => !this.#inspections.has(id) && !this.#requests.has(id));
+    const rechecks = [...this.#inspections.values()]
+      .map(({ listed }) => listed)
+      .filter((listed) => isStopped(listed) && !this.#requests.has(listed.id))
+      .slice(0, RECHECKS_MAX);
+
+    // A new agent knows nothing of a running container that is late, and would cut it off.
+    const patienceMs = this.#isFirstRound ? STUCK_MS : PATIENCE_MS;
+    for (const listed of missing.filter((each) => !isStopped(each))) await this.#ask(listed, patienceMs);
+    // Many starts may hang for one reason, and the running containers must not wait for each.
+    for (const listed of [...missing.filter(isStopped), ...rechecks]) {
+      if (!(await this.#ask(listed, PATIENCE_MS))) break;
+    }
+    this.#isFirstRound = false;
+
+    // A late response of an earlier round may have come meanwhile.
+    this.#forgetChanged(byId);
+    this.#noteDelays(containers);
+    return this.#takeResults();
+  }
+
+  #forgetChanged(byId: ReadonlyMap<string, ListedContainer>): void {
+    for (const [id, { listed, result }] of this.#inspections) {
+      const now = byId.get(id);
+      if (now === undefined || !isDeepStrictEqual(listed, now)) this.#inspections.delete(id);
+      else this.#inspections.set(id, { listed: now, result }); // makes the next comparison one of identity
+    }
+  }
+
+  /** Resolves with whether the response has come in time. */
+  async #ask(listed: ListedContainer, patienceMs: number): Promise<boolean> {
+    const response = this.#request(listed);
+    const isInTime = await settlesWithin(response, patienceMs);
+    if (isInTime) await response;
+    else void response.then(this.#onLateResponse);
+    return isInTime;
+  }
+
+  async #request(listed: ListedContainer): Promise<void> {
+    const { id } = listed;
+    const request: Request = { sentAtMs: performance.now(), isOutdated: false };
+    this.#requests.set(id, request);
+    const parse = (value: unknown): EngineContainer => parseInspection(listed, value, this.#keepsLabels);
+    const result = await this.#client.get(`/containers/${id}/json`, parse).catch(asEngineError);
+    this.#requests.delete(id);
+    this.#inspections.delete(id);
+    if (!request.isOutdated) this.#inspections.set(id, { listed, result });
+  }
+
+  #noteDelays(containers: readonly ListedContainer[]): void {
+    const nowMs = performance.now();
+    const awaited = containers.filter(({ id }) => this.#requests.has(id) || !this.#inspections.has(id));
+    const stuck = awaited.filter(({ id }) => nowMs - (this.#requests.get(id)?.sentAtMs ?? nowMs) >= STUCK_MS);
+    this.stuck = stuck.map(({ name }) => name).sort();
+    this.isBehind = stuck.length < awaited.length;
+  }
+
+  /** A failure is not remembered, so that the next round tries again. */
+  #takeResults(): ReadonlyMap<string, InspectionResult> {
+    const results = new Map<string, InspectionResult>();
+    for (const [id, { result }] of this.#inspections) results.set(id, result);
+    const failures = [...results].flatMap(([id, error]) =>
+      error instanceof EngineError ? { id, error } : [],
+    );
+    for (const { id } of failures) this.#inspections.delete(id);
+    const absence = failures.find(({ error }) => isAbsent(error));
+    if (absence !== undefined) throw absence.error;
+    return results;
+  }
+}
+
+function isStopped({ state }: ListedContainer): boolean {
+  return state === 'stopped';
+}
+
+function asEngineError(error: unknown): EngineError {
+  if (error instanceof EngineError) return error;
+  throw error;
+}

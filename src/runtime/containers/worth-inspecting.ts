@@ -1,0 +1,43 @@
+/** Chooses the containers whose details matter to the container network. Pure. */
+import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
+import type { EngineNetwork } from '../engine/engine.ts';
+import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
+import { COMPOSE_PROJECT, type ListedContainer } from './containers.ts';
+
+/**
+ * The ids of:
+ * - all containers on named networks;
+ * - the running containers on a network that may have this host's subnet, and all of their Compose projects;
+ * - the running neighbours of the cluster's containers on other networks, whose aliases decide what a name means;
+ * - those that share the namespace of any of these.
+ */
+export function worthInspecting(
+  containers: readonly ListedContainer[],
+  networks: readonly EngineNetwork[],
+): ReadonlySet<string> {
+  const named = keysOf(networks.filter(({ device }) => device?.startsWith(BRIDGE_PREFIX)));
+  const shared = keysOf(networks.filter(({ name }) => name === NETWORK_NAME || name === DEFAULT_BRIDGE));
+  const onShared = containers.filter((each) => isOn(shared, each));
+  const projects = new Set(onShared.flatMap(({ labels }) => labels[COMPOSE_PROJECT] ?? []));
+  const members = [...onShared, ...containers.filter((each) => isOn(named, each))];
+  const ofMembers = new Set(members.flatMap(({ endpoints }) => endpoints.map(({ network }) => network)));
+
+  const isWanted = (container: ListedContainer): boolean =>
+    isOn(named, container) ||
+    projects.has(container.labels[COMPOSE_PROJECT] ?? '') ||
+    (container.state !== 'stopped' && isOn(ofMembers, container));
+  const wanted = new Set(containers.filter(isWanted).map(({ id }) => id));
+  for (const { id, networkOwner } of containers) {
+    if (networkOwner !== null && wanted.has(networkOwner)) wanted.add(id);
+  }
+  return wanted;
+}
+
+/** An endpoint refers to its network by id or by name. */
+function keysOf(networks: readonly EngineNetwork[]): ReadonlySet<string> {
+  return new Set(networks.flatMap(({ id, name }) => [id, name]));
+}
+
+function isOn(networkKeys: ReadonlySet<string>, { endpoints }: ListedContainer): boolean {
+  return endpoints.some(({ network }) => networkKeys.has(network));
+}
