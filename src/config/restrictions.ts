@@ -88,6 +88,14 @@ export function networkEntry(entry: string): string | undefined {
   return grant === undefined || isRelative(grant.selector) ? undefined : grantText(grant);
 }
 
+/**
+ * Whether an entry is an address, a subnet or a stray port, as in "api:80,443", which would all pass as names. Releases
+ * have stored such entries, so only new input is checked.
+ */
+export function isAddressOrPort(entry: string): boolean {
+  return /^[\d./:]+(tcp|udp)?$/.test(entry);
+}
+
 /** An address with bits beyond its prefix is invalid: `192.168.1.5/24` would open more than it seems to. */
 export function parseDestination(entry: string): Destination | undefined {
   const [, address, length = '32', port] = /^([\d.]+)(?:\/(\d+))?(?::([1-9]\d{0,4}))?$/.exec(entry) ?? [];

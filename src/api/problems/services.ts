@@ -14,6 +14,11 @@ const LABEL_CAUSES = {
     reason: 'its value is not a valid service name',
     fix: () => 'Use up to 63 letters, digits, "_" and "-", and no dot or quotes.',
   },
+  'taken-in-pod': {
+    reason: 'its pod is already a replica of another service, or the pod or the container has that name',
+    fix: () =>
+      'Give the pod one service, with a name of its own. That service reaches the ports of all its containers.',
+  },
   'name-taken': {
     reason: 'a container on the network has that name or alias, and Docker resolves it to that container',
     fix: (label: string) =>

@@ -38,13 +38,14 @@ export function labelProblems(
 }
 
 function causeOf(
-  { service, attachments, isPublished }: LocalContainer,
+  { service, attachments, isPublished, pod, networks: ids }: LocalContainer,
   name: string,
   facts: ServiceFacts,
 ): Cause | null {
   const networks = facts.networks.filter(({ id }) => attachments.some(({ network }) => network === id));
   if (!LABEL.test(name) || isShortId(name)) return 'invalid-name';
   if (!facts.hasDns && facts.networks.length > 0) return 'dns-off';
+  if (pod !== undefined && ids.length > 0) return isPublished ? 'taken-in-pod' : 'hidden';
   if (networks.length === 0) return 'no-named-network';
   if (!isPublished) return 'hidden';
   if (service === null) return 'name-taken';

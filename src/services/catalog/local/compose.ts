@@ -2,6 +2,7 @@
 import { createHash } from 'node:crypto';
 import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/names.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
+import { COMPOSE_ONE_OFF, isInitContainer } from '../../../runtime/containers/init-containers.ts';
 
 const COMPOSE = 'com.docker.compose';
 export const COMPOSE_SERVICE: string = `${COMPOSE}.service`;
@@ -20,16 +21,16 @@ export function isOwnable(project: string | null, name: string): boolean {
 
 export interface Compose {
   readonly project: string | null;
-  /** Null for a container of `compose run`, which does not stand in for its service. */
+  /** Null for a container of `compose run` or `pre_start`, which does not stand in for its service. */
   readonly service: string | null;
   readonly dependencies: readonly string[];
 }
 
 export function composeOf(labels: EngineContainer['labels']): Compose {
-  const oneOff = labels[`${COMPOSE}.oneoff`];
+  const isFromCompose = COMPOSE_ONE_OFF in labels || isInitContainer(labels);
   // An image that Compose has built passes its project and service on to the containers of a plain `docker
   // run`.
-  const isInherited = oneOff === undefined && labels[`${COMPOSE}.version`] !== undefined;
+  const isInherited = !isFromCompose && labels[`${COMPOSE}.version`] !== undefined;
   if (isInherited) return { project: null, service: null, dependencies: [] };
   const project = labels[COMPOSE_PROJECT];
   return {
@@ -41,7 +42,7 @@ export function composeOf(labels: EngineContainer['labels']): Compose {
 }
 
 export function isOneOff(labels: EngineContainer['labels']): boolean {
-  return labels[`${COMPOSE}.oneoff`]?.toLowerCase() === 'true';
+  return labels[COMPOSE_ONE_OFF]?.toLowerCase() === 'true' || isInitContainer(labels);
 }
 
 /** A project's name as a DNS label. Other names are shortened, and get a hash that keeps them apart. */

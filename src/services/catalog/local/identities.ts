@@ -6,6 +6,7 @@ import { ALLOW_ENTRIES_MAX } from '../../../config/limits.ts';
 import {
   hasPolicy,
   IDENTITY_NAME,
+  isAddressOrPort,
   labelEntry,
   NO_ENTRY,
   networkEntry,
@@ -45,9 +46,7 @@ function faultOf(entries: readonly string[], project: string | null): AllowFromF
   if (entries.length === 0) return { cause: 'empty', entry: '' };
   if (entries.length > ALLOW_ENTRIES_MAX) return { cause: 'too-long', entry: '' };
   for (const entry of entries) {
-    // "api: 5432" and "api:80,443" would pass as names of services, and so would an address.
-    if (labelEntry(entry) === undefined || /^[\d./:]+(tcp|udp)?$/.test(entry))
-      return { cause: 'syntax', entry };
+    if (labelEntry(entry) === undefined || isAddressOrPort(entry)) return { cause: 'syntax', entry };
     if (project === null && networkEntry(entry) === undefined) return { cause: 'no-project', entry };
   }
   return null;

@@ -25,6 +25,8 @@ export interface Client {
   readonly hasDockerNames: boolean;
   /** The container names that its `--link` aliases stand for. */
   readonly links: ReadonlyMap<string, string>;
+  /** Left out for a container that the runtime has not described. */
+  readonly identity?: Omit<ContainerIdentity, 'address'>;
 }
 
 /** What decides whether and how proxies see a container. */
@@ -65,6 +67,8 @@ export interface LocalContainer extends Client {
   readonly id: string;
   readonly name: string;
   readonly isRunning: boolean;
+  /** For a member of a Podman pod, the id of the container that has the pod's addresses. */
+  readonly pod?: string;
   /** Whether its queries go through Docker's embedded DNS server, as on every user-defined network. */
   readonly usesDockerDns: boolean;
   readonly attachments: readonly Attachment[];
@@ -80,7 +84,7 @@ export interface LocalContainer extends Client {
    */
   readonly projectNames: readonly string[];
   /**
-   * The value of its label `io.tsflannel.service`; null without one, and for a container of `compose run`.
+   * The value of its label `io.tsflannel.service`; null without one, and for a one-off container.
    */
   readonly serviceLabel: string | null;
   /** The service of which it is a replica on its named networks; null unless that label can work. */

@@ -4,7 +4,8 @@ import { isShortId, LABEL } from '../../../cluster/state/names.ts';
 import { cached } from '../../../lib/immutable.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { EngineContainer } from '../../../runtime/containers/containers.ts';
+import type { EngineContainer, EngineEndpoint } from '../../../runtime/containers/containers.ts';
+import { isInitContainer } from '../../../runtime/containers/init-containers.ts';
 import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import type { NetworkWithSlice } from '../container-networks.ts';
 import { composeOf, isOneOff } from './compose.ts';
@@ -13,6 +14,7 @@ import { type EndpointKinds, endpointKinds } from './endpoint-kinds.ts';
 import { identityOf } from './identities.ts';
 import { labelMistakes, parseLabels } from './labels.ts';
 import type { Attachment, Client, Listing, LocalContainer } from './local-container.ts';
+import { mergePods } from './pods.ts';
 
 export type Describer = (containers: readonly EngineContainer[]) => readonly LocalContainer[];
 
@@ -30,10 +32,11 @@ export function describer(kinds: EndpointKinds): Describer {
   const describeAlone = cached((container: EngineContainer) => describe(container, container, kinds));
   return (containers) => {
     const byId = new Map(containers.map((container) => [container.id, container]));
-    return containers.map((container) => {
+    const described = containers.map((container) => {
       const owner = byId.get(container.networkOwner ?? '');
       return owner === undefined ? describeAlone(container) : describe(container, owner, kinds);
     });
+    return mergePods(described);
   };
 }
 
@@ -42,7 +45,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
   const { id, name, labels, details, state } = container;
   const compose = composeOf(labels);
   const settings = parseLabels(labels);
-  const names = namesOf(container, compose, kinds);
+  const names = namesOf({ ...container, endpoints: namedEndpoints(container, owner) }, compose, kinds);
 
   const serviceLabel = isOneOff(labels) ? null : settings.service;
   const service = settings.isPublished ? usableService(serviceLabel, names.attachments) : null;
@@ -52,6 +55,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     id,
     name,
     project: compose.project,
+    ...(details?.isInPod && owner !== container && { pod: owner.id }),
     ...names,
     ...clientOf(container, owner, kinds),
     addresses: names.attachments.flatMap(({ addresses }) => addresses),
@@ -72,6 +76,16 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     dnsSearch: owner.details?.dnsSearch ?? [],
     listing: listingOf(container, owner, kinds),
   };
+}
+
+/** The endpoints on which a container has names. */
+function namedEndpoints(container: EngineContainer, owner: EngineContainer): readonly EngineEndpoint[] {
+  // The addresses and aliases are the pod's.
+  if (container.details?.isInPod)
+    return owner.endpoints.map(({ network }) => ({ network, addresses: [], aliases: [], links: [] }));
+  // Compose gives an init container the aliases of its service, for which it does not stand in.
+  if (isInitContainer(container.labels)) return container.endpoints.map((each) => ({ ...each, aliases: [] }));
+  return container.endpoints;
 }
 
 function clientOf(
