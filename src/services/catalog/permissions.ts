@@ -34,13 +34,15 @@ export interface Attempt extends Traffic {
 export const PING: Traffic = { protocol: 'icmp', port: null };
 
 /** Every selector that matches a container. */
-export const selectorsOf: (identity: ContainerIdentity) => readonly string[] = cached((identity) => {
-  const { name, project, service } = identity;
-  const selectors = [`/${name}`, EVERYBODY];
-  if (project !== null) selectors.push(`${project}/*`);
-  if (project !== null && service !== null) selectors.push(`${project}/${service}`);
-  return selectors;
-});
+export const selectorsOf: (identity: Omit<ContainerIdentity, 'address'>) => readonly string[] = cached(
+  (identity) => {
+    const { name, project, service } = identity;
+    const selectors = [`/${name}`, EVERYBODY];
+    if (project !== null) selectors.push(`${project}/*`);
+    if (project !== null && service !== null) selectors.push(`${project}/${service}`);
+    return selectors;
+  },
+);
 
 /** What a container accepts: the network's list, the replicas of its service, and its own list. */
 export function grantsOf(network: Restrictions, server: ContainerIdentity): readonly Grant[] {
@@ -76,7 +78,7 @@ export const ownGrants: (server: ContainerIdentity) => readonly Grant[] = cached
 });
 
 /** The selector by which people know a container, and which also matches its replicas and successors. */
-export function identityName({ name, project, service }: ContainerIdentity): string {
+export function identityName({ name, project, service }: Omit<ContainerIdentity, 'address'>): string {
   return project === null || service === null ? `/${name}` : `${project}/${service}`;
 }
 

@@ -18,7 +18,7 @@ import { type ContainerTarget, fullName, networkIdOf, projectOf, type Target } f
 export class Directory {
   /** All hosts, this one first. */
   readonly hosts: readonly CatalogHost[];
-  readonly networks: readonly Pick<NamedNetwork, 'id' | 'name' | 'policy'>[];
+  readonly networks: readonly Pick<NamedNetwork, 'id' | 'name' | 'policy' | 'allowFrom'>[];
   /** The services whose names no container has taken. */
   readonly services: readonly Service[];
   readonly #parts = new Map<string | undefined, Directory>();

@@ -24,6 +24,7 @@ import {
   type Scope,
   UNLISTED_CONTAINER,
 } from './lookup.ts';
+import { leastRestricted } from './permitted.ts';
 import { addressesOf, announcedProject, networkIdOf, type Target } from './target.ts';
 
 /** What a short name means to one container. */
@@ -164,7 +165,13 @@ function choose(
     shared !== null && project !== null && sharedPart(directory, client).projectHas(project, label);
   if (found.length === 0 || (isOwnOnShared && !found.some((targets) => hasOwn(client, targets))))
     return shared;
-  return running(common(found));
+  const targets = running(common(found));
+  if (found.length === 1) return targets;
+  const elsewhere = running(found.slice(1).flat());
+  return targets.map((target) => {
+    const twins = elsewhere.filter((other) => isSame(target, other));
+    return leastRestricted(directory, client, target, twins);
+  });
 }
 
 /** Of the targets on each network, those of the networks on which the client's project has the name, or else of all that have it. */
