@@ -105,7 +105,7 @@ export class Context {
    */
   async confirm(loss: string): Promise<void> {
     if (this.flags.isOn(YES)) return;
-    if (!this.#isInteractive)
+    if (!this.isInteractive)
       throw TsflannelError.of('needs-yes', EXIT.unsafe, loss, 'Add --yes to continue anyway.');
     this.output.remark(`${loss}\nType "yes" to continue:`);
     const { createInterface } = await import('node:readline/promises');
@@ -117,10 +117,10 @@ export class Context {
 
   /** Like `confirm`, but proceeds without asking if there is no terminal, so that scripts work without `--yes`. */
   async confirmAtTerminal(loss: string): Promise<void> {
-    if (this.#isInteractive) await this.confirm(loss);
+    if (this.isInteractive) await this.confirm(loss);
   }
 
-  get #isInteractive(): boolean {
+  get isInteractive(): boolean {
     return this.terminal.stdin.isTTY === true && this.terminal.stderr.isTTY === true;
   }
 

@@ -6,6 +6,7 @@
 import type { UserError } from '../../lib/errors.ts';
 import type { Problem } from '../status.ts';
 import { AGENT_PROBLEMS } from './agent.ts';
+import { ALLOW_FROM_PROBLEMS } from './allow-from.ts';
 import { CLUSTER_PROBLEMS } from './cluster.ts';
 import type { Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
@@ -38,6 +39,7 @@ const DEFINITIONS = {
   ...PEER_PROBLEMS,
   ...PRECONDITION_PROBLEMS,
   ...RESTRICTION_PROBLEMS,
+  ...ALLOW_FROM_PROBLEMS,
   ...ROUTE_PROBLEMS,
   ...SERVICE_PROBLEMS,
 };

@@ -4,6 +4,7 @@ import { ALLOW_ENTRIES_MAX } from '../../config/limits.ts';
 import {
   destinationEntry,
   EGRESS_MODES,
+  isAddressOrPort,
   NO_ENTRY,
   networkEntry,
   POLICY_MODES,
@@ -30,7 +31,7 @@ const ALLOW_FROM: ListOption = {
   repeatable: true,
   help: 'the containers that all others accept, such as edge/traefik; replaces the list',
   expected: 'a list of PROJECT/SERVICE, PROJECT/*, */* or /CONTAINER, each with an optional :PORT[/udp]',
-  parse: (text) => parseList(text, networkEntry),
+  parse: (text) => parseList(text, (entry) => (isAddressOrPort(entry) ? undefined : networkEntry(entry))),
 };
 const EGRESS: OptionSpec<(typeof EGRESS_MODES)[number]> = {
   name: 'egress',

@@ -15,6 +15,7 @@ import { type OptionSpec, parseBoolean, switchOption, YES } from '../options.ts'
 import { count, orDash, pairs, table, wrap } from '../text/format.ts';
 import { serviceTables } from '../text/service-text.ts';
 import { usageError } from '../usage-errors.ts';
+import { confirmEntries } from './confirm-entries.ts';
 import {
   egressText,
   givenRestrictions,
@@ -115,7 +116,7 @@ const update: CommandSpec = {
     HOST_ACCESS,
     SHARE_LABELS,
     ...RESTRICTION_OPTIONS,
-    { ...YES, help: 'enforce a policy despite hosts that are not responding' },
+    { ...YES, help: 'enforce a policy despite unmatched entries and hosts that are not responding' },
   ],
   examples: [
     'tsflannel network update shop --host-access=backup-1',
@@ -130,6 +131,7 @@ const update: CommandSpec = {
       throw usageError(
         'Nothing to update: give an option such as --host-access, --share-labels, --policy or --egress.',
       );
+    await confirmEntries(context, network, options);
     const confirmation = context.flags.isOn(YES) && { yes: true };
     const updated = await context.ask('networkUpdate', { network, ...options, ...confirmation });
     checkOptions(options, updated);

@@ -12,6 +12,7 @@ import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import { namesOn } from '../catalog/hosts.ts';
 import type { Attachment, LocalContainer } from '../catalog/local/local-container.ts';
 import { identityAt, isPermitted, PING } from '../catalog/permissions.ts';
+import { unmatchedOnNetwork } from '../catalog/unmatched-entries.ts';
 
 type Containers = readonly LocalContainer[];
 type Clash = Omit<FactsOf<'name-leads-to-forbidden'>, 'count'>;
@@ -29,6 +30,7 @@ export const policyProblems: (catalog: Catalog) => readonly Problem[] = cached((
   const labelled = running.filter(({ identity }) => identity.allowFrom !== undefined);
   const clashes = named.filter(hasPolicy).flatMap((network) => nameClashes(catalog, running, network));
   return [
+    ...named.filter(hasPolicy).flatMap((network) => unmatchedOn(catalog, network)),
     ...invalidLabels(labelled),
     ...bypassedLabels(labelled, named),
     ...clashes
@@ -36,6 +38,16 @@ export const policyProblems: (catalog: Catalog) => readonly Problem[] = cached((
       .map((first) => problem('name-leads-to-forbidden', { ...first, count: clashes.length })),
   ];
 });
+
+function unmatchedOn({ hosts }: Catalog, network: NetworkWithSlice): readonly Problem[] {
+  // The container may be on a host that is off, which is reported by itself.
+  const isComplete = hosts.every(({ liveness, identities }) => liveness === 'up' || identities.length > 0);
+  const all = unmatchedOnNetwork(network, hosts);
+  const unmatched = isComplete ? all : all.filter(({ nearest }) => nearest !== null);
+  return unmatched.length === 0
+    ? []
+    : [problem('allow-from-unmatched', { network: network.name, unmatched })];
+}
 
 function invalidLabels(labelled: Containers): readonly Problem[] {
   const faults = labelled.flatMap(({ name, allowFromFault }) =>

@@ -1,12 +1,12 @@
 /** The restrictions of a network as `network create`, `update` and `inspect` handle them. Pure. */
 import { isDeepStrictEqual } from 'node:util';
 import type { NetworkHost, NetworkPermission } from '../../../api/networks.ts';
+import { unmatchedText } from '../../../api/problems/allow-from.ts';
 import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
 import {
   grantText,
   hasPolicy,
   NO_RESTRICTIONS,
-  parseGrant,
   type Restrictions,
   restrictionsOf,
 } from '../../../config/restrictions.ts';
@@ -14,7 +14,8 @@ import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.
 import { groupBy } from '../../../lib/group-by.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
-import { grantsOf, identityName, selectorsOf } from '../../../services/catalog/permissions.ts';
+import { grantsOf, identityName } from '../../../services/catalog/permissions.ts';
+import { unmatchedOnNetwork } from '../../../services/catalog/unmatched-entries.ts';
 
 /** Those of the wanted restrictions that change something, so that a default raises no feature level. */
 export function changedRestrictions(wanted: Restrictions, before: Restrictions = {}): Restrictions {
@@ -81,18 +82,13 @@ export function permissionsOn(
 
 /** Names the options that have no effect, as a mistyped entry has none. */
 export function restrictionNotices(network: NamedNetwork, hosts: readonly CatalogHost[]): readonly string[] {
-  const { name, range, allowFrom = [], allowTo = [], egress } = network;
+  const { name, allowFrom = [], allowTo = [], egress } = network;
   const notices: string[] = [];
   if (allowFrom.length > 0 && !hasPolicy(network))
     notices.push(`Network ${name} is open, so --allow-from has no effect without "--policy enforce".`);
   if (allowTo.length > 0 && egress !== 'internet')
     notices.push(`--allow-to has no effect on network ${name} without "--egress internet".`);
-  const present = hosts
-    .flatMap(({ identities }) => identities)
-    .filter(({ address }) => cidrContains(range, address));
-  const selectors = new Set(present.flatMap(selectorsOf));
-  const unmatched = allowFrom.filter((entry) => !selectors.has(parseGrant(entry)?.selector ?? ''));
-  if (present.length > 0 && unmatched.length > 0)
-    notices.push(`No running container on network ${name} matches ${shortList(unmatched)} of --allow-from.`);
+  const unmatched = unmatchedOnNetwork(network, hosts);
+  if (unmatched.length > 0) notices.push(unmatchedText(name, unmatched));
   return notices;
 }

@@ -1,0 +1,31 @@
+/** Asks before `network update` enforces a list with an entry that matches nothing, such as a mistyped proxy. */
+import { unmatchedText } from '../../api/problems/allow-from.ts';
+import type { Restrictions } from '../../config/restrictions.ts';
+import { unmatchedEntries } from '../../services/catalog/unmatched-entries.ts';
+import type { Context } from '../context.ts';
+import { YES } from '../options.ts';
+
+/** Does nothing without a terminal. Throws TsflannelError (exit 9) unless the user agrees. */
+export async function confirmEntries(
+  context: Context,
+  reference: string,
+  wanted: Restrictions,
+): Promise<void> {
+  if (!context.isInteractive || context.flags.isOn(YES)) return;
+  if (wanted.policy !== 'enforce' && wanted.allowFrom === undefined) return;
+  const network = await context.ask('networkInspect', { network: reference });
+  const { policy, allowFrom = [] } = { ...network, ...wanted };
+  if (policy !== 'enforce' || allowFrom.length === 0) return;
+
+  const { containers } = await context.ask('applications', { withConnections: false });
+  const running = containers.filter(({ networks }) =>
+    networks.some(
+      ({ kind, name, addresses }) => kind === 'named' && name === network.name && addresses.length > 0,
+    ),
+  );
+  const unmatched = unmatchedEntries(allowFrom, running);
+  if (unmatched.length === 0) return;
+  await context.confirm(
+    `${unmatchedText(network.name, unmatched)} A proxy that no entry matches is cut off from all applications.`,
+  );
+}

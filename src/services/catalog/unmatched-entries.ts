@@ -1,0 +1,58 @@
+/** Finds the entries of `--allow-from` that match no container, and what each was probably meant to be. Pure. */
+import type { UnmatchedEntry } from '../../api/problems/allow-from.ts';
+import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import { grantText, parseGrant } from '../../config/restrictions.ts';
+import { closestWord } from '../../config/user-input.ts';
+import { cidrContains } from '../../lib/net/cidr.ts';
+import type { CatalogHost } from './catalog.ts';
+import { identityName, selectorsOf } from './permissions.ts';
+
+type Identity = Omit<ContainerIdentity, 'address'>;
+
+/** For a network with a policy. On other networks, hosts announce no identities. */
+export function unmatchedOnNetwork(
+  { range, allowFrom = [] }: Pick<NamedNetwork, 'range' | 'allowFrom'>,
+  hosts: readonly CatalogHost[],
+): readonly UnmatchedEntry[] {
+  if (allowFrom.length === 0) return [];
+  const all = hosts.flatMap(({ identities }) => identities);
+  return unmatchedEntries(
+    allowFrom,
+    all.filter(({ address }) => cidrContains(range, address)),
+  );
+}
+
+/** None while no container runs, as on a new network. */
+export function unmatchedEntries(
+  entries: readonly string[],
+  running: readonly Identity[],
+): readonly UnmatchedEntry[] {
+  if (running.length === 0) return [];
+  const selectors = new Set(running.flatMap(selectorsOf));
+  return entries.flatMap((entry) => {
+    const grant = parseGrant(entry);
+    if (grant === undefined || selectors.has(grant.selector)) return [];
+    const selector = nearestSelector(grant.selector, running);
+    return { entry, nearest: selector === undefined ? null : grantText({ ...grant, selector }) };
+  });
+}
+
+function nearestSelector(selector: string, running: readonly Identity[]): string | undefined {
+  const [project = '', name = ''] = selector.split('/');
+  const closestBy = (text: string, part: (identity: Identity) => string | null): Identity | undefined => {
+    const word = closestWord(text, [...new Set(running.flatMap((each) => part(each) ?? []))]);
+    return running.find((each) => part(each) === word);
+  };
+  const inProject = project === '' ? undefined : closestBy(project, (each) => each.project);
+  if (name === '*' && inProject !== undefined) return `${inProject.project}/*`;
+
+  // Compose names a project after its folder, so people are more often wrong about it than about the service.
+  const service = name === '*' ? project : name;
+  const found =
+    closestBy(selector, identityName) ??
+    closestBy(service, (each) => each.service) ??
+    closestBy(service, (each) => each.name) ??
+    inProject;
+  return found && identityName(found);
+}
