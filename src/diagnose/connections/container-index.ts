@@ -14,7 +14,13 @@ import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, Listeners } from '../../api/why.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { hostNames, normaliseName, parseName, type Reading } from '../../services/catalog/name-grammar.ts';
+import {
+  hostNames,
+  nameAfterTasks,
+  normaliseName,
+  parseName,
+  type Reading,
+} from '../../services/catalog/name-grammar.ts';
 import { missingName, namelessSidecar, unknownName } from './name-faults.ts';
 import { refusal } from './refusal.ts';
 import { separated, usesHostNetwork } from './separation.ts';
@@ -50,6 +56,8 @@ export class ContainerIndex {
     const readings = parseName(normaliseName(text));
     const exact = readings.filter(({ scope }) => scope === 'anywhere').flatMap((each) => this.#meantBy(each));
     const found = new Set(exact.length > 0 ? exact : readings.flatMap((each) => this.#meantBy(each)));
+    const listed = nameAfterTasks(normaliseName(text));
+    if (found.size === 0 && listed !== null) return this.find(listed, client).filter(isOnNamedNetwork);
     // On a named network, a stopped container leaves its name to a running one of any project.
     const nearness = (one: Container): number => {
       const kind = client && commonNetwork(one, client)?.kind;
@@ -145,6 +153,10 @@ export class ContainerIndex {
     const fault = last && this.faultOf(last);
     return fault ? { ...none, text: `${none.text} ${fault.text}`, fix: fault.fix } : none;
   }
+}
+
+function isOnNamedNetwork({ networks }: Container): boolean {
+  return networks.some(({ kind }) => kind === 'named');
 }
 
 /** Running containers come first, and then those that ended last. */

@@ -1,7 +1,10 @@
 /** The forms of a container's name, which DNS, `names`, `ping` and `why` all accept. Pure. */
+import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
 import { DOMAIN } from '../../config/domain.ts';
 
 export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;
+/** The first label of a name that lists all replicas. */
+export const TASKS = 'tasks';
 
 /** One way to read a name: `db.shop` is the `db` of a host, of a project or of a network, or an alias. */
 export interface Reading {
@@ -46,6 +49,21 @@ function aliasReadings(text: string): readonly Reading[] {
     readings.push({ name, scope: 'network', qualifier: labels.slice(length).join('.') });
   }
   return readings;
+}
+
+/** What follows `tasks.` in `tasks.NAME` and `tasks.NAME.NETWORK.tsflannel.internal`; null for other names. */
+export function nameAfterTasks(text: string): string | null {
+  const [label, name] = splitName(text);
+  if (label !== TASKS || name === '') return null;
+  const [, rest] = splitName(name);
+  return rest === '' || rest.endsWith(DOMAIN_SUFFIX) ? name : null;
+}
+
+/** The names of the form `tasks.NAME` that list a container. */
+export function tasksNamesOf({ network, names, service }: NamedContainer): readonly string[] {
+  if (network === undefined) return [];
+  const all = service === undefined ? names : [...names, service];
+  return all.filter((name) => !isShortId(name)).map((name) => `${TASKS}.${name}`);
 }
 
 /** A member's name in lower case and, if that has a domain, its first label. */

@@ -560,3 +560,44 @@ test('a query that containers of two networks have sent with one id is dropped, 
   expect([await ask(both, 'db'), await ask(both, `db.${D}`)]).toEqual(['dropped', 'dropped']);
   expect(await ask(both, 'nobody')).toBe('NXDOMAIN');
 });
+
+describe('tasks.NAME', () => {
+  const here = [...HERE, 'one@app prod:nats'];
+  const there = ['two@app prod:nats', 'other@app staging:nats', 'plain@app tsflannel:nats'];
+
+  test("lists the containers of all hosts on the client's named network", async () => {
+    const { ask, scope, containers, usage } = cluster(here, there);
+    const all = await ask('one', `nats.prod.${D}`);
+    expect(all.split(' ')).toHaveLength(2);
+    expect(await ask('one', 'tasks.nats')).toBe(all);
+    expect(await ask('proxy', `tasks.nats.prod.${D}`)).toBe(all);
+    expect(await ask('s', 'tasks.nats')).toBe('10.6.2.3');
+    expect(interceptedNames(scope.directory, containers, usage).get('tasks.nats')).toBe('released');
+    expect(targetsOfTypedName(scope.directory, 'tasks.two').flatMap(addressesOf)).toEqual(['10.7.2.2']);
+  });
+
+  test('does not exist outside that network, or if several networks have the name', async () => {
+    const { ask } = cluster(here, there);
+    for (const who of ['shared', 'outside', 'proxy', HOST])
+      expect(await ask(who, 'tasks.nats')).toBe('NXDOMAIN');
+    for (const who of ['s', HOST]) expect(await ask(who, `tasks.nats.prod.${D}`)).toBe('NXDOMAIN');
+  });
+
+  test('yields to a name of the upstream resolver', async () => {
+    const { ask, resolver } = cluster(here, there);
+    resolver.mockImplementation(async (_to, sent) => respond(sent, ['203.0.113.9']));
+    expect(await ask('one', 'tasks.nats')).toBe('203.0.113.9');
+  });
+
+  test.each([
+    ['an alias', 'tasks.web', 'todo prod:tasks.web', '10.7.2.2'],
+    ['NAME.HOST', 'tasks.b', 'tasks prod', '10.7.2.2'],
+    ['NAME.NETWORK', 'tasks.prod', 'tasks prod', '10.7.2.2'],
+    ['NAME.HOST of a stopped container', 'tasks.b', 'tasks prod stopped', 'NXDOMAIN'],
+    ['NAME.NETWORK of a stopped container', 'tasks.prod', 'tasks prod stopped', 'NXDOMAIN'],
+    ['NAME.PROJECT of a stopped container', `tasks.web.${D}`, 'tasks@web prod stopped', 'NXDOMAIN'],
+  ])('yields to %s', async (_, name, holder, expected) => {
+    const { ask } = cluster(HERE, [holder, 'rival prod:web:b:prod']);
+    expect(await ask('p', name)).toBe(expected);
+  });
+});

@@ -1,6 +1,7 @@
 /** Chooses the names that the kernel hands to the agent, and what happens to each while no agent runs. Pure. */
 import { isShortId, nameOfKey, networkOfKey, projectOfKey } from '../../../cluster/state/names.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
+import { tasksNamesOf } from '../../catalog/name-grammar.ts';
 import type { Directory } from '../resolve/directory.ts';
 import { listDockerNames } from '../resolve/docker-names.ts';
 import { resolveDotted } from '../resolve/lookup.ts';
@@ -95,7 +96,8 @@ export function interceptedNames(
     addName(name, []);
     names.set(reverseName(address), 'released');
   }
-  for (const name of listDockerNames(directory, containers))
+  const tasksNames = directory.hosts.flatMap((host) => host.containers.flatMap(tasksNamesOf));
+  for (const name of [...listDockerNames(directory, containers), ...tasksNames])
     if (!names.has(name) && name.length <= NAME_LENGTH_MAX) names.set(name, 'released');
   return names;
 }

@@ -6,12 +6,12 @@ import type { Ip } from '../../../lib/net/ip.ts';
 import { type ContainerNetworks, mayPassOn, networkAt } from '../../catalog/container-networks.ts';
 import { neighbourAddresses } from '../../catalog/local/foreign-networks.ts';
 import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
-import { isInDomain, splitName } from '../../catalog/name-grammar.ts';
+import { isInDomain, nameAfterTasks, splitName } from '../../catalog/name-grammar.ts';
 import { isDenied } from '../../catalog/permissions.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import { type Sender, unlistedClient } from '../senders/attribution.ts';
 import { isDockerName, namesAtNetworks, resolveDockerName } from './docker-names.ts';
-import { type Meaning, type Scope, targetsToOffer, UNLISTED_CONTAINER } from './lookup.ts';
+import { type Meaning, orNull, type Scope, targetsToOffer, UNLISTED_CONTAINER } from './lookup.ts';
 import { type Answer, DNS_PORT, type Question, reverseAddress, TYPE } from './message.ts';
 import {
   hasNamesBelow,
@@ -34,6 +34,7 @@ import {
 } from './outcome.ts';
 import { preferPermitted } from './permitted.ts';
 import { addressesOf, fullName, type Target } from './target.ts';
+import { resolveTasks } from './tasks.ts';
 
 export interface Facts {
   readonly scope: Scope;
@@ -127,9 +128,13 @@ function shortName({ origin }: Route, { name, type }: Question, facts: Facts): O
 function nameInDomain(name: string, facts: Facts): Outcome {
   const { directory } = facts.scope;
   const accessible = facts.networks.named.flatMap(({ id, hasHostAccess }) => (hasHostAccess ? id : []));
-  const host = facts.sender.kind === 'host' ? hostClientFor(directory, accessible, name) : UNLISTED_CONTAINER;
+  const withHostAccess = (client: Client, asked: string): Client =>
+    facts.sender.kind === 'host' && client === UNLISTED_CONTAINER
+      ? hostClientFor(directory, accessible, asked)
+      : client;
   const meaningFor = (client: Client): Meaning =>
-    resolveQualified(directory, client === UNLISTED_CONTAINER ? host : client, name);
+    orNull(resolveQualified(directory, withHostAccess(client, name), name) ?? []) ??
+    resolveTasks(facts.scope, withHostAccess(client, nameAfterTasks(name) ?? name), name);
   const clients =
     'clients' in facts.sender ? facts.sender.clients : [{ ...UNLISTED_CONTAINER, networks: accessible }];
   const respond = (targets: Meaning): Outcome =>
@@ -166,9 +171,13 @@ function dockerName({ name, type }: Question, facts: Facts): Outcome | null {
   return { kind: 'respond', answer: answerWith(targets, facts) };
 }
 
-/** `db.HOST`, and a host's name with a domain. `web.app` may be a public site, and a host's name belongs to its LAN first. */
+/**
+ * `db.HOST`, `tasks.db`, and a host's name with a domain. `web.app` may be a public site, and a host's name belongs to its
+ * LAN first.
+ */
 function dottedName(name: string, facts: Facts): Outcome {
-  const meaningFor = (client: Client): Meaning => resolveQualified(facts.scope.directory, client, name);
+  const meaningFor = (client: Client): Meaning =>
+    resolveQualified(facts.scope.directory, client, name) ?? resolveTasks(facts.scope, client, name);
   return forAnySender(facts, meaningFor, (targets) => {
     if (targets === null || wouldBeCached(facts)) return PASS_ON;
     if (facts.isUnknownUpstream) return { kind: 'respond', answer: answerWith(targets, facts) };

@@ -8,6 +8,7 @@ import type { Client } from '../../catalog/local/local-container.ts';
 import {
   DOMAIN_SUFFIX,
   isInDomain,
+  nameAfterTasks,
   normaliseName,
   parseName,
   qualifiersOf,
@@ -25,7 +26,7 @@ import {
   UNLISTED_CONTAINER,
 } from './lookup.ts';
 import { leastRestricted } from './permitted.ts';
-import { addressesOf, announcedProject, networkIdOf, type Target } from './target.ts';
+import { addressesOf, announcedProject, networkIdOf, type Target, tasksOf } from './target.ts';
 
 /** What a short name means to one container. */
 export function resolveShort(scope: Scope, client: Client, asked: string): Meaning {
@@ -123,7 +124,14 @@ export function isAmbiguous(scope: Scope, client: Client, name: string): boolean
 
 /** The targets, in all projects and on all networks, of a name of any form that a person has typed. */
 export function targetsOfTypedName(directory: Directory, typed: string): readonly Target[] {
-  const lowerCase = normaliseName(typed);
+  const name = normaliseName(typed);
+  const holders = holdersOfAnyForm(directory, name);
+  const listed = nameAfterTasks(name);
+  if (holders.length > 0 || listed === null) return holders;
+  return holdersOfAnyForm(directory, listed).flatMap(tasksOf);
+}
+
+function holdersOfAnyForm(directory: Directory, lowerCase: string): readonly Target[] {
   const withAlias = parseName(lowerCase).flatMap((reading) => aliasHolders(directory, reading));
   if (withAlias.length > 0) return withAlias;
   const name = isInDomain(lowerCase) ? lowerCase : `${lowerCase}${DOMAIN_SUFFIX}`;

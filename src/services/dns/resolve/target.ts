@@ -21,6 +21,13 @@ export function containerOf(target: Target): NamedContainer | null {
   return target.kind === 'container' ? target.container : null;
 }
 
+/** The containers on a named network that a target stands for: itself, or a service's replicas. */
+export function tasksOf(target: Target): readonly ContainerTarget[] {
+  if (target.kind === 'service')
+    return target.service.replicas.map((each) => ({ kind: 'container', ...each }));
+  return target.kind === 'container' && target.container.network !== undefined ? [target] : [];
+}
+
 export function isReachable(target: Target): boolean {
   return hostOf(target)?.liveness !== 'lost';
 }

@@ -1,0 +1,27 @@
+/**
+ * `tasks.NAME`, which lists the containers behind NAME on a named network, as in Docker Swarm. Docker does not
+ * know this name, so it cannot hide the replicas of other hosts as it does for NAME itself. Pure.
+ */
+import type { Client } from '../../catalog/local/local-container.ts';
+import { isInDomain, nameAfterTasks, TASKS } from '../../catalog/name-grammar.ts';
+import type { Directory } from './directory.ts';
+import { type Meaning, orNull, type Scope } from './lookup.ts';
+import { resolveQualified, resolveShort } from './network-lookup.ts';
+import { tasksOf } from './target.ts';
+
+/** Null if the name has another form, or no container runs. Every other meaning of a name comes first. */
+export function resolveTasks(scope: Scope, client: Client, asked: string): Meaning {
+  const name = nameAfterTasks(asked);
+  if (name === null || meansContainerNamedTasks(scope.directory, client, name)) return null;
+  const targets = isInDomain(name)
+    ? resolveQualified(scope.directory, client, name)
+    : resolveShort(scope, client, name);
+  return orNull((targets ?? []).flatMap(tasksOf));
+}
+
+/** `tasks.NETWORK` belongs to that network's container `tasks`, also while it is stopped. */
+function meansContainerNamedTasks(directory: Directory, client: Client, qualifier: string): boolean {
+  const network = directory.networks.find(({ name }) => name.toLowerCase() === qualifier);
+  if (network === undefined || !client.networks.includes(network.id)) return false;
+  return directory.on(network.id).holdersOf(TASKS).length > 0;
+}
