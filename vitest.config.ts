@@ -6,6 +6,7 @@ import {
   LEVEL_6_RELEASE,
   LEVEL_7_RELEASE,
   LEVEL_8_RELEASE,
+  LEVEL_9_RELEASE,
   RELEASES,
 } from './test/released/releases.ts';
 import { ProjectOrder } from './test/support/sequencer.ts';
@@ -59,6 +60,7 @@ const RARE_SCENARIOS = [
   'feature-levels',
   'first-contact',
   'hostile-traffic',
+  'learner-tokens',
   'lost-server',
   'members',
   'nat-sites',
@@ -79,6 +81,7 @@ const LONG_UPGRADES: Readonly<Record<string, readonly string[]>> = {
   [LEVEL_6_RELEASE]: ['*'],
   [LEVEL_7_RELEASE]: ['*'],
   [LEVEL_8_RELEASE]: ['*'],
+  [LEVEL_9_RELEASE]: ['level-9'],
 };
 
 /** Lets the projects share transformed modules, in a folder that the guest can write too. Otherwise each transforms the source again. */
@@ -152,6 +155,7 @@ export default defineConfig({
             ...(release === LEVEL_6_RELEASE ? ['test/upgrade/level-6.test.ts'] : []),
             ...(release === LEVEL_7_RELEASE ? ['test/upgrade/level-7.test.ts'] : []),
             ...(release === LEVEL_8_RELEASE ? ['test/upgrade/level-8.test.ts'] : []),
+            ...(release === LEVEL_9_RELEASE ? ['test/upgrade/level-9.test.ts'] : []),
           ],
           exclude: longOnly('upgrade', ...(LONG_UPGRADES[release] ?? [])),
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
@@ -174,7 +178,7 @@ export default defineConfig({
           'patching',
           'podman',
           'restarts',
-          'restricted-boot',
+          'restricted-*',
           'traefik',
           'stopped-docker',
           'stopping',

@@ -136,6 +136,13 @@ need_traefik() {
   micromamba create --yes --prefix /var/cache/tsflannel-traefik --channel conda-forge traefik >&2
 }
 
+# The same for a Compose with init containers, and TSFLANNEL_TEST_COMPOSE.
+need_current_compose() {
+  [ -x "${TSFLANNEL_TEST_COMPOSE:-/var/cache/tsflannel-compose-current/bin/docker-compose}" ] && return
+  command -v micromamba >/dev/null || fail "Install micromamba, or set TSFLANNEL_TEST_COMPOSE to Compose 5.3 or later." || return
+  micromamba create --yes --prefix /var/cache/tsflannel-compose-current --channel conda-forge 'docker-compose>=5.5.1' >&2
+}
+
 # One root file system of Debian 13 with the programs of deploy/examples, from which tests build their images.
 need_example_root() {
   local root=/var/cache/tsflannel-examples/root.tar

@@ -19,7 +19,7 @@ pieces=(
   'differential --project docker test/docker/differential.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'restarts --project docker test/docker/restarts.test.ts'
-  'restricted test/docker/restricted.test.ts test/docker/restricted-boot.test.ts test/lab/firewall/policy.test.ts'
+  "restricted $(echo test/docker/restricted*.test.ts) test/lab/firewall/policy.test.ts"
   'traefik --project docker test/docker/traefik.test.ts test/docker/patching.test.ts'
   'failover --project docker test/docker/failover.test.ts'
   'packages --project packages'
@@ -76,7 +76,8 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = compose ]; then (. deploy/prepare.sh && need_example_root && need_traefik) || true; fi
   if [ "$name" = traefik ] || [ "$name" = vm-rented-server ]; then (. deploy/prepare.sh && need_traefik) || true; fi
   if [ "$name" = failover ]; then (. deploy/prepare.sh && need_traefik && need_keepalived) || true; fi
-  if [ "$name" = differential ]; then (. deploy/prepare.sh && need_traefik && need_docker_py) || true; fi
+  if [ "$name" = differential ]; then (. deploy/prepare.sh && need_docker_py) || true; fi
+  if [ "$name" = differential ] || [ "$name" = restricted ]; then (. deploy/prepare.sh && need_traefik && need_current_compose) || true; fi
   vitest=(node_modules/.bin/vitest)
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi
   if [ "$name" = fast-path ]; then export TSFLANNEL_TEST_FAST_PATH=1; else unset TSFLANNEL_TEST_FAST_PATH; fi

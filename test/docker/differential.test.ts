@@ -11,6 +11,7 @@ import type { Named } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
 import { passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { CURRENT_COMPOSE } from '../support/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { socketDirectory, TRAEFIK } from '../support/discovery.ts';
 import { ENGINES } from '../support/docker-engine.ts';
@@ -143,114 +144,129 @@ function startTraefik({ agent, shell }: GuideHost, socket: string): () => Promis
   };
 }
 
-describe.each(ENGINES)('a Compose project on Docker $version, seen from another host', (engine) => {
-  let host: Named<GuideHost>;
-  let docker: string;
-  let ours: string;
-
-  useLab(async (lab) => {
-    host = await composeHosts(lab, engine, ROUTER);
-    await host('a').shell('tsflannel network create shop --share-labels traefik,other --timeout 60s');
-    await host('a').shell('tsflannel network create blog --timeout 60s');
-    docker = host('a').engine.socket;
-    ours = `unix://${socketDirectory(host('b'))}/docker.sock`;
-  });
-
-  function compose(on: string, line: string): Promise<string> {
-    return host(on).shell(`docker compose -f ${FILES}/compose.yaml ${line}`);
-  }
-
-  /** The addresses that glibc finds for each name, in a container of this service. */
-  async function lookUp(
-    on: string,
-    client: string,
-    names: readonly string[],
-  ): Promise<Record<string, string>> {
-    const script = 'for name; do echo $name $(getent ahostsv4 $name | sed -n "s/ *STREAM.*//p" | sort); done';
-    const output = await host(on).engine.docker([
-      'exec',
-      `every-key-${client}-1`,
-      'sh',
-      '-c',
-      script,
-      'sh',
-      ...names,
-    ]);
-    const rows = output
-      .trim()
-      .split('\n')
-      .map((line) => line.split(' '));
-    return Object.fromEntries(rows.map(([name, ...addresses]) => [name, addresses.join(' ')]));
-  }
-
-  async function namesOnNetwork(): Promise<readonly string[]> {
-    const names = new Set<string>();
-    for (const { Id } of await read<Summary[]>(docker, '/containers/json')) {
-      const { Name, Config, NetworkSettings } = await inspect(docker, Id);
-      const { shop } = NetworkSettings.Networks;
-      if (shop === undefined || UNLISTED.test(Name)) continue;
-      for (const name of [Name.slice(1), Id.slice(0, 12), Config.Hostname, ...(shop.Aliases ?? [])]) {
-        names.add(name).add(`${name}.shop`);
-      }
-    }
-    return [...names];
-  }
-
-  test('has the same containers, addresses, ports, health and shared labels', async () => {
-    await compose('a', 'up -d');
-    await compose('a', 'run -d --name one-off plain');
-    await compose('a', 'run -d --name one-off-with-aliases --use-aliases network-map');
-    await passes('the sockets agree', async () => {
-      const expected = without(UNLISTED, await containersAt(docker));
-      expect(expected).toMatchObject({
-        '/every-key-health-cmd-1': { health: 'healthy' },
-        '/every-key-health-failing-1': { health: 'unhealthy' },
-      });
-      expect(await containersAt(ours)).toEqual(expected);
-    });
-  });
-
-  test('has its labelled container with host networking named in status', async () => {
-    const { problems } = await host('a').agent.status();
-    expect(problems.map(({ text }) => text)).toContainEqual(expect.stringContaining('outside-host'));
-  });
-
-  test("has all of Docker's fields, with the same types", async () => {
-    const name = 'every-key-health-cmd-1';
-    const documents = async (socket: string): Promise<object> => ({
-      version: await read(socket, '/version'),
-      info: await read(socket, '/info'),
-      network: await read(socket, '/networks/shop'),
-      summary: (await read<Summary[]>(socket, `/containers/json?filters={"name":["${name}"]}`))[0],
-      details: await inspect(socket, name),
-    });
-    expect(lackingFields(await documents(docker), await documents(ours))).toEqual([]);
-  });
-
-  test('gives Traefik the same routers, middlewares and services', async () => {
-    const fromDocker = startTraefik(host('a'), docker);
-    const fromOurs = startTraefik(host('b'), ours);
-    await passes('both have read their socket', async () => {
-      expect(await fromDocker()).toHaveProperty(['routers', 'list@docker']);
-      expect(await fromOurs()).toHaveProperty(['routers', 'list@docker']);
-    });
-    expect(await fromOurs()).toEqual(await fromDocker());
-  });
-
-  test('looks the same to docker-py', async () => {
-    const readWithPython = async (socket: string): Promise<object> =>
-      JSON.parse(await run(['env', `PYTHONPATH=${DOCKER_PY}`, 'python3', '-B', `${FILES}/read.py`, socket]));
-    const expected = without(UNLISTED, await readWithPython(docker));
-    expect(expected).toHaveProperty('Chosen_Name');
-    expect(await readWithPython(ours)).toEqual(expected);
-  });
-
-  test.each(['client', 'client-strings', 'client-lists'])('has the same names for %s', async (client) => {
-    await Promise.all(['a', 'b'].map((on) => compose(on, `up -d --no-deps ${client}`)));
-    const all = [...(await namesOnNetwork()), ...FURTHER_NAMES];
-    const names = all.filter((name) => !LOCAL_NAMES.some((pattern) => pattern.test(name)));
-    const expected = await lookUp('a', client, names);
-    expect(expected).toMatchObject({ 'fixed-addresses': '10.6.1.200', 'on-private': '', 'on-second': '' });
-    expect(await lookUp('b', client, names)).toEqual(expected);
-  });
+const SETUPS = ENGINES.flatMap((engine) => {
+  const profile = Number.parseInt(engine.version, 10) >= 28 ? '--profile docker-28' : '';
+  const current = `${CURRENT_COMPOSE} -f ${FILES}/compose.yaml -f ${FILES}/current.yaml ${profile}`;
+  return [
+    { engine, kind: "Debian's", command: `docker compose -f ${FILES}/compose.yaml` },
+    { engine, kind: 'the current', command: current },
+  ];
 });
+
+describe.each(SETUPS)(
+  'a project of $kind Compose on Docker $engine.version, seen from another host',
+  ({ engine, command }) => {
+    let host: Named<GuideHost>;
+    let docker: string;
+    let ours: string;
+
+    useLab(async (lab) => {
+      host = await composeHosts(lab, engine, ROUTER);
+      await host('a').shell('tsflannel network create shop --share-labels traefik,other --timeout 60s');
+      await host('a').shell('tsflannel network create blog --timeout 60s');
+      docker = host('a').engine.socket;
+      ours = `unix://${socketDirectory(host('b'))}/docker.sock`;
+    });
+
+    function compose(on: string, line: string): Promise<string> {
+      return host(on).shell(`${command} ${line}`);
+    }
+
+    /** The addresses that glibc finds for each name, in a container of this service. */
+    async function lookUp(
+      on: string,
+      client: string,
+      names: readonly string[],
+    ): Promise<Record<string, string>> {
+      const script =
+        'for name; do echo $name $(getent ahostsv4 $name | sed -n "s/ *STREAM.*//p" | sort); done';
+      const output = await host(on).engine.docker([
+        'exec',
+        `every-key-${client}-1`,
+        'sh',
+        '-c',
+        script,
+        'sh',
+        ...names,
+      ]);
+      const rows = output
+        .trim()
+        .split('\n')
+        .map((line) => line.split(' '));
+      return Object.fromEntries(rows.map(([name, ...addresses]) => [name, addresses.join(' ')]));
+    }
+
+    async function namesOnNetwork(): Promise<readonly string[]> {
+      const names = new Set<string>();
+      for (const { Id } of await read<Summary[]>(docker, '/containers/json')) {
+        const { Name, Config, NetworkSettings } = await inspect(docker, Id);
+        const { shop } = NetworkSettings.Networks;
+        if (shop === undefined || UNLISTED.test(Name)) continue;
+        for (const name of [Name.slice(1), Id.slice(0, 12), Config.Hostname, ...(shop.Aliases ?? [])]) {
+          names.add(name).add(`${name}.shop`);
+        }
+      }
+      return [...names];
+    }
+
+    test('has the same containers, addresses, ports, health and shared labels', async () => {
+      await compose('a', 'up -d');
+      await compose('a', 'run -d --name one-off plain');
+      await compose('a', 'run -d --name one-off-with-aliases --use-aliases network-map');
+      await passes('the sockets agree', async () => {
+        const expected = without(UNLISTED, await containersAt(docker));
+        expect(expected).toMatchObject({
+          '/every-key-health-cmd-1': { health: 'healthy' },
+          '/every-key-health-failing-1': { health: 'unhealthy' },
+        });
+        expect(await containersAt(ours)).toEqual(expected);
+      });
+    });
+
+    test('has its labelled container with host networking named in status', async () => {
+      const { problems } = await host('a').agent.status();
+      expect(problems.map(({ text }) => text)).toContainEqual(expect.stringContaining('outside-host'));
+    });
+
+    test("has all of Docker's fields, with the same types", async () => {
+      const name = 'every-key-health-cmd-1';
+      const documents = async (socket: string): Promise<object> => ({
+        version: await read(socket, '/version'),
+        info: await read(socket, '/info'),
+        network: await read(socket, '/networks/shop'),
+        summary: (await read<Summary[]>(socket, `/containers/json?filters={"name":["${name}"]}`))[0],
+        details: await inspect(socket, name),
+      });
+      expect(lackingFields(await documents(docker), await documents(ours))).toEqual([]);
+    });
+
+    test('gives Traefik the same routers, middlewares and services', async () => {
+      const fromDocker = startTraefik(host('a'), docker);
+      const fromOurs = startTraefik(host('b'), ours);
+      await passes('both have read their socket', async () => {
+        expect(await fromDocker()).toHaveProperty(['routers', 'list@docker']);
+        expect(await fromOurs()).toHaveProperty(['routers', 'list@docker']);
+      });
+      expect(await fromOurs()).toEqual(await fromDocker());
+    });
+
+    test('looks the same to docker-py', async () => {
+      const readWithPython = async (socket: string): Promise<object> =>
+        JSON.parse(
+          await run(['env', `PYTHONPATH=${DOCKER_PY}`, 'python3', '-B', `${FILES}/read.py`, socket]),
+        );
+      const expected = without(UNLISTED, await readWithPython(docker));
+      expect(expected).toHaveProperty('Chosen_Name');
+      expect(await readWithPython(ours)).toEqual(expected);
+    });
+
+    test.each(['client', 'client-strings', 'client-lists'])('has the same names for %s', async (client) => {
+      await Promise.all(['a', 'b'].map((on) => compose(on, `up -d --no-deps ${client}`)));
+      const all = [...(await namesOnNetwork()), ...FURTHER_NAMES];
+      const names = all.filter((name) => !LOCAL_NAMES.some((pattern) => pattern.test(name)));
+      const expected = await lookUp('a', client, names);
+      expect(expected).toMatchObject({ 'fixed-addresses': '10.6.1.200', 'on-private': '', 'on-second': '' });
+      expect(await lookUp('b', client, names)).toEqual(expected);
+    });
+  },
+);

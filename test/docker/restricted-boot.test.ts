@@ -90,7 +90,7 @@ describe.each([
   });
 
   if (runtime === 'podman')
-    test('the matrix holds after "podman network reload", and a pod counts as one container', async () => {
+    test('the matrix holds after "podman network reload", and a pod has one policy and its members\' names', async () => {
       await root.shell('podman stop --all; systemctl start tsflannel');
       const { inside } = await startAll();
       const settle = 'tsflannel network update web --policy enforce --timeout 60s';
@@ -100,11 +100,14 @@ describe.each([
       await root.shell(`
         podman pod create --name cache --network web --label ${ALLOW_FROM}=/backup:80 \\
           --infra-image tools --infra-command '/busybox sleep 3600'
-        podman run --detach --pod cache --label '${ALLOW_FROM}=*/*' tools /busybox httpd -f
+        podman run --detach --pod cache --name member --label io.tsflannel.service=pooled \\
+          --label '${ALLOW_FROM}=*/*' tools /busybox httpd -f
         ${settle}`);
-      const connect = (client: string): Promise<string> =>
-        root.shell(`podman exec ${client} /busybox nc -w 2 cache 80 </dev/null`);
+      const connect = (client: string, name = 'cache'): Promise<string> =>
+        root.shell(`podman exec ${client} /busybox nc -w 2 ${name} 80 </dev/null`);
       await passes("the pod's label admits a client", () => connect('backup'));
+      for (const name of ['member', 'pooled'])
+        await passes(`${name} is reached`, () => connect('backup', name));
       await expect(connect('api-a')).rejects.toThrow(/timed out/);
       const status = await root.shell('tsflannel status --json');
       expect(status).toContain('allow-from-bypassed');

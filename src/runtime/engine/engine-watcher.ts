@@ -31,6 +31,8 @@ interface EngineWatcherOptions {
   readonly onEvent?: (event: EngineEvent) => void;
   /** Whether the next read should keep all labels of the inspected containers. */
   readonly keepsLabels?: () => boolean;
+  /** Replaces the query to systemd in tests. */
+  readonly isRunning?: typeof isEngineRunning;
 }
 
 /** The pause between two checks for an engine while none runs. */
@@ -136,8 +138,8 @@ export class EngineWatcher implements AsyncDisposable {
 
   /** Follows one run of an engine, from the connection to its end. Throws EngineError. */
   async #follow(socket: EngineSocket, signal: AbortSignal): Promise<void> {
-    const { log } = this.#options;
-    const connecting = EngineClient.connect(socket.path, signal, () => isEngineRunning(socket));
+    const { log, isRunning = isEngineRunning } = this.#options;
+    const connecting = EngineClient.connect(socket.path, signal, () => isRunning(socket));
     using client = await this.#reportIfLate(connecting, START_LIMIT_MS);
     const runtime = runtimeOf({ ...socket, runtime: client.runtime });
     this.#connectedRuntime = runtime;

@@ -1,5 +1,6 @@
 /** The watcher against a fake engine on a real socket, in fake time. */
 import { rmSync, writeFileSync } from 'node:fs';
+import type { ServerResponse } from 'node:http';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { EngineWatcher } from '../../../../src/runtime/engine/engine-watcher.ts';
@@ -30,6 +31,7 @@ function startWatcher(): void {
     socket: () => ({ path: engine.socket }),
     log,
     onChange: () => void changes++,
+    isRunning: async () => engine.isListening,
   });
 }
 
@@ -326,6 +328,103 @@ describe('a container on the network', () => {
     await idle();
     expect([watcher.isCurrent, watcher.containers[0]?.state, addresses()]).toEqual([true, 'stopped', []]);
   });
+});
+
+describe('a container whose inspection hangs', () => {
+  const WEB = { Id: 'web', Names: ['/web'], networks: [SHOP.Id], address: '10.5.1.2', aliases: ['blue'] };
+  const aliasesOf = (name: string) =>
+    watcher.containers.find((each) => each.name === name)?.endpoints[0]?.aliases ?? [];
+  const emit = (Action: string, ID: string): void =>
+    engine.emit({ Type: 'container', Action, Actor: { ID } });
+
+  function create(Id: string): void {
+    engine.containers.unshift({ ...WEB, Id, Names: [`/${Id}`], running: false });
+    emit('create', Id);
+  }
+
+  async function startWeb(): Promise<void> {
+    engine.containers.push(WEB);
+    emit('start', 'web');
+    await until(() => aliasesOf('web').length > 0);
+  }
+
+  beforeEach(async () => {
+    engine.networks.push({ ...SHOP, Options: { 'com.docker.network.bridge.name': 'tsfl-0123456789' } });
+    startWatcher();
+    await found();
+  });
+
+  test('holds up no other, gets one request, and is named until Docker responds', async () => {
+    const answer = engine.hold('/containers/stuck/json');
+    create('stuck');
+    await until(() => reads('/stuck/json') > 0);
+    await startWeb();
+    await until(() => watcher.isCurrent);
+    expect([watcher.state?.stuck, watcher.failure, reads('/stuck/json')]).toEqual([['stuck'], null, 1]);
+    answer();
+    await until(() => watcher.state?.stuck === undefined);
+    expect([aliasesOf('stuck'), logged()]).toEqual([['blue'], ['engine-found']]);
+  });
+
+  test('does not make a running container wait for each of many like it', async () => {
+    const ids = Array.from({ length: 30 }, (_, place) => `${place}-stuck`);
+    for (const id of ids) {
+      engine.hold(`/containers/${id}/json`);
+      create(id);
+    }
+    await until(() => reads('-stuck/json') > 0);
+    await startWeb();
+    expect(reads('-stuck/json')).toBeLessThan(5);
+    await until(() => watcher.state?.stuck?.length === ids.length);
+  });
+
+  test('is named even if its start has sent no event', async () => {
+    create('stuck');
+    await until(() => aliasesOf('stuck').length > 0);
+    engine.hold('/containers/stuck/json');
+    await until(() => watcher.state?.stuck !== undefined);
+    expect(watcher.state?.stuck).toEqual(['stuck']);
+  });
+
+  test.each([
+    ['health_status', [WEB.address]],
+    ['die', []],
+  ])('keeps its aliases after the event %s, and has the addresses %j', async (action, addresses) => {
+    await startWeb();
+    engine.hold('/containers/web/json');
+    emit(action, 'web');
+    await until(() => watcher.state?.stuck !== undefined);
+    expect(watcher.containers[0]?.endpoints).toMatchObject([{ aliases: ['blue'], addresses }]);
+  });
+
+  test('is inspected again if it has changed before the response', async () => {
+    await startWeb();
+    const held: ServerResponse[] = [];
+    engine.answers.set('/containers/web/json', (response) => void held.push(response));
+    emit('health_status', 'web');
+    await until(() => watcher.state?.stuck !== undefined);
+    engine.answers.clear();
+    engine.containers = [{ ...WEB, aliases: ['green'] }];
+    emit('rename', 'web');
+    await idle();
+    held[0]?.end('{}');
+    await until(() => watcher.state?.stuck === undefined);
+    expect(aliasesOf('web')).toEqual(['green']);
+  });
+});
+
+test('a change that hangs holds up no read, and fails in the end', async () => {
+  startWatcher();
+  await found();
+  engine.hold('/networks/create');
+  let failure = '';
+  watcher.client?.post('/networks/create', {}).catch((error) => {
+    failure = error.message;
+  });
+  engine.networks.push(SHOP);
+  engine.emit({ Type: 'network', Action: 'create' });
+  await until(() => names()?.length === 1 && failure !== '');
+  expect(failure).toBe('POST /networks/create: no response within 30 s');
 });
 
 describe('a slow Docker daemon', () => {

@@ -1,0 +1,111 @@
+/** Init containers and Podman's pods, from the runtime's descriptions to what the host announces. */
+import { describe, expect, test } from 'vitest';
+import { isShortId } from '../../../src/cluster/state/names.ts';
+import {
+  type EngineContainer,
+  parseContainer,
+  parseInspection,
+} from '../../../src/runtime/containers/containers.ts';
+import { markInitContainers } from '../../../src/runtime/containers/init-containers.ts';
+import { labelProblems } from '../../../src/services/announce/service-label-problems.ts';
+import { composeLabels } from '../../support/restricted.ts';
+import { catalogOf, idOf, SHOP, shopCluster } from './shop.ts';
+
+const SERVICE = 'io.tsflannel.service';
+
+function inspected(
+  name: string,
+  { Labels = {}, Aliases = [] as string[], HostConfig = {}, State = {} },
+): EngineContainer {
+  const NetworkSettings = { Networks: { shop: { IPAddress: '10.6.1.2', Aliases } } };
+  const listed = parseContainer({ Id: idOf(name), Names: [`/${name}`], Labels });
+  return parseInspection(listed, { HostConfig, NetworkSettings, State });
+}
+
+function announced(...containers: readonly EngineContainer[]) {
+  const { log, apply } = shopCluster(2, 9);
+  apply({ kind: 'network-update', id: SHOP, policy: 'enforce' });
+  const { own, local, settings } = catalogOf(log.state, markInitContainers(containers));
+  const facts = { services: [], networks: settings.networks.named, isWithheld: false, hasDns: true };
+  return {
+    records: own?.containers.map(({ names, project, service, healthy }) => ({
+      names: names.filter((name) => !isShortId(name)).join(' '),
+      project: project ?? undefined,
+      service,
+      healthy,
+    })),
+    identities: own?.identities,
+    warnings: labelProblems(local ?? [], facts).map(({ text }) => text),
+  };
+}
+
+describe("a container with only the labels of Compose's images", () => {
+  const Labels = {
+    'com.docker.compose.project': 'staging',
+    'com.docker.compose.service': 'api',
+    'com.docker.compose.version': '',
+    [SERVICE]: 'backend',
+  };
+  const State = { Status: 'created' };
+  const services = ['staging', 'prod'].map((project) =>
+    inspected(`${project}-api-1`, { Labels: composeLabels(project, 'api'), State }),
+  );
+
+  test.each([
+    ['the label of a hook', { Labels: { ...Labels, 'com.docker.compose.hook': 'pre_start' } }],
+    ['the volumes of its service', { Labels, HostConfig: { VolumesFrom: [idOf('staging-api-1')] } }],
+  ])('belongs to its project, and is no replica, if it has %s', (_, fields) => {
+    const { records, identities } = announced(
+      ...services,
+      inspected('step', { ...fields, Aliases: ['api', 'www'] }),
+    );
+    expect(records).toEqual([{ names: 'step', project: 'staging' }]);
+    expect(identities).toMatchObject([{ project: 'staging', service: 'api' }]);
+  });
+
+  test.each([[[]], [[idOf('prod-api-1')]]])('has no project with the volumes of %j', (VolumesFrom) => {
+    const { identities } = announced(...services, inspected('job', { Labels, HostConfig: { VolumesFrom } }));
+    expect(identities).toMatchObject([{ project: null }]);
+  });
+});
+
+describe('a Podman pod', () => {
+  const pod = (Labels = {}) => inspected('infra', { Aliases: ['store'], Labels });
+  const member = (name: string, Labels = {}, State = {}) =>
+    inspected(name, {
+      Labels,
+      State,
+      Aliases: ['store'],
+      HostConfig: { NetworkMode: `container:${idOf('infra')}` },
+    });
+  const BACKEND = { [SERVICE]: 'backend' };
+
+  test("has its members' names and service, and one identity", () => {
+    expect(announced(pod(), member('api', BACKEND), member('cache'))).toEqual({
+      records: [{ names: 'infra store api cache', service: 'backend' }],
+      identities: [expect.objectContaining({ name: 'infra' })],
+      warnings: [],
+    });
+  });
+
+  test('has nothing of a member that is stopped or hidden', () => {
+    const members = [
+      member('api', BACKEND, { Status: 'exited' }),
+      member('cache', { 'io.tsflannel.dns': 'false' }),
+    ];
+    expect(announced(pod(), ...members).records).toEqual([{ names: 'infra store' }]);
+  });
+
+  test.each([{ Status: 'stopping' }, { Health: { Status: 'unhealthy' } }])(
+    'is withdrawn while its replica has the state %j',
+    (State) => {
+      expect(announced(pod(), member('api', BACKEND, State)).records).toMatchObject([{ healthy: false }]);
+    },
+  );
+
+  test('keeps its own service beside a member of that name, and status names a second service', () => {
+    const { records, warnings } = announced(pod(BACKEND), member('backend', { [SERVICE]: 'other' }));
+    expect(records).toEqual([{ names: 'infra store', service: 'backend' }]);
+    expect(warnings).toEqual([expect.stringMatching(/of backend .* another service/)]);
+  });
+});
