@@ -89,7 +89,7 @@ export class ContainerServices {
       log,
     });
     this.#discovery = new Discovery({ runDir: start.runDir, onError: onDiscoveryError });
-    this.#balancer = new Balancer({ tables, log });
+    this.#balancer = new Balancer({ tables: urgentTables, log });
     this.enforcer = new Enforcer({ tables: urgentTables, denialFile: dataFiles(start.dataDir).denials, log });
     // Permissions come first, so that the others rarely lead a client to a container that still drops it.
     this.#features = [this.enforcer, this.#balancer, this.names, this.#discovery];

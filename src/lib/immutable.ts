@@ -20,3 +20,22 @@ export function cached<Key extends object, T>(compute: (key: Key) => T): (key: K
 export function reuse<T>(previous: T | undefined, next: T): T {
   return previous !== undefined && isDeepStrictEqual(previous, next) ? previous : next;
 }
+
+/** Whether two lists have the same items, compared by identity, in the same order. */
+export function haveSameItems<T>(a: readonly T[], b: readonly T[]): boolean {
+  return a === b || (a.length === b.length && a.every((item, index) => item === b[index]));
+}
+
+/** Two versions of a list without the items that both begin and end with, compared by identity. */
+export function differingParts<T>(
+  before: readonly T[],
+  after: readonly T[],
+): { readonly before: readonly T[]; readonly after: readonly T[] } {
+  if (before === after) return { before: NONE, after: NONE };
+  const shorter = Math.min(before.length, after.length);
+  let head = 0;
+  while (head < shorter && before[head] === after[head]) head++;
+  let tail = 0;
+  while (head + tail < shorter && before[before.length - 1 - tail] === after[after.length - 1 - tail]) tail++;
+  return { before: before.slice(head, before.length - tail), after: after.slice(head, after.length - tail) };
+}

@@ -32,6 +32,7 @@ import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
+import { SERVICES_TABLE } from '../../services/addresses/balancing-table.ts';
 import { POLICY_TABLE } from '../../services/policy/attempt-record.ts';
 import { ContainerResolvers } from '../container-resolvers.ts';
 import type { StartOptions } from '../control/local-api.ts';
@@ -46,7 +47,7 @@ export interface HostResources extends FormerPlace, AsyncDisposable {
   readonly watcher: InterfaceWatcher;
   readonly firewall: Firewall;
   readonly tables: NftTables;
-  /** For the table of policies, so that a new container or a revocation waits for no other. */
+  /** For policies and services, so that withdrawing a permission or a replica does not wait for DNS. */
   readonly urgentTables: NftTables;
   readonly resolvers: ContainerResolvers;
   readonly fastPath: FastPath;
@@ -129,10 +130,11 @@ function openFirewall(
     log.warn('nft-session-failed', `Running a separate process for each firewall command: ${reason}.`);
   const runtime = serviceRuntime(process.env);
   const usual = cleanup.add(new NftSession(exec, ['nft'], onFailure));
-  // Its process starts with the first policy.
+  // Its process starts with the first policy or service.
   const urgent = cleanup.add(new NftSession(exec, ['nft'], onFailure));
   const inSession: Exec = (argv, input) => {
-    const isUrgent = argv.includes(POLICY_TABLE) || input?.split('\n', 1)[0]?.endsWith(POLICY_TABLE);
+    const subject = input?.split('\n', 1)[0] ?? argv.join(' ');
+    const isUrgent = subject.includes(POLICY_TABLE) || subject.includes(SERVICES_TABLE);
     return (isUrgent ? urgent : usual).exec(argv, input);
   };
   const firewall = new HostFirewall({

@@ -77,7 +77,7 @@ interface HostFirewallOptions {
 interface Settled {
   /** The configuration and the interfaces, as JSON. */
   readonly config: string;
-  /** The fingerprint of all firewall rules, from `RulesetWatch.state()`. */
+  /** The fingerprint of the firewall rules, from `RulesetWatch.hostState()`. */
   readonly state: string;
   readonly sinceMs: number;
   /** When the features that have failed are tried again; infinite if none has. */
@@ -178,7 +178,7 @@ export class HostFirewall implements Firewall {
     if (watch === null) return () => undefined;
     return watch.onChange(() => {
       // Reports every change until a pass has found nothing to repair: the change may have come after the last read.
-      if (watch.takeSettingChange() || watch.state() !== this.#settled?.state) listener();
+      if (watch.takeSettingChange() || watch.hostState() !== this.#settled?.state) listener();
     });
   }
 
@@ -195,7 +195,7 @@ export class HostFirewall implements Firewall {
     let wrote = false;
     for (let round = 0; round < ROUNDS_MAX; round++) {
       // Takes the rules' fingerprint before reading them, so that a change during the read shows as a new fingerprint.
-      const state = this.#watch?.state() ?? null;
+      const state = this.#watch?.hostState() ?? null;
       this.#watch?.takeSettingChange();
       const settled = this.#settled;
       const isSettled =

@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { Socket } from 'node:net';
 import type { Readable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
-import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
+import { EXIT, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../capabilities.ts';
 import * as libc from '../syscalls/libc.ts';
 
@@ -98,6 +98,11 @@ export async function output(run: Exec, argv: readonly string[], input?: string)
 /** Whether a tool ran to its end and rejected its input. */
 export function isRefusal(error: unknown): boolean {
   return error instanceof TsflannelError && error.refusal.code === 'firewall-refused';
+}
+
+/** Whether nft could not send a transaction because of its size. */
+export function isTooLong(error: unknown): boolean {
+  return isRefusal(error) && messageOf(error).includes('Message too long');
 }
 
 /** Has nft run a script, as one transaction. */

@@ -1,11 +1,11 @@
 /**
- * Compares nftables tables: two descriptions, and a listing with a description or an earlier listing. Each version of nft
+ * Compares the listing of an nftables table with a description or an earlier listing. Each version of nft
  * lists rules and keys in its own spelling, so only `spelledAlike` reads them, and it only saves a write. Pure.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type NftChain, parseNftRuleset } from './nft-chains.ts';
-import { changesByItself, hasFlag, type NamedSet, type Table } from './nft-description.ts';
-import { tableText } from './nft-text.ts';
+import { changesByItself, type NamedSet, type Table } from './nft-description.ts';
+import { setKeyword, tableText } from './nft-text.ts';
 
 /** The output of `nft list table`, without what changes by itself. */
 export interface Listing {
@@ -38,12 +38,30 @@ export function hasShapeOf({ frame, elements }: Listing, { sets, chains }: Table
   return isDeepStrictEqual(counts(listed), counts(chains)) && sets.every(isComplete);
 }
 
+/** Whether a listing has exactly the sets and chains of the description, whatever they contain, and no flags. */
+export function hasObjectsOf({ frame }: Listing, { sets, chains }: Table): boolean {
+  const described = [
+    ...sets.map((set) => `\t${setKeyword(set)} ${set.name} {`),
+    ...chains.map(({ name }) => `\tchain ${name} {`),
+  ];
+  return isDeepStrictEqual(frame.match(/^\t\w.*/gm)?.sort(), described.sort());
+}
+
 /** Whether a listing reads like the description. False says nothing: nft may spell the same table differently. */
 export function spelledAlike(listing: Listing, name: string, table: Table): boolean {
   const wanted = parseListing(tableText(name, table), table);
   return (
-    normal(listing.frame) === normal(wanted.frame) && isDeepStrictEqual(listing.elements, wanted.elements)
+    isDeepStrictEqual(blocksOf(listing), blocksOf(wanted)) &&
+    isDeepStrictEqual(listing.elements, wanted.elements)
   );
+}
+
+/** nft lists sets and chains in the order of their creation, which depends on the table's history. */
+function blocksOf({ frame }: Listing): readonly string[] {
+  return frame
+    .split(/^(?=\t\w|\})/m)
+    .map(normal)
+    .sort();
 }
 
 /** Removes white space, the order of anonymous sets, and the known differences between versions of nft. */
@@ -56,63 +74,4 @@ function normal(frame: string): string {
     .replace(/ check (missing|exists)/g, ' oif $1')
     .replace(/\s+/g, ' ')
     .trim();
-}
-
-export interface TableChanges {
-  /** None if the tables are equal. */
-  readonly commands: readonly string[];
-  /** Whether they change only elements. */
-  readonly keepsFrame: boolean;
-}
-
-/**
- * The nft commands that turn the table `before` into `after` by adding and deleting elements, sets and regular
- * chains. Null if the two differ in anything else, or in a set of intervals, which nft may merge or split.
- */
-export function tableChanges(name: string, before: Table, after: Table): TableChanges | null {
-  if (before === after) return { commands: [], keepsFrame: true };
-  const [kept, removed] = partition(before, after);
-  const [staying, added] = partition(after, before);
-  const changesHooks = [...removed.chains, ...added.chains].some(({ base }) => base !== undefined);
-  if (changesHooks || !isDeepStrictEqual(frameOf(kept), frameOf(staying))) return null;
-  const table = `${before.family} ${name}`;
-  const isEmpty = ({ sets, chains }: Table): boolean => sets.length + chains.length === 0;
-  const commands = [
-    // Deletions come first: they make room in a set that is full.
-    ...elementCommands(`delete element ${table}`, kept, staying),
-    ...(isEmpty(added) ? [] : [tableText(name, added).trimEnd()]),
-    ...elementCommands(`add element ${table}`, staying, kept),
-    ...removed.chains.map((chain) => `flush chain ${table} ${chain.name}`),
-    ...removed.sets.map((set) => `delete set ${table} ${set.name}`),
-    ...removed.chains.map((chain) => `delete chain ${table} ${chain.name}`),
-  ];
-  return { commands, keepsFrame: isEmpty(added) && isEmpty(removed) };
-}
-
-/** Splits a table into the sets and chains whose names `other` has too, and the rest. */
-function partition(table: Table, other: Table): readonly [common: Table, rest: Table] {
-  const setNames = new Set(other.sets.map(({ name }) => name));
-  const chainNames = new Set(other.chains.map(({ name }) => name));
-  const part = (isCommon: boolean): Table => ({
-    family: table.family,
-    sets: table.sets.filter(({ name }) => setNames.has(name) === isCommon),
-    chains: table.chains.filter(({ name }) => chainNames.has(name) === isCommon),
-  });
-  return [part(true), part(false)];
-}
-
-function frameOf(table: Table): Table {
-  return {
-    ...table,
-    sets: table.sets.map((set) => (hasFlag(set, 'interval') ? set : { ...set, elements: [] })),
-  };
-}
-
-/** One command for each set of `from` with elements that the same set of `except` lacks. */
-function elementCommands(start: string, from: Table, except: Table): readonly string[] {
-  return from.sets.flatMap((set, index) => {
-    const kept = new Set(except.sets[index]?.elements);
-    const only = changesByItself(set) ? [] : [...new Set(set.elements)].filter((one) => !kept.has(one));
-    return only.length === 0 ? [] : `${start} ${set.name} { ${only.join(', ')} }`;
-  });
 }

@@ -1,4 +1,5 @@
 /** The data with which a feature describes an nftables table to its owner, NftTables. Rules are in nft's syntax. */
+import type { SetUnion } from '../../lib/set-union.ts';
 
 /** The names of all tables that tsflannel creates, in any family. No other table is ever changed or removed. */
 export const TABLE_NAMES = [
@@ -15,6 +16,18 @@ export const TABLE_NAMES = [
   'tsflannel-fast6',
 ] as const satisfies readonly `tsflannel${'' | `-${string}`}`[];
 export type TableName = (typeof TABLE_NAMES)[number];
+
+/** The tables that follow containers. The host's other rules do not depend on them. */
+export const CONTAINER_TABLES: readonly TableName[] = [
+  'tsflannel-names',
+  'tsflannel-policy',
+  'tsflannel-services',
+];
+
+/** The name that a table has for a moment while it is replaced in steps (stepwise-load.ts). */
+export function spareName(name: TableName): string {
+  return `${name}-spare`;
+}
 
 export const TABLE_FAMILIES = ['ip', 'ip6', 'inet', 'netdev', 'arp', 'bridge'] as const;
 export type TableFamily = (typeof TABLE_FAMILIES)[number];
@@ -42,7 +55,7 @@ export interface NamedSet {
    * One entry for each element. A set with the flag `dynamic` or `timeout` changes by itself: it starts with these elements
    * whenever its table is written whole, and its content is never compared.
    */
-  readonly elements: readonly string[];
+  readonly elements: readonly string[] | SetUnion<string>;
 }
 
 export interface Chain {

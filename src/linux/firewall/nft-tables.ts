@@ -3,9 +3,6 @@
  * writes what differs, repairs it after kernel events, and removes it. Tables stay in the kernel when the agent stops, and
  * a claim changes nothing until its first `set`.
  *
- * A table is listed after each write, and is intact for as long as it lists the same. An intact table that needs only other
- * elements, sets or regular chains gets those, and keeps what packets have recorded in it; any other is replaced whole.
- * Each write is one transaction, so there is no moment without rules.
  * Tables that have failed are tried again after growing pauses.
  */
 import { isDeepStrictEqual } from 'node:util';
@@ -13,26 +10,25 @@ import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type Exec, isRefusal, runNft } from './exec.ts';
 import {
-  hasShapeOf,
-  type Listing,
-  parseListing,
-  spelledAlike,
-  type TableChanges,
-  tableChanges,
-} from './nft-compare.ts';
-import {
   type ObjectName,
+  spareName,
   TABLE_FAMILIES,
   TABLE_NAMES,
   type Table,
   type TableFamily,
   type TableName,
 } from './nft-description.ts';
-import { dropTable, tableText } from './nft-text.ts';
+import { dropTable } from './nft-text.ts';
 import { retryPauseMs } from './retry-pause.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
+import { type TableWatch, TableWriter } from './table-writer.ts';
 
-type Watch = Pick<RulesetWatch, 'generation' | 'lacksTable' | 'onChange'>;
+type Watch = TableWatch & Pick<RulesetWatch, 'onChange'>;
+
+/** How often the tables are read back although no event casts doubt on them, provided that any rule has changed. */
+const CHECK_MS = 5 * 60_000;
+/** So many elements, and their events, fit into a socket's buffer also in a user namespace. */
+const DELETIONS_MAX = 1_024;
 
 /** A feature's hold on the tables of one name. Its failures affect no other claim. */
 export interface TableClaim {
@@ -58,11 +54,9 @@ export async function setOrThrow(claim: TableClaim, tables: readonly Table[]): P
 interface Claim {
   readonly name: TableName;
   readonly families: readonly TableFamily[];
-  readonly onWrite: (() => void) | undefined;
+  readonly writer: TableWriter;
   /** The wanted tables, then their fallbacks. Empty until the feature has said what it wants. */
   choices: readonly (readonly Table[])[];
-  /** For each family, the description that the kernel is known to have, and how nft lists it. */
-  readonly held: Map<TableFamily, { readonly table: Table; readonly listing: Listing }>;
   hasWritten: boolean;
   choice: number | null;
   error: unknown;
@@ -76,6 +70,7 @@ export class NftTables {
   readonly #watch: Watch | null;
   readonly #claims: Claim[] = [];
   #repairer: Worker | null = null;
+  #checkedGeneration: number | undefined;
   readonly #enqueue = serial();
 
   /** Without a watch, nft is also started to learn that a table does not exist. */
@@ -91,7 +86,18 @@ export class NftTables {
     onWrite?: () => void,
   ): TableClaim {
     const state = { choices: [], hasWritten: false, choice: null, error: null, failures: 0, retryAtMs: 0 };
-    const claim: Claim = { name, families, onWrite, held: new Map(), ...state };
+    const writer = new TableWriter({
+      name,
+      families,
+      exec: this.#exec,
+      watch: this.#watch,
+      list: (family) => this.list(family, name),
+      onWrite: () => {
+        claim.hasWritten = true;
+        onWrite?.();
+      },
+    });
+    const claim: Claim = { name, families, writer, ...state };
     this.#claims.push(claim);
     const set = async (...choices: Claim['choices']): Promise<boolean> => {
       await this.#enqueue(() => {
@@ -121,12 +127,19 @@ export class NftTables {
     };
     // A run never fails: each claim keeps its own error.
     const repairer = new Worker({ run, onError: () => undefined });
+    // If nft fails, the next write reports it.
+    const checker = new Worker({
+      run: () => this.#check(),
+      intervalMs: CHECK_MS,
+      retryMs: CHECK_MS,
+      onError: () => undefined,
+    });
     const unsubscribe = this.#watch?.onChange(() => repairer.wake());
     this.#repairer = repairer;
     return {
       close: async () => {
         unsubscribe?.();
-        await repairer.close();
+        await Promise.all([checker.close(), repairer.close()]);
         await this.#enqueue(async () => undefined); // waits for the queued work
       },
     };
@@ -140,12 +153,14 @@ export class NftTables {
         this.#claims.some(
           (claim) => claim.name === name && claim.choices[0]?.some((one) => one.family === family),
         );
-      const script = TABLE_NAMES.filter((name) => !kept.includes(name)).flatMap((name) =>
-        TABLE_FAMILIES.filter(
-          (family) => present.includes(`table ${family} ${name}`) && !isWanted(family, name),
-        ).map((family) => dropTable(family, name)),
-      );
-      if (script.length > 0) await runNft(this.#exec, script.join(''));
+      const dropIfPresent = (family: TableFamily, name: string): string =>
+        present.includes(`table ${family} ${name}`) ? dropTable(family, name) : '';
+      let script = '';
+      for (const name of TABLE_NAMES.filter((each) => !kept.includes(each))) {
+        for (const family of TABLE_FAMILIES.filter((each) => !isWanted(each, name)))
+          script += dropIfPresent(family, name) + dropIfPresent(family, spareName(name));
+      }
+      if (script !== '') await runNft(this.#exec, script);
     });
   }
 
@@ -156,8 +171,17 @@ export class NftTables {
     set: ObjectName,
     elements: readonly string[],
   ): Promise<void> {
-    const command = `delete element ${family} ${name} ${set} { ${elements.join(', ')} }`;
-    return this.#enqueue(() => runNft(this.#exec, `table ${family} ${name}\n${command}\n`));
+    const claim = this.#claims.find((each) => each.name === name && each.families.includes(family));
+    return this.#enqueue(async () => {
+      for (let from = 0; from < elements.length; from += DELETIONS_MAX) {
+        const some = elements.slice(from, from + DELETIONS_MAX).join(', ');
+        await runNft(
+          this.#exec,
+          `table ${family} ${name}\ndelete element ${family} ${name} ${set} { ${some} }\n`,
+        );
+        claim?.writer.noteRecordChange(family);
+      }
+    });
   }
 
   /** The text of any table, also a foreign one. Null if there is none; empty if nft cannot list it. */
@@ -166,6 +190,14 @@ export class NftTables {
     const { code, stdout } = await this.#exec(['nft', '--stateless', 'list', 'table', family, name]);
     if (code === 0) return stdout;
     return this.#watch === null ? null : '';
+  }
+
+  async #check(): Promise<void> {
+    const generation = this.#watch?.generation();
+    if (generation === this.#checkedGeneration) return;
+    for (const { writer } of this.#claims) await this.#enqueue(() => writer.check());
+    this.#checkedGeneration = generation;
+    this.#repairer?.wake();
   }
 
   async #sync(claim: Claim): Promise<void> {
@@ -187,8 +219,7 @@ export class NftTables {
     let error: unknown = null;
     for (const [choice, tables] of [...claim.choices.entries()].slice(first)) {
       try {
-        // A change of elements fails if another program has just damaged the table. The second attempt replaces the table.
-        if (!(await this.#write(claim, tables))) await this.#write(claim, tables);
+        await claim.writer.write(tables);
         return { choice, error };
       } catch (failure) {
         error ??= failure;
@@ -197,69 +228,5 @@ export class NftTables {
       }
     }
     return { choice: null, error };
-  }
-
-  /** Writes what differs, in one transaction. Resolves to false if a change of elements did not give the wanted table. */
-  async #write(claim: Claim, wanted: readonly Table[]): Promise<boolean> {
-    const { name, held } = claim;
-    /** The tables to write, each with its listing's frame if only elements change. */
-    const changed = new Map<Table, string | null>();
-    let script = '';
-    let isPartial = false;
-    for (const family of claim.families) {
-      const table = wanted.find((one) => one.family === family);
-      const changes = table !== undefined ? await this.#changesFor(claim, table) : null;
-      if (table === undefined) {
-        const exists = this.#watch
-          ? !this.#watch.lacksTable(family, name)
-          : (await this.list(family, name)) !== null;
-        if (exists) script += dropTable(family, name);
-      } else if (changes === null) {
-        script += dropTable(family, name) + tableText(name, table);
-        changed.set(table, null);
-      } else if (changes.commands.length > 0) {
-        // The session and the cache of listings recognise a table by the first line.
-        script += `table ${family} ${name}\n${changes.commands.join('\n')}\n`;
-        changed.set(table, changes.keepsFrame ? (held.get(family)?.listing.frame ?? null) : null);
-        isPartial = true;
-      }
-    }
-    if (script === '') return true;
-    const generation = this.#watch?.generation();
-    const hasWritten = await runNft(this.#exec, script).then(
-      () => true,
-      (error: unknown) => {
-        if (!isPartial) throw error;
-        return false;
-      },
-    );
-    for (const { family } of changed.keys()) held.delete(family);
-    if (!hasWritten) return false;
-    claim.hasWritten = true;
-    claim.onWrite?.();
-    let isRight = true;
-    for (const [table, frame] of changed) {
-      const listing = parseListing((await this.list(table.family, name)) ?? '', table);
-      // Somebody else may have damaged the table between the write and the listing, which must then not be remembered.
-      const wasAlone = generation !== undefined && this.#watch?.generation() === generation + 1;
-      const isIntact =
-        (frame === null || frame === listing.frame) && (hasShapeOf(listing, table) || wasAlone);
-      if (isIntact) held.set(table.family, { table, listing });
-      else isRight &&= !isPartial;
-    }
-    return isRight;
-  }
-
-  /** The commands that bring the kernel's table to `table`; null if it has to be replaced. */
-  async #changesFor({ name, held }: Claim, table: Table): Promise<TableChanges | null> {
-    const text = await this.list(table.family, name);
-    if (text === null) return null;
-    const known = held.get(table.family);
-    const listing = parseListing(text, known?.table ?? table);
-    if (known !== undefined && isDeepStrictEqual(listing, known.listing))
-      return tableChanges(name, known.table, table);
-    if (!spelledAlike(listing, name, table)) return null;
-    held.set(table.family, { table, listing });
-    return { commands: [], keepsFrame: true };
   }
 }

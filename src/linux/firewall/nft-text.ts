@@ -64,7 +64,7 @@ export function hashSet(name: ObjectName, type: string, elements: readonly strin
 
 /**
  * The size of a set with this many elements. A large set has room for more, so that most hosts that join are added without
- * replacing the table (nft-tables.ts).
+ * replacing the table (nft-changes.ts).
  */
 function setSize(elements: number): number {
   return elements <= SMALL_SET_MAX ? elements : 2 ** Math.ceil(Math.log2(elements));
@@ -97,13 +97,17 @@ export function intervalSet(name: ObjectName, type: string, subnets: readonly Ci
   return { name, declaration: [`type ${type}`, 'flags interval'], elements };
 }
 
+export function setKeyword({ declaration }: NamedSet): 'set' | 'map' {
+  return declaration.some((line) => line.includes(' : ')) ? 'map' : 'set';
+}
+
 /** A table as input for nft. */
 export function tableText(name: string, { family, sets, chains }: Table): string {
   const blocks = [
-    ...sets.map(({ name, declaration, elements }) => {
-      const content = elements.length === 0 ? [] : [`elements = { ${[...new Set(elements)].join(', ')} }`];
-      const keyword = declaration.some((line) => line.includes(' : ')) ? 'map' : 'set';
-      return block(`${keyword} ${name}`, [...declaration, ...content]);
+    ...sets.map((set) => {
+      const elements = [...new Set(set.elements)];
+      const content = elements.length === 0 ? [] : [`elements = { ${elements.join(', ')} }`];
+      return block(`${setKeyword(set)} ${set.name}`, [...set.declaration, ...content]);
     }),
     ...chains.map(({ name, base, rules }) =>
       base ? baseChain(name, base.type, base.hook, base.priority, rules) : block(`chain ${name}`, rules),

@@ -9,8 +9,15 @@ import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import { LegacyTables } from '../netlink/legacy-tables.ts';
 import { NftablesGeneration } from '../netlink/nftables.ts';
+import { NftablesEvents, tableKey } from '../netlink/nftables-events.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
-import type { TableFamily } from './nft-description.ts';
+import {
+  CONTAINER_TABLES,
+  TABLE_FAMILIES,
+  TABLE_NAMES,
+  type TableFamily,
+  type TableName,
+} from './nft-description.ts';
 
 /** How often the sizes of iptables-legacy's tables are read. A flush, and each rule that comes or goes, changes them. */
 const LEGACY_PERIOD_MS = TICK_MS / 2;
@@ -23,13 +30,23 @@ const SETTLE_MS = 10;
 /** The least time between two calls of the listeners. Docker makes the rules of one container in a dozen transactions. */
 const PAUSE_MS = 500;
 
+const CONTAINER_KEYS: ReadonlySet<string> = new Set(
+  CONTAINER_TABLES.flatMap((name) => TABLE_FAMILIES.map((family) => tableKey(family, name))),
+);
+
 export class RulesetWatch {
-  readonly #generation: NftablesGeneration;
+  readonly #generation = new NftablesGeneration();
+  readonly #events: NftablesEvents;
+  /** How many transactions have touched each table. */
+  readonly #transactions = new Map<string, number>();
   readonly #settings: SettingEvents;
   readonly #legacy: readonly LegacyTables[];
   readonly #listeners = new Set<() => void>();
   readonly #poller: Worker;
   readonly #notifier = new Worker({ run: async () => this.#notify(), onError: rethrow });
+  /** How many transactions have touched a table that does not follow containers. */
+  #hostTransactions = 0;
+  #losses = 0;
   #legacySizes = '';
   #legacyDigests: string;
   #polls = 0;
@@ -37,7 +54,15 @@ export class RulesetWatch {
   #notifiedAtMs = Number.NEGATIVE_INFINITY;
 
   private constructor() {
-    this.#generation = NftablesGeneration.open(() => this.#changed());
+    this.#events = new NftablesEvents({
+      names: TABLE_NAMES,
+      prefix: 'tsflannel',
+      onTransaction: (tables) => this.#count(tables),
+      onLoss: () => {
+        this.#losses += 1;
+        this.#changed();
+      },
+    });
     this.#settings = SettingEvents.open(() => this.#changed());
     this.#legacy = FAMILIES.flatMap((family) => LegacyTables.open(family) ?? []);
     this.#legacyDigests = this.#readLegacy('digest');
@@ -64,6 +89,19 @@ export class RulesetWatch {
   state(): string {
     this.#legacyDigests = this.#readLegacy('digest');
     return `${this.#generation.read()}\n${this.#legacyDigests}`;
+  }
+
+  /** Like `state`, but it stays the same when only the tables that follow containers change. */
+  hostState(): string {
+    this.#events.deliver();
+    this.#legacyDigests = this.#readLegacy('digest');
+    return `${this.#hostTransactions + this.#losses}\n${this.#legacyDigests}`;
+  }
+
+  /** Rises by one with each transaction that touches this table, and by more when events were lost. */
+  versionOf(family: TableFamily, name: TableName): number {
+    this.#events.deliver();
+    return (this.#transactions.get(tableKey(family, name)) ?? 0) + 2 * this.#losses;
   }
 
   /** The ruleset's generation, which rises by one with each transaction of nftables and iptables-nft. */
@@ -96,8 +134,15 @@ export class RulesetWatch {
     // Both tasks are synchronous, so there is no run to wait for.
     for (const worker of [this.#poller, this.#notifier]) void worker.close();
     this.#generation.close();
+    this.#events.close();
     this.#settings.close();
     for (const tables of this.#legacy) tables.close();
+  }
+
+  #count(tables: ReadonlySet<string>): void {
+    for (const key of tables) this.#transactions.set(key, (this.#transactions.get(key) ?? 0) + 1);
+    if ([...tables].some((key) => !CONTAINER_KEYS.has(key))) this.#hostTransactions += 1;
+    this.#changed();
   }
 
   #pollLegacy(): void {

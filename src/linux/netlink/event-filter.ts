@@ -57,11 +57,6 @@ export function eventProgram(filter: EventFilter): readonly bpf.Instruction[] {
   ];
 }
 
-/** A program that passes only messages of one type. */
-export function onlyProgram(type: number): readonly bpf.Instruction[] {
-  return [bpf.loadHalf(AT.type), bpf.onlyIf(host16(type)), bpf.pass, bpf.drop];
-}
-
 /** A program that drops the netfilter messages in which an attribute of 32 bits in network byte order has this flag. */
 export function withoutFlagProgram(attribute: number, flag: number): readonly bpf.Instruction[] {
   return [

@@ -8,22 +8,20 @@ import { ADDRESS_FAMILY } from '../syscalls/socket.ts';
 import { attributeEnd, attributes, attributeType, decodeError, type MessageWriter } from './codec.ts';
 import { NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { malformed } from './errors.ts';
-import { onlyProgram } from './event-filter.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 import { align, parseMessages } from './structs.ts';
 
 /** The nftables message types (NFT_MSG_*). Their high byte is the number of the nftables subsystem, 10. */
-const NFT_MSG = {
+export const NFT_MSG = {
   getTable: 0xa01,
   newSetElem: 0xa0c,
   getSetElem: 0xa0d,
   newGen: 0xa0f,
   getGen: 0xa10,
 } as const;
-const NFNLGRP_NFTABLES = 7;
-const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, arp: 3, netdev: 5, bridge: 7, ip6: 10 } as const;
+export const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, arp: 3, netdev: 5, bridge: 7, ip6: 10 } as const;
 const NFTA_GEN_ID = 1;
-const NFTA_TABLE_NAME = 1;
+export const NFTA_TABLE_NAME = 1;
 const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
 const NFTA_SET_ELEM = { key: 1, expiration: 5, expression: 7 } as const;
 const NFTA_DATA_VALUE = 1;
@@ -36,32 +34,11 @@ const ASK_STATE = 'query the ruleset generation';
 const READ_COUNTERS = 'read the counters of a set';
 
 /**
- * Reads and watches the generation of the nftables ruleset: a number that the kernel raises with every transaction,
+ * Reads the generation of the nftables ruleset: a number that the kernel raises with every transaction,
  * including those of iptables-nft. Methods throw a NetlinkError.
  */
 export class NftablesGeneration {
   readonly #requests = new NetlinkSocket(NETLINK_NETFILTER);
-  readonly #events: NetlinkSocket;
-
-  private constructor(onChange: () => void) {
-    try {
-      this.#events = new NetlinkSocket(NETLINK_NETFILTER, (socket) => {
-        // The filter passes one event for each transaction, however many rules it has.
-        socket.setFilter(onlyProgram(NFT_MSG.newGen));
-        socket.listen([NFNLGRP_NFTABLES], () => {
-          if (socket.takeEvents(() => true)) onChange();
-        });
-      });
-    } catch (error) {
-      this.#requests.close();
-      throw error;
-    }
-  }
-
-  /** `onChange` is called when the generation has changed. */
-  static open(onChange: () => void): NftablesGeneration {
-    return new NftablesGeneration(onChange);
-  }
 
   read(): number {
     const write = (writer: MessageWriter): void => writer.zeros(NFGENMSG_BYTES);
@@ -84,7 +61,6 @@ export class NftablesGeneration {
 
   close(): void {
     this.#requests.close();
-    this.#events.close();
   }
 }
 

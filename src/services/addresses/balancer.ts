@@ -18,7 +18,7 @@ import { enableHairpin } from '../../linux/netlink/bridge-ports.ts';
 import { deleteConntrackEntries } from '../../linux/netlink/conntrack-table.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
-import { balancingTables } from './balancing-table.ts';
+import { balancingTables, SERVICES_TABLE } from './balancing-table.ts';
 import { type Destinations, destinationsOf, isStranded, mayStrand } from './destinations.ts';
 
 export interface BalancerOptions {
@@ -42,7 +42,7 @@ export class Balancer implements Feature {
   constructor(options: BalancerOptions) {
     const onError = (error: unknown): void => options.log.warn('services-not-balanced', messageOf(error));
     // Connections that began while the table was missing have conntrack entries without NAT.
-    this.#claim = options.tables.claim('tsflannel-services', ['ip'], () => {
+    this.#claim = options.tables.claim(SERVICES_TABLE, ['ip'], () => {
       if (!this.#isWriting) this.#clean();
     });
     this.#writer = new Worker({ run: () => this.#write(), onError });

@@ -19,6 +19,8 @@ import {
 } from '../../linux/firewall/nft-description.ts';
 import { expiringSet, hashSet, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 
+export const SERVICES_TABLE = 'tsflannel-services';
+
 /** A named network that has services. */
 export interface BalancedNetwork {
   readonly bridge: string;

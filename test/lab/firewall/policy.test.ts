@@ -1,12 +1,14 @@
 /** Compares the kernel's verdicts with `isPermitted` on random policies. One host has the rules, and its peer none. */
 import fc from 'fast-check';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { NftTables, setOrThrow } from '../../../src/linux/firewall/nft-tables.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { isPermitted, PING, type Traffic } from '../../../src/services/catalog/permissions.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
 import type { Host } from '../lab.ts';
 import { type Peer, serve, surprises, TRAFFIC } from '../reachability.ts';
 import { useLab } from '../use-lab.ts';
@@ -73,7 +75,9 @@ useLab(async (lab) => {
 });
 
 test('the kernel passes exactly what the function permits', { timeout: 600_000 }, async () => {
-  const claim = new NftTables(toolsOf(host, 'nft'), null).claim('tsflannel-policy', ['ip']);
+  const watch = inNamespace(host.netns, () => RulesetWatch.open());
+  onTestFinished(() => watch.close());
+  const claim = new NftTables(toolsOf(host, 'nft'), watch).claim('tsflannel-policy', ['ip']);
   const containers = fc.array(identity, { minLength: ALL, maxLength: ALL });
   const handles = new Set<string | undefined>();
   const verdicts = new Set<boolean>();

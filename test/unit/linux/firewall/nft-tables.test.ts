@@ -35,7 +35,12 @@ describe('when nft prints a rule in a different form', () => {
       meanwhile = null;
       return result;
     };
-    const watch = { generation: () => generation, lacksTable: () => false, onChange: () => () => undefined };
+    const watch = {
+      generation: () => generation,
+      versionOf: () => generation,
+      lacksTable: (_: unknown, name: string) => name !== TABLE,
+      onChange: () => () => undefined,
+    };
     claim = new NftTables(exec, watch).claim(TABLE, ['ip']);
   });
 

@@ -1,0 +1,108 @@
+/** The nft commands that change a table in place, so that it keeps what packets have recorded in its sets. Pure. */
+import { isDeepStrictEqual } from 'node:util';
+import { differingParts } from '../../lib/immutable.ts';
+import { missingFrom } from '../../lib/set-union.ts';
+import {
+  type Chain,
+  changesByItself,
+  hasFlag,
+  type NamedSet,
+  regularChain,
+  type Table,
+} from './nft-description.ts';
+import { setKeyword, tableText } from './nft-text.ts';
+
+/** The sets or chains of two tables, matched by name. Those that are the same object are left out. */
+interface Matched<T> {
+  readonly added: readonly T[];
+  readonly removed: readonly T[];
+  readonly kept: readonly { readonly before: T; readonly after: T }[];
+}
+
+/**
+ * The commands that turn `before` into `after`; none if they are equal. Null if they differ in a hook, in a set's
+ * declaration, or in a set of intervals, which nft may merge or split.
+ */
+export function tableChanges(name: string, before: Table, after: Table): readonly string[] | null {
+  if (after.sets.some(isCountdown)) return isDeepStrictEqual(before, after) ? [] : null;
+  const sets = matchByName(before.sets, after.sets);
+  const chains = matchByName(before.chains, after.chains);
+  if (changesHooks(chains) || !sets.kept.every((set) => canBecome(set.before, set.after))) return null;
+
+  const { family } = after;
+  const table = `${family} ${name}`;
+  const rewritten = chains.kept
+    .filter((chain) => !isDeepStrictEqual(chain.before.rules, chain.after.rules))
+    .map((chain) => regularChain(chain.after.name, chain.after.rules));
+  const written: Table = { family, sets: sets.added, chains: [...chains.added, ...rewritten] };
+  const hasWritten = written.sets.length + written.chains.length > 0;
+  return [
+    ...[...rewritten, ...chains.removed].map((chain) => `flush chain ${table} ${chain.name}`),
+    // Deletions come first: they make room in a set that is full.
+    ...sets.kept.flatMap((set) => elementCommand(`delete element ${table}`, set.before, set.after)),
+    ...(hasWritten ? [tableText(name, written).trimEnd()] : []),
+    ...sets.kept.flatMap((set) => elementCommand(`add element ${table}`, set.after, set.before)),
+    ...deletions(table, sets.removed, chains.removed),
+  ];
+}
+
+/** Like `tableChanges`, for a table that has the sets and chains of `before`, but unknown elements and rules. */
+export function tableRefill(name: string, before: Table, after: Table): readonly string[] | null {
+  if (tableChanges(name, before, after) === null) return null;
+  const table = `${after.family} ${name}`;
+  const sets = matchByName(before.sets, after.sets);
+  const chains = matchByName(before.chains, after.chains);
+  const filled = before.sets.filter((set) => !changesByItself(set));
+  return [
+    `flush table ${table}`,
+    ...filled.map((set) => `flush ${setKeyword(set)} ${table} ${set.name}`),
+    tableText(name, after).trimEnd(),
+    ...deletions(table, sets.removed, chains.removed),
+  ];
+}
+
+function matchByName<T extends NamedSet | Chain>(
+  allBefore: readonly T[],
+  allAfter: readonly T[],
+): Matched<T> {
+  const differing = differingParts(allBefore, allAfter);
+  const unmatched = new Map(differing.before.map((each) => [each.name, each]));
+  const added: T[] = [];
+  const kept: { before: T; after: T }[] = [];
+  for (const after of differing.after) {
+    const before = unmatched.get(after.name);
+    unmatched.delete(after.name);
+    if (before === undefined) added.push(after);
+    else if (before !== after) kept.push({ before, after });
+  }
+  return { added, kept, removed: [...unmatched.values()] };
+}
+
+/** Such a set limits how long the rules apply. Only replacing the table starts it again. */
+function isCountdown(set: NamedSet): boolean {
+  return hasFlag(set, 'timeout') && !hasFlag(set, 'dynamic');
+}
+
+function changesHooks({ added, removed, kept }: Matched<Chain>): boolean {
+  if ([...added, ...removed].some(({ base }) => base !== undefined)) return true;
+  return kept.some(({ before, after }) => !isDeepStrictEqual(before.base, after.base));
+}
+
+function canBecome(before: NamedSet, after: NamedSet): boolean {
+  if (!isDeepStrictEqual(before.declaration, after.declaration)) return false;
+  return !hasFlag(after, 'interval') || isDeepStrictEqual(before.elements, after.elements);
+}
+
+/** The command for the elements of `set` that `other` lacks, if there are any. */
+function elementCommand(start: string, set: NamedSet, other: NamedSet): readonly string[] {
+  const elements = changesByItself(set) ? [] : missingFrom(other.elements, set.elements);
+  return elements.length === 0 ? [] : [`${start} ${set.name} { ${elements.join(', ')} }`];
+}
+
+/** A map may refer to chains, so they go last. */
+function deletions(table: string, sets: readonly NamedSet[], chains: readonly Chain[]): readonly string[] {
+  return [
+    ...sets.map(({ name }) => `delete set ${table} ${name}`),
+    ...chains.map(({ name }) => `delete chain ${table} ${name}`),
+  ];
+}

@@ -1,0 +1,208 @@
+/**
+ * Writes the nftables tables of one name, and remembers what the kernel has.
+ *
+ * The kernel's events give each table a version. While only our own transactions have raised it, the table is not read,
+ * and gets just the elements and chains that differ. Otherwise it is listed, and written whole unless the listing shows it
+ * to be intact. Each write takes effect at once, so there is no moment without rules.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { type Exec, isTooLong, runNft } from './exec.ts';
+import { tableChanges, tableRefill } from './nft-changes.ts';
+import { hasObjectsOf, hasShapeOf, type Listing, parseListing, spelledAlike } from './nft-compare.ts';
+import { spareName, type Table, type TableFamily, type TableName } from './nft-description.ts';
+import { dropTable, tableText } from './nft-text.ts';
+import type { RulesetWatch } from './ruleset-watch.ts';
+import { loadStepwise } from './stepwise-load.ts';
+
+export type TableWatch = Pick<RulesetWatch, 'generation' | 'versionOf' | 'lacksTable'>;
+
+export interface TableWriterOptions {
+  readonly name: TableName;
+  readonly families: readonly TableFamily[];
+  readonly exec: Exec;
+  /** Without it, tables are listed before each write, and only replaced whole. */
+  readonly watch: TableWatch | null;
+  /** See `NftTables.list`. */
+  readonly list: (family: TableFamily) => Promise<string | null>;
+  readonly onWrite: () => void;
+}
+
+/** What the kernel has for as long as the table has this version. */
+interface Known {
+  readonly table: Table;
+  readonly version: number;
+  /** How nft lists it; null if it has not been listed since it changed. */
+  readonly listing: Listing | null;
+}
+
+/** How one table is written. `version` is the one that it has afterwards, unless another program interferes. */
+type Write =
+  | {
+      readonly kind: 'change';
+      readonly table: Table;
+      readonly commands: readonly string[];
+      readonly version: number;
+    }
+  | { readonly kind: 'refill'; readonly table: Table; readonly commands: readonly string[] }
+  | { readonly kind: 'replace'; readonly table: Table };
+
+/** Equals no version, not even itself. */
+const NO_VERSION = Number.NaN;
+
+export class TableWriter {
+  readonly #options: TableWriterOptions;
+  readonly #known = new Map<TableFamily, Known>();
+
+  constructor(options: TableWriterOptions) {
+    this.#options = options;
+  }
+
+  /** Brings the kernel to these tables, and removes those of the other families. Throws TsflannelError. */
+  async write(wanted: readonly Table[]): Promise<void> {
+    const wasUndisturbed = await this.#writeOnce(wanted);
+    if (!wasUndisturbed) await this.#writeOnce(wanted);
+  }
+
+  /** Lists the tables whatever the events say, so that the next `write` repairs them. Throws TsflannelError. */
+  async check(): Promise<void> {
+    for (const [family, known] of this.#known) {
+      const listing = await this.#list(known.table);
+      const isIntact =
+        known.listing === null ? hasShapeOf(listing, known.table) : isDeepStrictEqual(listing, known.listing);
+      const isUntouched = this.#versionOf(family) === known.version;
+      this.#known.set(
+        family,
+        isIntact && isUntouched ? { ...known, listing } : { ...known, version: NO_VERSION },
+      );
+    }
+  }
+
+  /** Takes note of one transaction of ours that has changed only what packets record. */
+  noteRecordChange(family: TableFamily): void {
+    const known = this.#known.get(family);
+    if (known !== undefined) this.#known.set(family, { ...known, version: known.version + 1 });
+  }
+
+  /** Resolves to false if another program may have touched a table while it was changed in place. */
+  async #writeOnce(wanted: readonly Table[]): Promise<boolean> {
+    const { watch, onWrite } = this.#options;
+    const planned: Write[] = [];
+    for (const table of wanted) {
+      const write = await this.#plan(table);
+      if (write !== null) planned.push(write);
+    }
+    const removals = await this.#removals(wanted);
+    if (planned.length === 0 && removals === '') return true;
+
+    const generation = watch?.generation() ?? NO_VERSION;
+    const done = await this.#run(planned, removals, wanted);
+    onWrite();
+    let wasUndisturbed = true;
+    for (const write of done) {
+      const { table } = write;
+      if (write.kind === 'change') {
+        this.#known.set(table.family, { table, version: write.version, listing: null });
+        wasUndisturbed &&= this.#versionOf(table.family) === write.version;
+      } else await this.#learnListing(table, generation + 1);
+    }
+    return wasUndisturbed;
+  }
+
+  /** Null if the kernel has the table already. */
+  async #plan(table: Table): Promise<Write | null> {
+    const { name, watch } = this.#options;
+    const version = this.#versionOf(table.family);
+    const known = this.#known.get(table.family);
+    if (known?.version === version) return this.#planChange(known, table);
+
+    const listing = await this.#list(known?.table ?? table);
+    if (listing.frame === '') return { kind: 'replace', table };
+    if (known !== undefined && isDeepStrictEqual(listing, known.listing))
+      return this.#planChange({ ...known, version }, table);
+    if (spelledAlike(listing, name, table)) return this.#planChange({ table, version, listing }, table);
+    const canRefill = watch !== null && known !== undefined && hasObjectsOf(listing, known.table);
+    const commands = canRefill ? tableRefill(name, known.table, table) : null;
+    return commands === null ? { kind: 'replace', table } : { kind: 'refill', table, commands };
+  }
+
+  #planChange(intact: Known, table: Table): Write | null {
+    const { name, watch } = this.#options;
+    const commands = tableChanges(name, intact.table, table);
+    if (commands?.length === 0) {
+      this.#known.set(table.family, { ...intact, table });
+      return null;
+    }
+    if (commands === null || watch === null) return { kind: 'replace', table };
+    return { kind: 'change', table, commands, version: intact.version + 1 };
+  }
+
+  /** The script that deletes the tables of other families, and what an interrupted stepwise load has left. */
+  async #removals(wanted: readonly Table[]): Promise<string> {
+    const { name, families, watch, list } = this.#options;
+    let script = '';
+    for (const family of families) {
+      const spare = spareName(name);
+      if (watch !== null && !watch.lacksTable(family, spare)) script += dropTable(family, spare);
+      if (wanted.some((table) => table.family === family)) continue;
+      this.#known.delete(family);
+      const exists = watch === null ? (await list(family)) !== null : !watch.lacksTable(family, name);
+      if (exists) script += dropTable(family, name);
+    }
+    return script;
+  }
+
+  /** Resolves to the writes that were made, which replace tables where the planned ones have failed. */
+  async #run(
+    writes: readonly Write[],
+    removals: string,
+    wanted: readonly Table[],
+  ): Promise<readonly Write[]> {
+    const { name, exec } = this.#options;
+    try {
+      await runNft(exec, writes.map((write) => scriptOf(name, write)).join('') + removals);
+      return writes;
+    } catch (error) {
+      if (isTooLong(error)) return await this.#runStepwise(wanted);
+      if (writes.every(({ kind }) => kind === 'replace')) throw error;
+      // Another program may have just damaged a table.
+      return await this.#run(replacements(writes.map(({ table }) => table)), removals, wanted);
+    }
+  }
+
+  async #runStepwise(tables: readonly Table[]): Promise<readonly Write[]> {
+    const { name, families, exec, list } = this.#options;
+    const texts = await Promise.all(families.map(list));
+    const isInUse = texts.some((text) => text === '' || text?.includes(' hook '));
+    await loadStepwise(exec, { name, families, tables, isInUse });
+    return replacements(tables);
+  }
+
+  /** Each nft has its own spelling, so a table that was written whole is listed to recognise it later. */
+  async #learnListing(table: Table, ownGeneration: number): Promise<void> {
+    const version = this.#versionOf(table.family);
+    this.#known.delete(table.family);
+    const listing = await this.#list(table);
+    // Somebody else may have damaged the table between the write and the listing.
+    const wasAlone = this.#options.watch?.generation() === ownGeneration;
+    if (wasAlone || hasShapeOf(listing, table)) this.#known.set(table.family, { table, version, listing });
+  }
+
+  async #list(table: Table): Promise<Listing> {
+    return parseListing((await this.#options.list(table.family)) ?? '', table);
+  }
+
+  #versionOf(family: TableFamily): number {
+    return this.#options.watch?.versionOf(family, this.#options.name) ?? NO_VERSION;
+  }
+}
+
+function replacements(tables: readonly Table[]): readonly Write[] {
+  return tables.map((table) => ({ kind: 'replace', table }));
+}
+
+/** The session and the cache of listings recognise a table by the first line. */
+function scriptOf(name: TableName, write: Write): string {
+  const { family } = write.table;
+  if (write.kind === 'replace') return dropTable(family, name) + tableText(name, write.table);
+  return `table ${family} ${name}\n${write.commands.join('\n')}\n`;
+}
