@@ -21,9 +21,20 @@ export function reuse<T>(previous: T | undefined, next: T): T {
   return previous !== undefined && isDeepStrictEqual(previous, next) ? previous : next;
 }
 
-/** Whether two lists have the same items, compared by identity, in the same order. */
-export function haveSameItems<T>(a: readonly T[], b: readonly T[]): boolean {
-  return a === b || (a.length === b.length && a.every((item, index) => item === b[index]));
+/** Whether two lists have the same items in the same order, by default compared by identity. */
+export function haveSameItems<T extends object>(
+  a: readonly T[],
+  b: readonly T[],
+  areSame: (a: T, b: T) => boolean = Object.is,
+): boolean {
+  if (a === b) return true;
+  return (
+    a.length === b.length &&
+    a.every((item, index) => {
+      const other = b[index];
+      return item === other || (other !== undefined && areSame(item, other));
+    })
+  );
 }
 
 /** Two versions of a list without the items that both begin and end with, compared by identity. */
@@ -38,4 +49,10 @@ export function differingParts<T>(
   let tail = 0;
   while (head + tail < shorter && before[before.length - 1 - tail] === after[after.length - 1 - tail]) tail++;
   return { before: before.slice(head, before.length - tail), after: after.slice(head, after.length - tail) };
+}
+
+/** Like `lists.flat()`, which takes ten times as long. For up to some ten thousand lists. */
+export function concat<T>(lists: readonly (readonly T[])[]): readonly T[] {
+  const none: readonly T[] = NONE;
+  return none.concat(...lists);
 }

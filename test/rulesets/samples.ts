@@ -173,12 +173,14 @@ const INTERCEPTION: Interception = {
     { ...SHOP, gateway: toIp('10.6.1.1') },
     { ...BACK, gateway: toIp('10.7.1.17') },
   ],
-  names: new Map([
-    ['db', 'held'],
-    ['a-name-of-several-pieces', 'held'],
-    ['web', 'held-for-containers'],
-    ['db.example', 'released'],
-  ]),
+  names: [
+    new Map([
+      ['db', 'held'],
+      ['a-name-of-several-pieces', 'held'],
+      ['web', 'held-for-containers'],
+      ['db.example', 'released'],
+    ]),
+  ],
   takesAll: false,
   nonMembers: [toIp('172.18.0.3')],
   dnsServers: ['10.5.1.53', 'fd05:0:0:1::53'].map(toIp),
@@ -255,18 +257,20 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
       {
         bridge: 'tsfl-00000000a1',
         pool: toCidr('10.6.0.0/24'),
-        slice: toCidr('10.6.1.0/24'),
         hasHostAccess: true,
         services: [
           { address: toIp('10.6.0.7'), active: ['10.6.1.2', '10.6.2.2', '10.6.3.4'].map(toIp) },
           { address: toIp('10.6.0.8'), active: [toIp('10.6.2.3')] },
           { address: toIp('10.6.0.9'), active: [] },
-        ].map((service) => ({ ...service, reachable: service.active })),
+        ].map((service) => ({
+          ...service,
+          reachable: service.active,
+          local: service.active.filter((ip) => ip.startsWith('10.6.1.')),
+        })),
       },
       {
         bridge: 'tsfl-00000000b2',
         pool: toCidr('10.7.1.0/28'),
-        slice: toCidr('10.7.1.16/28'),
         hasHostAccess: false,
         services: [],
       },

@@ -5,6 +5,7 @@
 import { createHash } from 'node:crypto';
 import { SERVICE_REUSE_MS, SERVICES_MAX } from '../../config/limits.ts';
 import { EXIT, shortList, type UserError, userError } from '../../lib/errors.ts';
+import { cached, haveSameItems } from '../../lib/immutable.ts';
 import { type Cidr, cidrBase, cidrOf, cidrSize } from '../../lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../lib/net/ip.ts';
 import { ip, list, nullable, type ObjectOf, object, type Parsed, text } from '../../lib/strict-json.ts';
@@ -40,6 +41,13 @@ export function serviceKey({ network, name }: ServiceId): string {
   return `${name}.${network}`;
 }
 
+const keyOfAddress: (address: ServiceAddress) => string = cached(serviceKey);
+
+/** The addresses by their `serviceKey`. */
+export const addressesByKey: (all: readonly ServiceAddress[]) => ReadonlyMap<string, ServiceAddress> = cached(
+  (all) => new Map(all.map((each) => [keyOfAddress(each), each])),
+);
+
 /** Slice 0 of a range. */
 export function servicePool(range: Cidr): Cidr {
   return cidrOf(cidrBase(range), sliceLength(range));
@@ -55,7 +63,8 @@ export function assignAddresses(
   state: ServiceState,
   wanted: readonly ServiceId[],
 ): readonly ServiceAddress[] {
-  const known = new Set(state.serviceAddresses.map(serviceKey));
+  if (wanted.length === 0) return state.serviceAddresses;
+  const known = new Set(addressesByKey(state.serviceAddresses).keys());
   let all = state.serviceAddresses;
   for (const { network, name } of wanted) {
     const range = state.networks.find((each) => each.id === network && !isRemoved(each))?.range;
@@ -120,14 +129,19 @@ export function updateServices<State extends ServiceState>(before: ServiceState,
     return state;
   const networks = new Set(state.networks.filter((each) => !isRemoved(each)).map(({ id }) => id));
   const used = new Set<string>();
-  for (const containers of state.names.values())
-    for (const { network, service } of containers)
-      if (network !== undefined && service !== undefined) used.add(serviceKey({ network, name: service }));
-  const updated = state.serviceAddresses
-    .filter(({ network }) => networks.has(network))
-    .map((each) => ({
-      ...each,
-      unusedSince: used.has(serviceKey(each)) ? null : (each.unusedSince ?? state.time),
-    }));
-  return { ...state, serviceAddresses: updated };
+  for (const containers of state.names.values()) for (const key of servicesIn(containers)) used.add(key);
+  const updated: ServiceAddress[] = [];
+  for (const each of state.serviceAddresses) {
+    if (!networks.has(each.network)) continue;
+    const unusedSince = used.has(keyOfAddress(each)) ? null : (each.unusedSince ?? state.time);
+    updated.push(unusedSince === each.unusedSince ? each : { ...each, unusedSince });
+  }
+  return haveSameItems(updated, state.serviceAddresses) ? state : { ...state, serviceAddresses: updated };
 }
+
+const servicesIn = cached((containers: readonly NamedContainer[]) => {
+  const keys = new Set<string>();
+  for (const { network, service } of containers)
+    if (network !== undefined && service !== undefined) keys.add(serviceKey({ network, name: service }));
+  return keys;
+});

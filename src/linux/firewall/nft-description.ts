@@ -1,5 +1,4 @@
 /** The data with which a feature describes an nftables table to its owner, NftTables. Rules are in nft's syntax. */
-import type { SetUnion } from '../../lib/set-union.ts';
 
 /** The names of all tables that tsflannel creates, in any family. No other table is ever changed or removed. */
 export const TABLE_NAMES = [
@@ -53,9 +52,9 @@ export interface NamedSet {
   readonly declaration: readonly string[];
   /**
    * One entry for each element. A set with the flag `dynamic` or `timeout` changes by itself: it starts with these elements
-   * whenever its table is written whole, and its content is never compared.
+   * whenever its table is written whole, and its content is never compared. A `SetUnion` is compared only in its changed parts.
    */
-  readonly elements: readonly string[] | SetUnion<string>;
+  readonly elements: Iterable<string>;
 }
 
 export interface Chain {

@@ -4,12 +4,14 @@
  * kernel when the agent stops.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/named-network.ts';
 import { servicePool } from '../../cluster/state/service-addresses.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { messageOf } from '../../lib/errors.ts';
+import { concat, haveSameItems } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -60,8 +62,9 @@ export class Balancer implements Feature {
   update(catalog: Catalog): void {
     // The table of the previous agent is more recent than what this one knows before it has caught up.
     if (!catalog.knowsCluster || !catalog.isCaughtUp) return;
+    const before = this.#catalog;
     this.#catalog = catalog;
-    this.#writer.wake();
+    if (before === null || !balancesAlike(before, catalog)) this.#writer.wake();
   }
 
   followPorts(): void {
@@ -86,7 +89,6 @@ export class Balancer implements Feature {
     const balanced = networks.map((network) => ({
       bridge: bridgeOf(network),
       pool: servicePool(network.range),
-      slice: network.slice,
       hasHostAccess: network.hasHostAccess === true,
       services: services.filter((service) => service.network === network.id).map(destinationsOf),
     }));
@@ -96,7 +98,7 @@ export class Balancer implements Feature {
     });
 
     const before = this.#destinations;
-    const destinations = balanced.flatMap((network) => network.services);
+    const destinations = concat(balanced.map((network) => network.services));
     this.#destinations = new Map(destinations.map((each) => [each.address, each]));
     if (destinations.some((each) => mayStrand(before.get(each.address), each))) this.#clean();
     await this.#enableHairpin(local ?? []);
@@ -122,4 +124,11 @@ export class Balancer implements Feature {
     if (this.#destinations.size === 0) return;
     await deleteConntrackEntries((entry) => isStranded(this.#destinations, entry), signal);
   }
+}
+
+function balancesAlike(a: Catalog, b: Catalog): boolean {
+  if (a.settings !== b.settings || a.local !== b.local) return false;
+  return haveSameItems(a.services, b.services, (one, other) =>
+    isDeepStrictEqual(destinationsOf(one), destinationsOf(other)),
+  );
 }

@@ -6,7 +6,8 @@
  */
 import { ANY_BRIDGE } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/drop-record.ts';
-import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import { cached, concat } from '../../lib/immutable.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
 import {
@@ -17,7 +18,7 @@ import {
   regularChain,
   type Table,
 } from '../../linux/firewall/nft-description.ts';
-import { expiringSet, hashSet, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
+import { expiringSet, growingSet, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 
 export const SERVICES_TABLE = 'tsflannel-services';
 
@@ -26,8 +27,6 @@ export interface BalancedNetwork {
   readonly bridge: string;
   /** The subnet of the service addresses. */
   readonly pool: Cidr;
-  /** This host's slice. */
-  readonly slice: Cidr;
   /** Whether the programs of this host may use the network. */
   readonly hasHostAccess: boolean;
   readonly services: readonly BalancedService[];
@@ -37,6 +36,8 @@ export interface BalancedService {
   readonly address: Ip;
   /** The replicas that get new connections, in a fixed order. */
   readonly active: readonly Ip[];
+  /** Those of them that are on this host. */
+  readonly local: readonly Ip[];
   /** The replicas that may have connections. */
   readonly reachable: readonly Ip[];
 }
@@ -59,11 +60,8 @@ const DROP_STRAY_RESET = 'ct state invalid tcp flags rst ip daddr @tsf-replicas 
 
 export function balancingTables(networks: readonly BalancedNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
-  const served = networks.flatMap(({ services }) => services).filter(({ active }) => active.length > 0);
-  const local = networks.flatMap(({ slice, services }) =>
-    services.flatMap(({ active }) => active.filter((ip) => cidrContains(slice, ip))),
-  );
-  const replicas = new Set(served.flatMap(({ active, reachable }) => [...active, ...reachable]));
+  const served = concat(networks.map(({ services }) => services)).filter(({ active }) => active.length > 0);
+  const parts = served.map(partsOf);
   const toService = `oifname ${ANY_BRIDGE} ct original ip daddr @tsf-pools`;
   const sets: readonly NamedSet[] = [
     intervalSet(
@@ -74,20 +72,16 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
     verdictMap(
       'tsf-services',
       'ipv4_addr',
-      served.map(({ address }) => `${address} : goto ${chainOf(address)}`),
+      parts.map(({ jump }) => jump),
     ),
-    hashSet(
-      'tsf-loops',
-      'ipv4_addr . ipv4_addr',
-      local.map((ip) => `${ip} . ${ip}`),
-    ),
-    hashSet('tsf-replicas', 'ipv4_addr', [...replicas]),
+    growingSet('tsf-loops', 'ipv4_addr . ipv4_addr', concat(parts.map(({ loops }) => loops))),
+    growingSet('tsf-replicas', 'ipv4_addr', concat(parts.map(({ replicas }) => replicas))),
     portRecord(UNSERVED_SET).set,
     expiringSet('tsf-refused', CLIENT, RETRIES_MAX, 'timeout 10s'),
     expiringSet('tsf-retrying', CLIENT, RETRIES_MAX, `timeout ${RETRY_TIME}`),
   ];
   const chains = [
-    ...served.map((service) => regularChain(chainOf(service.address), [choice(service)])),
+    ...parts.map(({ chain }) => chain),
     // The kernel limits the rate of ICMP errors, but not of resets.
     regularChain('tsf-refuse', ['meta l4proto tcp reject with tcp reset', 'reject']),
     regularChain('tsf-balance', [
@@ -129,9 +123,17 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
   return [{ family: 'ip', sets, chains }];
 }
 
-function chainOf(address: Ip): ObjectName {
-  return `tsf-to-${address.replaceAll('.', '-')}`;
-}
+/** What one service adds to the table. */
+const partsOf = cached((service: BalancedService) => {
+  const { address, active, reachable, local } = service;
+  const chain = regularChain(`tsf-to-${address.replaceAll('.', '-')}`, [choice(service)]);
+  return {
+    chain,
+    jump: `${address} : goto ${chain.name}`,
+    loops: local.map((ip) => `${ip} . ${ip}`),
+    replicas: [...new Set([...active, ...reachable])],
+  };
+});
 
 /** With a hash, an idle connection finds its replica again after conntrack has forgotten it. */
 function choice({ active }: BalancedService): string {

@@ -1,30 +1,28 @@
 /** Where the connections to each service address go, and which conntrack entries contradict that. Pure. */
+import { cached } from '../../lib/immutable.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
 import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
 import type { HostedContainer, Service } from '../catalog/catalog.ts';
 import { activeReplicas } from '../catalog/services.ts';
+import type { BalancedService } from './balancing-table.ts';
 
-export interface Destinations {
-  /** The service's address. */
-  readonly address: Ip;
-  /** The replicas that get new connections. */
-  readonly active: readonly Ip[];
-  /** All replicas that can still be reached. */
-  readonly reachable: readonly Ip[];
-}
+export type Destinations = Omit<BalancedService, 'local'>;
 
-export function destinationsOf(service: Service): Destinations {
+export const destinationsOf: (service: Service) => BalancedService = cached((service) => {
+  const active = activeReplicas(service);
   const reachable = service.replicas.filter(({ host }) => host.liveness !== 'lost');
   return {
     address: service.address,
-    active: addressesOf(activeReplicas(service)),
+    active: addressesOf(active),
+    local: addressesOf(active.filter(({ host }) => host.isOwn)),
     reachable: addressesOf(reachable),
   };
-}
+});
 
 /** Whether a change may leave conntrack entries that lead nowhere. A new address has no `before`. */
 export function mayStrand(before: Destinations | undefined, now: Destinations): boolean {
   if (before === undefined) return true;
+  if (before === now) return false;
   const hasLostActive = before.active.some((ip) => !now.active.includes(ip));
   const hasLostReachable = before.reachable.some((ip) => !now.reachable.includes(ip));
   return hasLostActive || hasLostReachable;

@@ -6,7 +6,12 @@ import { type HostNames, loggedList, nameChanges } from '../../cluster/lists/hos
 import type { Proposal } from '../../cluster/state/command.ts';
 import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/names.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
-import { assignAddresses, type ServiceId, serviceKey } from '../../cluster/state/service-addresses.ts';
+import {
+  addressesByKey,
+  assignAddresses,
+  type ServiceId,
+  serviceKey,
+} from '../../cluster/state/service-addresses.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
 import { errorFacts } from '../../lib/errors.ts';
@@ -74,7 +79,7 @@ function servicesOn({ local, settings }: Catalog): readonly ServiceId[] {
 
 /** The services that lack an address; none if no address is left for any of them. */
 function withoutAddress(state: ClusterState, services: readonly ServiceId[]): readonly ServiceId[] {
-  const known = new Set(state.serviceAddresses.map(serviceKey));
+  const known = addressesByKey(state.serviceAddresses);
   const missing = services.filter((each) => !known.has(serviceKey(each))).slice(0, SERVICES_MAX);
   return assignAddresses(state, missing) === state.serviceAddresses ? [] : missing;
 }

@@ -44,7 +44,7 @@ export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog
     previous?.hosts,
     announced.map((host) => reuse(hostsBefore.get(host.nodeId), host.isOwn ? { ...host, ...own } : host)),
   );
-  const services = reuse(previous?.services, servicesOf(state?.serviceAddresses ?? [], hosts));
+  const services = servicesOf(state?.serviceAddresses ?? [], hosts, previous);
   const knowsCluster = state !== null;
   return reuse(previous, { knowsCluster, isCaughtUp, settings, local, own, sharing, hosts, services });
 }

@@ -1,45 +1,68 @@
 /** The services of the cluster, and which of their replicas get new connections. Pure. */
-import { nameOfKey, networkOfKey, projectOfKey } from '../../cluster/state/names.ts';
-import { type ServiceAddress, serviceKey } from '../../cluster/state/service-addresses.ts';
-import type { CatalogHost, HostedContainer, Service } from './catalog.ts';
+import { type NamedContainer, nameOfKey, networkOfKey, projectOfKey } from '../../cluster/state/names.ts';
+import type { ServiceAddress } from '../../cluster/state/service-addresses.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { cached, haveSameItems, NONE } from '../../lib/immutable.ts';
+import { missingFrom } from '../../lib/set-union.ts';
+import type { Catalog, CatalogHost, HostedContainer, Service } from './catalog.ts';
 import { isSubstitute } from './draining.ts';
 
-interface Findings {
-  readonly assigned: ServiceAddress;
-  readonly replicas: HostedContainer[];
-  /** The projects that own the service's name; an empty string stands for none. */
-  readonly projects: Set<string>;
-  isShadowed: boolean;
-}
-
+/** Builds only the services that are new, or whose name a changed host uses. `previous` only saves work. */
 export function servicesOf(
   addresses: readonly ServiceAddress[],
   hosts: readonly CatalogHost[],
+  previous: Pick<Catalog, 'hosts' | 'services'> = { hosts: NONE, services: NONE },
 ): readonly Service[] {
-  if (addresses.length === 0) return [];
-  const found = new Map<string, Findings>();
-  for (const assigned of addresses)
-    found.set(serviceKey(assigned), { assigned, replicas: [], projects: new Set(), isShadowed: false });
-  const find = (network: string | undefined, name: string | undefined): Findings | undefined =>
-    network === undefined || name === undefined ? undefined : found.get(serviceKey({ network, name }));
-  for (const host of hosts) {
-    for (const container of host.containers) {
-      find(container.network, container.service)?.replicas.push({ host, container });
-      for (const name of container.names) {
-        const shadowed = find(container.network, name);
-        if (shadowed !== undefined) shadowed.isShadowed = true;
-      }
-    }
-    for (const key of host.ownedNames)
-      find(networkOfKey(key), nameOfKey(key))?.projects.add(projectOfKey(key));
-  }
-  return [...found.values()].map(toService);
+  if (addresses.length === 0) return NONE;
+  const changedHosts = [...missingFrom(hosts, previous.hosts), ...missingFrom(previous.hosts, hosts)];
+  const changed = changedHosts.map(indexOf);
+  const all = hosts.map(indexOf);
+  const services = addresses.map((assigned, place) => {
+    const { network, name, address } = assigned;
+    const usesName = ({ names }: HostIndex): boolean => names.get(network)?.has(name) === true;
+    const before = previous.services[place];
+    const isSame = before?.address === address && before.name === name && before.network === network;
+    return isSame && !changed.some(usesName) ? before : toService(assigned, all.filter(usesName));
+  });
+  return haveSameItems(services, previous.services) ? previous.services : services;
 }
 
-function toService({ assigned, replicas, projects, isShadowed }: Findings): Service {
-  const { network, name, address } = assigned;
+interface HostIndex {
+  readonly host: CatalogHost;
+  /** By network: the names of containers, those of their services, and owned names. True for a container's own. */
+  readonly names: ReadonlyMap<string, ReadonlyMap<string, boolean>>;
+  readonly byService: ReadonlyMap<string | undefined, readonly NamedContainer[]>;
+}
+
+const indexOf = cached((host: CatalogHost): HostIndex => {
+  const names = new Map<string, Map<string, boolean>>();
+  const add = (network: string | undefined, name: string | undefined, isOfContainer: boolean): void => {
+    if (network === undefined || name === undefined) return;
+    names.set(network, (names.get(network) ?? new Map()).set(name, isOfContainer));
+  };
+  for (const [name, keys] of ownedByName(host.ownedNames))
+    for (const key of keys) add(networkOfKey(key), name, false);
+  for (const { network, service } of host.containers) add(network, service, false);
+  for (const container of host.containers)
+    for (const name of container.names) add(container.network, name, true);
+  return { host, names, byService: groupBy(host.containers, ({ service }) => service) };
+});
+
+const ownedByName = cached((keys: CatalogHost['ownedNames']) => groupBy(keys, nameOfKey));
+
+function toService({ network, name, address }: ServiceAddress, hosts: readonly HostIndex[]): Service {
+  const replicas: HostedContainer[] = [];
+  /** The projects that own the name; an empty string stands for none. */
+  const projects = new Set<string>();
+  for (const { host, byService } of hosts) {
+    for (const container of byService.get(name) ?? NONE)
+      if (container.network === network) replicas.push({ host, container });
+    for (const key of ownedByName(host.ownedNames).get(name) ?? NONE)
+      if (networkOfKey(key) === network) projects.add(projectOfKey(key));
+  }
   const [first] = projects;
   const project = projects.size === 1 && first ? first : null;
+  const isShadowed = hosts.some(({ names }) => names.get(network)?.get(name));
   return { network, name, address, replicas, project, isShadowed };
 }
 

@@ -15,7 +15,7 @@ import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { projectOfContainer } from '../catalog/local/compose.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { Interceptor, type Query } from './intercept/interceptor.ts';
-import { hasTooManyNames, interceptedNames } from './intercept/name-selection.ts';
+import { type NameSelection, selectNames } from './intercept/name-selection.ts';
 import type { Interception } from './intercept/ruleset.ts';
 import { LocalProjectNames } from './local-project-names.ts';
 import { bypassProblems, type DockerFacts, missingDnsServer } from './lost-queries.ts';
@@ -77,6 +77,7 @@ export class NameService implements Feature {
   #catalog: Catalog;
   #containers: readonly LocalContainer[] | null = null;
   #scope: Scope;
+  #selection: NameSelection | undefined;
   #namingProblems: readonly Problem[] | null = null;
 
   constructor(options: NameServiceOptions) {
@@ -298,12 +299,12 @@ export class NameService implements Feature {
   #interception(): Interception | null {
     const { subnets, hasDns } = this.#catalog.settings;
     if (!hasDns) return null;
-    const names = interceptedNames(this.#scope.directory, this.containers, this.#usage);
+    this.#selection = selectNames(this.#scope.directory, this.containers, this.#usage, this.#selection);
     return {
       subnets: [...subnets, ...this.#attribution.foreignSources],
       networks: this.#catalog.settings.networks.named,
-      names,
-      takesAll: hasTooManyNames(this.#scope.directory),
+      names: this.#selection.shards,
+      takesAll: !this.#selection.coverage.isComplete,
       dnsServers: this.#attribution.dnsServers,
       nonMembers: this.#attribution.nonMembers,
     };

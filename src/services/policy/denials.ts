@@ -9,7 +9,7 @@ import { networkId } from '../../cluster/state/named-network.ts';
 import { DENIAL_DAYS, DENIALS_MAX } from '../../config/limits.ts';
 import { type Restrictions, restrictionsOf } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached, differingParts } from '../../lib/immutable.ts';
 import { cidrContains, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { integer, ip, nullable, object, oneOf, type Parsed } from '../../lib/strict-json.ts';
@@ -78,9 +78,11 @@ export function departures(
   nowMs: number,
 ): readonly Departure[] {
   const added = before.flatMap((network) => {
-    const present = byAddress(after.find(({ id }) => id === network.id) ?? network);
-    const gone = [...byAddress(network).values()].filter(
-      ({ address, name }) => present.get(address)?.name !== name,
+    const next = after.find(({ id }) => id === network.id) ?? network;
+    const remote = differingParts(network.remote, next.remote);
+    const present = new Map([...next.local, ...remote.after].map(({ address, name }) => [address, name]));
+    const gone = [...network.local, ...remote.before].filter(
+      ({ address, name }) => present.get(address) !== name,
     );
     return gone.map((server) => ({ server, network: restrictionsOf(network), atMs: nowMs }));
   });

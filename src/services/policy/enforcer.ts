@@ -10,6 +10,7 @@ import { bridgeOf } from '../../cluster/state/named-network.ts';
 import { FrameTables } from '../../dataplane/firewall/drivers/frame-tables.ts';
 import { isEnforced } from '../../dataplane/firewall/rules/restriction-tables.ts';
 import { messageOf } from '../../lib/errors.ts';
+import { cached, reuse } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
@@ -20,7 +21,12 @@ import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { type Bindings, readBindings } from './bindings.ts';
 import { DenialLog } from './denial-log.ts';
-import { allPolicyNetworks, type PolicyNetwork, policyNetworks } from './policy-networks.ts';
+import {
+  allPolicyNetworks,
+  networksWithPeers,
+  type PolicyNetwork,
+  policyNetworks,
+} from './policy-networks.ts';
 import { policyTables } from './policy-table.ts';
 import { type Binding, portTables } from './port-table.ts';
 import { beyondLimit, policyProblems } from './problems.ts';
@@ -39,6 +45,8 @@ const COLLECT_MS = 5 * 60_000;
 /** Stands in for refused tables. The earlier ones might permit what has been revoked. */
 const NOTHING_PERMITTED: readonly Table[] = [];
 
+const cachedPolicyTables = cached(policyTables);
+
 export class Enforcer implements Feature {
   readonly denials: DenialLog;
   readonly #log: Log;
@@ -48,6 +56,7 @@ export class Enforcer implements Feature {
   /** Why the policies cannot follow the containers; null if they can. */
   #obstacle: Obstacle | null = null;
   #networks: readonly PolicyNetwork[] | null = null;
+  #withPeers: readonly PolicyNetwork[] | undefined;
   #bindings: Bindings = { bound: [], unbound: [] };
   /** The catalog from which the bindings were read. */
   #boundFor: Catalog | null = null;
@@ -137,7 +146,7 @@ export class Enforcer implements Feature {
 
     // New settings may replace the tables with their records. Otherwise a new container should not wait for those.
     if (hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
-    const packetTables = policyTables(networks);
+    const packetTables = this.#packetTables(catalog);
     await this.#tables.set(
       (match) => [...packetTables, ...portTables(networks, bound, match)],
       NOTHING_PERMITTED,
@@ -147,6 +156,12 @@ export class Enforcer implements Feature {
       bound.filter(({ port }) => !knownPorts.has(port)),
     );
     if (!hasNewSettings) await this.denials.collect(allPolicyNetworks(catalog));
+  }
+
+  /** Most changes in a large cluster concern no local container, and leave these tables the same. */
+  #packetTables(catalog: Catalog): readonly Table[] {
+    this.#withPeers = reuse(this.#withPeers, networksWithPeers(catalog));
+    return cachedPolicyTables(this.#withPeers);
   }
 
   /** A new container's own announcement was dropped, so this host may still send to the address's last owner. */

@@ -3,9 +3,10 @@
 import type { ContainerIdentity } from '../../cluster/state/identities.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { cached } from '../../lib/immutable.ts';
+import { cached, concat, NONE } from '../../lib/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 import { type NetworkWithSlice, networkAt } from '../catalog/container-networks.ts';
+import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';
 
 export interface PolicyNetwork extends NetworkWithSlice {
   readonly local: readonly ContainerIdentity[];
@@ -18,18 +19,54 @@ export function policyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
   return allPolicyNetworks(catalog).filter(({ id }) => catalog.settings.policedNetworks.includes(id));
 }
 
-export function allPolicyNetworks({ settings, hosts }: Catalog): readonly PolicyNetwork[] {
-  const { named } = settings.networks;
-  return named.filter(hasPolicy).map((network) => {
-    const on = ({ identities }: CatalogHost): readonly ContainerIdentity[] =>
-      byNetwork(named)(identities).get(network.id) ?? [];
-    return {
-      ...network,
-      local: hosts.filter(({ isOwn }) => isOwn).flatMap(on),
-      remote: hosts.filter(({ isOwn }) => !isOwn).flatMap(on),
-    };
+export function allPolicyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
+  return catalog.settings.networks.named.filter(hasPolicy).map((network) => {
+    const { local, remoteByHost } = containersOn(catalog, network);
+    return { ...network, local, remote: concat(remoteByHost) };
   });
 }
+
+/**
+ * Like `policyNetworks`, with only those remote containers that this host's rules name: the clients and servers of
+ * local ones. No other packets pass this host.
+ */
+export function networksWithPeers(catalog: Catalog): readonly PolicyNetwork[] {
+  const { networks, policedNetworks } = catalog.settings;
+  const policed = networks.named.filter(({ id }) => policedNetworks.includes(id));
+  return policed.map((network) => {
+    const { local, remoteByHost } = containersOn(catalog, network);
+    const peersAmong = peerFilter(network)(local);
+    return { ...network, local, remote: concat(remoteByHost.map(peersAmong)) };
+  });
+}
+
+type Identities = readonly ContainerIdentity[];
+
+function containersOn(
+  { settings, hosts }: Catalog,
+  { id }: NetworkWithSlice,
+): { readonly local: Identities; readonly remoteByHost: readonly Identities[] } {
+  const split = byNetwork(settings.networks.named);
+  const on = (host: CatalogHost | undefined): Identities => split(host?.identities ?? NONE).get(id) ?? NONE;
+  return {
+    local: on(hosts.find(({ isOwn }) => isOwn)),
+    remoteByHost: hosts.filter(({ isOwn }) => !isOwn).map(on),
+  };
+}
+
+const peerFilter = cached((network: NetworkWithSlice) =>
+  cached((local: Identities) => {
+    const localSelectors = new Set(local.flatMap(selectorsOf));
+    const grants = [...networkGrants(network), ...local.flatMap(ownGrants)];
+    const accepted = new Set(grants.map(({ selector }) => selector));
+    const isClient = (remote: ContainerIdentity): boolean =>
+      selectorsOf(remote).some((selector) => accepted.has(selector));
+    // The network's own list needs no entry for a server.
+    const isServer = (remote: ContainerIdentity): boolean =>
+      ownGrants(remote).some(({ selector }) => localSelectors.has(selector));
+    return cached((remote: Identities) => remote.filter((each) => isClient(each) || isServer(each)));
+  }),
+);
 
 const byNetwork = cached((networks: readonly NetworkWithSlice[]) =>
   cached((identities: readonly ContainerIdentity[]) =>

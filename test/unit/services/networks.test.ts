@@ -12,7 +12,6 @@ import { localContainers } from '../../../src/services/catalog/local/local-conta
 import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
 import { published } from '../../../src/services/catalog/local/published.ts';
 import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
-import { interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { namingProblems } from '../../../src/services/dns/problems.ts';
 import { requireOneOwner } from '../../../src/services/dns/resolve/ambiguous-name.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
@@ -29,6 +28,7 @@ import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
 import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
 import type { Resolver } from '../../../src/services/dns/upstream/upstream.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
+import { interceptedNames } from './intercepted-names.ts';
 import { query } from './query.ts';
 import { host, named } from './samples.ts';
 

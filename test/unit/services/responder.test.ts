@@ -4,7 +4,6 @@ import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { containerNetworks } from '../../../src/services/catalog/container-networks.ts';
 import type { Query } from '../../../src/services/dns/intercept/interceptor.ts';
-import { interceptedNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { type Answer, readQuestion, TYPE, writeAnswer } from '../../../src/services/dns/resolve/message.ts';
 import { Responder } from '../../../src/services/dns/resolve/responder.ts';
@@ -12,6 +11,7 @@ import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
 import type { Upstream } from '../../../src/services/dns/upstream/upstream.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
 import { networkConfig, nodeIdOf, snapshot } from '../../support/leases.ts';
+import { interceptedNames } from './intercepted-names.ts';
 import { query } from './query.ts';
 import { host, locals, named } from './samples.ts';
 

@@ -7,6 +7,7 @@
  */
 
 import { DOMAIN } from '../../../config/domain.ts';
+import { SetUnion } from '../../../lib/set-union.ts';
 import type { NamedSet, ObjectName } from '../../../linux/firewall/nft-description.ts';
 import { nameBytes, TYPE } from '../resolve/message.ts';
 
@@ -38,45 +39,61 @@ export const TYPES_SET: NamedSet = {
   elements: [TYPE.a, TYPE.ptr, TYPE.mx, TYPE.aaaa].map((type) => `0x${type.toString(16)}`),
 };
 
+/** Some names as elements of sets. */
+export interface EncodedNames {
+  readonly starts: ReadonlySet<string>;
+  /** By their width in bytes. */
+  readonly pieces: ReadonlyMap<number, ReadonlySet<string>>;
+  readonly lengths: ReadonlySet<number>;
+}
+
+export function encodeNames(names: readonly string[]): EncodedNames {
+  const starts = new Set<string>();
+  const pieces = new Map<number, Set<string>>();
+  const lengths = new Set<number>();
+  for (const name of names) {
+    const bytes = foldedBytes(name);
+    const width = Math.min(bytes.length, PIECE_BYTES);
+    const ofWidth = pieces.get(width) ?? new Set();
+    for (const at of pieceOffsets(bytes.length)) ofWidth.add(element(bytes, at, width));
+    starts.add(element(bytes, 0, START_BYTES));
+    pieces.set(width, ofWidth);
+    lengths.add(bytes.length);
+  }
+  return { starts, pieces, lengths };
+}
+
 /** Gives a query the `verdict` unless it begins like one of `names`. That spares most external names the rules of `matchNames`. */
-export function skipOthers(names: Iterable<string>, verdict: string): Match {
-  const starts = new Set([...names].map((name) => element(nameBytes(name), 0, START_BYTES)));
+export function skipOthers(names: readonly EncodedNames[], verdict: string): Match {
   return {
-    sets: [pieceSet('tsf-starts', START_BYTES, [...starts])],
+    sets: [pieceSet('tsf-starts', START_BYTES, new SetUnion(names.map(({ starts }) => starts)))],
     rules: [`${lookUp(0, START_BYTES, 'tsf-starts', '!=')} ${verdict}`],
   };
 }
 
 /** Jumps to the chain `target` with a query for exactly one of `names`. Needs TYPES_SET. */
-export function matchNames(target: ObjectName, names: Iterable<string>): Match {
-  const elements = new Map<number, Set<string>>();
+export function matchNames(target: ObjectName, names: readonly EncodedNames[]): Match {
   const lengths = new Set<number>();
-  for (const name of names) {
-    const bytes = nameBytes(name);
-    const width = Math.min(bytes.length, PIECE_BYTES);
-    const pieces = elements.get(width) ?? new Set();
-    for (const at of pieceOffsets(bytes.length)) pieces.add(element(bytes, at, width));
-    elements.set(width, pieces);
-    lengths.add(bytes.length);
-  }
+  for (const some of names) for (const length of some.lengths) lengths.add(length);
+  const ascending = [...lengths].sort((a, b) => a - b);
+  const widths = new Set(ascending.map((length) => Math.min(length, PIECE_BYTES)));
   const setOf = (width: number): ObjectName => `${target}-${width}`;
   return {
-    sets: [...elements]
-      .sort(([a], [b]) => a - b)
-      .map(([width, pieces]) => pieceSet(setOf(width), width, [...pieces])),
-    rules: [...lengths]
-      .sort((a, b) => a - b)
-      .map((length) => {
-        const width = Math.min(length, PIECE_BYTES);
-        const pieces = pieceOffsets(length).map((at) => lookUp(at, width, setOf(width)));
-        return `${payload(length, 2)} @${TYPES_SET.name} ${pieces.join(' ')} goto ${target}`;
-      }),
+    sets: [...widths].map((width) => {
+      const parts = names.map(({ pieces }) => pieces.get(width)).filter((part) => part !== undefined);
+      return pieceSet(setOf(width), width, new SetUnion(parts));
+    }),
+    rules: ascending.map((length) => {
+      const width = Math.min(length, PIECE_BYTES);
+      const pieces = pieceOffsets(length).map((at) => lookUp(at, width, setOf(width)));
+      return `${payload(length, 2)} @${TYPES_SET.name} ${pieces.join(' ')} goto ${target}`;
+    }),
   };
 }
 
 /** Jumps to the chain `target` with a query of any type whose name contains our domain. */
 export function matchDomain(target: ObjectName): Match {
-  const domain = nameBytes(DOMAIN);
+  const domain = foldedBytes(DOMAIN);
   const pieces = Array.from({ length: DOMAIN_STRIDE }, (_, at) => element(domain, at, PIECE_BYTES));
   const offsets = Array.from(
     { length: Math.ceil(PREFIX_BYTES_MAX / DOMAIN_STRIDE) + 1 },
@@ -106,12 +123,19 @@ function pieceOffsets(length: number): readonly number[] {
   return Array.from({ length: Math.ceil(length / PIECE_BYTES) }, (_, i) => Math.min(i * PIECE_BYTES, last));
 }
 
-function pieceSet(name: ObjectName, width: number, elements: readonly string[]): NamedSet {
+function pieceSet(name: ObjectName, width: number, elements: NamedSet['elements']): NamedSet {
   return { name, declaration: [`typeof ${payload(0, width)}`], elements };
 }
 
+/** A name as it is in a query, with the case bit set in every byte. */
+function foldedBytes(name: string): Buffer {
+  const bytes = nameBytes(name);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = (bytes[at] ?? 0) | CASE_BIT;
+  return bytes;
+}
+
 function element(bytes: Buffer, at: number, width: number): string {
-  return `0x${Buffer.from(bytes.subarray(at, at + width).map((byte) => byte | CASE_BIT)).toString('hex')}`;
+  return `0x${bytes.toString('hex', at, at + width)}`;
 }
 
 function lookUp(at: number, width: number, set: ObjectName, operator = '=='): string {

@@ -10,6 +10,8 @@
 
 import { BRIDGE_PREFIX, bridgeOf } from '../../../cluster/state/named-network.ts';
 import { dnsAddressOf } from '../../../config/domain.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import { cached } from '../../../lib/immutable.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../../lib/net/ip.ts';
 import {
@@ -24,6 +26,8 @@ import { FAMILY_WORDS, hex } from '../../../linux/firewall/nft-text.ts';
 import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import {
+  type EncodedNames,
+  encodeNames,
   type Match,
   matchDomain,
   matchNames,
@@ -65,6 +69,8 @@ const BURST_QUERIES_MAX = 2_000;
 const SENDERS_MAX = 4_096;
 /** The size of a set with one element. An expired element keeps its place until the kernel collects it. */
 const BEATS_MAX = 16;
+const DOMAIN_MATCH = matchDomain('tsf-take');
+const UNLISTED_CHAIN = regularChain('tsf-unlisted', matchShortNames('tsf-sample'));
 
 /** What happens to queries for a name in the 30 seconds after the agent has gone. */
 const GRACES = ['held', 'held-for-containers', 'released'] as const;
@@ -78,8 +84,8 @@ export interface Interception {
   /** The subnets of this host's containers, of both families. */
   readonly subnets: readonly Cidr[];
   readonly networks: readonly NetworkWithSlice[];
-  /** The names to intercept beside those in our domain. */
-  readonly names: ReadonlyMap<string, Grace>;
+  /** The names to intercept beside those in our domain, in shards. One that keeps its identity is encoded only once. */
+  readonly names: readonly ReadonlyMap<string, Grace>[];
   /** Whether every other query is intercepted too, while the agent runs. */
   readonly takesAll: boolean;
   /** The containers that get no short names, such as DNS servers. Their queries are never held. */
@@ -98,17 +104,19 @@ export type Diversion = 'rewrite' | 'redirect';
 
 /** Returns a function that describes the table of a family. The matches for the names are computed once. */
 export function namesTables(interception: Interception): (family: Family, diversion: Diversion) => Table {
-  const names = [...interception.names];
-  const listed = GRACES.map((grace) =>
-    matchNames(
-      `tsf-${grace}`,
-      names.filter(([, each]) => each === grace).map(([name]) => name),
-    ),
-  );
+  const shards = interception.names.map(encodeShard);
+  const namesWith = (grace: Grace): readonly EncodedNames[] =>
+    shards.flatMap((shard) => shard.get(grace) ?? []);
+  const listed = GRACES.map((grace) => matchNames(`tsf-${grace}`, namesWith(grace)));
   const forOthers = interception.networks.length > 0 ? 'goto tsf-unlisted' : 'accept';
-  const filter = interception.takesAll ? [] : [skipOthers(interception.names.keys(), forOthers)];
+  const filter = interception.takesAll ? [] : [skipOthers(GRACES.flatMap(namesWith), forOthers)];
   return (family, diversion) => namesTable(family, diversion, interception, [...filter, ...listed]);
 }
+
+const encodeShard = cached((graces: ReadonlyMap<string, Grace>) => {
+  const byGrace = groupBy(graces.keys(), (name) => graces.get(name));
+  return new Map([...byGrace].map(([grace, names]) => [grace, encodeNames(names)]));
+});
 
 function namesTable(
   family: Family,
@@ -122,7 +130,6 @@ function namesTable(
   const fromContainer = 'iif != 0';
   // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
   const acceptUnlessUdp = `${family === 4 ? 'ip protocol' : 'meta l4proto'} != udp accept`;
-  const domain = matchDomain('tsf-take');
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
     filterChain('tsf-prerouting', 'prerouting', PRIORITY, [
@@ -180,13 +187,13 @@ function namesTable(
     ...(hasNetworks
       ? [
           regularChain('tsf-networks', [...(family === 4 ? networks.flatMap(networkRules) : []), 'accept']),
-          regularChain('tsf-unlisted', matchShortNames('tsf-sample')),
+          UNLISTED_CHAIN,
           regularChain('tsf-sample', [
             `limit rate ${SAMPLES_PER_SECOND_MAX}/second burst ${SAMPLES_PER_SECOND_MAX} packets log group ${SAMPLE_GROUP}`,
           ]),
         ]
       : []),
-    { name: 'tsf-domain', rules: domain.rules },
+    { name: 'tsf-domain', rules: DOMAIN_MATCH.rules },
     {
       name: 'tsf-held',
       rules: [`${fromHost} meta skuid 0 udp dport @tsf-recent goto tsf-take`, 'goto tsf-held-for-containers'],
@@ -219,7 +226,7 @@ function namesTable(
     addressSet('tsf-dns-servers', family, dnsServers),
     addressSet('tsf-non-members', family, nonMembers),
     TYPES_SET,
-    ...[domain, ...listed].flatMap((match) => match.sets),
+    ...[DOMAIN_MATCH, ...listed].flatMap((match) => match.sets),
   ];
   return { family: ip, sets, chains };
 }

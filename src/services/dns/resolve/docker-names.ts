@@ -5,14 +5,14 @@
 
 import { isShortId } from '../../../cluster/state/names.ts';
 import { NETWORK_NAME } from '../../../runtime/names.ts';
-import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
+import type { Client } from '../../catalog/local/local-container.ts';
 import type { Directory } from './directory.ts';
 import { type Meaning, orNull, type Scope } from './lookup.ts';
 import { resolveQualified, resolveShort, running } from './network-lookup.ts';
 import { namesOf } from './target.ts';
 
 /** A network's id, which the shared one lacks, and the end of its NAME.NETWORK names. */
-type Suffix = { readonly id?: string; readonly suffix: string };
+export type Suffix = { readonly id?: string; readonly suffix: string };
 
 /** What such a name means to one container. Among projects and networks, an alias follows the rules of short names. */
 export function resolveDockerName(scope: Scope, client: Client, name: string): Meaning {
@@ -42,21 +42,17 @@ export function namesAtNetworks(
   return dockerNetworks(directory, clients).flatMap(({ id, suffix }) => (id ? name + suffix : []));
 }
 
-/** All such names on the networks of these containers. Their services count even before they have an address. */
-export function listDockerNames(directory: Directory, clients: readonly LocalContainer[]): readonly string[] {
-  const services = clients.flatMap((each) =>
-    each.service ? namesAtNetworks(directory, [each], each.service) : [],
-  );
-  const known = dockerNetworks(directory, clients).flatMap(({ id, suffix }) => {
+/** All such names on these networks. */
+export function listDockerNames(directory: Directory, networks: readonly Suffix[]): readonly string[] {
+  return networks.flatMap(({ id, suffix }) => {
     const names = running(directory.on(id).targets).flatMap(namesOf);
     const aliases = names.filter((name) => name.includes('.'));
     return [...aliases, ...names.filter((name) => !isShortId(name)).map((name) => name + suffix)];
   });
-  return [...known, ...services];
 }
 
 /** The networks of these clients on which Docker resolves names. */
-function dockerNetworks({ networks }: Directory, clients: readonly Client[]): readonly Suffix[] {
+export function dockerNetworks({ networks }: Directory, clients: readonly Client[]): readonly Suffix[] {
   const named = networks.filter(({ id }) => clients.some((client) => client.networks.includes(id)));
   const shared = clients.some(({ hasDockerNames }) => hasDockerNames) ? [{ suffix: `.${NETWORK_NAME}` }] : [];
   return [...named.map(({ id, name }) => ({ id, suffix: `.${name.toLowerCase()}` })), ...shared];

@@ -1,0 +1,120 @@
+/** Decides from the facts about names which of them the kernel lists, and what happens to each while no agent runs. Pure. */
+import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
+import { splitName } from '../../catalog/name-grammar.ts';
+import type { Fact, FactKind } from './name-facts.ts';
+import type { Grace } from './ruleset.ts';
+
+/** The longest name that DNS allows. */
+const NAME_LENGTH_MAX = 253;
+
+type ClientKind = Pick<Client, 'getsShortNames' | 'isOnNetwork' | 'networks'>;
+
+/** Who looks up names on this host. Most starts and stops of local containers leave it the same. */
+export interface Audience {
+  readonly all: readonly ClientKind[];
+  /** The kernel cannot tell for which of these Docker forwards a query, nor Docker from other programs of root. */
+  readonly forwarded: readonly ClientKind[];
+}
+
+export function audienceOf(containers: readonly LocalContainer[]): Audience {
+  const forwarded = containers.filter(({ isRunning, usesDockerDns }) => isRunning && usesDockerDns);
+  return { all: kindsOf(containers), forwarded: kindsOf(forwarded) };
+}
+
+function kindsOf(containers: readonly LocalContainer[]): readonly ClientKind[] {
+  const kinds = new Map<string, ClientKind>();
+  for (const { getsShortNames, isOnNetwork, networks } of containers)
+    kinds.set(`${getsShortNames} ${isOnNetwork} ${networks}`, { getsShortNames, isOnNetwork, networks });
+  return [...kinds.keys()].sort().flatMap((key) => kinds.get(key) ?? []);
+}
+
+/**
+ * A name's grace depends only on the facts about that name and, for NAME.HOST, about NAME. A later fact overrides an
+ * earlier one. Unless `isComplete`, running containers are not listed.
+ */
+export function gracesOf(
+  facts: readonly Fact[],
+  audience: Audience,
+  isComplete: boolean,
+): ReadonlyMap<string, Grace> {
+  const answered = namesWith(facts, 'answered');
+  const passedOn = namesWith(facts, 'passed-on');
+  const external = namesWith(facts, 'external');
+  const { isForeign, servesOthers } = visibility(facts, audience);
+  const servesNetwork = audience.forwarded.some(({ getsShortNames }) => getsShortNames);
+  const graces = new Map<string, Grace>();
+
+  const held = (name: string, mayBeWantedByOthers: boolean): Grace => {
+    const isOnlyOurs = !passedOn.has(name) && (answered.has(name) || !mayBeWantedByOthers);
+    return servesNetwork && isOnlyOurs ? 'held' : 'held-for-containers';
+  };
+  const released = (name: string): Grace | null => (external.has(name) ? null : 'released');
+  const dotted = (name: string): Grace | null => {
+    if (external.has(name)) return null;
+    return answered.has(name) || !endsLikePublicName(name) ? held(name, false) : 'released';
+  };
+  const conclusionFrom = ({ kind, name, network }: Fact): Grace | null => {
+    switch (kind) {
+      case 'running':
+        if (!isComplete) return null;
+        return isForeign(name) ? released(name) : held(name, servesOthers(name));
+      case 'owned':
+        return network === undefined || isForeign(name) ? null : held(name, true);
+      case 'link':
+        return held(name, servesOthers(name));
+      // A project's name is denied while its service is stopped, and must not go to a machine of the LAN.
+      case 'local-project':
+        return held(name, true);
+      case 'host':
+        return name.includes('.') ? dotted(name) : held(name, true);
+      case 'at-host':
+        return isForeign(splitName(name)[0]) ? released(name) : dotted(name);
+      case 'shared':
+        return graces.get(name) ?? 'released';
+      case 'in-use':
+        return held(name, false);
+      default:
+        return null;
+    }
+  };
+
+  for (const fact of facts) {
+    const grace = conclusionFrom(fact);
+    if (grace !== null && fact.name.length <= NAME_LENGTH_MAX) graces.set(fact.name, grace);
+  }
+  return graces;
+}
+
+interface Visibility {
+  /** Whether a name is only on named networks that no container of this host is on. */
+  readonly isForeign: (name: string) => boolean;
+  /** Whether Docker also forwards the queries of containers to which the name means nothing. */
+  readonly servesOthers: (name: string) => boolean;
+}
+
+function visibility(facts: readonly Fact[], { all, forwarded }: Audience): Visibility {
+  const networksOf = new Map<string, Fact['network'][]>();
+  for (const { kind, name, network } of facts) {
+    if (kind !== 'running' && kind !== 'owned') continue;
+    const networks = networksOf.get(name);
+    if (networks === undefined) networksOf.set(name, [network]);
+    else if (!networks.includes(network)) networks.push(network);
+  }
+  const mayBeOn = (name: string, network: Fact['network']): boolean =>
+    networksOf.get(name)?.includes(network) ?? true;
+  const sees = ({ isOnNetwork, networks }: ClientKind, name: string): boolean =>
+    (isOnNetwork && mayBeOn(name, undefined)) || networks.some((id) => mayBeOn(name, id));
+  return {
+    isForeign: (name) => !mayBeOn(name, undefined) && !all.some((client) => sees(client, name)),
+    servesOthers: (name) => forwarded.some((client) => !client.getsShortNames || !sees(client, name)),
+  };
+}
+
+function namesWith(facts: readonly Fact[], kind: FactKind): ReadonlySet<string> {
+  return new Set(facts.filter((fact) => fact.kind === kind).map(({ name }) => name));
+}
+
+/** Whether the last label could be a top-level domain. */
+function endsLikePublicName(name: string): boolean {
+  return /\.([a-z]{2,}|xn--[^.]+)$/.test(name);
+}
