@@ -19,7 +19,7 @@ import type { FrameStream } from './stream.ts';
 
 type Settings = Pick<
   PeerTransportOptions,
-  'self' | 'bind' | 'tls' | 'endpointsOf' | 'connectsByItself' | 'onDisowned'
+  'self' | 'bind' | 'tls' | 'endpointsOf' | 'connectsByItself' | 'heeds' | 'onDisowned'
 >;
 
 /** What the Connector needs of its transport. */
@@ -120,6 +120,7 @@ export class Connector {
   }
 
   #onRefusal(by: ReplicaId, refusal: Refusal): void {
+    if (this.#settings.heeds?.(by, 'refusals') === false) return;
     if (refusal.reason === 'identity') this.#settings.onDisowned?.(by);
     const { position } = this.#owner.hello();
     if (refusal.reason !== 'rolled-back' || !isBehind(position, refusal.seen)) return;

@@ -30,6 +30,11 @@ export interface PeerTransportOptions {
    */
   readonly mayConnect?: (replica: ReplicaId, address: string) => boolean;
   /**
+   * Decides whether this replica acts on what an authentic replica says; by default it does. After `false` its Raft
+   * `messages` are dropped, or its `refusals` no longer count as proof of a removal or a rollback. Requests still work.
+   */
+  readonly heeds?: (replica: ReplicaId, what: 'messages' | 'refusals') => boolean;
+  /**
    * Answers the requests of members and of anonymous callers. Without it all are refused. The caller sees a rejection as a
    * TransportError `remote`; only members see its message.
    */

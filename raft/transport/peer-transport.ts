@@ -274,7 +274,7 @@ export class PeerTransport implements Transport {
     const message = decodeMessage(bytes);
     if (message.from !== sender || message.to !== this.#options.self)
       throw new DecodeError(`replica ${sender} sent a message from ${message.from} to ${message.to}`);
-    if (this.#isRunning) this.onMessage(message);
+    if (this.#isRunning && this.#options.heeds?.(sender, 'messages') !== false) this.onMessage(message);
   }
 
   /**

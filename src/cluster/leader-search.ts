@@ -3,7 +3,7 @@
  * is behind NAT or a firewall. So it tries its contacts and the DNS names of the voters, and asks the members that it knows
  * where the leader is. All of these are only hints: the host at that address has to prove that it is a member.
  */
-import type { X509Certificate } from 'node:crypto';
+import { X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../raft/index.ts';
 import { backoffMs } from '../lib/backoff.ts';
 import { deadline } from '../lib/deadline.ts';
@@ -15,7 +15,7 @@ import type { Credentials } from './certificates/credentials.ts';
 import type { KnownMember } from './cluster-file.ts';
 import { hasAddress, namedEndpoints, resolveEndpoints } from './dns-names.ts';
 import { endpointsFrom } from './member-endpoints.ts';
-import { probe } from './probe.ts';
+import { isProvenLeader, probe } from './probe.ts';
 import { leaseKey } from './state/lease.ts';
 import { type ClusterState, memberByReplica, ownLease } from './state/state.ts';
 
@@ -31,7 +31,7 @@ export interface LeaderlessReplica {
   readonly id: ReplicaId;
   readonly raft: Pick<RaftStatus, 'leader'>;
   readonly state: ClusterState | null;
-  readonly credentials: Pick<Credentials, 'isReplica'>;
+  readonly credentials: Pick<Credentials, 'isReplica' | 'caCert'>;
   knownVoters(): readonly KnownMember[];
 }
 
@@ -154,9 +154,26 @@ export class LeaderSearch implements AsyncDisposable {
     // An address only, so that a response cannot make this host look up a name.
     if (hint === null || !hasAddress(hint)) return;
     const leader = await this.#identify(hint, signal);
-    if (leader?.isLeader !== true || this.#replica.raft.leader !== null) return;
+    if (leader?.isLeader !== true) return;
+    const isKnownVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === leader.id);
+    if (!isKnownVoter && !(await this.#hasCaKey(leader.id, hint, signal))) return;
+    if (this.#replica.raft.leader !== null) return;
     this.#found = leader.id;
     this.#options.onFound(leader.id, hint);
+  }
+
+  /** A learner could claim to lead, but has no key of the CA that this host knows, or of a successor. */
+  #hasCaKey(leader: ReplicaId, endpoint: Endpoint, signal: AbortSignal): Promise<boolean> {
+    const { credentials, state } = this.#replica;
+    const known = new X509Certificate(credentials.caCert(state)).publicKey;
+    const trustedCa = (
+      leaf: X509Certificate,
+      issuers: readonly X509Certificate[],
+    ): X509Certificate | undefined => {
+      const isCertified = [leaf, ...issuers].some((certificate) => certificate.verify(known));
+      return isCertified && credentials.isReplica(leaf, leader, state) ? issuers[0] : undefined;
+    };
+    return isProvenLeader(endpoint, trustedCa, deadline(PROBE_MS, signal));
   }
 
   /** Asks the host at an endpoint for the leader; null unless it is a member of this cluster. */

@@ -27,6 +27,7 @@ import { hasAddress } from './dns-names.ts';
 import { type ClockReading, NO_READING } from './downtime.ts';
 import { askLeader, Leadership } from './leader.ts';
 import { LeaderSearch } from './leader-search.ts';
+import { learnerEndpoints, mayBothVote, tunnelAddress } from './learner-peers.ts';
 import { AddressSearch } from './member-addresses.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 import { MemberLevels } from './member-levels.ts';
@@ -94,6 +95,8 @@ export class Replica implements AsyncDisposable {
   readonly #listeners = new Set<() => void>();
   readonly #sessionListeners = new Set<(peer: ReplicaId) => void>();
   readonly #peerSet: PeerSet;
+  /** The argument of `connectToLearners`. */
+  #learnerPeers: readonly ReplicaId[] = [];
   /** The last member that rejected a session with this replica because the member has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
   /** The callback of `hold`; null while the replica is not held. */
@@ -122,7 +125,9 @@ export class Replica implements AsyncDisposable {
       bind: options.bind,
       tls: credentials.tls,
       endpointsOf: (peer) => replica?.endpointsOf(peer) ?? [],
-      connectsByItself: (peer) => replica?.raft.configuration.learners.includes(peer) === true,
+      connectsByItself: (peer) =>
+        replica?.raft.configuration.learners.includes(peer) === true && !replica.#isFellowLearner(peer),
+      heeds: (peer, what) => replica === undefined || replica.#heeds(peer, what),
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },
@@ -283,7 +288,17 @@ export class Replica implements AsyncDisposable {
 
   /** The peers of this replica, connected or not, and when the last message from each arrived. */
   peers(): readonly PeerStatus[] {
-    return this.#transport.peers();
+    return this.#transport.peers().filter(({ replica }) => !this.#isFellowLearner(replica));
+  }
+
+  /**
+   * Keeps sessions with these learners too, for requests. Such a session may run through the container network, so it
+   * is no evidence of a host's address, and `peers` leaves it out.
+   */
+  connectToLearners(learners: readonly ReplicaId[]): void {
+    if (this.#closing !== null || learners.join() === this.#learnerPeers.join()) return;
+    this.#learnerPeers = learners;
+    this.#peerSet.update();
   }
 
   /** The members whose agents have a session with this one, whether or not their disks work. */
@@ -330,7 +345,7 @@ export class Replica implements AsyncDisposable {
    */
   hold(onContact: (address: string) => void): void {
     this.#onContact = onContact;
-    for (const { replica } of this.peers()) this.#transport.disconnect(replica);
+    for (const { replica } of this.#transport.peers()) this.#transport.disconnect(replica);
   }
 
   /** Ends `hold`, and connects at once. `addresses` are those of this host. */
@@ -372,6 +387,7 @@ export class Replica implements AsyncDisposable {
 
   /** Sends a request to another member and returns its answer; undefined when the member cannot be asked now. */
   async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
+    if (!this.reachesAgent(to) && this.#isFellowLearner(to)) return undefined;
     try {
       return parseRpcAnswer(await this.#transport.request(to, encodeRpc(request), { signal }));
     } catch (error) {
@@ -406,6 +422,8 @@ export class Replica implements AsyncDisposable {
   /** The addresses at which this host may reach a replica, those from its member record first. */
   endpointsOf(replica: ReplicaId): readonly Endpoint[] {
     if (this.#addressSearch.isPreferred(replica)) return this.#addressSearch.of(replica);
+    if (this.#learnerPeers.includes(replica) && this.#isFellowLearner(replica))
+      return learnerEndpoints(this.state, this.id, replica);
     return this.#endpointsFrom(memberByReplica(this.state, this.id), replica);
   }
 
@@ -521,8 +539,32 @@ export class Replica implements AsyncDisposable {
     const isBehindNat = memberByReplica(this.state, this.id)?.behindNat === true;
     this.#transport.silenceMsMax = isBehindNat ? NAT_SILENCE_MS : undefined;
     this.leaderSearch.update();
+    this.#leaveTunnel();
     this.#peerSet.update();
     for (const listener of this.#listeners) listener();
+  }
+
+  /** Whether this replica and the peer are both learners, as far as this one knows. */
+  #isFellowLearner(peer: ReplicaId): boolean {
+    const { role, leader, configuration } = this.raft;
+    if (role !== 'learner' || peer === leader || this.leaderSearch.found.includes(peer)) return false;
+    // A new host that replays the log passes through configurations in which today's voters are learners.
+    return configuration.learners.includes(this.id) && configuration.learners.includes(peer);
+  }
+
+  /** A learner acts only for itself. One that has become the leader meanwhile proves that to `leaderSearch`. */
+  #heeds(peer: ReplicaId, what: 'messages' | 'refusals'): boolean {
+    if (!this.#isFellowLearner(peer)) return true;
+    return what === 'messages' && mayBothVote(this.state, this.id, peer);
+  }
+
+  /** After a promotion a session carries Raft, which must not run through the network that depends on it. */
+  #leaveTunnel(): void {
+    for (const peer of this.#learnerPeers) {
+      if (this.#isFellowLearner(peer)) continue;
+      const isInTunnel = this.sessionWith(peer)?.localAddress === tunnelAddress(this.state, this.id);
+      if (isInTunnel) this.#transport.disconnect(peer);
+    }
   }
 
   #sessionChanged(peer: ReplicaId): void {
@@ -543,14 +585,14 @@ export class Replica implements AsyncDisposable {
 
   /**
    * The peers to connect to. A voter connects to all members, so that it can take over as leader at once; a learner
-   * connects to the voters only.
+   * connects to the voters, and to other learners only for their lists.
    */
   #wantedPeers(): readonly ReplicaId[] {
     const { role, configuration } = this.raft;
     const all = new Set([
       ...this.#voters(),
       ...this.leaderSearch.found,
-      ...(role === 'learner' ? [] : configuration.learners),
+      ...(role === 'learner' ? this.#learnerPeers : configuration.learners),
     ]);
     all.delete(this.id);
     return [...all];
