@@ -41,7 +41,7 @@ export class HostWatch implements AsyncDisposable {
   readonly #lapsesAtMs = new Map<NodeId, number>();
   #unreachable: ReadonlySet<NodeId> = new Set();
   #gone: ReadonlySet<NodeId> = new Set();
-  /** The hosts that have neither replied to a probe nor been confirmed, with the time of their next query. */
+  /** The hosts whose agent or list is in doubt, with the time of their next query. */
   #doubtful = new Map<NodeId, number>();
   #queryPauseMs = QUERY_PAUSE_MS;
   #liveness: ReadonlyMap<NodeId, Liveness> = new Map();
@@ -76,8 +76,8 @@ export class HostWatch implements AsyncDisposable {
     for (const host of this.#lapsesAtMs.keys()) if (!evidence.has(host)) this.#lapsesAtMs.delete(host);
     for (const host of this.#confirmed) if (!evidence.has(host)) this.#confirmed.delete(host);
     this.#reportReachability(evidence);
-    this.#planQueries(evidence, nowMs);
     this.#liveness = reuse(this.#liveness, this.#tracker.update(evidence, nowMs));
+    this.#planQueries(evidence, nowMs);
     this.#timer.wake(Math.min(this.#tracker.nextChangeMs, ...this.#lapsesAtMs.values()) - nowMs);
     return this.#liveness;
   }
@@ -135,7 +135,7 @@ export class HostWatch implements AsyncDisposable {
     this.#doubtful = new Map();
     for (const [host, { path, agent }] of evidence) {
       const lacksReply = path === 'probing' || path === 'never-replied';
-      if (lacksReply && agent === 'unconfirmed')
+      if ((lacksReply && agent === 'unconfirmed') || this.#tracker.doubtsList(host))
         this.#doubtful.set(host, before.get(host) ?? nowMs + FIRST_QUERY_MS);
     }
     this.#queryPauseMs = QUERY_PAUSE_MS * Math.ceil(evidence.size / 100);
@@ -150,6 +150,7 @@ export class HostWatch implements AsyncDisposable {
       this.#doubtful.set(host, nowMs + this.#queryPauseMs);
       if (!(await responds(host, signal))) return;
       this.#confirmed.add(host);
+      this.#tracker.trustList(host);
       onChange();
     });
     await Promise.all(queries);

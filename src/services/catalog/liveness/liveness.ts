@@ -24,7 +24,13 @@ export interface HostEvidence {
 }
 
 /** How long a host that is back stays out, unless its list arrives. */
-export const RETURN_MS = 2_000;
+const RETURN_MS = {
+  /** The list is due, unless the agent is too old to send one. */
+  agentRuns: 30_000,
+  /** The agent ran when the host was lost, and a busy one takes seconds to connect again. */
+  agentRan: 10_000,
+  noAgent: 2_000,
+} as const;
 
 export function hasAgent(liveness: Liveness): boolean {
   return liveness === 'up' || liveness === 'unverified';
@@ -45,8 +51,18 @@ function livenessOf({ path, agent }: HostEvidence): Liveness {
 interface Absence {
   /** The version of the host's list that may be from before the absence. */
   listVersion: string | null;
+  readonly hadAgent: boolean;
+  /** Since when the host is back; infinite while it is away. */
+  backAtMs: number;
   /** When the host counts as back even without a new list; infinite while it is away. */
   endsAtMs: number;
+}
+
+const AWAY = { backAtMs: Number.POSITIVE_INFINITY, endsAtMs: Number.POSITIVE_INFINITY } as const;
+
+function returnMs({ agent }: HostEvidence, { hadAgent }: Absence): number {
+  if (agent === 'confirmed') return RETURN_MS.agentRuns;
+  return hadAgent ? RETURN_MS.agentRan : RETURN_MS.noAgent;
 }
 
 export class LivenessTracker {
@@ -55,6 +71,18 @@ export class LivenessTracker {
   /** When the result of `update` changes without new evidence; infinite if it does not. */
   get nextChangeMs(): number {
     return Math.min(...[...this.#absences.values()].map(({ endsAtMs }) => endsAtMs));
+  }
+
+  /** Whether a host is back with the list from before. That has not changed, or its session is stuck. */
+  doubtsList(host: NodeId): boolean {
+    const absence = this.#absences.get(host);
+    return absence !== undefined && absence.listVersion !== null && Number.isFinite(absence.backAtMs);
+  }
+
+  /** To be called when a host has responded to a query. A newer list would have arrived before the response. */
+  trustList(host: NodeId): void {
+    const absence = this.#absences.get(host);
+    if (absence !== undefined && this.doubtsList(host)) absence.listVersion = null;
   }
 
   /** The liveness of the hosts that are not up. */
@@ -69,20 +97,22 @@ export class LivenessTracker {
   }
 
   #track(host: NodeId, evidence: HostEvidence, nowMs: number): Liveness {
-    const { listVersion } = evidence;
+    const { listVersion, agent } = evidence;
     const liveness = livenessOf(evidence);
     const absence = this.#absences.get(host);
     if (absence === undefined) {
-      if (liveness === 'lost') this.#absences.set(host, { listVersion, endsAtMs: Number.POSITIVE_INFINITY });
+      if (liveness === 'lost')
+        this.#absences.set(host, { listVersion, hadAgent: agent === 'confirmed', ...AWAY });
       return liveness;
     }
     // Whatever arrives after a break in the exchange is current.
     if (listVersion === null) absence.listVersion = null;
     if (liveness === 'lost') {
-      absence.endsAtMs = Number.POSITIVE_INFINITY;
+      Object.assign(absence, AWAY);
       return 'lost';
     }
-    absence.endsAtMs = Math.min(absence.endsAtMs, nowMs + RETURN_MS);
+    absence.backAtMs = Math.min(absence.backAtMs, nowMs);
+    absence.endsAtMs = absence.backAtMs + returnMs(evidence, absence);
     if (listVersion === absence.listVersion && nowMs < absence.endsAtMs) return 'lost';
     this.#absences.delete(host);
     return liveness;
