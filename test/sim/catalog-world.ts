@@ -21,6 +21,7 @@ import { untilAborted } from '../../src/lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../src/lib/errors.ts';
 import type { EngineContainer } from '../../src/runtime/containers/containers.ts';
 import { Announcer } from '../../src/services/announce/announcer.ts';
+import { IDENTITY_ANNOUNCEMENT } from '../../src/services/announce/identity-announcement.ts';
 import { LABEL_ANNOUNCEMENT } from '../../src/services/announce/label-announcement.ts';
 import { NAME_ANNOUNCEMENT } from '../../src/services/announce/name-announcement.ts';
 import { CatalogKeeper } from '../../src/services/catalog/catalog-keeper.ts';
@@ -36,12 +37,17 @@ export class World {
   readonly states: ClusterState[];
   /** The pairs of hosts whose agents cannot connect. Their containers still can. */
   readonly cuts = new Set<string>();
+  /** The same for pairs whose sessions stay open, because they have not noticed yet. */
+  readonly silentCuts = new Set<string>();
   readonly errors: unknown[] = [];
   readonly random: Random;
+  /** Called with each new catalog of any host. */
+  onCatalog: () => void = () => undefined;
 
   constructor(random: Random, voters: number, learners: number) {
     this.random = random;
     this.shop = shopCluster(voters + learners, 9);
+    this.shop.apply({ kind: 'network-update', id: SHOP, shareLabels: ['traefik'], policy: 'enforce' });
     const services = APPLICATIONS.map((name) => ({ network: SHOP, name: `${name}-service` }));
     this.shop.apply({ kind: 'assign-addresses', nodeId: node(1), services });
     this.states = [this.shop.log.state];
@@ -49,9 +55,18 @@ export class World {
     this.voters = this.hosts.slice(0, voters);
   }
 
+  mayConnect(a: SimulatedHost, b: SimulatedHost): boolean {
+    return a.agent !== null && b.agent !== null && !this.cuts.has(pairOf(a, b));
+  }
+
+  haveSession(a: SimulatedHost, b: SimulatedHost): boolean {
+    const dials = (from: SimulatedHost, to: SimulatedHost) =>
+      this.voters.includes(from) || from.agent?.learnerPeers.includes(to.id) === true;
+    return this.mayConnect(a, b) && (dials(a, b) || dials(b, a));
+  }
+
   areConnected(a: SimulatedHost, b: SimulatedHost): boolean {
-    const hasVoter = this.voters.includes(a) || this.voters.includes(b);
-    return a.agent !== null && b.agent !== null && hasVoter && !this.cuts.has(pairOf(a, b));
+    return this.haveSession(a, b) && !this.silentCuts.has(pairOf(a, b));
   }
 
   /** The leader, if this host reaches one. */
@@ -125,6 +140,7 @@ class SimulatedAgent {
   readonly keeper: CatalogKeeper;
   readonly clusterTime = 0;
   listServer: ListServer | null = null;
+  learnerPeers: readonly ReplicaId[] = [];
   readonly #world: World;
   readonly #host: SimulatedHost;
   readonly #lists: ListExchange;
@@ -142,7 +158,7 @@ class SimulatedAgent {
     const replica = () => this as unknown as Replica;
     const onError = (error: unknown) => void (error instanceof TsflannelError || world.errors.push(error));
     this.#lists = new ListExchange({ nodeId, onChange: () => this.keeper.refresh(), onError });
-    this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT].map(
+    this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT, IDENTITY_ANNOUNCEMENT].map(
       (announcement) => new Announcer({ nodeId, replica, announcement, onError }),
     );
     this.keeper = new CatalogKeeper({
@@ -158,7 +174,10 @@ class SimulatedAgent {
       wantsDns: true,
       responds: async () => false,
       onReachability: () => undefined,
-      onCatalog: () => this.#announce(),
+      onCatalog: () => {
+        this.#announce();
+        world.onCatalog();
+      },
       onError,
     });
     this.#lists.attach(replica());
@@ -170,10 +189,14 @@ class SimulatedAgent {
 
   get raft() {
     const voters = this.#world.voters.map(({ id }) => id);
-    return { leader: this.#world.leaderOf(this.#host)?.id ?? null, configuration: { voters, learners: [] } };
+    const learners = this.#world.hosts.slice(voters.length).map(({ id }) => id);
+    return { leader: this.#world.leaderOf(this.#host)?.id ?? null, configuration: { voters, learners } };
   }
 
   connectedAgents = () => [...this.#sessions.keys()].map(({ id }) => id);
+  connectToLearners = (learners: readonly ReplicaId[]) => {
+    this.learnerPeers = learners;
+  };
   reachesAgent = (id: ReplicaId) => this.connectedAgents().includes(id);
   peers = () => this.connectedAgents().map((replica) => ({ replica, connected: true }));
   onChange = (listener: () => void) => this.#listeners.push(listener);
@@ -183,10 +206,15 @@ class SimulatedAgent {
     const [peer, session] = [...this.#sessions].find(([{ id }]) => id === to) ?? [];
     const parsed = parseRpcRequest(encodeRpc(request));
     if (!peer || !session || parsed?.method !== 'lists') return undefined;
+    const travel = async () => {
+      do await this.#world.latency();
+      while (this.#world.silentCuts.has(pairOf(this.#host, peer.#host)) && !session.signal.aborted);
+    };
     const exchange = async () => {
-      await this.#world.latency();
+      await travel();
+      if (session.signal.aborted) return undefined;
       const response = await peer.listServer?.(this.id, parsed);
-      await this.#world.latency();
+      await travel();
       return response && parseRpcAnswer(encodeRpc(response));
     };
     return await untilAborted(untilAborted(exchange(), session.signal), signal);
@@ -211,7 +239,7 @@ class SimulatedAgent {
     const world = this.#world;
     const host = this.#host;
     const peers = world.hosts.flatMap(
-      (each) => (each !== host && world.areConnected(host, each) && each.agent) || [],
+      (each) => (each !== host && world.haveSession(host, each) && each.agent) || [],
     );
     for (const [peer, session] of this.#sessions)
       if (!peers.includes(peer) && this.#sessions.delete(peer)) session.abort();
@@ -219,7 +247,7 @@ class SimulatedAgent {
     if (host.canWrite && world.leaderOf(host))
       host.applied = world.random.integer(host.applied, world.states.length - 1);
 
-    const seen = `${host.applied} ${this.connectedAgents()} ${world.hosts.map(({ isOn }) => isOn)}`;
+    const seen = `${host.applied} ${this.raft.leader} ${this.connectedAgents()} ${world.hosts.map(({ isOn }) => isOn)}`;
     if (seen === this.#seen) return;
     this.#seen = seen;
     this.#probe();

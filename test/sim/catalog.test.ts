@@ -1,9 +1,11 @@
 /** Under random faults, names, service addresses and discovery lead to the application that is meant. */
-import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { afterEach, assert, beforeEach, expect, test, vi } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
 import { listDigest, loggedList } from '../../src/cluster/lists/host-list.ts';
+import { toIp } from '../../src/lib/net/ip.ts';
 import { destinationsOf } from '../../src/services/addresses/destinations.ts';
 import type { Catalog } from '../../src/services/catalog/catalog.ts';
+import { identityAt } from '../../src/services/catalog/permissions.ts';
 import { visibleContainers } from '../../src/services/discovery/visible-containers.ts';
 import { Directory } from '../../src/services/dns/resolve/directory.ts';
 import { targetsToOffer } from '../../src/services/dns/resolve/lookup.ts';
@@ -11,10 +13,11 @@ import { addressesOf } from '../../src/services/dns/resolve/target.ts';
 import { node } from '../unit/cluster/state/samples.ts';
 import { APPLICATIONS, pairOf, type SimulatedHost, World } from './catalog-world.ts';
 
-const SEEDS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 100 : 3;
+const SEED_COUNT = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 100 : 3;
+const SEEDS = Array.from({ length: SEED_COUNT }, (_, place) => place + 1);
 const ROUNDS = 40;
 const TICK_MS = 200;
-/** The promised time in which two agents that reach a voter know each other's containers. */
+/** The promised time in which two agents that reach a voter or each other know each other's containers. */
 const PROMISE_MS = 2_000;
 
 beforeEach(() => void vi.useFakeTimers());
@@ -72,6 +75,49 @@ function routesTo({ hosts, services }: Catalog, server: SimulatedHost, applicati
   };
 }
 
+function closedTo({ agent }: SimulatedHost, other: SimulatedHost): readonly string[] {
+  return agent?.keeper.catalog.unconfirmed?.get(node(other.id))?.addresses ?? [];
+}
+
+/** The addresses of `owner` that `viewer` takes for the other application. */
+function mistaken(viewer: SimulatedHost, owner: SimulatedHost): readonly string[] {
+  const hosts = viewer.agent?.keeper.catalog.hosts ?? [];
+  return [...owner.running].flatMap(([address, name]) =>
+    (identityAt(hosts, toIp(address))?.name ?? name) === name ? [] : address,
+  );
+}
+
+/** Both ends check a packet, so a policy leaks if each mistakes an address that the other has left open. */
+function leaks({ hosts }: World): readonly string[] {
+  const isMisled = (viewer: SimulatedHost, owner: SimulatedHost): boolean =>
+    mistaken(viewer, owner).some((address) => !closedTo(owner, viewer).includes(address));
+  const enforcing = hosts.filter(({ agent }) => agent?.keeper.catalog.isCaughtUp);
+  return enforcing.flatMap((a) =>
+    enforcing.filter((b) => a.id < b.id && isMisled(a, b) && isMisled(b, a)).map((b) => pairOf(a, b)),
+  );
+}
+
+function swap(host: SimulatedHost): void {
+  host.run([...host.running.values()].reverse());
+}
+
+/** A settled cluster in which every host runs both applications. `b` and `c` are its last two hosts. */
+async function deployed(seed: number, voters: number, learners: number) {
+  const world = new World(new Random(seed), voters, learners);
+  for (const host of world.hosts) {
+    host.run(APPLICATIONS);
+    host.startAgent();
+  }
+  await pass(world, 10_000);
+  const [b, c] = world.hosts.slice(-2);
+  assert(b && c);
+  return { world, b, c };
+}
+
+function cutOff({ hosts }: World, host: SimulatedHost, cuts: Set<string>): void {
+  for (const other of hosts) if (other !== host) cuts.add(pairOf(host, other));
+}
+
 /** Returns how many of the checked pairs could not have relied on the log. */
 function check(world: World, round: number): number {
   let withoutLog = 0;
@@ -80,7 +126,11 @@ function check(world: World, round: number): number {
       const haveVoter = world.voters.some(
         (voter) => world.areConnected(client, voter) && world.areConnected(server, voter),
       );
-      if (client.agent === null || (server.isOn && !haveVoter)) continue;
+      const isCutOff = world.leaderOf(client) === null || world.leaderOf(server) === null;
+      const areDirect = isCutOff && world.mayConnect(client, server);
+      if (client.agent === null || (server.isOn && !haveVoter && !areDirect)) continue;
+      if (server.isOn && areDirect)
+        expect(closedTo(client, server), `round ${round}: closed addresses`).toEqual([]);
       if (server.isOn && (!client.canWrite || world.leaderOf(server) === null)) withoutLog += 1;
       for (const application of APPLICATIONS) {
         const right = [...server.running].flatMap(([address, name]) => (name === application ? address : []));
@@ -96,8 +146,8 @@ function check(world: World, round: number): number {
   return withoutLog;
 }
 
-test.each(Array.from({ length: SEEDS }, (_, seed) => seed + 1))(
-  'hosts that reach a voter agree within two seconds, and the log catches up afterwards (seed %i)',
+test.each(SEEDS)(
+  'hosts that reach a voter or each other agree within two seconds, and the log catches up afterwards (seed %i)',
   async (seed) => {
     const random = new Random(seed);
     const world = new World(random, seed % 2 === 0 ? 1 : 3, 2);
@@ -120,6 +170,7 @@ test.each(Array.from({ length: SEEDS }, (_, seed) => seed + 1))(
     for (const host of world.hosts) repair(world, host);
     await pass(world, 10_000);
     check(world, ROUNDS);
+    for (const { agent } of world.hosts) expect(agent?.keeper.catalog.unconfirmed).toBeUndefined();
     for (const { id, agent } of world.hosts) {
       const own = agent?.keeper.catalog.own;
       expect(listDigest(loggedList(world.shop.log.state, node(id)))).toBe(own && listDigest(own));
@@ -129,3 +180,105 @@ test.each(Array.from({ length: SEEDS }, (_, seed) => seed + 1))(
     expect(withoutLog).toBeGreaterThan(0);
   },
 );
+
+test.each(SEEDS)(
+  'no policy leaks at any moment while sessions fail, also unnoticed (seed %i)',
+  async (seed) => {
+    const { world } = await deployed(seed, seed % 2 === 0 ? 1 : 3, 2);
+    const { random, hosts, cuts, silentCuts } = world;
+    const found = new Set<string>();
+    for (let round = 0; round < ROUNDS; round++) {
+      world.onCatalog = () => {
+        for (const pair of leaks(world)) found.add(`round ${round}: hosts ${pair}`);
+      };
+      const broken = random.chance(0.5) ? cuts : silentCuts;
+      broken.clear();
+      for (const a of hosts)
+        for (const b of hosts) if (a.id < b.id && random.chance(0.3)) broken.add(pairOf(a, b));
+      for (const host of random.sample(hosts, 3)) swap(host);
+      await pass(world, random.integer(1, 10) * TICK_MS);
+    }
+    expect([...found]).toEqual([]);
+  },
+);
+
+test.each(SEEDS)('a host keeps the newest list while the log gets it in parts (seed %i)', async (seed) => {
+  const { world, b, c } = await deployed(seed, 1, 2);
+  b.canWrite = false;
+  swap(c);
+  await pass(world, 3 * TICK_MS);
+  await c.stopAgent();
+  await pass(world, PROMISE_MS);
+  expect(world.states.length - 1 - b.applied).toBeGreaterThan(1);
+  while (b.applied < world.states.length - 1) {
+    b.applied += 1;
+    await pass(world, TICK_MS);
+    check(world, b.applied);
+    assert(b.agent);
+    const right = ['10.6.3.2'];
+    expect(routesTo(b.agent.keeper.catalog, c, 'admin')).toEqual({
+      dns: right,
+      service: right,
+      discovery: right,
+    });
+    expect(mistaken(b, c)).toEqual([]);
+  }
+});
+
+test.each([
+  ['is slow to connect', 'cuts', 8_000],
+  ['is slow to respond', 'silentCuts', 20_000],
+] as const)("a returning host's old list is not used while its agent %s", async (_, kind, delayMs) => {
+  const { world, b, c } = await deployed(1, 1, 2);
+  c.isOn = false;
+  cutOff(world, c, world[kind]);
+  swap(c);
+  await pass(world, 30_000);
+  c.isOn = true;
+  await pass(world, delayMs);
+  assert(b.agent);
+  expect(routesTo(b.agent.keeper.catalog, c, 'site')).toEqual({ dns: [], service: [], discovery: [] });
+  world[kind].clear();
+  await pass(world, PROMISE_MS);
+  check(world, 0);
+});
+
+test('without lists, only the addresses that have changed hands are closed, also after a restart', async () => {
+  const { world, b, c } = await deployed(1, 1, 2);
+  cutOff(world, c, world.cuts);
+  c.run([]);
+  await pass(world, PROMISE_MS);
+  c.run(['site', 'other']);
+  expect([closedTo(b, c), closedTo(c, b)]).toEqual([[], ['10.6.3.3']]);
+  await c.stopAgent();
+  c.startAgent();
+  await pass(world, 2 * PROMISE_MS);
+  expect([closedTo(b, c), closedTo(c, b)]).toEqual([[], ['10.6.3.3']]);
+});
+
+test('a policy holds when a host restarts with the logged list after its peer has heard a newer one', async () => {
+  const { world, b, c } = await deployed(1, 1, 2);
+  await world.voters[0]?.stopAgent();
+  for (const host of [b, c]) swap(host);
+  await pass(world, PROMISE_MS);
+  await c.stopAgent();
+  cutOff(world, c, world.cuts);
+  swap(c);
+  c.startAgent();
+  await pass(world, 2 * PROMISE_MS);
+  expect([mistaken(b, c).length, mistaken(c, b).length]).toEqual([2, 2]);
+  expect(leaks(world)).toEqual([]);
+});
+
+test('learners keep no session with each other once a voter passes their lists on', async () => {
+  const { world, b, c } = await deployed(1, 1, 2);
+  await world.voters[0]?.stopAgent();
+  await pass(world, PROMISE_MS);
+  expect(world.haveSession(b, c)).toBe(true);
+  world.voters[0]?.startAgent();
+  await pass(world, PROMISE_MS);
+  expect(world.haveSession(b, c)).toBe(false);
+  await c.stopAgent();
+  await pass(world, PROMISE_MS);
+  expect(b.agent?.learnerPeers).toEqual([]);
+});

@@ -4,6 +4,12 @@ import { DNS_LABEL, SERVICE_LABEL, SHARED_SERVICE_LABEL, VOLUME_LABEL } from '..
 import { SERVICES_MAX, SIDECARS_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
 import { define, list } from './definition.ts';
+import { LIST_EXCHANGE_FIX } from './unconfirmed.ts';
+
+const UNCONFIRMED_EXAMPLE: Readonly<Record<'containers' | 'hosts', readonly string[]>> = {
+  containers: ['shop-db-1'],
+  hosts: ['host-b'],
+};
 
 const LABEL_CAUSES = {
   'no-named-network': {
@@ -185,8 +191,16 @@ export const SERVICE_PROBLEMS = {
     examples: [{ hosts: ['host-b'] as readonly string[] }],
     text: ({ hosts }) =>
       `This host gets no updates about the containers on ${list(hosts)}, so names, service addresses and proxies may lead to the wrong container.`,
-    fix: () =>
-      'Start or upgrade the agent there, and start that of a voter. Until then, do not start or restart containers there.',
+    fix: () => `${LIST_EXCHANGE_FIX} Until then, do not start or restart containers there.`,
+  }),
+  'containers-unconfirmed': define({
+    title: 'Containers are cut off from hosts that may not know them',
+    severity: 'warning',
+    check: 'D24',
+    examples: [UNCONFIRMED_EXAMPLE],
+    text: ({ containers, hosts }) =>
+      `An enforced policy cuts ${list(containers)} off from the containers on ${list(hosts)}, where the new addresses are not confirmed.`,
+    fix: () => LIST_EXCHANGE_FIX,
   }),
   'discovery-unavailable': define({
     title: 'Discovery socket is missing',

@@ -69,16 +69,18 @@ const groupsDigest = cached((groups: HostList['groups']) =>
   digestOf(groups.flatMap(containerDigests).sort()),
 );
 
+/** A digest for each part of a list. The parts reach the log separately. */
+export function partDigests({ containers, ownedNames, groups, identities }: HostList): readonly string[] {
+  return [
+    recordsDigest(containers),
+    recordDigest(ownedNames),
+    groupsDigest(groups),
+    recordsDigest(identities),
+  ];
+}
+
 /** Equal for lists with the same containers, in any order. */
-export const listDigest: (list: HostList) => string = cached(
-  ({ containers, ownedNames, groups, identities }) =>
-    digestOf([
-      recordsDigest(containers),
-      recordDigest(ownedNames),
-      groupsDigest(groups),
-      recordsDigest(identities),
-    ]),
-);
+export const listDigest: (list: HostList) => string = cached((list) => digestOf(partDigests(list)));
 
 /** Needs no hashing for parts that have been compared before. */
 export function areSameLists(a: HostList, b: HostList): boolean {

@@ -3,24 +3,27 @@
  * list, so this needs no quorum and no disk. The log stays the durable copy.
  *
  * Voters poll every member, and learners poll voters. A voter passes on to other voters only what it has
- * from the owner, so no list goes round in a circle.
+ * from the owner, so no list goes round in a circle. Learners that no voter connects poll each other, and
+ * take only the other's own list.
  */
 import { randomUUID } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica.ts';
 import type { RpcAnswer } from '../rpc.ts';
+import type { ContainerIdentity } from '../state/identities.ts';
 import type { NodeId } from '../state/node-id.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
+import { Confirmations, type Contact, type Unconfirmed } from './confirmations.ts';
 import { type HostList, isEmpty, isWithinLimits, loggedList } from './host-list.ts';
 import { ListFeed } from './list-feed.ts';
 import { ListPoll } from './list-poll.ts';
+import { DirectSources, FEW_LEARNERS_MAX, peersToPoll } from './list-sources.ts';
 import { OwnList } from './own-list.ts';
 import type { ListsRequest, Offer, Update } from './protocol.ts';
+import { type ReceiptKind, Receipts } from './receipts.ts';
 import { ReceivedLists } from './received-lists.ts';
 
-/** Up to this many learners each poll all voters, so that the silent loss of one voter delays nothing. */
-const FEW_LEARNERS_MAX = 32;
 /** How long news of hosts without containers gathers in a larger cluster. */
 const IDLE_HOST_MS = 10_000;
 
@@ -36,6 +39,7 @@ export type ExchangingReplica = Pick<
   | 'hears'
   | 'readBarrier'
   | 'connectedAgents'
+  | 'connectToLearners'
   | 'onChange'
   | 'onSessionChange'
   | 'listServer'
@@ -43,7 +47,7 @@ export type ExchangingReplica = Pick<
 
 export interface ListExchangeOptions {
   readonly nodeId: NodeId;
-  /** Called when `newerThanLog` or `versionOf` may have changed for a reason other than the log. */
+  /** Called when `newerThanLog`, `versionOf` or `unconfirmed` may have changed for a reason other than the log. */
   readonly onChange: () => void;
   readonly onError: (error: unknown) => void;
 }
@@ -55,6 +59,9 @@ interface Reader {
 
 export class ListExchange {
   readonly #options: ListExchangeOptions;
+  readonly #run: string = randomUUID();
+  readonly #receipts = new Receipts();
+  readonly #direct = new DirectSources();
   readonly #received = new ReceivedLists();
   readonly #feed: ListFeed;
   readonly #own: OwnList;
@@ -69,13 +76,15 @@ export class ListExchange {
   readonly #pollUpdater: Worker;
   /** Tells the readers and `onChange`, once for all changes of a turn of the event loop. */
   readonly #notifier: Worker;
+  /** Null until this host's containers are known. */
+  #confirmations: Confirmations | null = null;
   #replica: ExchangingReplica | null = null;
   /** The replica and the role for which the polls were started. */
   #polling: { readonly replica: ExchangingReplica; readonly isVoter: boolean } | null = null;
 
   constructor(options: ListExchangeOptions) {
     const { nodeId, onError } = options;
-    const run = randomUUID();
+    const run = this.#run;
     this.#options = options;
     this.#feed = new ListFeed(nodeId, run);
     this.#pollUpdater = new Worker({ run: () => this.#updatePolls(), onError });
@@ -85,7 +94,7 @@ export class ListExchange {
       nodeId,
       run,
       replica: () => this.#replica,
-      onOffer: (offer) => this.#offer(nodeId, isWithinLimits(offer.list) ? offer : null),
+      onOffer: (offer) => this.#offerOwn(offer),
       onError,
     });
   }
@@ -116,10 +125,54 @@ export class ListExchange {
     return offer && `${offer.run} ${offer.sequence}`;
   }
 
+  /** Those of `hosts` that may not know all of `own`, which are this host's present identities. */
+  unconfirmed(
+    state: ClusterState,
+    own: readonly ContainerIdentity[],
+    hosts: readonly NodeId[],
+  ): ReadonlyMap<NodeId, Unconfirmed> {
+    const logged = loggedList(state, this.#options.nodeId).identities;
+    const contacts = new Map(hosts.map((host) => [host, this.#contactWith(state, host)]));
+    return this.#confirmationsFrom(state).unconfirmed(own, logged, contacts);
+  }
+
   async close(): Promise<void> {
     await this.#pollUpdater.close();
     const parts = [this.#own, this.#notifier, this.#idleNotifier, ...this.#polls.values()];
     await Promise.all(parts.map((part) => part.close()));
+  }
+
+  #confirmationsFrom(state: ClusterState | null): Confirmations {
+    this.#confirmations ??= new Confirmations(loggedList(state, this.#options.nodeId).identities);
+    return this.#confirmations;
+  }
+
+  #contactWith(state: ClusterState, host: NodeId): Contact {
+    const replica = this.#replica;
+    const owner = state.members.get(host)?.replicaId;
+    const sources = this.#received.sourcesOf(host);
+    const { settled } = this.#receipts;
+    // A list that is over a limit travels only through the log.
+    if (replica === null || owner === undefined || sources.length === 0)
+      return { hasList: false, sequence: isWithinLimits(loggedList(state, host)) ? 0 : settled };
+    if (!this.#feed.offersOwn) return { hasList: true, sequence: settled };
+    if (sources.some((source) => this.#polls.get(source)?.lacks(host))) return { hasList: true, sequence: 0 };
+    const sequence = this.#receipts.confirmedFor(owner, sources, replica.id, replica.raft.configuration);
+    return { hasList: true, sequence };
+  }
+
+  #offerOwn(offer: Offer): void {
+    this.#confirmationsFrom(this.#replica?.state ?? null).record(offer.list.identities, offer.sequence);
+    if (offer.settledAt !== null) this.#receipts.settled = offer.sequence;
+    this.#feed.set(this.#options.nodeId, isWithinLimits(offer.list) ? offer : null);
+    this.#notifier.wake();
+  }
+
+  #noteReceipt(kind: ReceiptKind, peer: ReplicaId, sequence: number): void {
+    const before = this.#receipts.of(kind, peer);
+    if (sequence <= before) return;
+    this.#receipts.note(kind, peer, sequence);
+    if (before < (this.#confirmations?.lastChange ?? 0)) this.#notifier.wake();
   }
 
   #followSession(peer: ReplicaId): void {
@@ -136,6 +189,7 @@ export class ListExchange {
   #serve(reader: ReplicaId, request: ListsRequest): Promise<RpcAnswer> {
     return new Promise((respond) => {
       this.#dismiss(reader);
+      this.#noteReceipt('request', reader, this.#feed.ownSequenceAt(request));
       const page = this.#feed.page(request);
       if (page === null) this.#readers.set(reader, { request, respond });
       else respond({ kind: 'lists', ...page });
@@ -153,6 +207,7 @@ export class ListExchange {
 
   /** Hundreds of learners need not be woken for each host that joins, and has no containers yet. */
   #passOn(host: NodeId): void {
+    this.#followSources(host);
     const offer = this.#received.offerOf(host);
     if (offer !== null && !isEmpty(offer.list)) this.#withContainers.add(host);
     const isIdle = !this.#withContainers.has(host) && isEmpty(loggedList(this.#replica?.state ?? null, host));
@@ -160,6 +215,12 @@ export class ListExchange {
       this.#idleHosts.add(host);
       this.#idleNotifier.wake(IDLE_HOST_MS);
     } else this.#offer(host, offer);
+  }
+
+  /** Another source of the same version can end a direct session, or complete a confirmation. */
+  #followSources(host: NodeId): void {
+    if (this.#polling?.isVoter === false) this.#pollUpdater.wake(ROLES_MS);
+    if (this.#confirmations?.awaits(host)) this.#notifier.wake();
   }
 
   #passOnIdleHosts(): void {
@@ -181,7 +242,7 @@ export class ListExchange {
   #prune(): void {
     const state = this.#replica?.state;
     if (!state) return;
-    this.#received.prune(state);
+    this.#notifier.wake(this.#received.prune(state));
     for (const host of this.#withContainers) if (!state.members.has(host)) this.#withContainers.delete(host);
   }
 
@@ -190,10 +251,11 @@ export class ListExchange {
     if (!replica?.state) return;
     const connected = new Set(replica.connectedAgents());
     for (const reader of this.#readers.keys()) if (!connected.has(reader)) this.#dismiss(reader);
+    this.#receipts.keepOnly(connected);
 
     const { voters } = replica.raft.configuration;
     const isVoter = voters.includes(replica.id);
-    const wanted = isVoter ? connected : new Set(votersToPoll(replica, connected));
+    const wanted = peersToPoll(replica, connected);
     const keepsPolls = this.#polling?.replica === replica && this.#polling.isVoter === isVoter;
     this.#polling = { replica, isVoter };
     const closing: Promise<void>[] = [];
@@ -207,7 +269,19 @@ export class ListExchange {
       const isKnown = memberByReplica(replica.state, peer) !== undefined;
       if (isKnown && !this.#polls.has(peer)) this.#startPoll(replica, peer, voters.includes(peer));
     }
+    this.#connectToLearners(replica, connected);
     await Promise.all(closing);
+  }
+
+  #connectToLearners(replica: ExchangingReplica, connected: ReadonlySet<ReplicaId>): void {
+    const relayCount = (learner: ReplicaId): number => {
+      const host = memberByReplica(replica.state, learner)?.nodeId;
+      const sources = host === undefined ? [] : this.#received.sourcesOf(host);
+      return sources.filter((source) => source !== learner).length;
+    };
+    const nowMs = performance.now();
+    replica.connectToLearners(this.#direct.update(replica, connected, relayCount, nowMs));
+    this.#pollUpdater.wake(this.#direct.nextChangeMs(nowMs) - nowMs);
   }
 
   #startPoll(replica: ExchangingReplica, peer: ReplicaId, all: boolean): void {
@@ -230,7 +304,11 @@ export class ListExchange {
     const missing: NodeId[] = [];
     const offers = new Map(updates.map(({ nodeId, offer }) => [nodeId, offer]));
     for (const [host, offer] of offers) {
-      if (host === this.#options.nodeId || (host !== sender && !mayRelay)) continue;
+      if (host !== sender && !mayRelay) continue;
+      if (host === this.#options.nodeId) {
+        if (offer?.run === this.#run) this.#noteReceipt('feed', peer, offer.sequence);
+        continue;
+      }
       if (offer === null || (offer.isRelayed && this.#polling?.isVoter)) this.#received.withdraw(peer, host);
       else if (!this.#received.accept(state, peer, host, offer)) missing.push(host);
       this.#passOn(host);
@@ -244,14 +322,4 @@ export class ListExchange {
       this.#passOn(host);
     }
   }
-}
-
-/** In a large cluster, the learners spread over the voters while the log stands in for one that fails. */
-function votersToPoll(replica: ExchangingReplica, connected: ReadonlySet<ReplicaId>): readonly ReplicaId[] {
-  const { configuration, leader } = replica.raft;
-  const all = configuration.voters.filter((voter) => connected.has(voter));
-  if (configuration.learners.length <= FEW_LEARNERS_MAX || leader === null) return all;
-  // A voter that cannot write does not know the hosts that have joined since.
-  const writing = all.filter((voter) => replica.hears(voter));
-  return writing.filter((_, place) => place === replica.id % writing.length);
 }

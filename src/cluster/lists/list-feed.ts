@@ -20,7 +20,7 @@ interface Entry {
   readonly revision: number;
   readonly offer: Offer | null;
   /** The last lists that were offered, the oldest first. */
-  readonly versions: readonly { readonly revision: number; readonly list: HostList }[];
+  readonly versions: readonly (Offer & { readonly revision: number })[];
 }
 
 export class ListFeed {
@@ -35,12 +35,16 @@ export class ListFeed {
     this.#run = run;
   }
 
+  get offersOwn(): boolean {
+    return (this.#entries.get(this.#ownId)?.offer ?? null) !== null;
+  }
+
   /** Offers a host's list, or withdraws it. Returns whether that is a change. */
   set(host: NodeId, offer: Offer | null): boolean {
     const before = this.#entries.get(host);
     if (isSameVersion(before?.offer ?? null, offer)) return false;
     const revision = ++this.#revision;
-    const versions = offer === null ? [] : [...(before?.versions ?? []), { revision, list: offer.list }];
+    const versions = offer === null ? [] : [...(before?.versions ?? []), { ...offer, revision }];
     this.#entries.delete(host);
     this.#entries.set(host, { revision, offer, versions: versions.slice(-VERSIONS_KEPT) });
     if (this.#entries.size > MEMBERS_MAX) this.#forgetOldestWithdrawal();
@@ -65,6 +69,13 @@ export class ListFeed {
       if (bytes >= PAGE_BYTES) break;
     }
     return updates.length > 0 || isFirst ? { run: this.#run, revision, updates } : null;
+  }
+
+  /** The version of this host's list that a reader has, as its request shows; 0 for none. */
+  ownSequenceAt({ run, since, missing }: ListsRequest): number {
+    if (run !== this.#run || missing.includes(this.#ownId)) return 0;
+    const versions = this.#entries.get(this.#ownId)?.versions ?? [];
+    return versions.findLast(({ revision }) => revision <= since)?.sequence ?? 0;
   }
 
   #entriesFor({ all }: ListsRequest): Iterable<readonly [NodeId, Entry]> {

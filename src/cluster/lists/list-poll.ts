@@ -39,6 +39,11 @@ export class ListPoll {
     this.#worker.wake();
   }
 
+  /** Whether the peer has told of a version of a host's list that is still to be fetched. */
+  lacks(host: NodeId): boolean {
+    return this.#missing.has(host);
+  }
+
   /** Sends the request again. It may be waiting on a replaced session, whose other end is gone. */
   repeat(): void {
     this.#request.abort();

@@ -16,19 +16,24 @@ import {
   listBytes,
   listDigest,
   loggedList,
+  partDigests,
 } from './host-list.ts';
 import type { Offer, SentOffer } from './protocol.ts';
 
 /** How many earlier versions of a list are recognised when they arrive through the log. */
 const OUTDATED_KEPT = 16;
+/** For how long after the last offer its owner's earlier proposals may still reach the log. */
+const LATE_ENTRIES_MS = 15_000;
 
 interface Received {
   /** The standing offers by their sender. `isRelayed` is false in the owner's. */
   readonly offers: Map<ReplicaId, Offer>;
   /** The newest version. It outlives the offers, because the log may never get it. */
   newest: Offer;
-  /** The digests of lists that are known to be older. */
-  outdated: readonly string[];
+  /** The lists that are known to be older, each as its `partDigests`. */
+  outdated: readonly (readonly string[])[];
+  /** The run that the owner itself has replaced. A voter that has not noticed may still offer it. */
+  endedRun?: string;
   /** The last result of `allowedPart`, with its inputs. */
   checked: { readonly state: ClusterState; readonly list: HostList; readonly allowed: HostList } | null;
 }
@@ -36,7 +41,7 @@ interface Received {
 export class ReceivedLists {
   readonly #hosts = new Map<NodeId, Received>();
   /** Those of `#hosts` that nobody offers. `prune` runs for each entry of the log, and visits only these. */
-  readonly #withdrawn = new Map<NodeId, Received>();
+  readonly #withdrawn = new Map<NodeId, { readonly received: Received; readonly atMs: number }>();
 
   /** The newest version of a host's list, while some agent that is in contact with the owner offers it. */
   offerOf(host: NodeId): Offer | null {
@@ -44,6 +49,11 @@ export class ReceivedLists {
     if (received === undefined || received.offers.size === 0) return null;
     const isRelayed = [...received.offers.values()].every((offer) => offer.isRelayed);
     return { ...received.newest, isRelayed };
+  }
+
+  /** The agents that offer a host's list. */
+  sourcesOf(host: NodeId): readonly ReplicaId[] {
+    return [...(this.#hosts.get(host)?.offers.keys() ?? [])];
   }
 
   /** The lists that are more recent than those in this state of the log. */
@@ -73,11 +83,12 @@ export class ReceivedLists {
     const { run, sequence, settledAt } = sent;
     const isRelayed = memberByReplica(state, sender)?.nodeId !== host;
     const offer = { run, sequence, settledAt, isRelayed, list };
-    const entry = received ?? { offers: new Map(), newest: offer, outdated: [], checked: null };
+    const entry: Received = received ?? { offers: new Map(), newest: offer, outdated: [], checked: null };
     this.#hosts.set(host, entry);
     this.#withdrawn.delete(host);
     entry.offers.delete(sender);
     entry.offers.set(sender, offer);
+    if (!isRelayed && entry.newest.run !== run) entry.endedRun = entry.newest.run;
     chooseNewest(entry);
     if (entry.newest === offer) markOutdated(entry, logged);
     return true;
@@ -86,7 +97,7 @@ export class ReceivedLists {
   withdraw(sender: ReplicaId, host: NodeId): void {
     const received = this.#hosts.get(host);
     if (!received?.offers.delete(sender)) return;
-    if (received.offers.size === 0) this.#withdrawn.set(host, received);
+    if (received.offers.size === 0) this.#withdrawn.set(host, { received, atMs: performance.now() });
     else chooseNewest(received);
   }
 
@@ -95,13 +106,23 @@ export class ReceivedLists {
     return [...this.#hosts].filter(([, { offers }]) => offers.has(sender)).map(([host]) => host);
   }
 
-  /** Forgets the lists that nobody offers any more, once the log has overtaken them. */
-  prune(state: ClusterState): void {
-    for (const [host, received] of this.#withdrawn) {
+  /**
+   * Forgets the lists that nobody offers any more, once the log has overtaken them. Returns after how many
+   * milliseconds the same state may have another result; infinite if it will not.
+   */
+  prune(state: ClusterState): number {
+    let repeatMs = Number.POSITIVE_INFINITY;
+    for (const [host, { received, atMs }] of this.#withdrawn) {
       if (!isOvertaken(state, host, received)) continue;
+      const waitMs = atMs + LATE_ENTRIES_MS - performance.now();
+      if (waitMs > 0 && received.newest.settledAt === null && state.members.has(host)) {
+        repeatMs = Math.min(repeatMs, waitMs);
+        continue;
+      }
       this.#hosts.delete(host);
       this.#withdrawn.delete(host);
     }
+    return repeatMs;
   }
 
   /** All lists together may be as large as in the log. A list that does not grow always fits. */
@@ -127,7 +148,7 @@ function buildList(sent: SentOffer, known: readonly (HostList | undefined)[]): H
 
 /** Versions of different runs have no order. The owner tells its present run, or else the latest offer. */
 function chooseNewest(received: Received): void {
-  const offers = [...received.offers.values()];
+  const offers = [...received.offers.values()].filter((offer) => offer.run !== received.endedRun);
   const run = (offers.find(({ isRelayed }) => !isRelayed) ?? offers.at(-1))?.run;
   for (const offer of offers) {
     const before = received.newest;
@@ -138,8 +159,9 @@ function chooseNewest(received: Received): void {
 }
 
 function markOutdated(received: Received, list: HostList): void {
-  const digests = new Set([listDigest(list), ...received.outdated]);
-  received.outdated = received.newest.settledAt === null ? [...digests].slice(0, OUTDATED_KEPT) : [];
+  const parts = partDigests(list);
+  const others = received.outdated.filter((known) => known.join() !== parts.join());
+  received.outdated = received.newest.settledAt === null ? [parts, ...others].slice(0, OUTDATED_KEPT) : [];
 }
 
 function isInLog({ settledAt }: Offer, state: ClusterState): boolean {
@@ -150,6 +172,9 @@ function isInLog({ settledAt }: Offer, state: ClusterState): boolean {
 function isOvertaken(state: ClusterState, host: NodeId, { newest, outdated }: Received): boolean {
   if (!state.members.has(host)) return true;
   if (newest.settledAt !== null) return isInLog(newest, state);
-  const logged = listDigest(loggedList(state, host));
-  return logged === listDigest(newest.list) || !outdated.includes(logged);
+  const logged = loggedList(state, host);
+  if (listDigest(logged) === listDigest(newest.list)) return true;
+  // A mixture of known parts is an announcement that broke off.
+  const known = [partDigests(newest.list), ...outdated];
+  return partDigests(logged).some((digest, part) => known.every((list) => list[part] !== digest));
 }

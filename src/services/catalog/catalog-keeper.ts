@@ -2,6 +2,7 @@
  * Reads the catalog's inputs, and rebuilds it when one has changed. For this host's containers that happens
  * at once, because Docker may give a lost address to another container within milliseconds.
  */
+import type { Problem } from '../../api/status.ts';
 import { type HostList, hasContainers, isEmpty, loggedList } from '../../cluster/lists/host-list.ts';
 import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
 import type { Replica } from '../../cluster/replica.ts';
@@ -18,13 +19,14 @@ import type { WatchingReplica } from './liveness/agent-watch.ts';
 import { HostWatch, type HostWatchOptions, type Paths } from './liveness/host-watch.ts';
 import { HostContainers, type HostContainersOptions } from './local/host-containers.ts';
 import { catalogSettings, type SettingsInputs } from './settings.ts';
+import { unconfirmedProblem } from './unconfirmed.ts';
 
 export interface CatalogKeeperOptions
   extends Pick<HostWatchOptions, 'responds' | 'onReachability' | 'onError'> {
   readonly nodeId: NodeId;
   /** The replica, even if a disk fault has halted it; null while the database is damaged. */
   readonly replica: () => (WatchingReplica & Pick<Replica, 'readBarrier'>) | null;
-  readonly lists: Pick<ListExchange, 'newerThanLog' | 'versionOf'>;
+  readonly lists: Pick<ListExchange, 'newerThanLog' | 'versionOf' | 'unconfirmed'>;
   readonly engine: HostContainersOptions['engine'];
   readonly dataPlane: {
     readonly snapshot: SettingsInputs['snapshot'];
@@ -40,6 +42,8 @@ export interface CatalogKeeperOptions
 const CATCH_UP_MS = 2_000;
 /** The longest that a change waits for the CPU budget. */
 const DELAY_MS_MAX = 250;
+/** How long a confirmation may take before it is reported as missing. */
+const CONFIRMATION_MS = 2_000;
 /** The parts of the replicated state that the catalog depends on. */
 const STATE_PARTS = [
   'members',
@@ -60,7 +64,11 @@ export class CatalogKeeper implements AsyncDisposable {
   readonly #budget = new CpuBudget({ share: 0.05, burstMs: 250 });
   readonly #catchUpTimer: NodeJS.Timeout;
   #inputs: CatalogInputs | undefined;
+  /** The catalog without `unconfirmed`, which changes without a rebuild. */
+  #built: Catalog;
   #catalog: Catalog;
+  /** Since when some local address has been unconfirmed; null while none is. */
+  #unconfirmedSinceMs: number | null = null;
   /** The last state of the log. It stays while there is no replica. */
   #state: ClusterState | null = null;
   #engineInputs: readonly unknown[] = [];
@@ -80,11 +88,18 @@ export class CatalogKeeper implements AsyncDisposable {
     this.#logReader.wake();
     this.#catchUpTimer = setTimeout(() => this.#endCatchUp(), CATCH_UP_MS);
     this.#inputs = this.#readInputs();
-    this.#catalog = buildCatalog(this.#inputs);
+    this.#built = buildCatalog(this.#inputs);
+    this.#catalog = this.#built;
   }
 
   get catalog(): Catalog {
     return this.#catalog;
+  }
+
+  get problem(): Problem | null {
+    const sinceMs = this.#unconfirmedSinceMs;
+    if (sinceMs === null || performance.now() - sinceMs < CONFIRMATION_MS) return null;
+    return unconfirmedProblem(this.#catalog);
   }
 
   /** The other hosts whose containers are in use here, and whose lists arrive only through the log. */
@@ -96,11 +111,17 @@ export class CatalogKeeper implements AsyncDisposable {
   refresh(): void {
     if (this.#isClosed) return;
     const inputs = this.#readInputs();
-    const before = this.#catalog;
+    const before = this.#built;
     if (this.#inputs === undefined || !areSame(inputs, this.#inputs))
-      this.#catalog = buildCatalog(inputs, before);
+      this.#built = buildCatalog(inputs, before);
     this.#inputs = inputs;
-    if (this.#catalog !== before) this.#options.onCatalog(this.#catalog);
+    const unconfirmed = reuse(this.#catalog.unconfirmed, this.#readUnconfirmed());
+    if (this.#built !== before || unconfirmed !== this.#catalog.unconfirmed) {
+      this.#catalog = unconfirmed === undefined ? this.#built : { ...this.#built, unconfirmed };
+      if (unconfirmedProblem(this.#catalog) === null) this.#unconfirmedSinceMs = null;
+      else this.#unconfirmedSinceMs ??= performance.now();
+      this.#options.onCatalog(this.#catalog);
+    }
     if (!this.#isCaughtUp && this.#hasReadAll()) this.#endCatchUp();
   }
 
@@ -158,6 +179,16 @@ export class CatalogKeeper implements AsyncDisposable {
     // Otherwise the empty list of each host that joins would cause two rebuilds.
     const differing = received.filter(([host, list]) => !isEmpty(list) || !isEmpty(loggedList(state, host)));
     return reuse(this.#inputs?.lists, new Map(differing));
+  }
+
+  /** Must be read together with the lists: a confirmation holds only for those that arrived before it. */
+  #readUnconfirmed(): Catalog['unconfirmed'] {
+    const { own, hosts } = this.#built;
+    if (this.#state === null || own === null || own.identities.length === 0) return undefined;
+    const others = hosts.filter(({ isOwn, identities }) => !isOwn && identities.length > 0);
+    const nodeIds = others.map(({ nodeId }) => nodeId);
+    const unconfirmed = this.#options.lists.unconfirmed(this.#state, own.identities, nodeIds);
+    return unconfirmed.size === 0 ? undefined : unconfirmed;
   }
 
   async #readLog(signal: AbortSignal): Promise<void> {

@@ -3,6 +3,7 @@
  * them at one moment. It is immutable, and parts that have not changed keep their identity.
  */
 import type { Problem } from '../../api/status.ts';
+import type { Unconfirmed } from '../../cluster/lists/confirmations.ts';
 import type { HostList } from '../../cluster/lists/host-list.ts';
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import type { NamedContainer } from '../../cluster/state/names.ts';
@@ -30,6 +31,8 @@ export interface Catalog {
   /** All members, this host among them. */
   readonly hosts: readonly CatalogHost[];
   readonly services: readonly Service[];
+  /** The hosts that may have outdated identities of this one; left out if there are none. See unconfirmed.ts. */
+  readonly unconfirmed?: ReadonlyMap<NodeId, Unconfirmed>;
 }
 
 /** What the cluster's configuration and the agent's options mean for this host. */

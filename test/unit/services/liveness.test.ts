@@ -14,7 +14,7 @@ afterEach(() => void vi.useRealTimers());
 function start() {
   const { log, apply } = shopCluster();
   apply({ kind: 'set-labels', nodeId: node(2), groups: [group('far', '10.6.2.2')] });
-  const peer = { responds: false, listVersion: 'run 1' };
+  const peer: { responds: boolean; listVersion: string | null } = { responds: false, listVersion: 'run 1' };
   const snapshot = view(log.state, node(1));
   const current = new Map();
   const replica = {
@@ -27,7 +27,7 @@ function start() {
   const keeper = new CatalogKeeper({
     nodeId: node(1),
     replica: () => Object(replica),
-    lists: { newerThanLog: () => new Map(), versionOf: () => peer.listVersion },
+    lists: { newerThanLog: () => new Map(), versionOf: () => peer.listVersion, unconfirmed: () => new Map() },
     engine: Object({ state: null, runtime: {}, isCurrent: false }),
     dataPlane: { snapshot, networks: { routed: new Set() }, paths: { current } },
     wantsDns: true,
@@ -67,14 +67,42 @@ test('a host that drops probes stays in use if its agent responds', async () => 
   expect(withPath('unproven')).toBe('unverified');
 });
 
-test('a host that is back stays out until its list arrives, or for two seconds', async () => {
+test('a host that is back stays out until its list arrives', async () => {
   const { peer, withPath, liveness } = start();
   expect([withPath('down'), withPath('direct')]).toEqual(['lost', 'lost']);
+  await vi.advanceTimersByTimeAsync(20_000);
+  expect(liveness()).toBe('lost');
   peer.listVersion = 'next run 1';
-  expect([withPath('direct'), withPath('down'), withPath('direct')]).toEqual(['up', 'lost', 'lost']);
-  await vi.advanceTimersByTimeAsync(2_000);
+  expect(withPath('direct')).toBe('up');
+});
+
+test('a host that is back with an unchanged list is used once its agent has responded', async () => {
+  const { peer, withPath, liveness } = start();
+  peer.responds = true;
+  expect([withPath('down'), withPath('direct')]).toEqual(['lost', 'lost']);
+  await vi.advanceTimersByTimeAsync(1_000);
   expect(liveness()).toBe('up');
 });
+
+test.each([
+  ['ran', 'run 1', 10_000],
+  ['was already stopped', null, 2_000],
+])(
+  'a host that is back without an agent, which %s before, is used after a while',
+  async (_, before, waitMs) => {
+    const { peer, withPath, liveness } = start();
+    peer.listVersion = before;
+    withPath('direct');
+    peer.listVersion = null;
+    withPath('down');
+    await vi.advanceTimersByTimeAsync(60_000);
+    withPath('direct');
+    await vi.advanceTimersByTimeAsync(waitMs - 500);
+    expect(liveness()).toBe('lost');
+    await vi.advanceTimersByTimeAsync(1_000);
+    expect(liveness()).toBe('up');
+  },
+);
 
 test('a Docker that hangs holds up the catalog for two seconds at most', async () => {
   const { withPath, isCaughtUp } = start();

@@ -12,6 +12,7 @@ it('a waiting request for lists is repeated on the session that replaces its own
     state: shopCluster(2, 9).log.state,
     raft: { configuration: { voters: [1], learners: [2] } },
     connectedAgents: () => [2],
+    connectToLearners: vi.fn(),
     onChange: vi.fn(),
     onSessionChange,
     ask,

@@ -63,6 +63,8 @@ describe('a feed', () => {
 
 describe('a received list', () => {
   function receiver() {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
     const { log, apply } = shopCluster();
     const lists = new ReceivedLists();
     return {
@@ -92,10 +94,42 @@ describe('a received list', () => {
     accept(sentWhole(listOf('first'), 1));
     accept(sentWhole(listOf('second'), 2));
     lists.withdraw(OWNER, node(2));
+    vi.advanceTimersByTime(15_000);
     commit(listOf('first'));
     expect(used()).toEqual(listOf('second'));
     commit(listOf('third'));
     expect(used()).toBeUndefined();
+  });
+
+  test.each(['logged', 'unlogged'])(
+    'that is %s wins against an unheard version which is committed late',
+    (name) => {
+      const { accept, commit, used, lists } = receiver();
+      commit(listOf('logged'));
+      accept(sentWhole(listOf(name), 3));
+      lists.withdraw(OWNER, node(2));
+      expect(used()).toEqual(listOf(name));
+      commit(listOf('unheard'));
+      expect(used()).toEqual(listOf(name));
+    },
+  );
+
+  test('wins for good against a log that has only one of its parts', () => {
+    const { accept, commit, used, lists } = receiver();
+    const list = { ...listOf('db'), groups: [group('db', '10.6.2.2')] };
+    accept(sentWhole(list));
+    lists.withdraw(OWNER, node(2));
+    commit(list);
+    vi.advanceTimersByTime(60_000);
+    expect(used()).toEqual(list);
+  });
+
+  test("is not replaced by a voter's copy from before the owner's restart when the owner's session ends", () => {
+    const { accept, used, lists } = receiver();
+    accept({ ...sentWhole(listOf('before-restart'), 9), run: 'earlier' }, toReplicaId(3));
+    accept(sentWhole(listOf('new')));
+    lists.withdraw(OWNER, node(2));
+    expect(used()).toEqual(listOf('new'));
   });
 
   test('wins against any entry of the log again when its owner is back', () => {
@@ -170,6 +204,7 @@ test.each([
     state,
     raft: { configuration: { voters, learners: [] } },
     connectedAgents: () => [3],
+    connectToLearners: vi.fn(),
     onChange: vi.fn(),
     onSessionChange: vi.fn(),
     ask: async (_to: number, _request: object, signal: AbortSignal) =>

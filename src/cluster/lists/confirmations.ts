@@ -1,0 +1,93 @@
+/**
+ * Finds the local addresses that another host may still take for other containers. No I/O.
+ *
+ * Both ends check a packet, so a policy leaks only if each host has an outdated list of the other. A host therefore
+ * opens a changed address to another only after a confirmation, which arrives behind that host's own changes. Of two
+ * hosts that change at once, the one that is confirmed later then has the other's list.
+ */
+import type { Ip } from '../../lib/net/ip.ts';
+import { recordDigest } from '../state/digest.ts';
+import type { ContainerIdentity } from '../state/identities.ts';
+import type { NodeId } from '../state/node-id.ts';
+
+type Identities = readonly ContainerIdentity[];
+
+export interface Contact {
+  /** Whether changes of the other host's list arrive here. */
+  readonly hasList: boolean;
+  /** The newest version of this host's list that is confirmed for it at present; 0 for none. */
+  readonly sequence: number;
+}
+
+export interface Unconfirmed extends Pick<Contact, 'hasList'> {
+  /** The addresses of this host whose present containers the other host may not know. */
+  readonly addresses: readonly Ip[];
+}
+
+interface Holder {
+  readonly digest: string;
+  /** The version of this host's list from which on no other identity has had the address. */
+  readonly since: number;
+}
+
+export class Confirmations {
+  /** The last holder of each address stays, so that a container which restarts in place needs no confirmation. */
+  readonly #holders = new Map<Ip, Holder>();
+  /** The highest `Contact.sequence` of each host. A confirmation outlasts the contact. */
+  #confirmed: ReadonlyMap<NodeId, number> = new Map();
+  #lastChange = 0;
+
+  /** `logged` are this host's identities in the log at the start, which other hosts know too. */
+  constructor(logged: Identities) {
+    this.record(logged, 0);
+  }
+
+  /** The version in which an address last changed hands. */
+  get lastChange(): number {
+    return this.#lastChange;
+  }
+
+  /** Whether a host had yet to confirm that version, at the last call of `unconfirmed`. */
+  awaits(host: NodeId): boolean {
+    return (this.#confirmed.get(host) ?? this.#lastChange) < this.#lastChange;
+  }
+
+  /** Notes a version of this host's list. */
+  record(identities: Identities, sequence: number): void {
+    for (const identity of identities) {
+      if (this.#since(identity) <= sequence) continue;
+      this.#holders.set(identity.address, { digest: recordDigest(identity), since: sequence });
+      this.#lastChange = sequence;
+    }
+  }
+
+  /** Leaves out the hosts whose lists arrive and that know all of `own`, which need not be recorded yet. */
+  unconfirmed(
+    own: Identities,
+    logged: Identities,
+    contacts: ReadonlyMap<NodeId, Contact>,
+  ): ReadonlyMap<NodeId, Unconfirmed> {
+    const inLog = new Set(logged.map(recordDigest));
+    const newest = Math.max(0, ...own.map((identity) => this.#since(identity)));
+    const confirmed = new Map<NodeId, number>();
+    const result = new Map<NodeId, Unconfirmed>();
+    for (const [host, { hasList, sequence }] of contacts) {
+      const known = Math.max(sequence, this.#confirmed.get(host) ?? 0);
+      confirmed.set(host, known);
+      if (hasList && known >= newest) continue;
+      const doubtful = own.filter((identity) => {
+        // A host that is out of contact may have restarted, and then knows only the log.
+        const mayBeForgotten = !hasList && !inLog.has(recordDigest(identity));
+        return mayBeForgotten || this.#since(identity) > known;
+      });
+      result.set(host, { hasList, addresses: doubtful.map(({ address }) => address) });
+    }
+    this.#confirmed = confirmed;
+    return result;
+  }
+
+  #since(identity: ContainerIdentity): number {
+    const holder = this.#holders.get(identity.address);
+    return holder?.digest === recordDigest(identity) ? holder.since : Number.POSITIVE_INFINITY;
+  }
+}

@@ -1,0 +1,74 @@
+/** Decides from which agents this one fetches lists. Reads no clock, and does no I/O. */
+import type { Configuration, ReplicaId } from '../../../raft/index.ts';
+import type { Replica } from '../replica.ts';
+
+/** Up to this many learners each poll all voters, so that the silent loss of one voter delays nothing. */
+export const FEW_LEARNERS_MAX = 32;
+/** Up to this many learners connect to each other when no voter passes their lists on. */
+export const DIRECT_LEARNERS_MAX = 64;
+/** How long the voters get to offer a list before its owner is dialled. */
+const RELAY_MS = 500;
+
+type PollingReplica = Pick<Replica, 'id' | 'raft' | 'hears'>;
+
+/** In a large cluster, the learners spread over the voters while the log stands in for one that fails. */
+export function peersToPoll(
+  replica: PollingReplica,
+  connected: ReadonlySet<ReplicaId>,
+): ReadonlySet<ReplicaId> {
+  const { configuration, leader } = replica.raft;
+  const { voters, learners } = configuration;
+  if (voters.includes(replica.id) || learners.length <= FEW_LEARNERS_MAX || leader === null) return connected;
+  // A voter that cannot write does not know the hosts that have joined since.
+  const writing = voters.filter((voter) => connected.has(voter) && replica.hears(voter));
+  const chosen = writing[replica.id % writing.length];
+  return new Set([...connected].filter((peer) => peer === chosen || !voters.includes(peer)));
+}
+
+/**
+ * How many voters must pass on the lists of two hosts, so that both rely on a common one. Two others may have lost each
+ * other without noticing. In a large cluster a learner polls only one.
+ */
+export function relaysNeeded({ voters, learners }: Configuration, a: ReplicaId, b: ReplicaId): number {
+  if (learners.length > FEW_LEARNERS_MAX) return 1;
+  const others = voters.filter((voter) => voter !== a && voter !== b);
+  return Math.floor(others.length / 2) + 1;
+}
+
+/** Chooses the learners with which a learner keeps a session, because too few voters pass their lists on. */
+export class DirectSources {
+  #dialAtMs: ReadonlyMap<ReplicaId, number> = new Map();
+  /** The sessions that this host has asked for, and so has to end. */
+  readonly #dialled = new Set<ReplicaId>();
+
+  /** When the result of `update` changes by itself; infinite if it does not. */
+  nextChangeMs(nowMs: number): number {
+    return Math.min(...[...this.#dialAtMs.values()].filter((atMs) => atMs > nowMs));
+  }
+
+  update(
+    { id, raft }: Pick<Replica, 'id' | 'raft'>,
+    connected: ReadonlySet<ReplicaId>,
+    relayCount: (learner: ReplicaId) => number,
+    nowMs: number,
+  ): readonly ReplicaId[] {
+    const { voters, learners } = raft.configuration;
+    const takesPart = learners.length <= DIRECT_LEARNERS_MAX && learners.includes(id);
+    const others = takesPart ? learners.filter((learner) => learner !== id) : [];
+    // Only the host that is cut off dials, so one that is switched off costs the others nothing.
+    const isCutOff = raft.leader === null || !voters.some((voter) => connected.has(voter));
+    const dialAtMs = new Map<ReplicaId, number>();
+    const kept: ReplicaId[] = [];
+    for (const learner of others) {
+      const isMissing = relayCount(learner) < relaysNeeded(raft.configuration, id, learner);
+      if (isMissing && isCutOff) dialAtMs.set(learner, this.#dialAtMs.get(learner) ?? nowMs + RELAY_MS);
+      const isDue = (dialAtMs.get(learner) ?? Number.POSITIVE_INFINITY) <= nowMs;
+      if (isDue) this.#dialled.add(learner);
+      else if (!connected.has(learner)) this.#dialled.delete(learner);
+      const isUseful = isMissing || !this.#dialled.has(learner);
+      if (isDue || (connected.has(learner) && isUseful)) kept.push(learner);
+    }
+    this.#dialAtMs = dialAtMs;
+    return kept;
+  }
+}

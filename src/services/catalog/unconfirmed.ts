@@ -1,0 +1,69 @@
+/** Which local containers an enforced network cuts off from which hosts, until those know them. Pure. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import type { Unconfirmed } from '../../cluster/lists/confirmations.ts';
+import { NONE } from '../../lib/immutable.ts';
+import { type Cidr, cidrContains, cidrLength, cidrOf } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { Catalog } from './catalog.ts';
+import { type NetworkWithSlice, networkAt } from './container-networks.ts';
+
+/** The local addresses on one network that are closed to the containers of another host. */
+export interface Closure extends Unconfirmed {
+  readonly hostName: string;
+  /** That host's part of the network. */
+  readonly slice: Cidr;
+}
+
+export function closuresOn({ hosts, unconfirmed }: Catalog, network: NetworkWithSlice): readonly Closure[] {
+  if (unconfirmed === undefined || network.policy !== 'enforce') return NONE;
+  const closures: Closure[] = [];
+  for (const { nodeId, memberName, identities } of hosts) {
+    const doubt = unconfirmed.get(nodeId);
+    if (doubt === undefined) continue;
+    const addresses = doubt.addresses.filter((address) => cidrContains(network.slice, address));
+    if (addresses.length === 0) continue;
+    // Without identities of that host, this one cannot mistake any of its containers.
+    const remote = identities.find(({ address }) => cidrContains(network.range, address));
+    if (remote === undefined) continue;
+    const slice = cidrOf(remote.address, cidrLength(network.slice));
+    closures.push({ hostName: memberName, slice, addresses, hasList: doubt.hasList });
+  }
+  return closures.length === 0 ? NONE : closures;
+}
+
+/** The closure that drops the packets between two containers, in either direction. */
+export function closureBetween(closures: readonly Closure[], a: Ip, b: Ip): Closure | undefined {
+  const separates = ({ addresses, slice }: Closure, local: Ip, remote: Ip): boolean =>
+    cidrContains(slice, remote) && addresses.includes(local);
+  return closures.find((closure) => separates(closure, a, b) || separates(closure, b, a));
+}
+
+/** Whether a confirmation is on its way, and normally arrives within milliseconds. */
+export function awaitsConfirmation({ unconfirmed }: Catalog): boolean {
+  return [...(unconfirmed?.values() ?? [])].some(({ hasList }) => hasList);
+}
+
+/** The host of a container on an enforced network, if its list does not arrive. It may have closed the address. */
+export function hostWithoutList({ hosts, unconfirmed, settings }: Catalog, address: Ip): string | null {
+  if (networkAt(settings.networks.named, address)?.policy !== 'enforce') return null;
+  const host = hosts.find(
+    ({ nodeId, identities }) =>
+      unconfirmed?.get(nodeId)?.hasList === false && identities.some((each) => each.address === address),
+  );
+  return host === undefined || host.liveness === 'lost' ? null : host.memberName;
+}
+
+/** Leaves out lost hosts, which no packet would reach anyway. */
+export function unconfirmedProblem(catalog: Catalog): Problem | null {
+  if (catalog.unconfirmed === undefined) return null;
+  const running = { ...catalog, hosts: catalog.hosts.filter(({ liveness }) => liveness !== 'lost') };
+  const closures = catalog.settings.networks.named.flatMap((network) => closuresOn(running, network));
+  if (closures.length === 0) return null;
+  const closed = new Set(closures.flatMap(({ addresses }) => addresses));
+  const identities = catalog.own?.identities.filter(({ address }) => closed.has(address)) ?? [];
+  return problem('containers-unconfirmed', {
+    containers: [...new Set(identities.map(({ name }) => name))],
+    hosts: [...new Set(closures.map(({ hostName }) => hostName))],
+  });
+}

@@ -1,0 +1,37 @@
+/** The part of the policy table that cuts local containers off from hosts which may not know them. Pure. */
+import { isGateway } from '../../dataplane/firewall/rules/egress.ts';
+import { cidrBase, cidrLength, netmask } from '../../lib/net/cidr.ts';
+import { type Chain, type NamedSet, regularChain } from '../../linux/firewall/nft-description.ts';
+import { growingSet } from '../../linux/firewall/nft-text.ts';
+import type { NetworkWithSlice } from '../catalog/container-networks.ts';
+import type { Closure } from '../catalog/unconfirmed.ts';
+import { ATTEMPT_RECORD } from './attempt-record.ts';
+
+/** Pairs of a local address and the base of another host's slice. */
+export function closedSet(closures: readonly Closure[]): NamedSet {
+  const pairs = closures.flatMap(({ addresses, slice }) =>
+    addresses.map((address) => `${address} . ${cidrBase(slice)}`),
+  );
+  return growingSet('tsf-closed', 'ipv4_addr . ipv4_addr', pairs);
+}
+
+/** The chain for a network's packets that match the set, and the rules that lead there. */
+export function closingRules({ id, range, slice, policy }: NetworkWithSlice): {
+  readonly chains: readonly Chain[];
+  readonly jumps: readonly string[];
+} {
+  if (policy !== 'enforce') return { chains: [], jumps: [] };
+  const chain = regularChain(`tsf-closed-${id}`, [
+    // A host's own access depends on no list.
+    `${isGateway('ip saddr', range)} return`,
+    `${isGateway('ip daddr', range)} return`,
+    `ct direction original jump ${ATTEMPT_RECORD.chain.name}`,
+    'drop',
+  ]);
+  const mask = netmask(4, cidrLength(slice));
+  const jumps = [
+    `ip saddr . ip daddr & ${mask} @tsf-closed jump ${chain.name}`,
+    `ip daddr . ip saddr & ${mask} @tsf-closed jump ${chain.name}`,
+  ];
+  return { chains: [chain], jumps };
+}
