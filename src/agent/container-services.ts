@@ -25,6 +25,7 @@ import { CatalogKeeper } from '../services/catalog/catalog-keeper.ts';
 import { Discovery } from '../services/discovery/discovery.ts';
 import { NameService } from '../services/dns/name-service.ts';
 import { Enforcer } from '../services/policy/enforcer.ts';
+import { LastListKeeper } from './applications/last-list-keeper.ts';
 import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import type { RunningAgent } from './operations/operation.ts';
@@ -39,6 +40,7 @@ const PORTS_MS = 200;
 export class ContainerServices {
   readonly names: NameService;
   readonly enforcer: Enforcer;
+  readonly lastLists: LastListKeeper;
   /** Resolves when containers can look up names, and the sockets for proxies exist. */
   readonly started: Promise<unknown>;
   readonly #agent: RunningAgent;
@@ -91,8 +93,9 @@ export class ContainerServices {
     this.#discovery = new Discovery({ runDir: start.runDir, onError: onDiscoveryError });
     this.#balancer = new Balancer({ tables: urgentTables, log });
     this.enforcer = new Enforcer({ tables: urgentTables, denialFile: dataFiles(start.dataDir).denials, log });
+    this.lastLists = new LastListKeeper(agent, dataFiles(start.dataDir).lastLists);
     // Permissions come first, so that the others rarely lead a client to a container that still drops it.
-    this.#features = [this.enforcer, this.#balancer, this.names, this.#discovery];
+    this.#features = [this.enforcer, this.#balancer, this.names, this.#discovery, this.lastLists];
 
     const parts = [this.#keeper, ...this.#announcers, ...this.#features];
     for (const part of parts) this.#parts.add(part);

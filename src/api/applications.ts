@@ -42,10 +42,12 @@ export type Outcome = (typeof OUTCOMES)[number];
 
 export const NETWORKS_PER_CONTAINER_MAX = 32;
 export const ADDRESSES_PER_NETWORK_MAX = 4;
+export const FORMER_ADDRESSES_MAX = 8;
 
 /** A name from another host, which may be faulty. */
 export const reportedName = (value: unknown): string => printable(string(value).slice(0, 255));
 const port = integer(0, 65_535);
+const entry = canonical('entry', labelEntry);
 
 const containerNetwork = openObject({
   name: reportedName,
@@ -63,6 +65,10 @@ export type ContainerNetwork = Parsed<typeof containerNetwork>;
 const publishedPort = openObject({ protocol: reportedName, port, hostPort: port });
 export type PublishedPort = Parsed<typeof publishedPort>;
 
+/** An address that a container had until a time (ISO 8601). */
+const formerAddress = openObject({ address: ip, until: reportedName });
+export type FormerAddress = Parsed<typeof formerAddress>;
+
 /** What a host reports of one container. Optional fields are left out where they do not apply. */
 export const containerFields = {
   name: reportedName,
@@ -77,6 +83,8 @@ export const containerFields = {
   health: nullable(oneOf(...CONTAINER_HEALTHS)),
   /** The exit code of a container that has ended; otherwise null. */
   exitCode: nullable(integer(Number.MIN_SAFE_INTEGER)),
+  /** When it last started (ISO 8601). */
+  startedAt: optional(reportedName),
   /** When it last ended (ISO 8601), also if it runs again. */
   endedAt: optional(reportedName),
   /** How often its restart policy has started it again. */
@@ -84,7 +92,13 @@ export const containerFields = {
   outOfMemory: optional(boolean),
   /** The addresses on the cluster's networks that it has lost. */
   lastAddresses: optional(list(ip, NETWORKS_PER_CONTAINER_MAX * ADDRESSES_PER_NETWORK_MAX)),
+  /** The same across restarts and reboots, the latest first. The host that lists the container adds these. */
+  formerAddresses: optional(list(formerAddress, FORMER_ADDRESSES_MAX)),
   removed: optional(boolean),
+  /** Set for a container of `compose run`. */
+  oneOff: optional(boolean),
+  /** The entries of its label `io.tsflannel.allow-from`, if one of its networks has a policy. */
+  allowFrom: optional(list(reportedName, ALLOW_ENTRIES_MAX)),
   /** The service of which it is a replica while it runs. */
   replicaOf: optional(reportedName),
   /** Whether a label says that other Compose projects may have replicas of that service. */
@@ -99,8 +113,15 @@ export const containerFields = {
   ports: list(publishedPort, PORTS_PER_CONTAINER_MAX),
 };
 
-/** A container is identified by its host and its name. `stale`: its host gave no current list, so this is the last known state. */
-const container = looseObject({ node: nodeRef, ...containerFields, stale: boolean });
+/** A container is identified by its host and its name. */
+const container = looseObject({
+  node: nodeRef,
+  ...containerFields,
+  /** Its host gave no current list, so this is the last known state. */
+  stale: boolean,
+  /** Set for a stale container that had stopped, or whose host is offline. Another may still be serving. */
+  unavailable: optional(boolean),
+});
 export type Container = Parsed<typeof container>;
 
 const connectionEnd = looseObject({
@@ -134,12 +155,13 @@ const connection = looseObject({
   lookup: optional(string),
   /** Why the attempts fail, if the state of the server tells. */
   cause: optional(conclusion),
+  /** The host whose absence makes these connections fail, or has cut them. */
+  unavailableHost: optional(nodeRef),
 });
 export type Connection = Parsed<typeof connection>;
 
 /** `PROJECT/SERVICE`, `/CONTAINER`, or the address of an end that is no known container. */
 const denialEnd = text(/^[\w./-]{1,511}$/);
-const entry = canonical('entry', labelEntry);
 
 /** The attempts of one client at one port of a server that a network's policy does not permit. */
 export const denial = openObject({
@@ -159,6 +181,8 @@ export const denial = openObject({
   /** The server's own list, and the entry that it lacks; null if none would help. */
   entries: list(entry, ALLOW_ENTRIES_MAX),
   missingEntry: nullable(entry),
+  /** The server that had the address `to` before, and that the client seems to mean. */
+  formerServer: optional(reportedName),
 });
 export type Denial = Parsed<typeof denial>;
 
@@ -166,6 +190,10 @@ const applicationHost = looseObject({
   ...nodeRefFields,
   /** `old`: the host's version does not report containers and connections. */
   state: oneOf('ok', 'unreachable', 'old'),
+  /** Set for an unreachable host to which no path works either. Otherwise only its agent may have stopped. */
+  offline: optional(boolean),
+  /** The names that an unreachable host had on named networks, if their containers are not known. */
+  lastNames: optional(array(looseObject({ name: string, network: string }))),
   /** True between `member drain` and `member resume`; left out otherwise. */
   drained: optional(boolean),
   /** When an unreachable host was last seen (ISO 8601); null for other hosts, or if it is not known. */

@@ -18,9 +18,15 @@ export function trafficText({ protocol, port }: Pick<Denial, 'protocol' | 'port'
 }
 
 export function denialCause(denial: Omit<Denial, 'packets' | 'ageSeconds' | 'from' | 'to'>): Conclusion {
-  const { network, enforced, client, server, entries, missingEntry } = denial;
+  const { network, enforced, client, server, entries, missingEntry, formerServer } = denial;
   const drops = enforced ? 'drops' : 'would drop';
   const text = `The policy of network ${network} ${drops} ${trafficText(denial)} from ${client} to ${server}`;
+  if (formerServer !== undefined)
+    return cause(
+      'policy-denied',
+      `${text}, at an address that belonged to ${formerServer}.`,
+      `${outdatedAddressFix(client, formerServer)} If the attempts go on after that, they get a suggestion.`,
+    );
   if (missingEntry === null)
     return cause(
       'policy-denied',
@@ -32,6 +38,10 @@ export function denialCause(denial: Omit<Denial, 'packets' | 'ageSeconds' | 'fro
     `${text}, whose list lacks the entry "${missingEntry}".`,
     `To permit it, recreate ${server} with the label ${ALLOW_FROM_LABEL}: "${[...entries, missingEntry].join(', ')}".`,
   );
+}
+
+export function outdatedAddressFix(client: string, formerServer: string): string {
+  return `If ${client} means ${formerServer}, restart ${client}, so that it resolves the name again.`;
 }
 
 /** `allowTo` is the network's present list, which the option would replace. */

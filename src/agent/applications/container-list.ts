@@ -9,6 +9,7 @@ import { type HostContainer, REMOVED_MAX } from '../../cluster/queries/reports.t
 import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
 import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
+import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';
@@ -16,8 +17,9 @@ import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import { word } from '../../runtime/engine/engine-fields.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
-import { composeOf } from '../../services/catalog/local/compose.ts';
+import { composeOf, isOneOff } from '../../services/catalog/local/compose.ts';
 import { localContainers } from '../../services/catalog/local/local-containers.ts';
+import { serviceInName } from '../../services/catalog/name-grammar.ts';
 
 export interface HostRuntime {
   readonly containers: readonly EngineContainer[];
@@ -38,12 +40,15 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     network.subnets.some((subnet) => subnets.includes(subnet));
   const ofCluster = new Set(networks.filter(isOfCluster).flatMap(({ id, name }) => [id, name]));
   const local = new Map(localContainers(containers, networks, subnets, named).map((one) => [one.id, one]));
+  const policed = new Set(named.filter(hasPolicy).map(({ id }) => id));
   const described = containers.map((container): HostContainer => {
     const { id, name, labels, state, endpoints, summary } = container;
     const networkOwner = local.get(container.networkOwner ?? '')?.name;
     const { attachments = [], isPublished = false, service: replicaOf, sharesService } = local.get(id) ?? {};
     const { project, service } = composeOf(labels);
     const hostname = container.details?.hostname.toLowerCase();
+    const isPoliced = attachments.some(({ network }) => policed.has(network ?? ''));
+    const allowFrom = isPoliced && local.get(id)?.identity.allowFrom;
     const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
       ...networkOf(network, named),
       addresses: addresses.slice(0, ADDRESSES_PER_NETWORK_MAX),
@@ -64,6 +69,9 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       health: state === 'running' ? (summary?.health ?? null) : null,
       exitCode: state === 'stopped' ? (summary?.exitCode ?? null) : null,
       ...summary?.ending,
+      ...(summary?.startedAt && { startedAt: summary.startedAt }),
+      ...(isOneOff(labels) && { oneOff: true }),
+      ...(allowFrom && { allowFrom }),
       ...(replicaOf && { replicaOf }),
       ...(sharesService && { sharesService }),
       ...(networkOwner && { networkOwner }),
@@ -102,30 +110,31 @@ export function withHistory(
 
 /** What a learner may know: the containers on the cluster's networks, without images, ports, local networks and history. */
 export function forLearners(containers: readonly HostContainer[]): readonly HostContainer[] {
-  return containers.flatMap(({ endedAt, restarts, outOfMemory, removed, ...container }) => {
+  return containers.flatMap(({ startedAt, endedAt, restarts, outOfMemory, removed, ...container }) => {
     const networks = container.networks.filter(({ kind }) => kind !== 'local');
     return removed || networks.length === 0 ? [] : { ...container, image: null, ports: [], networks };
   });
 }
 
-/** The containers that ran when their host last announced its DNS names. */
+/** The containers that ran when their host last announced its DNS names. Only a generated name tells the Compose service. */
 export function announcedContainers(
   announced: readonly NamedContainer[],
   named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal'>[],
 ): readonly HostContainer[] {
   return [...groupBy(announced, ({ names }) => names[0] ?? '')].map(([name, records]) => {
     const [{ names, project = null, healthy }] = records;
-    // The service follows the container's own name.
-    const service = project === null ? undefined : names[1];
+    const service = serviceInName(project, name);
+    const replicaOf = records.find((record) => record.service !== undefined)?.service;
     return {
       name,
       id: names.findLast(isShortId) ?? null,
       image: null,
       project,
-      service: service === undefined || isShortId(service) ? null : service,
+      service: service !== null && names.includes(service) ? service : null,
       state: 'running',
       health: healthy === false ? 'unhealthy' : null,
       exitCode: null,
+      ...(replicaOf && { replicaOf }),
       networks: records.map((record) => ({
         ...networkOf(record.network, named),
         addresses: record.addresses,

@@ -6,6 +6,7 @@ import { type Flow, mostImportant } from '../../api/flow.ts';
 import { type FlowReport, type HostContainer, withinBytes } from '../../cluster/queries/reports.ts';
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
+import { withAbsentHost } from '../../diagnose/connections/absent-hosts.ts';
 import { ContainerIndex } from '../../diagnose/connections/container-index.ts';
 import { deniedConnections, explainEgress, mergeDenials } from '../../diagnose/connections/denials.ts';
 import { type Directory, inListOrder, mergeFlows } from '../../diagnose/connections/merge.ts';
@@ -36,15 +37,17 @@ export interface SurveyResult {
 export function applicationsDocument({ hosts, restricted, networks, directory }: SurveyResult): Applications {
   // Hosts take turns, so that a cut takes the last containers of the fullest hosts.
   const all = hosts
-    .flatMap(({ host: { id, name }, containers, stale }) =>
-      containers.map((container, turn) => ({ turn, container: { node: { id, name }, ...container, stale } })),
+    .flatMap((host) =>
+      host.containers.map((container, turn) => ({ turn, container: onHost(container, host) })),
     )
     .sort((a, b) => a.turn - b.turn)
     .map(({ container }) => container);
   const containers = withinBytes(all, LIST_BYTES_MAX);
   const index = new ContainerIndex({ hosts: hosts.map(({ host }) => host), containers });
   const containerAt: Directory['containerAt'] = (nodeId, ip) => index.on(nodeId, ip)?.name ?? null;
-  const allDenials = mergeDenials(hosts.flatMap((host) => host.denials));
+  const allDenials = mergeDenials(hosts.flatMap((host) => host.denials)).map((denial) =>
+    index.formerOwners.reconsider(denial, Date.now()),
+  );
   const denials = withinBytes(allDenials, DENIAL_BYTES_MAX);
   const merged = [
     ...deniedConnections(denials, index),
@@ -53,6 +56,8 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
   ];
   const refusingByHost = new Map(hosts.map(({ host, refusing }) => [host.id, refusing]));
   const explained = mostImportant(merged, CONNECTIONS_MAX).map((one) => {
+    const absentHost = index.absentHostOf(one);
+    if (absentHost !== undefined) return withAbsentHost(one, absentHost);
     const { node, address } = one.server;
     const refusing = refusingByHost.get(node?.id ?? '')?.find((each) => each.address === address);
     const cause =
@@ -74,6 +79,16 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     ...(denials.length > 0 && { denials }),
     truncated: isCut || hosts.some(({ host }) => host.truncated),
     restricted,
+  };
+}
+
+function onHost(container: HostContainer, { host, stale }: SurveyedHost): Container {
+  const isUnavailable = stale && (host.offline || container.state === 'stopped');
+  return {
+    node: { id: host.id, name: host.name },
+    ...container,
+    stale,
+    ...(isUnavailable && { unavailable: true }),
   };
 }
 

@@ -1,5 +1,5 @@
 /** Asks all hosts for their containers and flows, and remembers their reports between the polls of viewers. */
-import type { Applications } from '../../api/applications.ts';
+import type { ApplicationHost, Applications } from '../../api/applications.ts';
 import {
   CONTAINER_BYTES_MAX,
   type ContainerReport,
@@ -18,9 +18,12 @@ import { listServices } from '../operations/reports/services.ts';
 import { announcedContainers } from './container-list.ts';
 import { applicationsDocument, type SurveyedHost } from './document.ts';
 import { HostPoll } from './host-poll.ts';
+import { lastKnownContainers, namesWithoutContainer } from './last-list.ts';
 
 /** The flows that all hosts together may report, which bounds the time to merge them. */
 const CLUSTER_FLOWS_MAX = 25_000;
+/** How long a host keeps its containers while its runtime is stopped. The runtime may have been uninstalled. */
+const WITHOUT_RUNTIME_MS = 24 * 3_600_000;
 
 /** What is known of one host. */
 class Host {
@@ -106,6 +109,11 @@ export class ApplicationSurvey implements Disposable {
         host.list = withinBytes([...report.containers, ...(report.removed ?? [])], CONTAINER_BYTES_MAX);
         host.isCut = host.list.length < report.containers.length;
       }
+      if (host.list !== null)
+        this.#agent.services?.lastLists.remember(member.nodeId, {
+          version: report.version,
+          containers: host.list,
+        });
       return { ...report, containers: null, truncated: report.truncated || host.isCut };
     });
   }
@@ -124,17 +132,24 @@ export class ApplicationSurvey implements Disposable {
     const state = failure === 'unreachable' || failure === 'old' ? failure : 'ok';
     const current = state === 'ok' ? report : null;
     const networks = this.#agent.dataPlane.snapshot?.networks?.list ?? [];
-    const containers = host.list ?? announcedContainers(replica.state?.names.get(nodeId) ?? [], networks);
+    const stale = current?.isKnown !== true;
+    const inCatalog = this.#agent.services?.catalog.hosts.find((each) => each.nodeId === nodeId);
+    const announced = inCatalog?.containers ?? replica.state?.names.get(nodeId) ?? [];
+    const listed = this.#listOf(nodeId, state);
+    const containers = stale ? lastKnownContainers(listed, announcedContainers(announced, networks)) : listed;
+    const lastNames =
+      state === 'unreachable' ? namesWithoutContainer(inCatalog?.ownedNames ?? [], containers, networks) : [];
     if (state === 'unreachable') host.lastSeenMs ??= this.#lastHeard(replica, member);
     const asksFlows = withFlows && state === 'ok';
     const flows = asksFlows && host.flows.failure === null ? host.flows.report : null;
-    const stale = current?.isKnown !== true;
     return {
       nodeId,
       host: {
         id: nodeId,
         name,
         state,
+        ...(state === 'unreachable' && inCatalog?.liveness === 'lost' && { offline: true }),
+        ...(lastNames.length > 0 && { lastNames }),
         ...(member.drained && { drained: true }),
         lastSeen:
           state === 'unreachable' && host.lastSeenMs !== null
@@ -156,6 +171,14 @@ export class ApplicationSurvey implements Disposable {
       lookups: flows?.lookups ?? [],
       refusing: flows?.refusing,
     };
+  }
+
+  /** The last list from a host's runtime. The one that is kept also has former addresses, and outlasts this survey. */
+  #listOf(nodeId: NodeId, state: ApplicationHost['state']): readonly HostContainer[] {
+    const kept = this.#agent.services?.lastLists.get(nodeId);
+    const isUsable =
+      kept !== undefined && (state === 'unreachable' || Date.now() - kept.seenMs < WITHOUT_RUNTIME_MS);
+    return isUsable ? kept.containers : (this.#host(nodeId).list ?? []);
   }
 
   /** When this host or a voter last heard from this member, as Unix time in ms. A learner could make the time up. */

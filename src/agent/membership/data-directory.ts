@@ -51,6 +51,8 @@ export function dataFiles(dataDir: string) {
     clock: join(dataDir, 'clock.json'),
     /** The connections that policies have denied on this host. */
     denials: join(dataDir, 'denials.json'),
+    /** The directory with the last known containers of each host. */
+    lastLists: join(dataDir, 'last-containers'),
     /** The directory with copies of the cluster's state. */
     backups: join(dataDir, 'backups'),
   };

@@ -29,6 +29,7 @@ import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
 import type { Enforcer } from '../../services/policy/enforcer.ts';
+import type { LastList, ReportedList } from '../applications/last-list.ts';
 import type { ContainerResolvers } from '../container-resolvers.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
 import { explainLevel } from './cluster/feature-level.ts';
@@ -51,6 +52,10 @@ export interface RunningAgent {
   readonly services: {
     readonly catalog: Catalog;
     readonly enforcer: Enforcer;
+    readonly lastLists: {
+      get(host: NodeId): LastList | undefined;
+      remember(host: NodeId, reported: ReportedList): void;
+    };
     flush(): Promise<boolean>;
     flushPolicies(): Promise<boolean>;
   } | null;

@@ -8,6 +8,7 @@ import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { switchOption } from '../options.ts';
 import {
+  absentHostNotes,
   bridgeNote,
   causeNotes,
   connectionTable,
@@ -20,7 +21,7 @@ import {
   selectServices,
   whyHint,
 } from '../text/application-text.ts';
-import { denialNotes, selectDenials, suggestionText } from '../text/denial-text.ts';
+import { denialNotes, formerServerNotes, selectDenials, suggestionText } from '../text/denial-text.ts';
 import { count, wrap } from '../text/format.ts';
 import { serviceTables } from '../text/service-text.ts';
 import { type WatchedReport, watchReports } from '../text/watch.ts';
@@ -107,15 +108,22 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const denials = selectDenials(all, name);
   const isFound = selected !== null || denials.length > 0;
   const { containers: _, removed: _removed, ...document } = { ...all, connections: shown, denials };
-  const none = isFound ? 'No connections.' : notFound(name);
-  const text = layOut(context, shown.length === 0 ? none : connectionTable(shown, context.output.paint), [
-    ...causeNotes(shown.filter(({ cause }) => cause?.code !== 'policy-denied')),
+  const folded = new Set(
+    shown.filter(({ unavailableHost: host }) => host && host.name.toLowerCase() !== name?.toLowerCase()),
+  );
+  const rows = shown.filter((one) => !folded.has(one));
+  const none = isFound
+    ? `No connections${folded.size > 0 ? ' between available hosts' : ''}.`
+    : notFound(name);
+  const text = layOut(context, rows.length === 0 ? none : connectionTable(rows, context.output.paint), [
+    ...absentHostNotes([...folded]),
+    ...causeNotes(rows.filter(({ cause }) => cause?.code !== 'policy-denied')),
     ...denialNotes(denials),
     ...hostNotes(all),
     ...bridgeNote(all, name === undefined ? all.containers : selectContainers(all.containers, name)),
     ...learnerNote(all),
     ...(selected === null || context.flags.isOn(WATCH) ? [] : [wrap(PERIOD_NOTE)]),
-    ...whyHint(shown, all.restricted),
+    ...whyHint(rows, all.restricted),
   ]);
   const steady = {
     ...document,
@@ -132,9 +140,12 @@ async function listSuggestions(context: Context, name: string | undefined): Prom
   const denials = selectDenials(all, name);
   const suggestions = suggestLabels(denials);
   const isFound = name === undefined || denials.length > 0 || selectConnections(all, name) !== null;
-  const unfixable = denials.filter(({ missingEntry }) => missingEntry === null);
+  const unfixable = denials.filter(
+    ({ missingEntry, formerServer }) => missingEntry === null && !formerServer,
+  );
   const notes = [
     ...unfixable.map((denial) => wrap(denialCause(denial).text)),
+    ...formerServerNotes(denials),
     ...hostNotes(all),
     ...learnerNote(all),
   ];

@@ -10,6 +10,8 @@ import type {
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../api/bridge-traffic.ts';
 import { endName, isFailing } from '../../api/connections.ts';
 import type { ServiceEntry } from '../../api/networks.ts';
+import { commandWord } from '../../api/problems/definition.ts';
+import { shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type Column, fittedTable } from './fitted-table.ts';
 import { count, duration, fromNow, type Paint, wrap } from './format.ts';
@@ -53,8 +55,10 @@ export function selectConnections(all: Applications, text: string): readonly Con
     [name, node?.name, address].some((each) => each?.toLowerCase() === wanted) ||
     (kind === 'container' && keys.has(`${node?.id} ${name}`));
   const selected = connections.filter(
-    ({ client, server, service, lookup }) =>
-      isWanted(client) || isWanted(server) || (service ?? lookup) === wanted,
+    ({ client, server, service, lookup, unavailableHost }) =>
+      isWanted(client) ||
+      isWanted(server) ||
+      [service, lookup, unavailableHost?.name.toLowerCase()].includes(wanted),
   );
   const isKnown = keys.size > 0 || hasHost(all, text) || selectServices(all, text).length > 0;
   return isKnown || selected.length > 0 ? selected : null;
@@ -86,7 +90,8 @@ function shortImage(image: string | null): string {
   return image?.replace(/@.*/, '').replace(/.*\//, '') ?? '-';
 }
 
-function statusOf({ state, health, exitCode, stale }: Container): string {
+function statusOf({ state, health, exitCode, stale, unavailable }: Container): string {
+  if (unavailable) return 'unavailable';
   if (stale) return 'unknown';
   return state === 'stopped' && exitCode !== null ? `exited (${exitCode})` : (health ?? state);
 }
@@ -99,8 +104,8 @@ function colourOf({ state, health, exitCode, stale }: Container): keyof Paint {
 
 export function containerCount(containers: readonly Container[]): string {
   const hosts = new Set(containers.map(({ node }) => node.id));
-  const states = groupBy(containers, ({ stale, health, state }) =>
-    stale ? 'unknown' : health === 'unhealthy' ? health : state,
+  const states = groupBy(containers, (one) =>
+    one.stale || one.health === 'unhealthy' ? statusOf(one) : one.state,
   );
   const parts = [...states]
     .sort(([, a], [, b]) => b.length - a.length)
@@ -167,6 +172,26 @@ function portText({ protocol, port, publishedPort, lookup }: Connection): string
 export function causeNotes(connections: readonly Connection[]): readonly string[] {
   const texts = new Set(connections.flatMap(({ cause }) => (cause ? `${cause.text} ${cause.fix}` : [])));
   return [...texts].slice(0, CAUSES_MAX).map((text) => wrap(text));
+}
+
+/** One note for all the connections that have gone with a host, in place of their rows. */
+export function absentHostNotes(connections: readonly Connection[]): readonly string[] {
+  const byHost = groupBy(connections, ({ unavailableHost }) => unavailableHost?.name);
+  return [...byHost].flatMap(([host, all]) => {
+    if (host === undefined) return [];
+    const failing = all.filter(isFailing);
+    const clients = distinctList(failing.map(({ client }) => endName(client)));
+    const servers = distinctList(failing.map((one) => one.lookup ?? one.service ?? endName(one.server)));
+    const effect = failing.length > 0 ? `, so ${clients} cannot reach ${servers}` : '';
+    const command = `tsflannel connections ${commandWord(host, 'HOST')}`;
+    return wrap(
+      `${host} is unavailable${effect}. "${command}" lists the ${count(all.length, 'affected connection')}.`,
+    );
+  });
+}
+
+function distinctList(names: readonly string[]): string {
+  return shortList([...new Set(names)].sort());
 }
 
 /** The command that explains the first failure between containers; none if there is no such failure. */

@@ -1,7 +1,7 @@
 /** The denials in `connections`, and the labels of `connections --suggest`. Pure. */
 import type { Applications, Denial } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
-import { type Suggestion, trafficText } from '../../api/denials.ts';
+import { denialCause, type Suggestion, trafficText } from '../../api/denials.ts';
 import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
 import { ALLOW_ENTRIES_MAX, DENIAL_DAYS } from '../../config/limits.ts';
 import { splitEntries } from '../../config/restrictions.ts';
@@ -36,7 +36,15 @@ export function denialNotes(denials: readonly Denial[]): readonly string[] {
     denialTable(all.slice(0, ROWS_MAX)),
     ...(all.length > ROWS_MAX ? [`${count(all.length - ROWS_MAX, 'more denial')}; select with a name.`] : []),
   ]);
-  return [...sections, 'For the labels that would permit them, run "tsflannel connections --suggest".'];
+  const hint = 'For the labels that would permit them, run "tsflannel connections --suggest".';
+  const isFixable = denials.some(({ formerServer }) => formerServer === undefined);
+  return [...sections, ...formerServerNotes(denials), ...(isFixable ? [hint] : [])];
+}
+
+/** Says which denials were meant for the former owner of an address. */
+export function formerServerNotes(denials: readonly Denial[]): readonly string[] {
+  const misdirected = denials.filter(({ formerServer }) => formerServer !== undefined).slice(0, ROWS_MAX);
+  return misdirected.map(denialCause).map(({ text, fix }) => wrap(`${text} ${fix}`));
 }
 
 function denialTable(denials: readonly Denial[]): string {

@@ -1,13 +1,16 @@
 /** Finds the container, running or not, that a name or an address means, and says why a client cannot use it. Pure. */
 
 import type {
+  ApplicationHost,
   Applications,
   Connection,
   ConnectionEnd,
   Container,
   ContainerNetwork,
 } from '../../api/applications.ts';
-import { addressesOf } from '../../api/connections.ts';
+import { addressesOf, endName } from '../../api/connections.ts';
+import { outdatedAddressFix } from '../../api/denials.ts';
+import { duration } from '../../api/problems/cluster.ts';
 import { cause } from '../../api/problems/conclusions.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
@@ -21,6 +24,8 @@ import {
   parseName,
   type Reading,
 } from '../../services/catalog/name-grammar.ts';
+import { onAbsentHost } from './absent-hosts.ts';
+import { type FormerOwner, FormerOwners, nameInPolicies } from './former-owners.ts';
 import { missingName, namelessSidecar, unknownName } from './name-faults.ts';
 import { refusal } from './refusal.ts';
 import { separated, usesHostNetwork } from './separation.ts';
@@ -31,9 +36,10 @@ const SEARCHES_MAX = 10;
 export class ContainerIndex {
   /** Those that exist, running or not. */
   readonly containers: readonly Container[];
+  readonly formerOwners: FormerOwners;
   readonly #hostNames: readonly string[];
   readonly #byKey: ReadonlyMap<string, readonly { readonly container: Container }[]>;
-  readonly #unreachable: ReadonlySet<string>;
+  readonly #unreachable: ReadonlyMap<string | undefined, ApplicationHost>;
   #searches = 0;
 
   constructor({ hosts, containers, removed = [] }: Pick<Applications, 'hosts' | 'containers' | 'removed'>) {
@@ -43,7 +49,10 @@ export class ContainerIndex {
     this.containers = containers.filter((container) => !container.removed);
     this.#hostNames = hosts.map(({ name }) => name);
     this.#byKey = groupBy(entries, ({ key }) => key);
-    this.#unreachable = new Set(hosts.flatMap(({ id, state }) => (state === 'unreachable' ? id : [])));
+    this.#unreachable = new Map(
+      hosts.filter(({ state }) => state === 'unreachable').map((host) => [host.id, host]),
+    );
+    this.formerOwners = new FormerOwners([...containers, ...removed]);
   }
 
   /** The container of one host with this name, or with this present or last address. */
@@ -74,6 +83,56 @@ export class ContainerIndex {
 
   /** Why a connection fails, as far as the containers at its ends tell. */
   explain(connection: Connection, listeners?: Listeners): Conclusion | null {
+    const fault = this.#faultOfEnds(connection, listeners);
+    const former = this.#formerOwnerMeant(connection);
+    if (former === undefined) return fault;
+    const text = formerOwnerText(former);
+    const fix = outdatedAddressFix(endName(connection.client), former.container.name);
+    if (fault === null) return cause('name-outdated', text, fix);
+    return { ...fault, text: `${fault.text} ${text}`, fix: `${fault.fix} ${fix}` };
+  }
+
+  /** A sentence that says whose an address was before its present owner; empty if that is not known. */
+  formerOwnerNote(ip: Ip): string {
+    const [owner] = this.find(ip);
+    const former = this.formerOwners.of(ip).find(({ container }) => container !== owner);
+    return former === undefined ? '' : formerOwnerText(former);
+  }
+
+  #formerOwnerMeant({
+    client,
+    server,
+    service,
+    publishedPort,
+    outcome,
+    ageSeconds,
+  }: Connection): FormerOwner | undefined {
+    const from = this.#containerAt(client);
+    const to = this.#containerAt(server);
+    const isDirect = service === undefined && publishedPort === null;
+    if (from === undefined || server.address === null || !isDirect || outcome === 'dropped') return undefined;
+    const attemptMs = Date.now() - (ageSeconds ?? 0) * 1_000;
+    return this.formerOwners.knownTo(from, server.address, to ? nameInPolicies(to) : '', attemptMs)[0];
+  }
+
+  /** The host whose absence explains a connection, including one that conntrack still lists as established. */
+  absentHostOf({ client, server, service, lookup, outcome }: Connection): ApplicationHost | undefined {
+    if (this.#unreachable.size === 0 || outcome === 'dropped') return undefined;
+    const from = this.#containerAt(client);
+    const lacksReplica = service !== undefined && server.node === null;
+    const to = lacksReplica ? this.#lastReplica(service, from) : this.#containerAt(server);
+    if (lookup !== undefined) {
+      const sender = from && this.networkOwnerOf(from);
+      if (to === undefined) return this.#lastHostOf(lookup, sender);
+      if (this.faultOf(to, sender)?.code !== 'peer-silent') return undefined;
+    }
+    const serverHost = this.#unreachable.get((to ?? server).node?.id);
+    if (serverHost !== undefined && (serverHost.offline || to?.unavailable)) return serverHost;
+    const clientHost = this.#unreachable.get(client.node?.id);
+    return clientHost?.offline ? clientHost : undefined;
+  }
+
+  #faultOfEnds(connection: Connection, listeners?: Listeners): Conclusion | null {
     const { client, server, service, lookup, outcome, port, publishedPort } = connection;
     const from = this.#containerAt(client);
     const to = this.#containerAt(server);
@@ -107,10 +166,23 @@ export class ContainerIndex {
   }
 
   unknownName(name: string, client?: Container): Conclusion {
+    const host = this.#lastHostOf(name, client);
+    if (host !== undefined) return onAbsentHost(`${name} was last on`, host);
     const neighbours = this.containers.filter(
       (one) => !client || (one !== client && commonNetwork(one, client)),
     );
     return unknownName(name, neighbours, this.#hostNames);
+  }
+
+  /** The unreachable host that had a name on a network of the client. */
+  #lastHostOf(asked: string, client?: Container): ApplicationHost | undefined {
+    const readings = parseName(nameAfterTasks(asked) ?? asked);
+    const isMeant = (name: string, network: string): boolean =>
+      readings.some((each) => each.name === name && ['', network.toLowerCase()].includes(each.qualifier)) &&
+      (client === undefined || client.networks.some((each) => each.name === network));
+    return [...this.#unreachable.values()].find(({ lastNames = [] }) =>
+      lastNames.some(({ name, network }) => isMeant(name, network)),
+    );
   }
 
   missingName(name: string, server: Container, client?: Container): Conclusion | null {
@@ -129,9 +201,12 @@ export class ContainerIndex {
     const needsCommonNetwork = client !== undefined && client.networks.length > 0 && !usesHostNetwork(client);
     if (needsCommonNetwork && server.networks.length > 0 && !commonNetwork(server, client))
       return separated(client, server);
-    const text = `${name} is on ${node.name}, which is not responding.`;
-    const silent = cause('peer-silent', text, `Check that ${node.name} and its agent are running.`);
-    return this.#unreachable.has(node.id) ? silent : containerFault(server);
+    const host = this.#unreachable.get(node.id);
+    if (host !== undefined)
+      return onAbsentHost(`${name} ${server.removed ? 'was removed from' : 'is on'}`, host);
+    if (!server.unavailable) return containerFault(server);
+    const text = `${name} on ${node.name} has stopped, and the container runtime there is not responding.`;
+    return cause('container-stopped', text, `Start Docker or Podman on ${node.name}.`);
   }
 
   /** The conclusion if a name has led to these addresses, and a container without that name has one now. */
@@ -149,20 +224,31 @@ export class ContainerIndex {
   /** The conclusion for a service without a running container, with what became of the last one. */
   noReplica(service: string, client?: Container): Conclusion {
     const none = NETWORK_CAUSES.noReplica(service);
-    const last = this.find(service, client).find(({ replicaOf }) => replicaOf === service);
+    const last = this.#lastReplica(service, client);
     const fault = last && this.faultOf(last);
     return fault ? { ...none, text: `${none.text} ${fault.text}`, fix: fault.fix } : none;
   }
+
+  #lastReplica(service: string, client?: Container): Container | undefined {
+    return this.find(service, client).find(({ replicaOf }) => replicaOf === service);
+  }
+}
+
+function formerOwnerText({ address, container, untilMs }: FormerOwner): string {
+  return `${address} belonged to ${container.name} until ${duration(Date.now() - untilMs)} ago.`;
 }
 
 function isOnNamedNetwork({ networks }: Container): boolean {
   return networks.some(({ kind }) => kind === 'named');
 }
 
-/** Running containers come first, and then those that ended last. */
+/** Running containers come first, then those that went with their host, and then those that ended last. */
 function byRecency(a: Container, b: Container): number {
-  const endOf = ({ state, endedAt }: Container): number =>
-    state === 'running' || state === 'paused' ? Number.MAX_VALUE : Date.parse(endedAt ?? '') || 0;
+  const endOf = ({ state, endedAt, unavailable, removed }: Container): number => {
+    if (unavailable && !removed && (state !== 'stopped' || endedAt === undefined))
+      return Number.MAX_SAFE_INTEGER;
+    return state === 'running' || state === 'paused' ? Number.MAX_VALUE : Date.parse(endedAt ?? '') || 0;
+  };
   return endOf(b) - endOf(a);
 }
 

@@ -10,6 +10,7 @@ export interface ContainerSummary {
   readonly health: (typeof CONTAINER_HEALTHS)[number] | null;
   readonly exitCode: number | null;
   readonly isRestarting: boolean;
+  readonly startedAt?: string;
   readonly ending?: Pick<Container, 'endedAt' | 'restarts' | 'outOfMemory'>;
   /** In the order of the host's ports. */
   readonly ports: readonly PublishedPort[];
@@ -44,11 +45,13 @@ export function inspectedSummary(listed: ContainerSummary, value: unknown): Cont
   const hasEnded = status === 'exited' || status === 'restarting';
   // A container that has never ended has the year 1.
   const endedMs = Date.parse(lenient(state, 'FinishedAt', word) ?? '');
+  const startedMs = Date.parse(lenient(state, 'StartedAt', word) ?? '');
   const restarts = lenient(new Fields(value), 'RestartCount', integer(0));
   const outOfMemory = hasEnded && lenient(state, 'OOMKilled', boolean);
   const ending = { ...(restarts && { restarts }), ...(outOfMemory && { outOfMemory }) };
   return {
     ...listed,
+    ...(startedMs > 0 && { startedAt: new Date(startedMs).toISOString() }),
     ...(endedMs > 0 && { ending: { ...ending, endedAt: new Date(endedMs).toISOString() } }),
     health: healthOf(lenient(section(state, 'Health'), 'Status', word)),
     exitCode: hasEnded ? (lenient(state, 'ExitCode', integer(-(2 ** 31))) ?? null) : null,

@@ -81,3 +81,9 @@ export function splitName(name: string): readonly [label: string, rest: string] 
   const dot = name.indexOf('.');
   return dot < 0 ? [name, ''] : [name.slice(0, dot), name.slice(dot + 1)];
 }
+
+/** The SERVICE of a name that Compose has generated, PROJECT-SERVICE-NUMBER; null for any other name. */
+export function serviceInName(project: string | null, name: string): string | null {
+  if (project === null || !name.startsWith(project)) return null;
+  return /^[-_](.+)[-_]\d+$/.exec(name.slice(project.length))?.[1] ?? null;
+}

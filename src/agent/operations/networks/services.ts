@@ -43,7 +43,10 @@ export async function removeService(
   // The log lacks stopped containers, whose host would request the address again at once.
   const survey = await agent.survey.get();
   const listed = await survey.applications(replica, false);
-  const users = [...service.replicas, ...listed.containers.filter((each) => belongsTo(each, service))];
+  const users = [
+    ...service.replicas,
+    ...listed.containers.filter((each) => !each.stale && belongsTo(each, service)),
+  ];
   const names = new Set(users.map(({ name, node }) => `${name} on ${node.name}`));
   if (names.size > 0) throw new TsflannelError(serviceInUse(service.name, [...names]));
   if (!yes) requireCompleteList(listed, service);

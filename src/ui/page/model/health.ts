@@ -23,7 +23,7 @@ export function containerCondition(container: RatedContainer): Condition {
 
 function ownCondition(container: Container): Condition {
   const { stale, state, health, exitCode, removed, outOfMemory } = container;
-  if (stale) return { tone: 'stale', text: 'out of contact' };
+  if (stale) return { tone: 'stale', text: container.unavailable ? 'unavailable' : 'out of contact' };
   if (removed) return { tone: 'off', text: 'removed' };
   if (state === 'restarting') return { tone: 'bad', text: 'crash loop' };
   if (state === 'stopped')

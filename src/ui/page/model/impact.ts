@@ -21,10 +21,11 @@ export function affectedServices({ impact }: Fault, { services, flows }: Cluster
 }
 
 /** Whether a fault interrupts a connection, including one that conntrack still lists as established. */
-function cuts(impact: Impact, { client, server, outcome }: Connection, flow: Flow): boolean {
+function cuts(impact: Impact, { client, server, outcome, unavailableHost }: Connection, flow: Flow): boolean {
   // A drop between networks has a cause of its own.
   if (outcome === 'dropped') return false;
   if (impact.kind === 'down') {
+    if (unavailableHost && impact.hosts.includes(unavailableHost.name)) return true;
     // A host that shuts down refuses connections first, and leaves its services without a replica.
     const hosts = server.node ? [server.node.name] : hostsOf(flow.server.service?.containers ?? []);
     return hosts.length > 0 && hosts.every((name) => impact.hosts.includes(name));

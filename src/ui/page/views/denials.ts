@@ -21,7 +21,11 @@ export function denialList(all: readonly Denial[], { name, isProject, services }
       keyOf,
       [
         { title: 'Client', cell: ({ client }) => client },
-        { title: 'Server', cell: ({ server }) => server },
+        {
+          title: 'Server',
+          cell: ({ server, formerServer }) =>
+            formerServer ? `${server}, at the former address of ${formerServer}` : server,
+        },
         { title: 'Port', cell: ({ port, protocol }) => (port === null ? 'ping' : `${port}/${protocol}`) },
         {
           title: 'Policy',

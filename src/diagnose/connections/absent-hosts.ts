@@ -1,0 +1,26 @@
+/** The conclusions about containers whose host is not responding. Pure. */
+import type { ApplicationHost, Connection } from '../../api/applications.ts';
+import { isFailing } from '../../api/connections.ts';
+import { cause } from '../../api/problems/conclusions.ts';
+import type { Conclusion } from '../../api/why.ts';
+
+/** `subject` is the beginning of a sentence, such as `db is on`. */
+export function onAbsentHost(subject: string, host: ApplicationHost): Conclusion {
+  return cause('peer-silent', `${subject} ${host.name}, which is ${absenceOf(host)}.`, fixFor(host));
+}
+
+function absenceOf({ drained }: ApplicationHost): string {
+  return drained ? 'in maintenance and not responding' : 'not responding';
+}
+
+function fixFor({ name }: ApplicationHost): string {
+  return `Check that ${name} and its agent are running.`;
+}
+
+/** Gives all connections that the host's absence explains the same cause. */
+export function withAbsentHost(connection: Connection, host: ApplicationHost): Connection {
+  const { id, name } = host;
+  const marked = { ...connection, unavailableHost: { id, name } };
+  if (!isFailing(connection)) return marked;
+  return { ...marked, cause: cause('peer-silent', `${name} is ${absenceOf(host)}.`, fixFor(host)) };
+}
