@@ -24,6 +24,7 @@ import {
   type Parser,
   string,
 } from '../lib/strict-json.ts';
+import { drainFields } from './drain.ts';
 import { serviceEntry } from './networks.ts';
 import { nodeRef, nodeRefFields, PATH_STATES, type Status, status } from './status.ts';
 import { conclusion, listeners, whyObservations } from './why.ts';
@@ -243,6 +244,7 @@ export const drainChange = looseObject({
   remaining: array(string),
   /** Whether the host votes, and the reachable voters that are not drained are no majority. */
   neededForQuorum: boolean,
+  ...drainFields,
 });
 export type DrainChange = ReturnType<typeof drainChange>;
 

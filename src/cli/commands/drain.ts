@@ -1,8 +1,10 @@
 /** `member drain` and `member resume`: take a host out of service for maintenance, and put it back. */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { DrainChange } from '../../api/answers.ts';
+import type { MissingPart } from '../../api/drain.ts';
 import { DNS_TTL_SECONDS } from '../../config/domain.ts';
 import { EXIT, type ExitCode, shortList } from '../../lib/errors.ts';
+import { groupBy } from '../../lib/group-by.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
@@ -35,12 +37,17 @@ async function setDrained(context: Context, node: string | null, drained: boolea
 }
 
 function sentencesOf(change: DrainChange): readonly string[] {
-  const { node, drained, withdrawn, remaining, unconfirmed, neededForQuorum } = change;
-  const sentences = [`${node.name} is ${drained ? 'drained' : 'in service'}`];
-  const replaced = withdrawn.filter((name) => !remaining.includes(name));
-  if (replaced.length > 0) sentences.push(`Replicas take over from: ${shortList(replaced, NAMED_MAX)}`);
-  if (remaining.length > 0)
-    sentences.push(`Still in use, with no healthy replica elsewhere: ${shortList(remaining, NAMED_MAX)}`);
+  const { node, drained, unconfirmed, neededForQuorum, notRunning = [], incomplete } = change;
+  const sentences = [`${node.name} is ${drained ? 'drained' : 'in service'}`, ...effectSentences(change)];
+  if (notRunning.length > 0)
+    sentences.push(
+      `Running at the drain, but not now: ${notRunning.join(', ')}`,
+      `Start them on ${node.name}. Only containers with a restart policy return after a reboot.`,
+    );
+  if (incomplete)
+    sentences.push(
+      `Warning: the containers of ${node.name} could not all be checked. "tsflannel ps" shows why.`,
+    );
   if (neededForQuorum)
     sentences.push(
       `Warning: without ${node.name}, too few voters are in service for a quorum. ` +
@@ -54,4 +61,33 @@ function sentencesOf(change: DrainChange): readonly string[] {
     );
   }
   return sentences;
+}
+
+/** What goes down is never cut short. */
+function effectSentences({ withdrawn, remaining, missing = [] }: DrainChange): readonly string[] {
+  const sentences: string[] = [];
+  const replaced = withdrawn.filter((name) => !remaining.includes(name));
+  if (replaced.length > 0) sentences.push(`Replicas take over from: ${shortList(replaced, NAMED_MAX)}`);
+  const inUse = remaining.map((name) => {
+    const part = missing.find(({ container }) => container === name);
+    return part === undefined ? name : missingText(part, withdrawn.includes(name));
+  });
+  if (inUse.length > 0)
+    sentences.push(`Still in use, with no healthy replica elsewhere: ${inUse.join(', ')}`);
+  const published = missing
+    .filter(({ ports }) => ports.length > 0)
+    .map(({ container, ports }) => `${container} (${ports.join(', ')})`);
+  if (published.length > 0)
+    sentences.push(`Published ports that close with the host: ${published.join(', ')}`);
+  return sentences;
+}
+
+/** `pg-db-1 (pg2, primary on shop)`. A container that loses only its own name needs no details. */
+function missingText({ container, names, routes }: MissingPart, isPartlyReplaced: boolean): string {
+  const shown = names.filter(({ name }) => isPartlyReplaced || name !== container.toLowerCase());
+  const parts = [...groupBy(shown, ({ network }) => network)].map(
+    ([network, all]) => `${all.map(({ name }) => name).join(', ')} on ${network}`,
+  );
+  if (routes) parts.push('proxy routes');
+  return parts.length === 0 ? container : `${container} (${parts.join('; ')})`;
 }

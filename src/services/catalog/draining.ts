@@ -3,8 +3,7 @@
  * draining never takes an application offline. Pure.
  */
 import { groupKey } from '../../cluster/state/label-changes.ts';
-import type { NamedContainer } from '../../cluster/state/names.ts';
-import type { LabelGroup, SharedContainer } from '../../cluster/state/shared-labels.ts';
+import type { SharedContainer } from '../../cluster/state/shared-labels.ts';
 import type { CatalogHost, HostedContainer } from './catalog.ts';
 import { COMPOSE_SERVICE } from './local/compose.ts';
 
@@ -47,45 +46,4 @@ function backendsOf(host: CatalogHost): readonly Backend[] {
       return { container, role: `${groupKey(group)} ${name}` };
     }),
   );
-}
-
-/** The names of a drained host's containers. */
-export interface DrainEffect {
-  /** Those that are left out for a replica, on at least one network. */
-  readonly withdrawn: readonly string[];
-  /** Those that still get new connections, because they have no usable replica. */
-  readonly remaining: readonly string[];
-}
-
-export function drainEffect(hosts: readonly CatalogHost[], drained: CatalogHost): DrainEffect {
-  const withdrawn = new Set<string>();
-  const remaining = new Set<string>();
-
-  const substitutes = hosts.flatMap((host) =>
-    host.containers.filter((container) => isSubstitute({ host, container })),
-  );
-  const covered = new Set(substitutes.flatMap(rolesOf));
-  for (const container of drained.containers) {
-    const [name = ''] = container.names;
-    if (rolesOf(container).some((role) => covered.has(role))) withdrawn.add(name);
-    else remaining.add(name);
-  }
-
-  const hidden = hiddenFromProxies(hosts);
-  for (const container of drained.groups.filter(hasProxyLabels).flatMap(({ containers }) => containers)) {
-    const name = container.name.toLowerCase();
-    if (hidden.has(container)) withdrawn.add(name);
-    else remaining.add(name);
-  }
-  return { withdrawn: [...withdrawn].sort(), remaining: [...remaining].sort() };
-}
-
-/** Replicas have the same service label or, without one, a common name within their Compose project. */
-function rolesOf({ network, service, project, names, aliases = [] }: NamedContainer): readonly string[] {
-  if (service !== undefined) return [JSON.stringify({ network, service })];
-  return [...names, ...aliases].map((name) => JSON.stringify({ network, project, name }));
-}
-
-function hasProxyLabels({ labels }: LabelGroup): boolean {
-  return Object.keys(labels).some((key) => !key.startsWith('com.docker.compose.'));
 }

@@ -1,14 +1,16 @@
 import { describe, expect, test } from 'vitest';
+import { announcedContainers } from '../../../src/agent/applications/container-list.ts';
+import type { Container } from '../../../src/api/applications.ts';
 import { levelError } from '../../../src/cluster/level-error.ts';
 import type { NamedContainer } from '../../../src/cluster/state/names.ts';
 import { authorize } from '../../../src/cluster/state/permissions.ts';
 import type { LabelGroup } from '../../../src/cluster/state/shared-labels.ts';
 import { decodeState, encodeState } from '../../../src/cluster/state/state.ts';
+import { drainEffect } from '../../../src/diagnose/drain/drain-effect.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack.ts';
 import { destinationsOf, isStranded } from '../../../src/services/addresses/destinations.ts';
 import type { CatalogHost, Service } from '../../../src/services/catalog/catalog.ts';
-import { drainEffect } from '../../../src/services/catalog/draining.ts';
 import { visibleContainers } from '../../../src/services/discovery/visible-containers.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import { resolveInDomain, targetsToOffer } from '../../../src/services/dns/resolve/lookup.ts';
@@ -46,6 +48,29 @@ function isListed(hosts: readonly CatalogHost[]): boolean {
   return visibleContainers(hosts).containers.some(({ address }) => address === DRAINED);
 }
 
+/** The effect of draining the first host. `more` are the containers that DNS does not know. */
+function effectOf(hosts: readonly CatalogHost[], more: readonly Container[] = [], policy?: 'enforce') {
+  const networks = [{ id: SHOP, name: 'shop', internal: false, ...(policy && { policy }) }];
+  const inDns = hosts.flatMap(({ nodeId: id, memberName: name, containers }) =>
+    announcedContainers(containers, networks).map((each) => ({ ...each, node: { id, name }, stale: false })),
+  );
+  return drainEffect({ hosts, drained: hosts[0] ?? drained, networks, containers: [...inDns, ...more] });
+}
+
+function unnamed(name: string, more: Partial<Container> = {}): Container {
+  const unknown = { id: null, image: null, project: null, service: null, health: null, exitCode: null };
+  return {
+    ...unknown,
+    name,
+    node: { id: node(1), name: 'a' },
+    state: 'running',
+    networks: [],
+    ports: [],
+    stale: false,
+    ...more,
+  };
+}
+
 function starting(shared: LabelGroup): LabelGroup {
   return { ...shared, containers: shared.containers.map((each) => ({ ...each, health: 'starting' })) };
 }
@@ -69,7 +94,7 @@ describe("a drained host's container", () => {
     expect(destinationsOf(serviceOn(hosts)).active.includes(DRAINED)).toBe(isInUse);
     expect(resolve(hosts, 'api').includes(DRAINED)).toBe(isInUse);
     expect(isListed(hosts)).toBe(isInUse);
-    expect(drainEffect(hosts, drained)).toEqual(
+    expect(effectOf(hosts)).toMatchObject(
       isInUse ? { withdrawn: [], remaining: ['api'] } : { withdrawn: ['api'], remaining: [] },
     );
   });
@@ -102,14 +127,68 @@ describe("a drained host's container", () => {
     const own = { ...drained, containers: [], groups: [group('api', DRAINED, labels)] };
     const hosts = [own, { ...other, containers: [], groups: [elsewhere] }];
     expect(isListed(hosts)).toBe(expected);
-    expect(drainEffect(hosts, own).remaining.includes('api')).toBe(expected);
+    expect(effectOf(hosts, [unnamed('api')]).remaining.includes('api')).toBe(expected);
   });
 
   test('has no replica in a container of its name in another project', () => {
     const own = host('a', [named('db', DRAINED, { project: 'shop' })], { isDrained: true });
-    const beside = (project: string) => drainEffect([own, host('b', [named('db', OTHER, { project })])], own);
+    const beside = (project: string) => effectOf([own, host('b', [named('db', OTHER, { project })])]);
     expect(beside('blog').remaining).toEqual(['db']);
     expect(beside('shop').remaining).toEqual([]);
+  });
+});
+
+describe('the report of drain', () => {
+  const onShop = { network: SHOP, project: 'pg' };
+  const between = (here: NamedContainer, there: NamedContainer) =>
+    effectOf([
+      { ...drained, groups: [], containers: [here] },
+      { ...other, groups: [], containers: [there] },
+    ]);
+
+  test('lists the names that only the drained container has, but not generated ones', () => {
+    const primary = named('pg-db-2 db primary pg2 0123456789ab', DRAINED, onShop);
+    expect(between(primary, named('pg-db-1 db pg1', OTHER, onShop))).toMatchObject({
+      withdrawn: ['pg-db-2'],
+      remaining: ['pg-db-2'],
+      missing: [{ names: [{ name: 'primary', network: 'shop' }, { name: 'pg2' }] }],
+    });
+  });
+
+  test('does not count a namesake on another network', () => {
+    expect(between(named('db', DRAINED, onShop), named('db', OTHER, { project: 'pg' })).remaining).toEqual([
+      'db',
+    ]);
+  });
+
+  test('lists a service whose label the namesake lacks', () => {
+    expect(between(api(DRAINED), named('api', OTHER, { network: SHOP })).missing).toMatchObject([
+      { names: [{ name: 'backend' }] },
+    ]);
+  });
+
+  test('lists running containers without DNS names by their own names, with their published ports', () => {
+    const hidden = unnamed('Shop.DB', { ports: [{ protocol: 'tcp', port: 80, hostPort: 8080 }] });
+    expect(effectOf([drained, other], [hidden, unnamed('job', { state: 'stopped' })])).toMatchObject({
+      remaining: ['Shop.DB'],
+      missing: [{ container: 'Shop.DB', ports: ['8080/tcp'] }],
+    });
+  });
+
+  test('lists a sidecar unless a replica has one too', () => {
+    const sidecar = unnamed('exporter', { networkOwner: 'api' });
+    const elsewhere = { ...sidecar, node: { id: node(2), name: 'b' } };
+    expect(effectOf([drained, other], [sidecar]).remaining).toEqual(['exporter']);
+    expect(effectOf([drained, other], [sidecar, elsewhere]).remaining).toEqual([]);
+  });
+
+  test('does not count a replica whose policy admits fewer clients', () => {
+    const identity = { name: 'api', project: null, service: null };
+    const own = { ...drained, identities: [{ ...identity, address: DRAINED, allowFrom: ['/web'] }] };
+    const beside = (...allowFrom: readonly string[]) =>
+      effectOf([own, { ...other, identities: [{ ...identity, address: OTHER, allowFrom }] }], [], 'enforce');
+    expect(beside('/cron').remaining).toEqual(['api']);
+    expect(beside('/cron', '/web').remaining).toEqual([]);
   });
 });
 

@@ -1,15 +1,17 @@
 /** `member drain` and `member resume`: records the change, and waits until every host acts on it. */
 import type { ReplicaId } from '../../../../raft/index.ts';
 import type { DrainChange } from '../../../api/answers.ts';
+import type { Container } from '../../../api/applications.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import type { Member } from '../../../cluster/state/member.ts';
+import { isRemoved } from '../../../cluster/state/named-network.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
 import { isMajority } from '../../../cluster/voting/quorum-guard.ts';
+import { drainEffect } from '../../../diagnose/drain/drain-effect.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { pause } from '../../../lib/poll.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
-import { type DrainEffect, drainEffect } from '../../../services/catalog/draining.ts';
 import { change, newestState, nodeRef, type Operation, type RunningAgent } from '../operation.ts';
 import { queryAll, queryHost } from '../queries/query-host.ts';
 import { findMember } from './members.ts';
@@ -19,7 +21,12 @@ const CONFIRMATION_MS = 15_000;
 const RETRY_MS = 250;
 /** How long a host works on one query. */
 const RESPONSE_MS = 3_000;
-const NO_EFFECT: DrainEffect = { withdrawn: [], remaining: [] };
+
+type ContainerFindings = Pick<
+  DrainChange,
+  'withdrawn' | 'remaining' | 'missing' | 'notRunning' | 'incomplete'
+>;
+const NO_EFFECT: ContainerFindings = { withdrawn: [], remaining: [] };
 
 /** A null `node` is this host. */
 export async function setDrained(
@@ -30,6 +37,8 @@ export async function setDrained(
   const { agent, replica } = operation;
   const { member } = await findMember(operation, node ?? agent.nodeId);
   const { nodeId } = member;
+  // What ran at the drain is forgotten once the host is resumed.
+  const ofResume = !drained && member.drained ? await resumeFindings(operation, member) : NO_EFFECT;
   // Resuming a host that was never drained must not raise the feature level.
   if (drained || member.drained)
     await change(operation, { kind: 'member-drain', nodeId, drained }, 'member-updated');
@@ -39,14 +48,48 @@ export async function setDrained(
     node: nodeRef(replica, nodeId),
     drained,
     unconfirmed: unconfirmed.map((host) => nodeRef(replica, host.nodeId)),
-    ...effectOn(agent, member),
+    ...(drained ? await drainFindings(operation, member, state) : ofResume),
     neededForQuorum: drained && isNeededForQuorum(replica, member),
   };
 }
 
-function effectOn(agent: RunningAgent, member: Member): DrainEffect {
-  const host = catalogHost(agent, member);
-  return agent.services && host?.isDrained ? drainEffect(agent.services.catalog.hosts, host) : NO_EFFECT;
+async function drainFindings(
+  operation: Operation,
+  member: Member,
+  { networks }: ClusterState,
+): Promise<ContainerFindings> {
+  const { containers, incomplete } = await listContainers(operation, member);
+  const { services } = operation.agent;
+  const drained = catalogHost(operation.agent, member);
+  if (services === null || !drained?.isDrained) return { ...NO_EFFECT, incomplete: true };
+  const facts = {
+    hosts: services.catalog.hosts,
+    drained,
+    networks: networks.filter((each) => !isRemoved(each)),
+    containers,
+  };
+  return { ...drainEffect(facts), incomplete };
+}
+
+async function resumeFindings(operation: Operation, member: Member): Promise<ContainerFindings> {
+  const { containers, incomplete } = await listContainers(operation, member);
+  const ranAtDrain = operation.agent.services?.lastLists.get(member.nodeId)?.ranAtDrain ?? [];
+  const running = containers.filter(
+    ({ node, state, unavailable }) => node.id === member.nodeId && state === 'running' && !unavailable,
+  );
+  const notRunning = ranAtDrain.filter((name) => !running.some((container) => container.name === name));
+  return { ...NO_EFFECT, notRunning, incomplete };
+}
+
+/** The containers of all hosts, and whether some of this member's may be missing or outdated. */
+async function listContainers(
+  { agent, replica }: Operation,
+  { nodeId }: Member,
+): Promise<{ readonly containers: readonly Container[]; readonly incomplete: boolean }> {
+  const survey = await agent.survey.get();
+  const { hosts, containers, truncated } = await survey.applications(replica, false);
+  const host = hosts.find(({ id }) => id === nodeId);
+  return { containers, incomplete: truncated || host?.state !== 'ok' || host.warnings.length > 0 };
 }
 
 /** Other drained voters do not count, because they may go down at any moment. */

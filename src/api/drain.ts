@@ -1,0 +1,23 @@
+/** What `member drain` and `member resume` say about a host's containers. Older agents leave these fields out. */
+import { array, boolean, looseObject, optional, type Parsed, string } from '../lib/strict-json.ts';
+
+/** What stops responding with one container. */
+const missingPart = looseObject({
+  container: string,
+  /** Its DNS names and service that no replica has, each with its network. */
+  names: array(looseObject({ name: string, network: string })),
+  /** Whether proxies have a route to it that no replica has. */
+  routes: boolean,
+  /** The ports of its host that it publishes, as `443/tcp`. */
+  ports: array(string),
+});
+export type MissingPart = Parsed<typeof missingPart>;
+
+export const drainFields = {
+  /** After `drain`: an entry for each container that is still in use, or publishes ports. */
+  missing: optional(array(missingPart)),
+  /** After `resume`: the containers that ran at the drain, and do not run now. */
+  notRunning: optional(array(string)),
+  /** Set if the host gave no complete and current list of its containers. */
+  incomplete: optional(boolean),
+};
