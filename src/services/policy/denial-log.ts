@@ -88,7 +88,7 @@ export class DenialLog {
     const nowMs = Date.now();
     const records = stillDenied(this.#recordsWith(drops, networks), networks, nowMs);
     const isComplete = nowMs - this.#overflowMs > DENIAL_MS && !isFull(records);
-    return { denials: describeDenials(records, networks, nowMs), isComplete };
+    return { denials: describeDenials(records, networks, nowMs, this.#departed), isComplete };
   }
 
   /** Empties the kernel's sets, whose records refer to `networks` from now on. Never rejects. */
@@ -107,7 +107,8 @@ export class DenialLog {
       this.#options.onError(error);
     }
     this.#networks = networks;
-    this.#records = stillDenied(this.#recordsWith(drops, before), networks, Date.now());
+    const lasting = withoutStragglers(this.#recordsWith(drops, before), this.#departed);
+    this.#records = stillDenied(lasting, networks, Date.now());
     this.#departed = departures(this.#departed, before, networks, Date.now());
     if (before.length + networks.length > 0) this.#store.wake();
   }
@@ -128,7 +129,7 @@ export class DenialLog {
 
   #recordsWith(drops: readonly Drop[], networks: readonly PolicyNetwork[]): readonly DenialRecord[] {
     const added = attribute(drops.flatMap(toAttempt), networks);
-    return [...this.#records, ...withoutStragglers(added, this.#departed)];
+    return [...this.#records, ...added];
   }
 
   async #save(): Promise<void> {

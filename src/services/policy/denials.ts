@@ -94,17 +94,23 @@ export function withoutStragglers(
   records: readonly DenialRecord[],
   departed: readonly Departure[],
 ): readonly DenialRecord[] {
-  const byFormerAddress = groupBy(departed, ({ server }) => server.address);
-  return records.filter((record) => {
-    const { client, server: owner, to, lastMs } = record;
-    const wasMeantFor = ({ server, network, atMs }: Departure): boolean => {
-      // A successor with a stricter label is what the client meant.
-      const isSuccessor = owner !== null && identityName(owner) === identityName(server);
-      if (client === null || isSuccessor || lastMs - atMs >= STRAGGLER_MS) return false;
-      return isPermitted(network, { ...record, client, server });
-    };
-    return !byFormerAddress.get(to)?.some(wasMeantFor);
-  });
+  return records.filter((record) => departureMeant(record, departed) === undefined);
+}
+
+const byFormerAddress = cached((departed: readonly Departure[]) =>
+  groupBy(departed, ({ server }) => server.address),
+);
+
+function departureMeant(record: DenialRecord, departed: readonly Departure[]): Departure | undefined {
+  const { client, server: owner, to, lastMs } = record;
+  const wasMeantFor = ({ server, network, atMs }: Departure): boolean => {
+    // A successor with a stricter label is what the client meant.
+    const isSuccessor = owner !== null && identityName(owner) === identityName(server);
+    const isSoonAfter = lastMs > atMs - ARRIVAL_MS && lastMs < atMs + STRAGGLER_MS;
+    if (client === null || isSuccessor || !isSoonAfter) return false;
+    return isPermitted(network, { ...record, client, server });
+  };
+  return byFormerAddress(departed).get(to)?.findLast(wasMeantFor);
 }
 
 /** Merges records, and keeps the latest of those that the policy would still deny. */
@@ -156,12 +162,14 @@ export function describeDenials(
   records: readonly DenialRecord[],
   networks: readonly PolicyNetwork[],
   nowMs: number,
+  departed: readonly Departure[] = [],
 ): readonly Denial[] {
   return records.flatMap((record) => {
     const { from, to, client, server, protocol, port, packets, lastMs } = record;
     const network = networks.find(({ id }) => id === record.network);
     if (network === undefined || (server === null && !isBroadcast(record, network))) return [];
     if (client === null && nowMs - lastMs < ARRIVAL_MS) return [];
+    const former = departureMeant(record, departed)?.server;
     return {
       network: network.name,
       enforced: network.policy === 'enforce',
@@ -175,6 +183,7 @@ export function describeDenials(
       ageSeconds: Math.max(0, Math.floor((nowMs - lastMs) / 1_000)),
       entries: server === null ? [] : entriesOf(server),
       missingEntry: client && server && missingEntry({ client, server, protocol, port }),
+      ...(former && { missingEntry: null, formerServer: identityName(former) }),
     };
   });
 }
