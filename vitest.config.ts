@@ -168,6 +168,7 @@ export default defineConfig({
           'docker',
           'compose',
           'differential',
+          'drain',
           'examples',
           'failover',
           'flush',
