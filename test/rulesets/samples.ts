@@ -217,6 +217,9 @@ const WITH_POLICY: readonly PolicyNetwork[] = [
     allowFrom: ['/proxy'],
     local: [ofShop('api', '10.6.1.2')],
     remote: [{ ...ofShop('db', '10.6.2.2'), allowFrom: ['api:5432', 'api:53/udp'] }],
+    closures: [
+      { hostName: 'b', slice: toCidr('10.6.2.0/24'), addresses: [toIp('10.6.1.2')], hasList: false },
+    ],
   },
   { ...BACK, gateway: toIp('10.7.1.17'), policy: 'audit', local: [], remote: [] },
 ];

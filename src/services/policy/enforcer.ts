@@ -18,6 +18,7 @@ import { broadcastArp } from '../../linux/arp.ts';
 import type { Table } from '../../linux/firewall/nft-description.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
+import { awaitsConfirmation } from '../catalog/unconfirmed.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { type Bindings, readBindings } from './bindings.ts';
 import { DenialLog } from './denial-log.ts';
@@ -41,6 +42,8 @@ type Obstacle = FactsOf<'policy-outdated'>['cause'];
 
 /** The longest time for which denials are only in the kernel, where a power cut loses them. */
 const COLLECT_MS = 5 * 60_000;
+/** How long a new container's rules wait for other hosts to confirm it. That saves a write, and its first datagrams. */
+const CONFIRMATION_MS = 150;
 
 /** Stands in for refused tables. The earlier ones might permit what has been revoked. */
 const NOTHING_PERMITTED: readonly Table[] = [];
@@ -106,7 +109,8 @@ export class Enforcer implements Feature {
     this.#catalog = catalog;
     if (!mayHaveNewPorts && isDeepStrictEqual(networks, this.#networks)) return;
     this.#networks = networks;
-    void this.#writer.finish();
+    if (awaitsConfirmation(catalog)) this.#writer.wake(CONFIRMATION_MS);
+    else void this.#writer.finish();
   }
 
   followPorts(): void {

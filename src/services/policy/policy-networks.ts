@@ -7,11 +7,14 @@ import { cached, concat, NONE } from '../../lib/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 import { type NetworkWithSlice, networkAt } from '../catalog/container-networks.ts';
 import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';
+import { type Closure, closuresOn } from '../catalog/unconfirmed.ts';
 
 export interface PolicyNetwork extends NetworkWithSlice {
   readonly local: readonly ContainerIdentity[];
   /** Those of lost hosts too: their connections may outlast the outage. */
   readonly remote: readonly ContainerIdentity[];
+  /** The local addresses that are closed to other hosts. */
+  readonly closures?: readonly Closure[];
 }
 
 /** Those that are routed on this host. The range of another may belong to its LAN. */
@@ -22,7 +25,7 @@ export function policyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
 export function allPolicyNetworks(catalog: Catalog): readonly PolicyNetwork[] {
   return catalog.settings.networks.named.filter(hasPolicy).map((network) => {
     const { local, remoteByHost } = containersOn(catalog, network);
-    return { ...network, local, remote: concat(remoteByHost) };
+    return { ...network, local, remote: concat(remoteByHost), closures: closuresOn(catalog, network) };
   });
 }
 
@@ -36,7 +39,12 @@ export function networksWithPeers(catalog: Catalog): readonly PolicyNetwork[] {
   return policed.map((network) => {
     const { local, remoteByHost } = containersOn(catalog, network);
     const peersAmong = peerFilter(network)(local);
-    return { ...network, local, remote: concat(remoteByHost.map(peersAmong)) };
+    return {
+      ...network,
+      local,
+      remote: concat(remoteByHost.map(peersAmong)),
+      closures: closuresOn(catalog, network),
+    };
   });
 }
 

@@ -27,6 +27,7 @@ import {
 import { growingSet, hex, verdictMap } from '../../linux/firewall/nft-text.ts';
 import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';
 import { ATTEMPT_RECORD, CLIENT_PORT_MIN } from './attempt-record.ts';
+import { closedSet, closingRules } from './closed-addresses.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 /** The servers that accept the same clients. */
@@ -53,6 +54,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     verdictMap('tsf-requests', 'ipv4_addr', jumps('tsf-to')),
     verdictMap('tsf-replies', 'ipv4_addr', jumps('tsf-from')),
     growingSet('tsf-loops', 'ipv4_addr . ipv4_addr', loops),
+    closedSet(networks.flatMap(({ closures = [] }) => closures)),
     ...clientSets(networks, groups),
     ...ATTEMPT_RECORD.sets,
   ];
@@ -97,9 +99,11 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     ...asRequest('ct state invalid,untracked'),
     ...asReply('ct state invalid tcp flags ! syn tcp flags fin,rst'),
   ]);
+  const closing = closingRules(network);
   const main = regularChain(`tsf-on-${id}`, [
     `ip saddr != ${range} accept`,
     `ip daddr != ${range} accept`,
+    ...closing.jumps,
     // The mark leaves this chain only on packets that are not dropped below.
     `meta mark set meta mark | ${hex(SAME_NETWORK_MARK)}`,
     ...asRequest('ct direction original'),
@@ -115,7 +119,7 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     // A rejection would fail a client that has just started, and relies on its repeated SYN.
     ...(policy === 'enforce' ? ['drop'] : []),
   ]);
-  return [unclear, main];
+  return [...closing.chains, unclear, main];
 }
 
 function serverGroups(networks: readonly PolicyNetwork[]): readonly ServerGroup[] {
