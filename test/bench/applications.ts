@@ -11,7 +11,7 @@ import type { Pair } from './packet-cost.ts';
 import { type ClusterSettings, PacketHosts } from './packet-hosts.ts';
 import { choose } from './packets.ts';
 import { nginx, redis } from './program-workloads.ts';
-import { ONE_WAY_UDP, SLOW } from './socket-workloads.ts';
+import { BATCHES, ONE_WAY_UDP, SLOW } from './socket-workloads.ts';
 import { ratio, round, sum, turnOrder } from './statistics.ts';
 import { markdownTable } from './table.ts';
 import type { Traffic, Turn, Workload } from './workload.ts';
@@ -24,6 +24,7 @@ const WORKLOADS = {
   'nginx-unlimited': nginx(16),
   'nginx-pool-64': nginx(64),
   redis: redis(16),
+  batches: BATCHES,
   'one-way-udp': ONE_WAY_UDP,
   'slow-connections': SLOW,
 } as const;

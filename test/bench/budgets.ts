@@ -47,6 +47,7 @@ const APPLICATION_BUDGETS: Readonly<Record<WorkloadName, number>> = {
   'nginx-unlimited': 1.15,
   'nginx-pool-64': 1.15,
   redis: 1.15,
+  batches: 1.1,
   'one-way-udp': 0.85,
   'slow-connections': 0.8,
 };

@@ -6,6 +6,7 @@
  * A kernel with CONFIG_IRQ_TIME_ACCOUNTING does not charge a thread for forwarding, and all paths look alike there.
  */
 import { setImmediate as yieldToEvents } from 'node:timers/promises';
+import type { Host } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';
@@ -26,6 +27,8 @@ export interface Pair {
   readonly server: Namespace & { readonly address: string };
   /** The address to connect to, if it is not the server's own. */
   readonly via?: string;
+  /** The hosts of two containers, and the switch between them. */
+  readonly link?: { readonly hosts: readonly Host[]; readonly l2: Namespace };
 }
 
 /** For each kind of work, microseconds of CPU time and the speed relative to the first pair. */

@@ -3,6 +3,7 @@ import { Agent } from '../lab/agent.ts';
 import { routed } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
+import type { Namespace } from '../lab/namespace.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
 import type { Pair } from './packet-cost.ts';
 import { addDockerRules, addFlannelRules, addManualRules } from './packet-rules.ts';
@@ -85,7 +86,8 @@ export class PacketHosts implements AsyncDisposable {
 
   /** Containers of two agents. Null if the kernel cannot run the fast path that was asked for. */
   async cluster(settings: ClusterSettings): Promise<ClusterSetup | null> {
-    const [a, b] = await this.#hosts();
+    const link = await this.#link();
+    const [a, b] = link.hosts;
     const [first, second] = [await this.#agent(a, settings), await this.#agent(b, settings)];
     const options = ['--iface', 'eth0', ...(settings.fastPath ? ['--fast-path'] : [])];
     const backend = this.#path === 'vxlan' ? ['--backend', 'vxlan'] : [];
@@ -97,7 +99,7 @@ export class PacketHosts implements AsyncDisposable {
     await this.#awaitPath(b, client);
     if ((await first.agent.problemCodes()).includes('fast-path-unavailable')) return null;
     const setup = {
-      containers: { client, server },
+      containers: { client, server, link },
       hosts: { client: a, server: b },
       agents: [first.agent, second.agent],
     };
@@ -113,7 +115,7 @@ export class PacketHosts implements AsyncDisposable {
     for (const engine of this.#engines) await engine[Symbol.asyncDispose]();
   }
 
-  async #hosts(): Promise<readonly [Host, Host]> {
+  async #link(): Promise<{ readonly hosts: readonly [Host, Host]; readonly l2: Namespace }> {
     const number = this.#switches++;
     const l2 = await this.#lab.l2(`x${number}`);
     const host = async (name: string, address: string): Promise<Host> => {
@@ -122,16 +124,17 @@ export class PacketHosts implements AsyncDisposable {
       await made.run(['sysctl', '--ignore', `net.bridge.bridge-nf-call-iptables=${value}`]);
       return made;
     };
-    return Promise.all([host('a', '10.99.1.11/24'), host('b', '10.99.1.12/24')]);
+    return { hosts: await Promise.all([host('a', '10.99.1.11/24'), host('b', '10.99.1.12/24')]), l2 };
   }
 
   async #withoutAgents(addRules: AddRules): Promise<Setup> {
-    const [a, b] = await this.#hosts();
+    const link = await this.#link();
+    const [a, b] = link.hosts;
     const [client, server] = await Promise.all([
       this.#configure(a, 1, b, 2, addRules),
       this.#configure(b, 2, a, 1, addRules),
     ]);
-    return { containers: { client, server }, hosts: { client: a, server: b } };
+    return { containers: { client, server, link }, hosts: { client: a, server: b } };
   }
 
   /** Gives `host` the subnet 10.5.OWN.0/24 and a route to 10.5.OTHER.0/24 on `peer`. */

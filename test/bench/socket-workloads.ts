@@ -1,5 +1,6 @@
-/** Traffic that the fast path cannot serve. As in packet-cost.ts, this thread owns both ends. */
+/** Traffic that the fast path finds hard to serve. As in packet-cost.ts, this thread owns both ends. */
 import { setTimeout as delay, setImmediate as yieldToEvents } from 'node:timers/promises';
+import { BusyConnections, receiveInBatches } from '../lab/batches.ts';
 import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { callMicroseconds, threadMicroseconds } from './cpu-time.ts';
@@ -9,6 +10,9 @@ import type { Workload } from './workload.ts';
 const PORT = 7100;
 const DATAGRAM = new Uint8Array(1_200);
 const DATAGRAMS_PER_TURN = 1_000;
+
+const BUSY_CONNECTIONS = 200;
+const BUSY_ROUNDS_PER_TURN = 5;
 
 const SLOW_CONNECTIONS = 500;
 const SLOW_TURNS_PER_SECOND = 10;
@@ -35,6 +39,34 @@ export const ONE_WAY_UDP: Workload = {
       },
       async close() {
         for (const socket of [client, server]) socket.close();
+      },
+    };
+  },
+};
+
+/** Busy connections whose packets arrive in batches. The last batch of a burst arrives while this thread waits, and is not counted. */
+export const BATCHES: Workload = {
+  programs: [],
+  rounds: 101,
+  async start({ client, server, link }) {
+    if (link === undefined) throw new Error('batches need the hosts of both containers');
+    const cards = await Promise.all(link.hosts.map((host) => receiveInBatches(host, link.l2)));
+    const to = { ip: server.address, port: PORT + 1 };
+    const connections = new BusyConnections(client, server, to, BUSY_CONNECTIONS);
+    connections.exchange(EARLIER_ROUND_TRIPS);
+    return {
+      async turn() {
+        await yieldToEvents();
+        const start = threadMicroseconds();
+        connections.exchange(BUSY_ROUNDS_PER_TURN);
+        return {
+          requests: BUSY_CONNECTIONS * BUSY_ROUNDS_PER_TURN,
+          cpuMicroseconds: threadMicroseconds() - start,
+        };
+      },
+      async close() {
+        connections[Symbol.dispose]();
+        for (const card of cards) await card[Symbol.asyncDispose]();
       },
     };
   },

@@ -28,12 +28,14 @@ export async function addAdminTable(host: Namespace): Promise<void> {
   await host.run(['nft', ADMIN_TABLE]);
 }
 
+export async function filteredSoFar(host: Namespace): Promise<number> {
+  return Number(/packets (\d+)/.exec(await host.run(['nft', 'list counter inet admin forwarded']))?.[1]);
+}
+
 /** The number of packets that pass the host's firewall during some echoes; null if an echo is lost. */
 export async function filtered(host: Namespace, echo: Echo, echoes: number): Promise<number | null> {
-  const count = async (): Promise<number> =>
-    Number(/packets (\d+)/.exec(await host.run(['nft', 'list counter inet admin forwarded']))?.[1]);
-  const before = await count();
-  return (await echo.echoesTimes(echoes)) ? (await count()) - before : null;
+  const before = await filteredSoFar(host);
+  return (await echo.echoesTimes(echoes)) ? (await filteredSoFar(host)) - before : null;
 }
 
 /** Whether both directions of the connection bypass the firewall, but for the packets that renew its verdict. */

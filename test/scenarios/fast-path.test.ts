@@ -5,6 +5,7 @@
 import { once } from 'node:events';
 import { afterAll, describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
+import { BusyConnections, receiveInBatches } from '../lab/batches.ts';
 import {
   addIpv6,
   configFile,
@@ -24,6 +25,7 @@ import {
   becomesFast,
   ECHOES_TO_QUALIFY,
   filtered,
+  filteredSoFar,
   ServiceAgent,
   staysOrdinary,
 } from '../lab/fast-path.ts';
@@ -146,6 +148,27 @@ describe('the fast path', () => {
     const metrics = await hosts.a.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:8099/metrics']);
     expect(metrics).toContain(`tsflannel_fast_path_packets_total{path="fast"} ${fastPath?.fastPackets}\n`);
   });
+
+  test.each([
+    [0, 'b'],
+    [1, 'd'],
+  ] as const)(
+    'learns and counts packets that arrive in batches from address %i on %s',
+    async (family, peer) => {
+      const ordinaryPackets = async (): Promise<number> => (await a.status()).fastPath?.ordinaryPackets ?? 0;
+      await using _ = await receiveInBatches(hosts.a, hosts.near);
+      const to = { ip: box(peer).addresses[family] ?? '', port: 7200 };
+      const count = 100;
+      using connections = new BusyConnections(box('a'), box(peer), to, count);
+      const filteredBefore = await filteredSoFar(hosts.a);
+      const shownBefore = await ordinaryPackets();
+      connections.exchange(40);
+      const ordinary = (await filteredSoFar(hosts.a)) - filteredBefore;
+      const shown = (await ordinaryPackets()) - shownBefore;
+      expect(ordinary / count, 'of 80 packets on each connection').toBeLessThan(25);
+      expect(shown / ordinary).toBeCloseTo(1, 1);
+    },
+  );
 
   test('carries the connections of a named network', async () => {
     await a.json(['network', 'create', 'back']);

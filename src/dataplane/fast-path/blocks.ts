@@ -11,6 +11,7 @@ import {
   call,
   compute,
   exit,
+  jump,
   jumpIf,
   label,
   load,
@@ -22,7 +23,17 @@ import {
   setToMapValue,
   store,
 } from '../../linux/syscalls/ebpf-assembler.ts';
-import { DIRECTIONS, type Direction, FLOW, KEY, type Maps, SETTINGS, WORKSPACE } from './layout.ts';
+import {
+  DIRECTIONS,
+  type Direction,
+  FLOW,
+  KEY,
+  type Maps,
+  RANGE,
+  RANGES,
+  SETTINGS,
+  WORKSPACE,
+} from './layout.ts';
 
 /** What one program is made for. */
 export interface Variant {
@@ -107,6 +118,25 @@ export function readPacket(to: Address, offset: number, bytes: number): Code {
 /** Copies the headers. A frame with a VLAN tag passes. */
 export function readHeaders(to: Address, family: Family): Code {
   return [when(packet('hasVlanTag'), 'u32', '!=', 0, 'pass'), readPacket(to, 0, headerBytes(family))];
+}
+
+/** Passes all other traffic early: the host's own, a tunnel's outer packets, and that with external networks. */
+export function requireContainerAddresses({ maps, family }: Variant, headers: 'received' | 'sent'): Code {
+  const size = family === 4 ? 'u32' : 'u64';
+  const inRange = (at: number): Code => [
+    [load('r0', size, ['r3', at + RANGE.base]), set('r1', 'r4'), compute('r1', '^=', 'r0')],
+    [compute('r0', '^=', 'r5'), compute('r0', '|=', 'r1'), load('r1', size, ['r3', at + RANGE.mask])],
+    [compute('r0', '&=', 'r1'), jumpIf('r0', '==', 0, 'between containers')],
+  ];
+  return [
+    setToMapValue('r3', maps.settings),
+    [
+      load('r4', size, workspace(headers, FRAME[family].source)),
+      load('r5', size, workspace(headers, FRAME[family].destination)),
+    ],
+    Array.from({ length: RANGES }, (_, index) => inRange(SETTINGS.ranges[family] + index * RANGE.bytes)),
+    [jump('pass'), label('between containers')],
+  ];
 }
 
 /** Sets r0 to the value for a key, or to 0 if the map has none. */

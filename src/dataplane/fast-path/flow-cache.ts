@@ -15,6 +15,8 @@ import {
   KEY,
   type Maps,
   NEW_CONNECTION_COUNTERS,
+  NOTE,
+  NOTE_INDEX_BITS,
   RANGE,
   RANGES,
   SETTINGS,
@@ -73,6 +75,7 @@ export class FlowCache implements Disposable {
       this.#maps = {
         settings: this.#settings.fd,
         workspace: this.#workspace.fd,
+        notes: map(byNumber('tsfl_notes', 'perCpuArray', 2 ** NOTE_INDEX_BITS, NOTE.bytes)).fd,
         flows: this.#flows.fd,
         interfaces: this.#interfaces.fd,
         newConnections: map(byNumber('tsfl_new', 'array', NEW_CONNECTION_COUNTERS, 4)).fd,

@@ -6,7 +6,7 @@
  * or MTUs of its own. Of any other packet it leaves a note, from which learn-program.ts learns if the packet leaves again.
  *
  * A forwarded packet is sent through the other interface like any other, so qdiscs, filters, counters and tcpdump there
- * see it, and it cannot overtake a packet of the ordinary path.
+ * see it. It can overtake a packet of the same batch that takes the ordinary path.
  */
 import { ipBits } from '../../lib/net/ip.ts';
 import { IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
@@ -26,6 +26,7 @@ import {
   setToMapValue,
   store,
 } from '../../linux/syscalls/ebpf-assembler.ts';
+import { saveNote, voidNote } from './batch-notes.ts';
 import {
   add,
   buildReverseKey,
@@ -45,6 +46,7 @@ import {
   readHeaders,
   readPacket,
   recordRound,
+  requireContainerAddresses,
   type Variant,
   variantId,
   when,
@@ -57,8 +59,7 @@ import {
   KEY,
   NEW_CONNECTION_COUNTERS,
   PACKETS_BEFORE_RECORD,
-  RANGE,
-  RANGES,
+  REDIRECTED,
   SETTINGS,
   SIZE,
 } from './layout.ts';
@@ -78,11 +79,12 @@ const received = (offset = 0): Address => workspace('received', offset);
 
 export function forwardProgram(variant: Variant): Code {
   const { maps, family } = variant;
+  const isInbound = variant.direction === 'inbound';
   return [
     [set('r6', 'r1'), openWorkspace(maps)],
     [store(workspace('passedBy'), 'u8', 0), store(workspace('hasLeft'), 'u8', 0)],
     readHeaders(received(), family),
-    requireContainerAddresses(variant),
+    requireContainerAddresses(variant, 'received'),
     [store(workspace('passedBy'), 'u8', variantId(variant)), store(workspace('hasNote'), 'u8', 0)],
     requirePlainIp(variant),
     checkTransport(variant),
@@ -101,29 +103,14 @@ export function forwardProgram(variant: Variant): Code {
     label('expired'),
     store(flow('hasPassed'), 'u8', 0),
     label('leave note'),
-    [store(workspace('hasNote'), 'u8', 1), jump('pass')],
+    isInbound ? saveNote(variant) : [store(workspace('hasNote'), 'u8', 1), jump('pass')],
 
     // Conntrack must see what follows, and the ports may belong to a new connection now.
     label('opens or closes'),
+    isInbound ? voidNote(variant) : [],
     [findPacketCounter(variant), store(['r0', 0], 'u32', 0)],
     [buildKey(variant), forgetConnection(variant)],
     pass,
-  ];
-}
-
-/** Passes all other traffic early: the host's own, a tunnel's outer packets, and that with external networks. */
-function requireContainerAddresses({ maps, family }: Variant): Code {
-  const size = family === 4 ? 'u32' : 'u64';
-  const inRange = (at: number): Code => [
-    [load('r0', size, ['r3', at + RANGE.base]), set('r1', 'r4'), compute('r1', '^=', 'r0')],
-    [compute('r0', '^=', 'r5'), compute('r0', '|=', 'r1'), load('r1', size, ['r3', at + RANGE.mask])],
-    [compute('r0', '&=', 'r1'), jumpIf('r0', '==', 0, 'between containers')],
-  ];
-  return [
-    setToMapValue('r3', maps.settings),
-    [load('r4', size, received(FRAME[family].source)), load('r5', size, received(FRAME[family].destination))],
-    Array.from({ length: RANGES }, (_, index) => inRange(SETTINGS.ranges[family] + index * RANGE.bytes)),
-    [jump('pass'), label('between containers')],
   ];
 }
 
@@ -267,7 +254,7 @@ function rewriteIpv6(): Code {
 function send(): Code {
   return [
     [copy(packet('priority'), flow('priority'), 4), store(flow('hasBypassed'), 'u8', 1)],
-    [store(workspace('passedBy'), 'u8', 0), add(workspace('fastPackets'), 'u64', 1)],
+    [store(workspace('passedBy'), 'u8', REDIRECTED), add(workspace('fastPackets'), 'u64', 1)],
     [set('r1', 'r9'), set('r2', 0), call('redirect'), exit],
   ];
 }

@@ -11,6 +11,11 @@ export const DIRECTIONS: readonly Direction[] = ['outbound', 'inbound'];
 
 /** How long the firewall's verdict on one packet holds for the packets that follow it. */
 export const VERDICT_MS = 500;
+/** How long a note waits for its packet. The programs' clock advances in steps of up to 10 ms. */
+export const NOTE_MS = 20;
+export const NS_PER_MS = 1_000_000;
+/** Each processor has 256 places for notes. The kernel takes up to 64 packets from a card at once. */
+export const NOTE_INDEX_BITS = 8;
 /** The length of a round (conntrack-upkeep.ts). */
 export const ROUND_MS = 5_000;
 /** The TCP packets after the SYNs that leave no record, so that a connection of one request costs little. */
@@ -97,7 +102,7 @@ export const WORKSPACE = {
   ordinaryPackets: 8,
   /** Identifies the program that has left the last packet to the ordinary path; 0 if it was not between containers. */
   passedBy: 16,
-  /** Whether that program has left a note to learn from: the key, the arrival, the size and the received headers. */
+  /** Whether an outbound packet has left a note to learn from: the key, the arrival, the size and the received headers. */
   hasNote: 17,
   /** Whether the noted packet has left by an uplink, and no packet has arrived since. */
   hasLeft: 18,
@@ -120,10 +125,18 @@ export const WORKSPACE = {
   bytes: 304 + FLOW.bytes,
 } as const;
 
+/** The value of `passedBy` after a packet has taken the fast path. */
+export const REDIRECTED = 0xff;
+
+/** A saved note (batch-notes.ts). Its content is the workspace from `key` to the end of `received`. */
+export const NOTE = { expiresAt: 0, isVoid: 8, content: 16, bytes: 160 } as const;
+
 /** The file descriptors of the maps. */
 export interface Maps {
   readonly settings: number;
   readonly workspace: number;
+  /** NOTE, for each processor. */
+  readonly notes: number;
   /** KEY to FLOW, written by the programs. */
   readonly flows: number;
   /** For the index of each interface with programs, the index that routing sees: a container's bridge, or an uplink's own. */

@@ -6,7 +6,7 @@
  * where it went. It gives the flow a verdict if the packet has the mark of admission-table.ts, and the other
  * direction has passed too, with the opposite NAT.
  *
- * The note is lost if a packet waits in a queue or changes processors. Then a later packet is learned instead.
+ * The note may be lost if a packet waits in a queue or changes processors. Then a later packet is learned instead.
  */
 import { IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
 import {
@@ -25,6 +25,7 @@ import {
 } from '../../linux/syscalls/ebpf-assembler.ts';
 import { SAME_NETWORK_MARK } from '../firewall/rules/isolation-tables.ts';
 import { ADMITTED_MARK } from './admission-table.ts';
+import { discardNote, fetchNote } from './batch-notes.ts';
 import {
   add,
   buildReverseKey,
@@ -44,15 +45,15 @@ import {
   pass,
   readHeaders,
   recordRound,
+  requireContainerAddresses,
   type Variant,
   variantId,
   when,
   whenDifferent,
   workspace,
 } from './blocks.ts';
-import { ARRIVAL, FLOW, KEY, SIZE, VERDICT_MS } from './layout.ts';
+import { ARRIVAL, FLOW, KEY, NS_PER_MS, REDIRECTED, SIZE, VERDICT_MS } from './layout.ts';
 
-const NS_PER_MS = 1_000_000;
 const XFRM_STATE_BYTES = 28;
 const BPF_NOEXIST = 1;
 
@@ -63,10 +64,7 @@ export function learnProgram(variant: Variant, hasIpsec: boolean): Code {
     [set('r6', 'r1'), when(packet('ingressIndex'), 'u32', '==', 0, 'pass')],
     takeAdmittedMark(),
     openWorkspace(maps),
-    direction === 'outbound' ? rejectDuplicate(variant) : [],
-    countOrdinaryPacket(variant),
-    requireNotedPacket(variant, 'original'),
-    direction === 'outbound' ? store(workspace('hasLeft'), 'u8', 1) : [],
+    direction === 'outbound' ? recogniseOutbound(variant) : recogniseInbound(variant),
     direction === 'inbound' && hasIpsec ? rejectDecrypted() : [],
     // Other programs route, shape or count by marks.
     when(packet('mark'), 'u32', '&', ~SAME_NETWORK_MARK, 'not cacheable'),
@@ -98,6 +96,7 @@ function takeAdmittedMark(): Code {
 function rejectDuplicate(variant: Variant): Code {
   return [
     [when(workspace('hasLeft'), 'u8', '==', 0, 'first to leave'), store(workspace('hasLeft'), 'u8', 0)],
+    readHeaders(workspace('sent'), variant.family),
     [requireNotedPacket(variant, 'duplicate'), jump('not cacheable'), label('first to leave')],
   ];
 }
@@ -110,11 +109,40 @@ function rejectDecrypted(): Code {
   ];
 }
 
-/** Passes unless the ingress program of the same direction has just left a packet to the ordinary path. */
-function countOrdinaryPacket(variant: Variant): Code {
+/** Counts a packet that the ingress program has just left to the ordinary path, and continues if it is the noted one. */
+function recogniseOutbound(variant: Variant): Code {
   return [
+    rejectDuplicate(variant),
     [load('r0', 'u8', workspace('passedBy')), store(workspace('passedBy'), 'u8', 0)],
     [jumpIf('r0', '!=', variantId(variant), 'pass'), add(workspace('ordinaryPackets'), 'u64', 1)],
+    when(workspace('hasNote'), 'u8', '==', 0, 'pass'),
+    readHeaders(workspace('sent'), variant.family),
+    requireNotedPacket(variant, 'original'),
+    store(workspace('hasLeft'), 'u8', 1),
+  ];
+}
+
+/** The same for an inbound packet. Others may have arrived since, so it is known by its addresses and its uplink. */
+function recogniseInbound(variant: Variant): Code {
+  return [
+    [load('r0', 'u8', workspace('passedBy')), store(workspace('passedBy'), 'u8', 0)],
+    jumpIf('r0', '==', REDIRECTED, 'pass'),
+    requireUplink(variant),
+    readHeaders(workspace('sent'), variant.family),
+    requireContainerAddresses(variant, 'sent'),
+    add(workspace('ordinaryPackets'), 'u64', 1),
+    fetchNote(variant),
+    requireNotedPacket(variant, 'original'),
+    discardNote(),
+  ];
+}
+
+/** Passes a packet that has not arrived by an uplink with programs. */
+function requireUplink({ maps }: Variant): Code {
+  return [
+    copy(workspace('index'), packet('ingressIndex'), 4),
+    [lookUp(maps.interfaces, workspace('index')), jumpIf('r0', '==', 0, 'pass')],
+    when(['r0', 0], 'u32', '!=', packet('ingressIndex'), 'pass'),
   ];
 }
 
@@ -122,8 +150,6 @@ function countOrdinaryPacket(variant: Variant): Code {
 function requireNotedPacket(variant: Variant, use: string): Code {
   const { maps, family } = variant;
   return [
-    when(workspace('hasNote'), 'u8', '==', 0, 'pass'),
-    readHeaders(workspace('sent'), family),
     family === 4 ? requireSameButForNat(variant, use) : requireSame(IP_HEADER_AT, headerBytes(family)),
     // The note may be about a forgery that the firewall dropped, and this the original from an interface without programs.
     [lookUp(maps.interfaces, workspace('arrival', ARRIVAL.interfaceIndex)), jumpIf('r0', '==', 0, 'pass')],

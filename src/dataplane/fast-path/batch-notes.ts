@@ -1,0 +1,80 @@
+/**
+ * The notes about inbound packets. Pure.
+ *
+ * A busy network card delivers packets in batches, and all of a batch pass the ingress program before the first is routed. So
+ * the note in the workspace is saved in a small table, by the packet's ports, and the egress program fetches it from there.
+ * Of the packets that share a place, the last one is learned. Here r8 is that place.
+ */
+import {
+  type Address,
+  type Code,
+  call,
+  compute,
+  jump,
+  jumpIf,
+  label,
+  load,
+  set,
+  store,
+} from '../../linux/syscalls/ebpf-assembler.ts';
+import { copy, FRAME, lookUp, MACS_BYTES, type Variant, when, whenDifferent, workspace } from './blocks.ts';
+import { ARRIVAL, NOTE, NOTE_INDEX_BITS, NOTE_MS, NS_PER_MS, WORKSPACE } from './layout.ts';
+
+/** An odd number near 2^32 divided by the square of the golden ratio, for multiplicative hashing. */
+const HASH_FACTOR = 0x61c8_8647;
+const CONTENT_BYTES = NOTE.bytes - NOTE.content;
+
+const note = (field: keyof typeof NOTE, offset = 0): Address => ['r8', NOTE[field] + offset];
+
+/**
+ * Saves the note about the received packet, and passes. A waiting note from another MAC address voids both: if the firewall
+ * drops one of two like packets, the egress program cannot tell which.
+ */
+export function saveNote(variant: Variant): Code {
+  const notedMacs = note('content', WORKSPACE.arrival - WORKSPACE.key + ARRIVAL.macs);
+  return [
+    findPlace(variant, 'received'),
+    call('ktime_get_coarse_ns'),
+    when(note('expiresAt'), 'u64', '<', 'r0', 'place is free'),
+    whenDifferent(notedMacs, workspace('arrival', ARRIVAL.macs), MACS_BYTES, 'other sender'),
+    jump('write note'),
+    [label('other sender'), store(note('isVoid'), 'u8', 1), jump('write note')],
+    [label('place is free'), store(note('isVoid'), 'u8', 0)],
+
+    label('write note'),
+    [compute('r0', '+=', NOTE_MS * NS_PER_MS), store(note('expiresAt'), 'u64', 'r0')],
+    copy(note('content'), workspace('key'), CONTENT_BYTES),
+    jump('pass'),
+  ];
+}
+
+/** Keeps the earlier packets of a batch from reviving a connection that the received packet closes. */
+export function voidNote(variant: Variant): Code {
+  return [findPlace(variant, 'received'), store(note('isVoid'), 'u8', 1)];
+}
+
+/** Puts the note for the sent packet's ports into the workspace. Passes if there is none. */
+export function fetchNote(variant: Variant): Code {
+  return [
+    findPlace(variant, 'sent'),
+    [call('ktime_get_coarse_ns'), when(note('expiresAt'), 'u64', '<', 'r0', 'pass')],
+    when(note('isVoid'), 'u8', '==', 0, 'note is valid'),
+    [discardNote(), jump('pass')],
+    label('note is valid'),
+    copy(workspace('key'), note('content'), CONTENT_BYTES),
+  ];
+}
+
+/** Frees the place of the fetched note, so that it serves only one packet. */
+export function discardNote(): Code {
+  return store(note('expiresAt'), 'u64', 0);
+}
+
+function findPlace({ maps, family }: Variant, headers: 'received' | 'sent'): Code {
+  return [
+    [load('r1', 'u32', workspace(headers, FRAME[family].ports)), compute('r1', '*=', HASH_FACTOR)],
+    [compute('r1', '>>=', 32 - NOTE_INDEX_BITS), compute('r1', '&=', 2 ** NOTE_INDEX_BITS - 1)],
+    [store(workspace('index'), 'u32', 'r1'), lookUp(maps.notes, workspace('index'))],
+    [jumpIf('r0', '==', 0, 'pass'), set('r8', 'r0')],
+  ];
+}
