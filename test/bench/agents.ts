@@ -124,7 +124,7 @@ function arrival(monitor: Program, subnet: string, notBefore: number): Promise<n
 }
 
 /** The time at which the leader applied the command that granted a lease, according to its log. */
-export function committedAt(leader: Program, notBefore: number): number | undefined {
+function committedAt(leader: Program, notBefore: number): number | undefined {
   for (const line of leader.stderr.split('\n').filter((text) => text.includes('"command-applied"'))) {
     const { time, text }: { time: string; text: string } = JSON.parse(line);
     const at = Date.parse(time);

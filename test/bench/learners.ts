@@ -2,10 +2,11 @@
  * Runs many learners in one process, so that a cluster of hundreds fits on one machine. Each has its own address,
  * identity, transport, state machine and list exchange. They join and take a lease as hosts do, but have no disk and program no
  * kernel. fleet.ts starts this file as `learners.js TOKEN VOTERS FIRST COUNT`. Whenever all learners know of the same
- * number of leases, the process prints a line `{leases, atMs}`.
+ * number of leases, the process prints that number. With `--hold-lease` they take their leases only at SIGUSR2.
  */
 
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { EMPTY_STATE } from '../../raft/core/bootstrap.ts';
 import { MemoryStorage } from '../../raft/storage/memory-storage.ts';
 import { joinCluster } from '../../src/cluster/admission/admission-request.ts';
@@ -19,13 +20,6 @@ import { DEFAULT_PORT } from '../../src/config/limits.ts';
 import { vtepMac } from '../../src/dataplane/tunnels/vxlan.ts';
 import type { Log } from '../../src/lib/log.ts';
 import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
-
-/** One line of output: all learners of this process know of this number of leases. */
-export interface AllKnow {
-  readonly leases: number;
-  /** The wall-clock time at which the last learner got there. */
-  readonly atMs: number;
-}
 
 const JOIN_MS = 900_000;
 const RENEW_MARGIN_MS = 60 * 60 * 1000;
@@ -84,9 +78,7 @@ async function startLearner(
     if (leases === known) return;
     count(known, -1);
     known = leases;
-    if (count(known, 1) !== all) return;
-    const line: AllKnow = { leases, atMs: Date.now() };
-    process.stdout.write(`${JSON.stringify(line)}\n`);
+    if (count(known, 1) === all) process.stdout.write(`${leases}\n`);
   });
   const { nodeId } = identity;
   const lists = new ListExchange({
@@ -96,6 +88,7 @@ async function startLearner(
   });
   lists.attach(replica);
   lists.publish(EMPTY_LIST);
+  if (process.argv.includes('--hold-lease')) await once(process, 'SIGUSR2');
   new LeaseHolder({
     replica,
     nodeId,
