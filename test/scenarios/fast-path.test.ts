@@ -4,6 +4,7 @@
  */
 import { once } from 'node:events';
 import { afterAll, describe, expect, test } from 'vitest';
+import { VERDICT_MS } from '../../src/dataplane/fast-path/layout.ts';
 import { Agent } from '../lab/agent.ts';
 import { BusyConnections, receiveInBatches } from '../lab/batches.ts';
 import {
@@ -162,10 +163,12 @@ describe('the fast path', () => {
       using connections = new BusyConnections(box('a'), box(peer), to, count);
       const filteredBefore = await filteredSoFar(hosts.a);
       const shownBefore = await ordinaryPackets();
+      const startMs = performance.now();
       connections.exchange(40);
+      const renewals = Math.floor((performance.now() - startMs) / VERDICT_MS);
       const ordinary = (await filteredSoFar(hosts.a)) - filteredBefore;
       const shown = (await ordinaryPackets()) - shownBefore;
-      expect(ordinary / count, 'of 80 packets on each connection').toBeLessThan(25);
+      expect(ordinary / count, 'of 80 packets on each connection').toBeLessThan(20 + 4 * renewals);
       expect(shown / ordinary).toBeCloseTo(1, 1);
     },
   );
