@@ -95,8 +95,9 @@ describe('applications behind Traefik on an enforced network', { timeout: 400_00
     'they come back after a reboot of %s, beside a slow container',
     async (name) => {
       const root = name === 'host-a' ? a : b;
-      await root.run(['install', '/dev/stdin', '/usr/local/bin/slow-runc'], { input: SLOW_RUNTIME });
+      await root.run(['tee', '/usr/local/bin/slow-runc'], { input: SLOW_RUNTIME });
       await root.shell(`
+      chmod +x /usr/local/bin/slow-runc
       echo '{"runtimes": {"slow": {"path": "/usr/local/bin/slow-runc"}}}' >/etc/docker/daemon.json
       systemctl reload docker`);
       await passes('Docker has the runtime', () => root.shell('docker info | grep slow'));
