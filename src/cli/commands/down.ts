@@ -4,18 +4,15 @@
  */
 import { join } from 'node:path';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
+import type { Left } from '../../api/answers.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { pollUntil } from '../../lib/poll.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import {
-  confirmDisconnect,
-  disconnectNotice,
-  disconnectWarning,
-  ownContainers,
-} from '../docker/disconnected-containers.ts';
+import { disconnectNotice, disconnectWarning, ownContainers } from '../docker/disconnected-containers.ts';
+import { readTeardownEffects } from '../docker/teardown-warning.ts';
 import { switchOption, YES } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
 import { agentPid, isAgent } from '../start/run-directory.ts';
@@ -30,16 +27,17 @@ export const down: CommandSpec = {
   async run(context) {
     const purge = context.flags.isOn(PURGE);
     const cutOff = await ownContainers(context);
+    const effects = await readTeardownEffects(context, 'down', cutOff);
+    const warnings = [...disconnectWarning(cutOff), ...effects];
     const stillMember = purge ? await stillMemberWarning(context) : [];
-    if (purge)
-      await context.confirm([purgeWarning(context), ...disconnectWarning(cutOff), ...stillMember].join(' '));
-    else await confirmDisconnect(context, cutOff);
+    if (purge) await context.confirm([purgeWarning(context), ...warnings, ...stillMember].join(' '));
+    else if (cutOff.length > 0) await context.confirmAtTerminal(warnings.join(' '));
     await stopAgent(context, { disable: purge });
     const { removed, stays } = await tearDown(context, { purge });
     const text = `removed ${removed.length === 0 ? 'nothing' : removed.join(', ')}`;
     context.output.report({
-      document: { removed, stays, cutOff },
-      text: [text, ...disconnectNotice(cutOff), ...stillMember, ...stays].join('\n'),
+      document: { removed, stays, cutOff, ...(effects.length > 0 && { effects }) },
+      text: [text, ...disconnectNotice(cutOff), ...effects, ...stillMember, ...stays].join('\n'),
     });
   },
 };
@@ -65,16 +63,27 @@ export const leave: CommandSpec = {
   options: [YES],
   async run(context) {
     const cutOff = await ownContainers(context);
-    const left = await context.ask('leave', { yes: context.flags.isOn(YES) });
+    const effects = await readTeardownEffects(context, 'leave', cutOff);
+    const left = await requestLeave(context, effects);
     await stopAgent(context, { disable: true });
     const { removed, stays } = await tearDown(context, { purge: false });
     const text = `${left.node.name} has left${left.subnet === null ? '' : ` and released ${left.subnet}`}`;
     context.output.report({
-      document: { ...left, removed, stays, cutOff },
-      text: [text, ...disconnectNotice(cutOff), ...stays].join('\n'),
+      document: { ...left, removed, stays, cutOff, ...(effects.length > 0 && { effects }) },
+      text: [text, ...disconnectNotice(cutOff), ...effects, ...stays].join('\n'),
     });
   },
 };
+
+/** If the agent refuses because of containers, its error gets all the `effects` that --yes would accept. */
+async function requestLeave(context: Context, effects: readonly string[]): Promise<Left> {
+  try {
+    return await context.ask('leave', { yes: context.flags.isOn(YES) });
+  } catch (error) {
+    if (!(error instanceof TsflannelError) || error.refusal.code !== 'containers-on-lease') throw error;
+    throw new TsflannelError({ ...error.refusal, text: [error.refusal.text, ...effects].join(' ') });
+  }
+}
 
 const UNIT_FILES = '/etc/systemd/system/';
 

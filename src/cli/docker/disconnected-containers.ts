@@ -4,6 +4,7 @@
  */
 import type { PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
+import { LEASE_BRIDGES } from '../../runtime/names.ts';
 import type { Context } from '../context.ts';
 import { count } from '../text/format.ts';
 import { readLastSubnetEnv } from './subnet-env.ts';
@@ -57,10 +58,11 @@ export async function ownContainers(context: Context): Promise<readonly Disconne
     ],
   );
   const { network, ipv6Network } = parseSubnetFile(text);
-  const found = await leaseContainers([network, ipv6Network].filter((one) => one !== null));
+  const ranges = [network, ipv6Network].filter((one) => one !== null);
+  const inSubnet = await Promise.all(LEASE_BRIDGES.map((bridge) => leaseContainers(ranges, [bridge])));
   // A host that has left has no subnet.env, and the networks that it kept are disconnected already.
   const named = network === null ? [] : await namedNetworkContainers();
-  return [...(found === null ? [] : [found]), ...named].map(({ subnet, count }) => ({
+  return [...inSubnet.filter((found) => found !== null), ...named].map(({ subnet, count }) => ({
     subnet,
     containers: count,
   }));

@@ -117,12 +117,13 @@ async function containersError({ dataPlane }: RunningAgent, yes: boolean): Promi
   if (yes || own === null || config === undefined) return null;
   const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
   const containers = await leaseContainers([...networks, ...draining.flatMap(subnetsOf)]);
-  const users = containers === null ? await namedNetworkUsers(dataPlane) : leaseContainersText(containers);
-  if (users === null) return null;
+  const users = [containers && leaseContainersText(containers), await namedNetworkUsers(dataPlane)];
+  const sentences = users.filter((each) => each !== null).map((each) => `${each} and would be disconnected.`);
+  if (sentences.length === 0) return null;
   return userError(
     'containers-on-lease',
     EXIT.unsafe,
-    `${users} and would be disconnected.`,
+    sentences.join(' '),
     'Stop them first, or run "tsflannel leave --yes".',
   );
 }

@@ -1,0 +1,43 @@
+/** Finds out what `down` and `leave` will cut: from this host's files, and from its agent if that responds. */
+import { join } from 'node:path';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { type TeardownFacts, teardownEffects } from '../../diagnose/drain/teardown-effects.ts';
+import { TsflannelError } from '../../lib/errors.ts';
+import type { Context } from '../context.ts';
+import type { Disconnected } from './disconnected-containers.ts';
+import { readLastSubnetEnv } from './subnet-env.ts';
+
+/** The agent waits three seconds for the containers of a host that is off. */
+const AGENT_MS = 4_000;
+
+export async function readTeardownEffects(
+  context: Context,
+  command: TeardownFacts['command'],
+  cutOff: readonly Disconnected[],
+): Promise<readonly string[]> {
+  const cache = await readLeaseCache(join(context.directories.dataDir, LEASE_CACHE_FILE));
+  if (cache === undefined) return [];
+  const [status, listed, { text = '' }] = await Promise.all([
+    context.ask('status', {}, AGENT_MS).catch(withoutAgent),
+    cutOff.length === 0
+      ? null
+      : context.ask('applications', { withConnections: false }, AGENT_MS).catch(withoutAgent),
+    readLastSubnetEnv(context),
+  ]);
+  const { list = [], withServices = [] } = cache.snapshot.networks ?? {};
+  const networks = list.filter(({ range }) => cutOff.some(({ subnet }) => subnet === range));
+  const usesSubnet = cutOff.length > networks.length;
+  return teardownEffects({
+    command,
+    containers: listed?.containers.filter(({ node }) => node.id === cache.nodeId) ?? [],
+    status,
+    masqueradesContainers: usesSubnet && /^FLANNEL_IPMASQ=true$/m.test(text),
+    networks,
+    withServices,
+  });
+}
+
+function withoutAgent(error: unknown): null {
+  if (!(error instanceof TsflannelError)) throw error;
+  return null;
+}

@@ -1,0 +1,28 @@
+import { expect, test } from 'vitest';
+import { type TeardownFacts, teardownEffects } from '../../../../src/diagnose/drain/teardown-effects.ts';
+import { reported } from '../../agent/applications/samples.ts';
+import { SHOP, shopCluster } from '../../services/shop.ts';
+
+const sharing = shopCluster().log.state.networks;
+const networks = sharing.map(({ shareLabels, ...network }) => network);
+const raft = { role: 'leader', voters: 1, learners: 1, failureTolerance: 0 } as const;
+const HARMLESS: TeardownFacts = {
+  command: 'down',
+  containers: [reported('stopped')],
+  status: null,
+  masqueradesContainers: false,
+  networks,
+  withServices: [],
+};
+
+test.each<[string, Partial<TeardownFacts>]>([
+  ['DNS: db.', { containers: [reported('db', '10.6.1.2')] }],
+  ['lose the internet', { masqueradesContainers: true }],
+  ['policy closes shop', { networks: networks.map((network) => ({ ...network, policy: 'enforce' })) }],
+  ['service addresses of shop', { withServices: [SHOP] }],
+  ['discovery socket of shop', { networks: sharing }],
+  ['no quorum', { status: { raft } }],
+  ['their relay', { command: 'leave', status: { raft, relayedBytes: 1 } }],
+])('down and leave say "%s" only where that applies', (words, facts) => {
+  expect(teardownEffects({ ...HARMLESS, ...facts })).toEqual([expect.stringContaining(words)]);
+});
