@@ -84,7 +84,8 @@ function effectSentences({ withdrawn, remaining, missing = [] }: DrainChange): r
 
 /** `pg-db-1 (pg2, primary on shop)`. A container that loses only its own name needs no details. */
 function missingText({ container, names, routes }: MissingPart, isPartlyReplaced: boolean): string {
-  const shown = names.filter(({ name }) => isPartlyReplaced || name !== container.toLowerCase());
+  const needsNames = isPartlyReplaced || names.some(({ name }) => name !== container.toLowerCase());
+  const shown = needsNames ? names : [];
   const parts = [...groupBy(shown, ({ network }) => network)].map(
     ([network, all]) => `${all.map(({ name }) => name).join(', ')} on ${network}`,
   );

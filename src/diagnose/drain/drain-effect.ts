@@ -165,11 +165,11 @@ class Replicas {
   }
 }
 
-/** Nobody relies on an id, or on the number that Compose has given a replica. */
+/** Nobody relies on an id, on the name of a pod's infra container, or on the number that Compose has given a replica. */
 function chosenNames({ project, service }: Container, { names }: ContainerNetwork): readonly string[] {
   const isNumbered = (name: string): boolean =>
     service !== null && serviceInName(project, name) === service.toLowerCase();
-  return names.filter((name) => !isShortId(name) && !isNumbered(name));
+  return names.filter((name) => !isShortId(name.replace(/-infra$/, '')) && !isNumbered(name));
 }
 
 function hasProxyLabels({ labels }: LabelGroup): boolean {
