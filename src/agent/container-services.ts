@@ -93,7 +93,14 @@ export class ContainerServices {
     this.#discovery = new Discovery({ runDir: start.runDir, onError: onDiscoveryError });
     this.#balancer = new Balancer({ tables: urgentTables, log });
     this.enforcer = new Enforcer({ tables: urgentTables, denialFile: dataFiles(start.dataDir).denials, log });
-    this.lastLists = new LastListKeeper(agent, dataFiles(start.dataDir).lastLists);
+    this.lastLists = new LastListKeeper({
+      nodeId,
+      directory: dataFiles(start.dataDir).lastLists,
+      isVoter: () => agent.connectedReplica?.isVoter(),
+      query: async (host, query, signal) => (await queryHost(agent, host, query, signal)).response,
+      onError: (error) =>
+        log.warn('containers-not-kept', `Cannot keep the hosts' last containers: ${messageOf(error)}`),
+    });
     // Permissions come first, so that the others rarely lead a client to a container that still drops it.
     this.#features = [this.enforcer, this.#balancer, this.names, this.#discovery, this.lastLists];
 

@@ -6,17 +6,29 @@
  * and a feature level, and would show learners what only voters may see.
  */
 import type { Problem } from '../../api/status.ts';
-import { CONTAINER_BYTES_MAX, withinBytes } from '../../cluster/queries/reports.ts';
+import type { QueryOf } from '../../cluster/queries/registry.ts';
+import { CONTAINER_BYTES_MAX, type ContainerReport, withinBytes } from '../../cluster/queries/reports.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
-import { messageOf } from '../../lib/errors.ts';
 import { NONE } from '../../lib/immutable.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, CatalogHost, Feature } from '../../services/catalog/catalog.ts';
-import type { RunningAgent } from '../operations/operation.ts';
-import { queryHost } from '../operations/queries/query-host.ts';
 import { forLearners } from './container-list.ts';
 import { type LastList, nextList, type ReportedList } from './last-list.ts';
 import { LastListStore } from './last-list-store.ts';
+
+export interface LastListOptions {
+  readonly nodeId: NodeId;
+  readonly directory: string;
+  /** Undefined while this host has no replica. */
+  readonly isVoter: () => boolean | undefined;
+  /** Resolves with undefined if the host gives no report. */
+  readonly query: (
+    host: NodeId,
+    query: QueryOf<'containers' | 'all-containers'>,
+    signal: AbortSignal,
+  ) => Promise<ContainerReport | undefined>;
+  readonly onError: (error: unknown) => void;
+}
 
 /** In a larger cluster a learner keeps only its own list, because voters have to forward its queries. */
 const HOSTS_FOR_LEARNERS_MAX = 16;
@@ -28,7 +40,7 @@ const TURN_MS = 15_000;
 
 export class LastListKeeper implements Feature {
   readonly problems: readonly Problem[] = NONE;
-  readonly #agent: RunningAgent;
+  readonly #options: LastListOptions;
   readonly #store: LastListStore;
   readonly #fetcher: Worker;
   readonly #turns: Worker;
@@ -38,9 +50,9 @@ export class LastListKeeper implements Feature {
   #hosts: ReadonlyMap<NodeId, CatalogHost> = new Map();
   #turn = 0;
 
-  constructor(agent: RunningAgent, directory: string) {
-    const onError = (error: unknown): void => this.#logError(error);
-    this.#agent = agent;
+  constructor(options: LastListOptions) {
+    const { directory, onError } = options;
+    this.#options = options;
     this.#store = new LastListStore(directory, onError);
     this.#fetcher = new Worker({ run: (signal) => this.#fetchDue(signal), onError });
     this.#turns = new Worker({ run: async () => this.#takeTurn(), intervalMs: TURN_MS, onError });
@@ -63,9 +75,9 @@ export class LastListKeeper implements Feature {
   }
 
   update({ knowsCluster, isCaughtUp, hosts }: Catalog): void {
-    const replica = this.#agent.connectedReplica;
-    if (!knowsCluster || !isCaughtUp || replica === null) return;
-    const keepsAll = replica.isVoter() || hosts.length <= HOSTS_FOR_LEARNERS_MAX;
+    const isVoter = this.#options.isVoter();
+    if (!knowsCluster || !isCaughtUp || isVoter === undefined) return;
+    const keepsAll = isVoter || hosts.length <= HOSTS_FOR_LEARNERS_MAX;
     const kept = keepsAll ? hosts : hosts.filter(({ isOwn }) => isOwn);
     for (const host of kept) this.#follow(this.#hosts.get(host.nodeId), host);
     this.#hosts = new Map(kept.map((host) => [host.nodeId, host]));
@@ -109,7 +121,7 @@ export class LastListKeeper implements Feature {
       this.#due.delete(host);
       this.#underWay.add(host);
       void this.#fetch(host, signal)
-        .catch((error: unknown) => this.#logError(error))
+        .catch(this.#options.onError)
         .finally(() => this.#underWay.delete(host));
     }
     if (this.#due.size > 0) this.#fetcher.wake(GATHER_MS);
@@ -118,12 +130,7 @@ export class LastListKeeper implements Feature {
   async #fetch(host: NodeId, signal: AbortSignal): Promise<void> {
     const before = this.#store.lists.get(host);
     const method = this.#seesAllOf(host) ? 'all-containers' : 'containers';
-    const { response } = await queryHost(
-      this.#agent,
-      host,
-      { method, known: before?.version ?? null },
-      signal,
-    );
+    const response = await this.#options.query(host, { method, known: before?.version ?? null }, signal);
     if (!response?.isKnown) return;
     const { version, containers, removed = [] } = response;
     if (containers !== null)
@@ -135,11 +142,6 @@ export class LastListKeeper implements Feature {
   }
 
   #seesAllOf(host: NodeId): boolean {
-    return host === this.#agent.nodeId || this.#agent.connectedReplica?.isVoter() === true;
-  }
-
-  #logError(error: unknown): void {
-    const text = `Cannot keep the last known containers of the hosts: ${messageOf(error)}`;
-    this.#agent.log.warn('containers-not-kept', text);
+    return host === this.#options.nodeId || this.#options.isVoter() === true;
   }
 }

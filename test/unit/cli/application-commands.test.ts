@@ -175,3 +175,18 @@ test('ps --watch and connections --watch print each change until they are interr
   expect(ps.stdout.match(/^\d containers/gm)).toEqual(['3 containers', '4 containers']);
   expect(connections.stdout.match(/^CLIENT|modprobe/gm)).toEqual(['CLIENT', 'CLIENT', 'modprobe']);
 });
+
+test('a host that is off has unavailable containers, and one note in place of its connections', async () => {
+  const connections = [
+    visitors,
+    ...[5432, 5433].map((port) => ({ ...failing, port, unavailableHost: hostB })),
+  ];
+  await agent({
+    applications: async () => ({ ...shop, containers: [{ ...db, unavailable: true }], connections }),
+  });
+  expect((await run('ps')).stdout).toMatch(/^shop-db-1 .* unavailable /m);
+  const [all, ofHost] = await Promise.all([run('connections'), run('connections host-b')]);
+  expect(all.stdout).toContain('host-b is unavailable, so shop-web-1 cannot reach shop-db-1.');
+  expect(all.stdout).not.toContain('5432');
+  expect(ofHost.stdout).toMatch(/5432.*5433/s);
+});
