@@ -157,6 +157,8 @@ const connection = looseObject({
   cause: optional(conclusion),
   /** The host whose absence makes these connections fail, or has cut them. */
   unavailableHost: optional(nodeRef),
+  /** The container that had the server's address while the client was already running. */
+  formerServer: optional(string),
 });
 export type Connection = Parsed<typeof connection>;
 

@@ -63,7 +63,8 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     const cause =
       isFailing(one) &&
       (one.cause ?? explainEgress(one, networks) ?? index.explain(one, refusing?.listeners));
-    return cause ? { ...one, cause } : one;
+    const formerServer = index.formerOwnerMeant(one)?.container.name;
+    return { ...one, ...(cause && { cause }), ...(formerServer && { formerServer }) };
   });
   const connections = withinBytes(inListOrder(explained), LIST_BYTES_MAX);
   const isCut =

@@ -67,9 +67,11 @@ function withFormerAddresses(
     const lost = [...held, ...(last.formerAddresses ?? [])].filter(
       ({ address }) => !present.includes(address),
     );
-    return lost.length === 0
-      ? container
-      : { ...container, formerAddresses: lost.slice(0, FORMER_ADDRESSES_MAX) };
+    if (lost.length === 0) return container;
+    const formerAddresses = lost.slice(0, FORMER_ADDRESSES_MAX);
+    if (present.length > 0) return { ...container, formerAddresses };
+    const lastAddresses = container.lastAddresses ?? last.lastAddresses ?? addressesOf(last);
+    return { ...container, formerAddresses, lastAddresses };
   });
 }
 

@@ -125,7 +125,7 @@ const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
 
 export function connectionTable(connections: readonly Connection[], paint: Paint): string {
   const colour = (one: Connection): keyof Paint =>
-    one.outcome === 'established' ? 'good' : isFailing(one) ? 'bad' : 'warn';
+    one.outcome === 'established' && !isCut(one) ? 'good' : isFailing(one) ? 'bad' : 'warn';
   return fittedTable(
     [
       { title: 'CLIENT', lines: ({ client }) => [endText(client)], shrinks: 'cut' },
@@ -134,13 +134,18 @@ export function connectionTable(connections: readonly Connection[], paint: Paint
       { title: 'COUNT', lines: (one) => [String(one.count)] },
       {
         title: 'STATE',
-        lines: ({ outcome }) => [OUTCOME_WORDS[outcome]],
+        lines: (one) => [isCut(one) ? 'cut' : OUTCOME_WORDS[one.outcome]],
         paint: (text, one) => paint[colour(one)](text),
       },
       ...(connections.some(({ ageSeconds }) => ageSeconds !== null) ? [LAST_ATTEMPT] : []),
     ],
     connections,
   );
+}
+
+/** Conntrack lists a connection as established long after the host at one end has gone. */
+function isCut({ outcome, unavailableHost }: Connection): boolean {
+  return outcome === 'established' && unavailableHost !== undefined;
 }
 
 const LAST_ATTEMPT: Column<Connection> = {
@@ -150,8 +155,9 @@ const LAST_ATTEMPT: Column<Connection> = {
   shrinks: 'extra',
 };
 
-function serverLines({ server, service, lookup }: Connection): readonly string[] {
+function serverLines({ server, service, lookup, formerServer }: Connection): readonly string[] {
   if (lookup !== undefined) return [lookup];
+  if (formerServer !== undefined) return [endText(server), `  formerly ${formerServer}`];
   if (service === undefined) return [endText(server)];
   return [`service ${service}`, ...(server.node === null ? [] : [`  ${endText(server)}`])];
 }

@@ -32,6 +32,8 @@ import { separated, usesHostNetwork } from './separation.ts';
 
 /** The most failed lookups for which a similar name is searched. Each search visits all containers. */
 const SEARCHES_MAX = 10;
+/** For how long connections that work name an address's former owner. Most of them mean the present one. */
+const HANDOVER_MS = 3_600_000;
 
 export class ContainerIndex {
   /** Those that exist, running or not. */
@@ -84,7 +86,7 @@ export class ContainerIndex {
   /** Why a connection fails, as far as the containers at its ends tell. */
   explain(connection: Connection, listeners?: Listeners): Conclusion | null {
     const fault = this.#faultOfEnds(connection, listeners);
-    const former = this.#formerOwnerMeant(connection);
+    const former = this.formerOwnerMeant(connection);
     if (former === undefined) return fault;
     const text = formerOwnerText(former);
     const fix = outdatedAddressFix(endName(connection.client), former.container.name);
@@ -99,7 +101,8 @@ export class ContainerIndex {
     return former === undefined ? '' : formerOwnerText(former);
   }
 
-  #formerOwnerMeant({
+  /** The container that had the server's address at a time when the client may have resolved it. */
+  formerOwnerMeant({
     client,
     server,
     service,
@@ -112,7 +115,8 @@ export class ContainerIndex {
     const isDirect = service === undefined && publishedPort === null;
     if (from === undefined || server.address === null || !isDirect || outcome === 'dropped') return undefined;
     const attemptMs = Date.now() - (ageSeconds ?? 0) * 1_000;
-    return this.formerOwners.knownTo(from, server.address, to ? nameInPolicies(to) : '', attemptMs)[0];
+    const formers = this.formerOwners.knownTo(from, server.address, to ? nameInPolicies(to) : '', attemptMs);
+    return formers.find(({ untilMs }) => outcome !== 'established' || attemptMs - untilMs < HANDOVER_MS);
   }
 
   /** The host whose absence explains a connection, including one that conntrack still lists as established. */

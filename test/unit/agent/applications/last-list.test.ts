@@ -31,6 +31,7 @@ test('a container keeps its former address through a reboot, until it has that a
   const stopped = after(after(undefined, [reported('db', '10.6.2.2')]), [
     reported('db', undefined, { endedAt }),
   ]);
+  expect(stopped.containers[0]?.lastAddresses).toEqual(['10.6.2.2']);
   const moved = after(stopped, [reported('db', '10.6.2.3', { endedAt })]);
   expect(moved.containers[0]?.formerAddresses).toEqual([{ address: '10.6.2.2', until: endedAt }]);
   expect(after(moved, [reported('db', '10.6.2.2')]).containers[0]?.formerAddresses).toMatchObject([

@@ -97,6 +97,7 @@ describe('an address that has changed hands', () => {
 
   test('is named with its former owner', () => {
     const index = indexOf(web, api, admin);
+    expect(index.formerOwnerMeant(attemptAt(admin, { outcome: 'established' }))?.container).toBe(api);
     expect(index.explain(attemptAt(admin))?.text).toContain('10.6.2.2 belonged to api until 10 min ago.');
     expect(denialCause(index.formerOwners.reconsider(denial, Date.now())).text).toContain(
       'belonged to shop/api',
