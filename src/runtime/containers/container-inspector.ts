@@ -37,7 +37,8 @@ export class ContainerInspector {
   readonly #inspections = new Map<string, Inspection>();
   readonly #requests = new Map<string, Request>();
   #keepsLabels = false;
-  #isFirstRound = true;
+  /** The ids of the containers that ran in the last round; null before the first. */
+  #runningBefore: ReadonlySet<string> | null = null;
 
   constructor(client: Pick<EngineClient, 'get'>, onLateResponse: () => void) {
     this.#client = client;
@@ -75,14 +76,17 @@ export class ContainerInspector {
       .filter((listed) => isStopped(listed) && !this.#requests.has(listed.id))
       .slice(0, RECHECKS_MAX);
 
-    // A new agent knows nothing of a running container that is late, and would cut it off.
-    const patienceMs = this.#isFirstRound ? STUCK_MS : PATIENCE_MS;
-    for (const listed of missing.filter((each) => !isStopped(each))) await this.#ask(listed, patienceMs);
-    // Many starts may hang for one reason, and the running containers must not wait for each.
-    for (const listed of [...missing.filter(isStopped), ...rechecks]) {
-      if (!(await this.#ask(listed, PATIENCE_MS))) break;
+    const running = missing.filter((each) => !isStopped(each));
+    const stopped = [...missing.filter(isStopped), ...rechecks];
+    const before = this.#runningBefore;
+    if (before === null) {
+      await this.#askAll(running);
+      await this.#askUntilLate(stopped);
+    } else {
+      const startedFirst = running.toSorted((a, b) => Number(before.has(a.id)) - Number(before.has(b.id)));
+      await this.#askUntilLate([...startedFirst, ...stopped]);
     }
-    this.#isFirstRound = false;
+    this.#runningBefore = new Set(containers.filter((each) => !isStopped(each)).map(({ id }) => id));
 
     // A late response of an earlier round may have come meanwhile.
     this.#forgetChanged(byId);
@@ -98,10 +102,26 @@ export class ContainerInspector {
     }
   }
 
-  /** Resolves with whether the response has come in time. */
-  async #ask(listed: ListedContainer, patienceMs: number): Promise<boolean> {
-    const response = this.#request(listed);
-    const isInTime = await settlesWithin(response, patienceMs);
+  /** A new agent knows nothing of a running container that is late, and would cut it off. So it waits until that is stuck. */
+  async #askAll(containers: readonly ListedContainer[]): Promise<void> {
+    const responses: Promise<void>[] = [];
+    for (const listed of containers) {
+      const response = this.#request(listed);
+      responses.push(response);
+      await this.#comesInTime(response);
+    }
+    await settlesWithin(Promise.all(responses), STUCK_MS);
+  }
+
+  /** Many containers may hang for one reason, and the others must not wait for each. The next round goes on. */
+  async #askUntilLate(containers: readonly ListedContainer[]): Promise<void> {
+    for (const listed of containers) {
+      if (!(await this.#comesInTime(this.#request(listed)))) return;
+    }
+  }
+
+  async #comesInTime(response: Promise<void>): Promise<boolean> {
+    const isInTime = await settlesWithin(response, PATIENCE_MS);
     if (isInTime) await response;
     else void response.then(this.#onLateResponse);
     return isInTime;

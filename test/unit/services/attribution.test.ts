@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { Attribution } from '../../../src/services/dns/senders/attribution.ts';
 
 const kernel = vi.hoisted(() => ({ lastSender: 'staging' }));
@@ -8,15 +8,17 @@ vi.mock('../../../src/services/dns/senders/query-senders.ts', () => ({
   },
 }));
 
+const OPTIONS = {
+  isCurrent: () => true,
+  hasStuckContainers: () => false,
+  forwardsRemotely: () => true,
+  networks: () => [],
+  hasDnsOnBridges: () => false,
+  onDnsServer: () => {},
+};
+
 test('a held DNS query keeps its sender when another container sends the same query', () => {
-  const attribution = new Attribution({
-    isCurrent: () => true,
-    hasStuckContainers: () => false,
-    forwardsRemotely: () => true,
-    networks: () => [],
-    hasDnsOnBridges: () => false,
-    onDnsServer: () => {},
-  });
+  const attribution = new Attribution(OPTIONS);
   attribution.start();
   attribution.update(['staging', 'prod'].map((id) => ({ id, isRunning: true, addresses: [] })) as never);
   const [held, later] = [0, 1].map(() => ({ origin: 'host-local', payload: Buffer.from('db') }));
@@ -26,4 +28,14 @@ test('a held DNS query keeps its sender when another container sends the same qu
   kernel.lastSender = 'prod';
   expect(senderOf(held)).toMatchObject({ clients: [{ id: 'staging' }] });
   expect(senderOf(later)).toMatchObject({ clients: [{ id: 'prod' }] });
+});
+
+test('while a container is stuck, an unknown sender waits for its description, but not for ever', () => {
+  vi.useFakeTimers({ toFake: ['performance'] });
+  onTestFinished(() => void vi.useRealTimers());
+  const attribution = new Attribution({ ...OPTIONS, hasStuckContainers: () => true });
+  const query = { origin: 'container', from: '10.5.1.9' } as never;
+  expect(attribution.senderOf(query).kind).toBe('pending');
+  vi.advanceTimersByTime(2_500);
+  expect(attribution.senderOf(query).kind).toBe('container');
 });

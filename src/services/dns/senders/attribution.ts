@@ -42,6 +42,9 @@ export interface AttributionOptions {
 const RETRIES_MS = 10_000;
 /** How long it is remembered that a container does not listen on port 53. */
 const NO_SERVER_MS = 2_000;
+/** How long a sender may be a stuck container that has just got going, and how long it then counts as something else. */
+const DESCRIPTION_MS = 2_000;
+const UNDESCRIBED_MS = 600_000;
 const CONTAINERS_MAX = 4_096;
 const OUTSIDE_CLIENT: Client = { ...UNLISTED_CONTAINER, isOnNetwork: false, getsShortNames: false };
 
@@ -58,6 +61,8 @@ export class Attribution implements Disposable {
   /** The ids of running containers that were seen to listen on port 53, and of those that were seen not to. */
   readonly #servers = new Set<string>();
   readonly #nonServers = new ExpiringMap<string, true>(NO_SERVER_MS, CONTAINERS_MAX);
+  /** When each sender that is no running container was first seen, by its address or id. */
+  readonly #undescribedSinceMs = new ExpiringMap<string, number>(UNDESCRIBED_MS, CONTAINERS_MAX);
 
   constructor(options: AttributionOptions) {
     this.#options = options;
@@ -118,10 +123,9 @@ export class Attribution implements Disposable {
   senderOf(query: Query): Sender {
     const { origin, from, payload } = query;
     const isCurrent = this.#options.isCurrent();
-    const isComplete = isCurrent && !this.#options.hasStuckContainers();
     if (origin === 'container') {
       const container = this.#byAddress.get(from);
-      if (container === undefined && !isComplete) return { kind: 'pending' };
+      if (container === undefined && (!isCurrent || this.#mayHaveBeenStuck(from))) return { kind: 'pending' };
       const client = container ? this.asClient(container) : this.#unlisted(from);
       return { kind: 'container', clients: [client] };
     }
@@ -149,7 +153,8 @@ export class Attribution implements Disposable {
     }
     // A container's networks may have changed since it was last seen running.
     if (!isCurrent && !containers.every((each) => each?.isRunning)) return { kind: 'pending' };
-    if (!isComplete && containers.some((each) => each?.isRunning === false)) return { kind: 'pending' };
+    if (containers.some((each) => each?.isRunning === false && this.#mayHaveBeenStuck(each.id)))
+      return { kind: 'pending' };
     return {
       kind: 'container',
       clients: containers.map((each) => (each ? this.asClient(each) : OUTSIDE_CLIENT)),
@@ -158,6 +163,14 @@ export class Attribution implements Disposable {
 
   [Symbol.dispose](): void {
     this.#senders?.[Symbol.dispose]();
+  }
+
+  /** A sender that Docker never lists, such as a step of a build, waits only once. */
+  #mayHaveBeenStuck(sender: string): boolean {
+    if (!this.#options.hasStuckContainers()) return false;
+    const sinceMs = this.#undescribedSinceMs.get(sender);
+    if (sinceMs === undefined) this.#undescribedSinceMs.set(sender, performance.now());
+    return sinceMs === undefined || performance.now() - sinceMs < DESCRIPTION_MS;
   }
 
   #isForeign(address: Ip): boolean {

@@ -378,6 +378,18 @@ describe('a container whose inspection hangs', () => {
     await until(() => watcher.state?.stuck?.length === ids.length);
   });
 
+  test('does not make a new container wait for each of many stops that hang', async () => {
+    const ids = Array.from({ length: 30 }, (_, place) => `${place}-stuck`);
+    engine.containers = ids.map((Id) => ({ ...WEB, Id, Names: [`/${Id}`] }));
+    await watcher.refresh();
+    for (const id of ids) {
+      engine.hold(`/containers/${id}/json`);
+      emit('kill', id);
+    }
+    await startWeb();
+    expect(reads('-stuck/json') - ids.length).toBeLessThan(5);
+  });
+
   test('is named even if its start has sent no event', async () => {
     create('stuck');
     await until(() => aliasesOf('stuck').length > 0);
