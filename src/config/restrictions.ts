@@ -93,7 +93,7 @@ export function networkEntry(entry: string): string | undefined {
  * have stored such entries, so only new input is checked.
  */
 export function isAddressOrPort(entry: string): boolean {
-  return /^[\d./:]+(tcp|udp)?$/.test(entry);
+  return /^\d[\d./:]*(tcp|udp)?$/.test(entry);
 }
 
 /** An address with bits beyond its prefix is invalid: `192.168.1.5/24` would open more than it seems to. */

@@ -1,6 +1,7 @@
 /** Asks before `network update` enforces a list with an entry that matches nothing, such as a mistyped proxy. */
 import { unmatchedText } from '../../api/problems/allow-from.ts';
 import type { Restrictions } from '../../config/restrictions.ts';
+import { selectorsOf } from '../../services/catalog/permissions.ts';
 import { unmatchedEntries } from '../../services/catalog/unmatched-entries.ts';
 import type { Context } from '../context.ts';
 import { YES } from '../options.ts';
@@ -18,12 +19,12 @@ export async function confirmEntries(
   if (policy !== 'enforce' || allowFrom.length === 0) return;
 
   const { containers } = await context.ask('applications', { withConnections: false });
-  const running = containers.filter(({ networks }) =>
-    networks.some(
-      ({ kind, name, addresses }) => kind === 'named' && name === network.name && addresses.length > 0,
-    ),
+  const attached = containers.filter(({ networks }) =>
+    networks.some(({ kind, name }) => kind === 'named' && name === network.name),
   );
-  const unmatched = unmatchedEntries(allowFrom, running);
+  const running = attached.filter(({ state }) => state === 'running' || state === 'paused');
+  const existing = new Set(attached.flatMap(selectorsOf));
+  const unmatched = unmatchedEntries(allowFrom, running, (selector) => existing.has(selector));
   if (unmatched.length === 0) return;
   await context.confirm(
     `${unmatchedText(network.name, unmatched)} A proxy that no entry matches is cut off from all applications.`,

@@ -2,6 +2,7 @@
 import type { UnmatchedEntry } from '../../api/problems/allow-from.ts';
 import type { ContainerIdentity } from '../../cluster/state/identities.ts';
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import { ownedNameKey } from '../../cluster/state/names.ts';
 import { grantText, parseGrant } from '../../config/restrictions.ts';
 import { closestWord } from '../../config/user-input.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
@@ -12,28 +13,32 @@ type Identity = Omit<ContainerIdentity, 'address'>;
 
 /** For a network with a policy. On other networks, hosts announce no identities. */
 export function unmatchedOnNetwork(
-  { range, allowFrom = [] }: Pick<NamedNetwork, 'range' | 'allowFrom'>,
+  { id, range, allowFrom = [] }: Pick<NamedNetwork, 'id' | 'range' | 'allowFrom'>,
   hosts: readonly CatalogHost[],
 ): readonly UnmatchedEntry[] {
   if (allowFrom.length === 0) return [];
-  const all = hosts.flatMap(({ identities }) => identities);
-  return unmatchedEntries(
-    allowFrom,
-    all.filter(({ address }) => cidrContains(range, address)),
-  );
+  const running = hosts
+    .flatMap(({ identities }) => identities)
+    .filter(({ address }) => cidrContains(range, address));
+  const isStopped = (selector: string): boolean => {
+    const [project = '', name = ''] = selector.toLowerCase().split('/');
+    return hosts.some(({ ownedNames }) => ownedNames.includes(ownedNameKey(project, name, id)));
+  };
+  return unmatchedEntries(allowFrom, running, isStopped);
 }
 
-/** None while no container runs, as on a new network. */
+/** None while no container runs, as on a new network. The entry of a stopped container is not mistyped, and gets no nearest match. */
 export function unmatchedEntries(
   entries: readonly string[],
   running: readonly Identity[],
+  isStopped: (selector: string) => boolean,
 ): readonly UnmatchedEntry[] {
   if (running.length === 0) return [];
   const selectors = new Set(running.flatMap(selectorsOf));
   return entries.flatMap((entry) => {
     const grant = parseGrant(entry);
     if (grant === undefined || selectors.has(grant.selector)) return [];
-    const selector = nearestSelector(grant.selector, running);
+    const selector = isStopped(grant.selector) ? undefined : nearestSelector(grant.selector, running);
     return { entry, nearest: selector === undefined ? null : grantText({ ...grant, selector }) };
   });
 }

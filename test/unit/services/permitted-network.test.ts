@@ -26,7 +26,7 @@ test.each<[Restrictions, Restrictions, string]>([
   const networks = Object.entries({ data, web }).map(([id, options]) => ({ id, name: id, ...options }));
   const directory = new Directory([host('b', records, { identities })], networks);
   const scope = { directory, isLocal: () => false, allowsCrossProject: true };
-  const client = { ...UNLISTED_CONTAINER, networks: ['data', 'web'], identity: plain('client') };
+  const client = { ...UNLISTED_CONTAINER, networks: ['data', 'web'], sendsAs: plain('client') };
 
   expect(resolveShort(scope, client, 'app')?.map(networkIdOf)).toEqual([expected]);
   expect(resolveQualified(directory, client, 'app.b')?.map(networkIdOf)).toEqual([expected]);

@@ -25,8 +25,8 @@ export interface Client {
   readonly hasDockerNames: boolean;
   /** The container names that its `--link` aliases stand for. */
   readonly links: ReadonlyMap<string, string>;
-  /** Left out for a container that the runtime has not described. */
-  readonly identity?: Omit<ContainerIdentity, 'address'>;
+  /** The identity of its packets, which for a sidecar is its owner's. Left out if the runtime has not described it. */
+  readonly sendsAs?: Omit<ContainerIdentity, 'address'>;
 }
 
 /** What decides whether and how proxies see a container. */

@@ -67,6 +67,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     labelMistakes: labelMistakes(labels),
     statefulService: hasLocalData ? compose.service : null,
     ...identityOf(container, compose, settings.allowFrom),
+    sendsAs: identityOf(owner, composeOf(owner.labels), null).identity,
     publishesPorts: container.summary?.isExposed === true,
     isHealthy: state === 'running' && details?.isHealthy !== false && !isWithdrawn,
     isPublished: settings.isPublished,

@@ -48,11 +48,11 @@ export function leastRestricted(
 }
 
 /** A service counts as its most restricted replica. */
-function obstacleTo({ hosts, networks }: Directory, { identity }: Client, target: Target): number {
+function obstacleTo({ hosts, networks }: Directory, { sendsAs }: Client, target: Target): number {
   const network = networks.find(({ id }) => id === networkIdOf(target));
-  if (target.kind === 'host' || identity === undefined || !network || !hasPolicy(network))
+  if (target.kind === 'host' || sendsAs === undefined || !network || !hasPolicy(network))
     return OBSTACLE.none;
-  const selectors = selectorsOf(identity);
+  const selectors = selectorsOf(sendsAs);
   const isEnforced = network.policy === 'enforce';
   const obstacleAt = (address: Ip): number => {
     const server = identityAt(hosts, address);

@@ -59,6 +59,17 @@ test.each([
   expect((await update(options)).code).toBe(code);
 });
 
+test('no other container is offered in place of a stopped proxy', async () => {
+  await startAgent({}, [running('edge', 'whoami'), { ...running('edge', 'traefik'), state: 'stopped' }]);
+  const { stderr } = await update('--policy enforce --allow-from edge/traefik');
+  expect(stderr).toContain('matches edge/traefik of --allow-from. A proxy');
+});
+
+test('a container may have a number as its name', async () => {
+  await startAgent();
+  expect((await host.run('network update web --allow-from /101:80')).code).toBe(0);
+});
+
 test('a script is not asked', async () => {
   await startAgent();
   expect((await host.run('network update web --policy enforce --allow-from a/b')).code).toBe(0);
