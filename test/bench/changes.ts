@@ -1,0 +1,217 @@
+/**
+ * Measures what one change costs a host that has nothing to do with it: the CPU time of its agent and of the agent's tools,
+ * beyond idling. Also measures how soon a new name resolves there while a replica keeps crashing. Each build has a cluster
+ * of its own, and their changes take turns.
+ */
+import { randomBytes } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { setTimeout as delay } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { Cleanup } from '../../src/lib/cleanup.ts';
+import { executable } from '../lab/agent.ts';
+import { type Container, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { processMicroseconds } from './cpu-time.ts';
+import { CrowdedCluster } from './crowded-cluster.ts';
+import { choose } from './packets.ts';
+import { ratio, round, type Summary, sum, summary } from './statistics.ts';
+import { markdownTable } from './table.ts';
+
+const DNS_CLIENT = fileURLToPath(new URL('../support/dns-client.js', import.meta.url));
+/** Nothing listens there. The kernel hands a query to the agent whichever resolver it is for. */
+const RESOLVER = '10.99.1.1';
+const POLICIES = ['open', 'enforced'] as const;
+const SIZES = [200, 1_800, 10_000];
+/** The size with the crash loop, and the largest at which the other build is measured. */
+const MIDDLE_SIZE = 1_800;
+/** Each round makes each change, and undoes it. */
+const ROUNDS = 4;
+/** An agent may put work off for two seconds. */
+const TURN_MS = 3_000;
+const SETTLE_MS = 15_000;
+const CRASH_MS = 1_000;
+const NEW_NAMES = 5;
+const QUERY_EVERY_MS = 25;
+const QUERIES = 160;
+
+/** Each resolves to a function that makes the change at its first call, and undoes it at its second. */
+const CHANGES: Readonly<Record<string, (cluster: CrowdedCluster) => Promise<() => unknown>>> = {
+  nothing: async () => () => undefined,
+  'plain container': (cluster) => toggler(cluster, 'jobs', 'x'),
+  replica: (cluster) => toggler(cluster, 'web', 'x'),
+  'compose run': (cluster) => toggler(cluster, 'api', `run-${randomBytes(6).toString('hex')}`),
+  'foreign nft change': async ({ observed }) => {
+    const verbs = ['add', 'delete'];
+    return () => observed.agent.host.run(['nft', `${verbs.shift()} table inet foreign`]);
+  },
+};
+
+export interface ChangesOptions {
+  /** Leaves out the largest size. */
+  readonly short?: boolean | undefined;
+  /** `open` or `enforced`; both by default. */
+  readonly rows?: string | undefined;
+  /** The executable of another build. */
+  readonly against?: string | undefined;
+}
+
+export interface ChangesRow {
+  readonly networks: (typeof POLICIES)[number];
+  readonly containers: number;
+  readonly thisBuild: Figures;
+  readonly otherBuild: Figures | undefined;
+}
+
+interface Figures {
+  /** By change: the typical cost of a turn, less that of a turn without a change. */
+  readonly cpuMs: Readonly<Record<string, number>>;
+  /** From Docker's event until a container gets the address. A name that takes longer than the queries counts as infinite. */
+  readonly newNameMs?: Summary | null;
+}
+
+interface Subject {
+  readonly cluster: CrowdedCluster;
+  readonly client: Container;
+}
+
+export async function measureChanges(
+  options: ChangesOptions,
+  progress: (text: string) => void,
+): Promise<readonly ChangesRow[]> {
+  const rows: ChangesRow[] = [];
+  const builds = options.against === undefined ? [executable()] : [executable(), options.against];
+  const sizes = SIZES.filter((size) => options.short !== true || size <= MIDDLE_SIZE);
+  for (const networks of options.rows === undefined ? POLICIES : choose('--rows', options.rows, POLICIES)) {
+    const cleanup = new Cleanup();
+    try {
+      const subjects: Subject[] = [];
+      for (const file of builds) {
+        const lab = cleanup.add(await Lab.create(INSTALLED_TOOLS));
+        const cluster = cleanup.add(
+          await CrowdedCluster.start({ lab, executable: file, isEnforced: networks === 'enforced' }),
+        );
+        subjects.push({ cluster, client: await cluster.startClient() });
+      }
+      for (const containers of sizes) {
+        progress(`changes among ${containers} containers on ${networks} networks`);
+        const [thisBuild, otherBuild] = await measureAt(
+          containers,
+          containers > MIDDLE_SIZE ? subjects.slice(0, 1) : subjects,
+        );
+        if (thisBuild !== undefined) rows.push({ networks, containers, thisBuild, otherBuild });
+      }
+    } finally {
+      await cleanup.run();
+    }
+  }
+  return rows;
+}
+
+async function measureAt(containers: number, subjects: readonly Subject[]): Promise<readonly Figures[]> {
+  await Promise.all(subjects.map(({ cluster }) => cluster.growTo(containers)));
+  const costs = await Promise.all(
+    subjects.map(async (subject, place) => {
+      await delay(SETTLE_MS + (place * TURN_MS) / subjects.length);
+      return { subject, cpuMs: await measureCosts(subject.cluster) };
+    }),
+  );
+  const figures: Figures[] = [];
+  for (const { subject, cpuMs } of costs)
+    figures.push(containers === MIDDLE_SIZE ? { cpuMs, newNameMs: await timeNewNames(subject) } : { cpuMs });
+  return figures;
+}
+
+async function measureCosts(cluster: CrowdedCluster): Promise<Figures['cpuMs']> {
+  const { pid } = cluster.observed.agent.program;
+  const samples = new Map<string, readonly number[]>();
+  const measureTurn = async (change: () => unknown): Promise<number> => {
+    const before = treeMicroseconds(pid);
+    await Promise.all([change(), delay(TURN_MS)]);
+    return (treeMicroseconds(pid) - before) / 1_000;
+  };
+  for (let done = 0; done < ROUNDS; done++) {
+    for (const [name, prepare] of Object.entries(CHANGES)) {
+      const change = await prepare(cluster);
+      samples.set(name, [...(samples.get(name) ?? []), await measureTurn(change), await measureTurn(change)]);
+    }
+  }
+  const idleMs = middleMean(samples.get('nothing') ?? []);
+  samples.delete('nothing');
+  return Object.fromEntries([...samples].map(([name, all]) => [name, round(middleMean(all) - idleMs)]));
+}
+
+/** The mean of the middle half, so that a rare garbage collection does not decide, and both starts and stops count. */
+function middleMean(values: readonly number[]): number {
+  const quarter = values.length >> 2;
+  const middle = values.toSorted((a, b) => a - b).slice(quarter, values.length - quarter);
+  return sum(middle) / middle.length;
+}
+
+/** The CPU time of a process and of all its children, running or ended. */
+function treeMicroseconds(pid: number): number {
+  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean);
+  try {
+    return sum([pid, ...children.map(Number)].map(processMicroseconds));
+  } catch {
+    // A child has just ended, and now counts for its parent.
+    return treeMicroseconds(pid);
+  }
+}
+
+async function toggler(cluster: CrowdedCluster, role: string, suffix: string): Promise<() => void> {
+  const container = await cluster.describe(role, suffix);
+  return () => cluster.toggle(container);
+}
+
+async function timeNewNames(subject: Subject): Promise<Summary | null> {
+  const crashLoop = setInterval(await toggler(subject.cluster, 'web', 'crashing'), CRASH_MS);
+  try {
+    await delay(TURN_MS);
+    const times: number[] = [];
+    for (let done = 0; done < NEW_NAMES; done++) times.push(await timeNewName(subject, `new${done}`));
+    return summary(times);
+  } finally {
+    clearInterval(crashLoop);
+  }
+}
+
+async function timeNewName({ cluster, client }: Subject, suffix: string): Promise<number> {
+  const container = await cluster.describe('jobs', suffix);
+  const name = container.Names.join().slice('/'.length);
+  const program = client.start([
+    process.execPath,
+    DNS_CLIENT,
+    RESOLVER,
+    name,
+    `${QUERIES}`,
+    `${QUERY_EVERY_MS}`,
+  ]);
+  await program.line(/asking/);
+  const startedAt = Date.now();
+  cluster.toggle(container);
+  const result: { answers: unknown[]; askedAt: number[]; times: number[] } = JSON.parse(
+    await program.line(/^\{/),
+  );
+  cluster.toggle(container);
+  const first = result.answers.indexOf(container.address);
+  return (result.askedAt[first] ?? Number.POSITIVE_INFINITY) + (result.times[first] ?? 0) - startedAt;
+}
+
+/** Brackets give the other build's figure, and the ratio of the two. */
+export function changesTable(rows: readonly ChangesRow[]): string {
+  const names = Object.keys(rows[0]?.thisBuild.cpuMs ?? {});
+  const cell = (own: number | undefined, other: number | undefined): string => {
+    if (own === undefined) return '';
+    return other === undefined
+      ? own.toFixed(0)
+      : `${own.toFixed(0)} (${other.toFixed(0)}; ${ratio(own, other)})`;
+  };
+  return markdownTable(
+    ['networks', 'containers', ...names.map((name) => `${name}, CPU ms`), 'slowest new name, ms'],
+    rows.map(({ networks, containers, thisBuild, otherBuild }) => [
+      networks,
+      `${containers}`,
+      ...names.map((name) => cell(thisBuild.cpuMs[name], otherBuild?.cpuMs[name])),
+      cell(thisBuild.newNameMs?.max, otherBuild?.newNameMs?.max),
+    ]),
+  );
+}
