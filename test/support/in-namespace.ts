@@ -10,21 +10,24 @@ const CLONE_NEWNET = 0x4000_0000;
 
 /** `open` must be synchronous: any other code that ran meanwhile would be in the wrong namespace. */
 export function inNamespace<T>(netns: string, open: () => T): T {
-  const home = openSync('/proc/thread-self/ns/net', 'r');
-  const there = openSync(`/run/netns/${netns}`, 'r');
+  const leave = enterNamespace(`/run/netns/${netns}`);
   try {
-    enter(there);
-    try {
-      return open();
-    } finally {
-      enter(home);
-    }
+    return open();
   } finally {
-    closeSync(there);
-    closeSync(home);
+    leave();
   }
 }
 
+/** Moves this thread into the network namespace at `path`, until the result is called. */
+export function enterNamespace(path: string): () => void {
+  const there = openSync(path, 'r');
+  const home = openSync('/proc/thread-self/ns/net', 'r');
+  enter(there);
+  return () => enter(home);
+}
+
 function enter(fd: number): void {
-  if (setns(fd, CLONE_NEWNET) !== 0) throw new Error(`setns failed with errno ${koffi.errno()}`);
+  const errno = setns(fd, CLONE_NEWNET) === 0 ? null : koffi.errno();
+  closeSync(fd);
+  if (errno !== null) throw new Error(`setns failed with errno ${errno}`);
 }

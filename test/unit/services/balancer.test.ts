@@ -1,26 +1,29 @@
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { CT_STATUS, IP_PROTOCOL } from '../../../src/linux/netlink/conntrack.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import { isStranded } from '../../../src/services/addresses/destinations.ts';
+import { Enforcer } from '../../../src/services/policy/enforcer.ts';
 import { catalogOf, shopCluster } from './shop.ts';
 
-test("the previous agent's table stays until the catalog has caught up and knows the cluster", async () => {
-  vi.useFakeTimers();
-  onTestFinished(() => void vi.useRealTimers());
-  const set = vi.fn();
-  await using balancer = new Balancer({
-    tables: { claim: () => ({ set, choice: 0, error: null }) },
-    log: Object(),
-  });
-  const writes = [];
-  for (const inputs of [{ isCaughtUp: false }, { state: null }, {}]) {
-    balancer.update(catalogOf(shopCluster().log.state, [], inputs));
-    await vi.advanceTimersByTimeAsync(10_000);
-    writes.push(set.mock.calls.length);
-  }
-  expect(writes).toEqual([0, 0, 1]);
-});
+test.each([
+  ['the balancer', Balancer],
+  ['the enforcer', Enforcer],
+])(
+  "%s leaves the previous agent's table until the catalog has caught up and knows the cluster",
+  async (_, Feature) => {
+    const set = vi.fn();
+    const tables = { claim: () => ({ set, choice: 0, error: null }), deleteElements: vi.fn() };
+    await using feature = new Feature({ tables, denialFile: '/nonexistent/denials.json', log: Object() });
+    const hasWritten = [];
+    for (const inputs of [{ isCaughtUp: false }, { state: null }, {}]) {
+      feature.update(catalogOf(shopCluster().log.state, [], inputs));
+      await feature.flush();
+      hasWritten.push(set.mock.calls.length > 0);
+    }
+    expect(hasWritten).toEqual([false, false, true]);
+  },
+);
 
 const REPLICAS = { active: toIp('10.6.1.2'), stopping: toIp('10.6.2.2'), lost: toIp('10.6.3.2') };
 

@@ -142,3 +142,26 @@ describe('a table that nft refuses', () => {
     expect([await claim.set([FALLBACK]), claim.error]).toEqual([true, null]);
   });
 });
+
+test('the periodic check repairs damage that no event has reported, and reads nothing while no rule changes', async () => {
+  vi.useFakeTimers();
+  const host = new FakeHost();
+  const tables = new NftTables(host.exec, {
+    generation: () => 1,
+    versionOf: () => 1,
+    lacksTable: (_, name) => name !== TABLE,
+    onChange: () => () => undefined,
+  });
+  const repairs = tables.keepRepaired();
+  onTestFinished(async () => {
+    await repairs.close();
+    vi.useRealTimers();
+  });
+  await tables.claim(TABLE, ['ip']).set([WANTED]);
+  host.nft = null;
+  await vi.advanceTimersByTimeAsync(6 * 60_000);
+  expect(host.nft).toContain('drop');
+  host.takeLog();
+  await vi.advanceTimersByTimeAsync(60 * 60_000);
+  expect(host.takeLog()).toEqual([]);
+});

@@ -1,0 +1,272 @@
+/**
+ * What holds for every table of tsflannel, on a real kernel. The features that follow the catalog run themselves. The other
+ * tables are written from their samples; refusals.test.ts has their drivers.
+ */
+import { execFileSync } from 'node:child_process';
+import { join } from 'node:path';
+import fc from 'fast-check';
+import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { Cleanup } from '../../../src/lib/cleanup.ts';
+import { descriptorStore } from '../../../src/linux/descriptor-store.ts';
+import { type Exec, runNft } from '../../../src/linux/firewall/exec.ts';
+import {
+  CONTAINER_TABLES,
+  TABLE_NAMES,
+  type TableName,
+} from '../../../src/linux/firewall/nft-description.ts';
+import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
+import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
+import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
+import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
+import { Balancer } from '../../../src/services/addresses/balancer.ts';
+import type { Catalog, Feature } from '../../../src/services/catalog/catalog.ts';
+import { NameService } from '../../../src/services/dns/name-service.ts';
+import { Enforcer } from '../../../src/services/policy/enforcer.ts';
+import { NFT_SAMPLES } from '../../rulesets/samples.ts';
+import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
+import { enterNamespace } from '../../support/in-namespace.ts';
+import { anyChange, ChangingShop } from '../../unit/services/changing-shop.ts';
+import { passes } from '../eventually.ts';
+import type { Namespace } from '../namespace.ts';
+import { useLab } from '../use-lab.ts';
+import { runTool, toolsOf } from './lab-firewall.ts';
+import { rulesetContent } from './ruleset-content.ts';
+
+const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
+const REFUSAL = 'Error: not on this host';
+const API = { kind: 'start', host: 1, slot: 2, project: 'shop', role: 'api', service: 'back' } as const;
+
+/** A feature as the contract sees it. */
+interface Writer extends Pick<Feature, 'update' | typeof Symbol.asyncDispose> {
+  readonly problems: unknown;
+  flush(): Promise<unknown>;
+}
+
+let host: Namespace;
+let directory: string;
+let shop: ChangingShop;
+/** The catalog with one replica, and the next one with a second on another host. */
+let first: Catalog;
+let second: Catalog;
+/** The arguments or the input of each call of nft. */
+let calls: string[];
+let refusedTable: string | null;
+let dockerRead: Promise<void>;
+
+useLab(async (lab) => {
+  host = await lab.namespace('a');
+  directory = lab.directory;
+  host.useTools(join(directory, 'tools'));
+  writeTools(host.tools, {});
+});
+
+beforeEach(async () => {
+  await nft('flush ruleset');
+  shop = new ChangingShop();
+  first = shop.apply(API);
+  second = shop.apply({ ...API, host: 2, role: 'a-longer-name' });
+  calls = [];
+  refusedTable = null;
+  dockerRead = Promise.resolve();
+  // Features open sockets at any time.
+  return enterNamespace(`/run/netns/${host.netns}`);
+});
+
+const nft = (script: string): Promise<void> => runNft(toolsOf(host, 'nft'), script);
+const content = (): Promise<readonly string[]> => rulesetContent(toolsOf(host, 'nft'));
+const holds = (wanted: readonly string[]): Promise<void> =>
+  passes('the tables are right', async () => expect(await content()).toEqual(wanted), 10_000);
+const replacements = (): readonly string[] => calls.flatMap((call) => call.match(/^delete table .*/gm) ?? []);
+
+function createWriter(name: TableName, tables: NftTables): Writer {
+  const log = Object({ warn: vi.fn() });
+  if (name === 'tsflannel-services') return new Balancer({ tables, log });
+  if (name === 'tsflannel-policy')
+    return new Enforcer({ tables, log, denialFile: join(directory, 'denials') });
+  if (name === 'tsflannel-names') {
+    const engine = Object({
+      runtime: {},
+      state: null,
+      containers: [],
+      isCurrent: true,
+      firstRead: dockerRead,
+    });
+    return new NameService({
+      catalog: first,
+      announced: [],
+      engine,
+      tables,
+      awaitsAddress: () => false,
+      log,
+    });
+  }
+  const claim = tables.claim(name);
+  const [sample = []] = Object.values(NFT_SAMPLES[name]);
+  // Not every kernel has nft_meta_bridge.
+  const portable = sample.filter((table) => !tableText(name, table).includes('ibrname'));
+  return {
+    update: () => undefined,
+    flush: () => claim.set(portable),
+    get problems() {
+      return String(claim.error);
+    },
+    [Symbol.asyncDispose]: async () => undefined,
+  };
+}
+
+/** The writers of these tables, as a newly started agent has them. */
+function startAgent(...names: readonly TableName[]) {
+  const cleanup = new Cleanup();
+  const watch = cleanup.add(RulesetWatch.open());
+  const session = cleanup.add(new NftSession(toolsOf(host, 'nft'), [join(host.tools, 'nft')]));
+  const run: Exec = async (argv, input) => {
+    calls.push(input ?? argv.join(' '));
+    const isRefused = input?.includes(` ${refusedTable} {`);
+    return isRefused ? { code: 1, stdout: '', stderr: REFUSAL } : await session.exec(argv, input);
+  };
+  const tables = new NftTables(cachingExec(run, watch), watch);
+  cleanup.add(tables.keepRepaired());
+  const writers = names.map((name) => cleanup.add(createWriter(name, tables)));
+  return {
+    watch,
+    /** Resolves when the work that is queued for the tables is done. */
+    drain: () => tables.removeUnwanted(...TABLE_NAMES),
+    problems: () => JSON.stringify(writers.map(({ problems }) => problems)),
+    async follow(...catalogs: readonly Catalog[]): Promise<void> {
+      for (const catalog of catalogs) {
+        for (const writer of writers) writer.update(catalog);
+        for (const writer of writers) await writer.flush();
+      }
+    },
+    [Symbol.asyncDispose]: () => cleanup.run(),
+  };
+}
+
+/** What an agent writes into an empty kernel. It stays there. */
+async function freshContent(catalog: Catalog, ...names: readonly TableName[]): Promise<readonly string[]> {
+  await nft('flush ruleset');
+  await using agent = startAgent(...names);
+  await agent.follow(catalog);
+  return await content();
+}
+
+/** The command that empties the first chain that has a hook. */
+function damageOf(entries: readonly string[]): string {
+  const chain = entries.find((entry) => /policy accept; \w/.test(entry)) ?? expect.unreachable();
+  return chain.replace(/^table (\S+ \S+) \{ chain (\S+) .*/, 'flush chain $1 $2');
+}
+
+/** Runs a command while this process cannot read events, behind more of them than its socket holds. */
+function runUnnoticed(command: string): void {
+  const name = 'x'.repeat(250);
+  const ports = Array.from({ length: 20_000 }, (_, port) => port).join();
+  const flood = `table ip ${name} { set ${name} { type inet_service; elements = { ${ports} }; }; }`;
+  for (const script of [flood, `delete table ip ${name}; ${command}`])
+    execFileSync(join(host.tools, 'nft'), [script]);
+}
+
+describe.each(IS_LONG ? TABLE_NAMES : [...CONTAINER_TABLES, 'tsflannel' as const])('the table %s', (name) => {
+  test('is reported while the kernel refuses it, and written once it is accepted', async () => {
+    const wanted = await freshContent(second, name);
+    await nft('flush ruleset');
+    await using agent = startAgent(name);
+    refusedTable = name;
+    await agent.follow(second);
+    expect(agent.problems()).toContain(REFUSAL);
+    refusedTable = null;
+    await holds(wanted);
+    await passes('the problem has gone', async () => expect(agent.problems()).not.toContain(REFUSAL));
+  });
+
+  test('is repaired when another program damages it', async () => {
+    await using agent = startAgent(name);
+    await agent.follow(first, second);
+    const intact = await content();
+    await nft(damageOf(intact));
+    await holds(intact);
+  });
+
+  test('is repaired in place, and so keeps its records, when kernel events are lost', async () => {
+    await using agent = startAgent(name);
+    await agent.follow(first, second);
+    const intact = await content();
+    calls = [];
+    runUnnoticed(damageOf(intact));
+    expect(agent.watch.versionOf('netdev', name), 'events were lost').toBeGreaterThan(0);
+    await holds(intact);
+    expect(replacements()).toEqual([]);
+  });
+
+  test('outlives its agent, and is brought up to date by the next', async () => {
+    const wanted = await freshContent(second, name);
+    const left = await freshContent(first, name);
+    expect(await content()).toEqual(left);
+    await nft(damageOf(left));
+    await using agent = startAgent(name);
+    await agent.follow(second);
+    expect(await content()).toEqual(wanted);
+  });
+});
+
+describe.each(CONTAINER_TABLES)('the table %s, which follows containers,', (name) => {
+  test('is left alone until the agent has caught up', async () => {
+    const left = await freshContent(second, name);
+    // DNS waits only for Docker, and only if queries wait for it in the previous agent's socket.
+    const store = vi.spyOn(descriptorStore, 'has').mockReturnValue(true);
+    onTestFinished(() => store.mockRestore());
+    let endRead = (): void => undefined;
+    dockerRead = new Promise((resolve) => {
+      endRead = resolve;
+    });
+    await using agent = startAgent(name);
+    const early = agent.follow({ ...first, isCaughtUp: false });
+    await (name === 'tsflannel-names' ? agent.drain() : early);
+    expect(await content()).toEqual(left);
+    endRead();
+    await agent.follow(first);
+    expect(await content()).not.toEqual(left);
+  });
+
+  test('is neither read nor replaced for a new replica or a foreign change', async () => {
+    await using agent = startAgent(name);
+    await agent.follow(first);
+    await nft('add table ip foreign');
+    const hostState = agent.watch.hostState();
+    calls = [];
+    await agent.follow(second, first);
+    expect(calls.join()).toContain('add element');
+    expect(calls.join()).not.toMatch(/(list|delete|flush) table/);
+    expect(agent.watch.hostState(), 'the other rules need no check').toBe(hostState);
+  });
+});
+
+test('a refused change of the policy removes the earlier permissions', async () => {
+  await using agent = startAgent('tsflannel-policy');
+  await agent.follow(second);
+  refusedTable = 'tsflannel-policy';
+  await agent.follow(shop.apply({ ...API, allowFrom: 'none' }));
+  expect(await runTool(host, 'nft list tables')).toBe('');
+});
+
+test.each(DEBIAN_RELEASES)(
+  'with the nft of %s, any series of changes leaves what a fresh start would write',
+  { timeout: 600_000 },
+  async (release) => {
+    writeTools(host.tools, { release });
+    const property = fc.asyncProperty(fc.array(anyChange, { minLength: 12 }), async (changes) => {
+      {
+        await using agent = startAgent(...CONTAINER_TABLES);
+        await agent.follow(shop.apply(API));
+        calls = [];
+        for (const change of changes) await agent.follow(shop.apply(change));
+        // A new mode of the policy changes hooks.
+        expect(replacements().filter((line) => !line.endsWith('-policy'))).toEqual([]);
+      }
+      expect(await content()).toEqual(await freshContent(shop.fresh(), ...CONTAINER_TABLES));
+    });
+    const seed = SEED + DEBIAN_RELEASES.indexOf(release);
+    await fc.assert(property, { numRuns: IS_LONG ? 30 : 1, seed, endOnFailure: true });
+  },
+);
