@@ -31,7 +31,7 @@ export const down: CommandSpec = {
     const warnings = [...disconnectWarning(cutOff), ...effects];
     const stillMember = purge ? await stillMemberWarning(context) : [];
     if (purge) await context.confirm([purgeWarning(context), ...warnings, ...stillMember].join(' '));
-    else if (cutOff.length > 0) await context.confirmAtTerminal(warnings.join(' '));
+    else if (warnings.length > 0) await context.confirmAtTerminal(warnings.join(' '));
     await stopAgent(context, { disable: purge });
     const { removed, stays } = await tearDown(context, { purge });
     const text = `removed ${removed.length === 0 ? 'nothing' : removed.join(', ')}`;

@@ -56,7 +56,7 @@ export function teardownEffects(facts: TeardownFacts): readonly string[] {
     networks.filter(sharesLabels),
     (names) => `Proxies on this host lose the discovery socket of ${names}.`,
   );
-  if (status?.relayedBytes) sentences.push('Hosts behind NAT lose this host as their relay.');
+  if (status?.relayedBytes !== undefined) sentences.push('Hosts behind NAT lose this host as a relay.');
   if (command === 'down' && holdsQuorum(facts))
     sentences.push('The cluster has no quorum without this voter, so changes to it fail on all hosts.');
   return sentences;

@@ -22,7 +22,7 @@ test.each<[string, Partial<TeardownFacts>]>([
   ['service addresses of shop', { withServices: [SHOP] }],
   ['discovery socket of shop', { networks: sharing }],
   ['no quorum', { status: { raft } }],
-  ['their relay', { command: 'leave', status: { raft, relayedBytes: 1 } }],
+  ['as a relay', { command: 'leave', status: { raft, relayedBytes: 0 } }],
 ])('down and leave say "%s" only where that applies', (words, facts) => {
   expect(teardownEffects({ ...HARMLESS, ...facts })).toEqual([expect.stringContaining(words)]);
 });
