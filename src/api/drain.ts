@@ -1,5 +1,5 @@
 /** What `member drain` and `member resume` say about a host's containers. Older agents leave these fields out. */
-import { array, boolean, looseObject, optional, type Parsed, string } from '../lib/strict-json.ts';
+import { array, boolean, looseObject, nullable, optional, type Parsed, string } from '../lib/strict-json.ts';
 
 /** What stops responding with one container. */
 const missingPart = looseObject({
@@ -16,8 +16,10 @@ export type MissingPart = Parsed<typeof missingPart>;
 export const drainFields = {
   /** After `drain`: an entry for each container that is still in use, or publishes ports. */
   missing: optional(array(missingPart)),
-  /** After `resume`: the containers that ran at the drain, and do not run now. */
-  notRunning: optional(array(string)),
+  /** After `drain`: the names such as `shop-api-2` that stop resolving, although replicas take over. */
+  numberedNames: optional(array(string)),
+  /** After `resume`: the containers that ran at the drain, and do not run now; null if that is not known. */
+  notRunning: optional(nullable(array(string))),
   /** Set if the host gave no complete and current list of its containers. */
   incomplete: optional(boolean),
 };

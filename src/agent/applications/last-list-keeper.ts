@@ -5,10 +5,12 @@
  * The lists are only shown, and no packet depends on them. They stay out of the log, which would need a quorum
  * and a feature level, and would show learners what only voters may see.
  */
+import { TokenBuckets } from '../../../raft/token-bucket.ts';
 import type { Problem } from '../../api/status.ts';
 import type { QueryOf } from '../../cluster/queries/registry.ts';
 import { CONTAINER_BYTES_MAX, type ContainerReport, withinBytes } from '../../cluster/queries/reports.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
+import { MEMBERS_MAX } from '../../config/limits.ts';
 import { NONE } from '../../lib/immutable.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, CatalogHost, Feature } from '../../services/catalog/catalog.ts';
@@ -35,6 +37,10 @@ const HOSTS_FOR_LEARNERS_MAX = 16;
 /** How long changes gather. With FETCHES_MAX, this bounds the rate of queries. */
 const GATHER_MS = 300;
 const FETCHES_MAX = 4;
+/** A deployment is followed at once, and a crash loop is not. */
+const HOST_RATE = { burst: 40, intervalMs: 10_000 };
+/** The size of all lists as JSON. A list that exceeds its host's share is not kept. */
+const LISTS_BYTES_MAX: number = 32 << 20;
 /** One host after the other is queried at this interval, for the changes that the catalog does not show. */
 const TURN_MS = 15_000;
 
@@ -46,6 +52,9 @@ export class LastListKeeper implements Feature {
   readonly #turns: Worker;
   readonly #due = new Set<NodeId>();
   readonly #underWay = new Set<NodeId>();
+  readonly #rates = new TokenBuckets({ ...HOST_RATE, keysMax: MEMBERS_MAX });
+  /** The hosts whose drain this agent has witnessed, until their next list. A later one may be from after a reboot. */
+  readonly #justDrained = new Set<NodeId>();
   /** The hosts whose lists are kept; none until the catalog is complete. */
   #hosts: ReadonlyMap<NodeId, CatalogHost> = new Map();
   #turn = 0;
@@ -68,10 +77,14 @@ export class LastListKeeper implements Feature {
   /** Takes a list that a host has just reported. */
   remember(host: NodeId, reported: ReportedList): void {
     const before = this.#store.lists.get(host);
-    const inCatalog = this.#hosts.get(host);
-    if (before === undefined && inCatalog === undefined) return;
-    const isDrained = inCatalog?.isDrained ?? Boolean(before?.ranAtDrain);
-    this.#store.set(host, nextList(before, reported, isDrained, Date.now()));
+    if (before === undefined && !this.#hosts.has(host)) return;
+    if (reported.version !== before?.version && !this.#hasRoomFor(reported)) {
+      this.#store.delete(host);
+      return;
+    }
+    const isJustDrained = this.#justDrained.delete(host);
+    this.#store.set(host, nextList(before, reported, isJustDrained, Date.now()));
+    if (isJustDrained) this.#store.saveNow();
   }
 
   update({ knowsCluster, isCaughtUp, hosts }: Catalog): void {
@@ -93,11 +106,20 @@ export class LastListKeeper implements Feature {
     if (host === before) return;
     const { nodeId, isDrained, containers, ownedNames } = host;
     const list = this.#store.lists.get(nodeId);
+    const isLost = host.liveness === 'lost';
     if (list?.ranAtDrain && !isDrained) this.#store.set(nodeId, { ...list, ranAtDrain: null });
+    if (isDrained && before?.isDrained === false) this.#justDrained.add(nodeId);
+    if (!isDrained || isLost) this.#justDrained.delete(nodeId);
+    if (isLost) this.#store.saveNow();
+
     const hasContainers = containers.length > 0 || ownedNames.length > 0 || Boolean(list?.containers.length);
     // Maintenance may begin as soon as `drain` has returned.
-    if (isDrained && !before?.isDrained) this.#request(host, 0);
+    if (this.#justDrained.has(nodeId)) this.#request(host, 0);
     else if (hasContainers) this.#request(host, GATHER_MS);
+  }
+
+  #hasRoomFor({ containers }: ReportedList): boolean {
+    return JSON.stringify(containers).length <= LISTS_BYTES_MAX / this.#hosts.size;
   }
 
   #takeTurn(): void {
@@ -116,8 +138,11 @@ export class LastListKeeper implements Feature {
   /** Does not wait for the responses, so that a host which has just gone delays no other. */
   async #fetchDue(signal: AbortSignal): Promise<void> {
     await this.#store.loaded;
-    const hosts = [...this.#due].filter((host) => !this.#underWay.has(host)).slice(0, FETCHES_MAX);
-    for (const host of hosts) {
+    const nowMs = performance.now();
+    const mayFetch = (host: NodeId): boolean =>
+      !this.#underWay.has(host) && (this.#justDrained.has(host) || this.#rates.waitMs(host, nowMs) === 0);
+    for (const host of [...this.#due].filter(mayFetch).slice(0, FETCHES_MAX)) {
+      this.#rates.tryTake(host, nowMs);
       this.#due.delete(host);
       this.#underWay.add(host);
       void this.#fetch(host, signal)
@@ -138,7 +163,8 @@ export class LastListKeeper implements Feature {
         version,
         containers: withinBytes([...containers, ...removed], CONTAINER_BYTES_MAX),
       });
-    else if (before !== undefined) this.remember(host, before);
+    else if (before !== undefined && before.version === this.#store.lists.get(host)?.version)
+      this.remember(host, before);
   }
 
   #seesAllOf(host: NodeId): boolean {

@@ -10,7 +10,7 @@ import { type LastList, lastList } from './last-list.ts';
 
 const FILE_BYTES_MAX: number = 4 << 20;
 /** How long changes gather before they are written. */
-const SAVE_MS = 2_000;
+const SAVE_MS = 60_000;
 const RETRY_MS = 60_000;
 
 export class LastListStore implements AsyncDisposable {
@@ -24,7 +24,7 @@ export class LastListStore implements AsyncDisposable {
   constructor(directory: string, onError: (error: unknown) => void) {
     this.#directory = directory;
     this.#writer = new Worker({ run: () => this.#save(), retryMs: RETRY_MS, onError });
-    this.loaded = this.#load().catch(onError);
+    this.loaded = this.#load(onError).catch(onError);
   }
 
   get lists(): ReadonlyMap<NodeId, LastList> {
@@ -41,6 +41,11 @@ export class LastListStore implements AsyncDisposable {
     if (this.#lists.delete(host)) this.#saveSoon(host);
   }
 
+  /** For lists that could not be fetched again after a crash. */
+  saveNow(): void {
+    if (this.#unsaved.size > 0) this.#writer.wake();
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#writer.finish();
     await this.#writer.close();
@@ -52,13 +57,14 @@ export class LastListStore implements AsyncDisposable {
   }
 
   /** A damaged file counts as missing. */
-  async #load(): Promise<void> {
+  async #load(onError: (error: unknown) => void): Promise<void> {
     if (!existsSync(this.#directory)) return;
     for (const name of await readdir(this.#directory)) {
       const host = basename(name, '.json');
       if (!accepts(nodeId, host)) continue;
-      const bytes = await readFileBounded(this.#pathOf(host), FILE_BYTES_MAX);
-      const list = bytes && unlessMalformed(() => lastList(parseJsonBytes(bytes, FILE_BYTES_MAX)));
+      const bytes = await readFileBounded(this.#pathOf(host), FILE_BYTES_MAX).catch(onError);
+      if (bytes === undefined) continue;
+      const list = unlessMalformed(() => lastList(parseJsonBytes(bytes, FILE_BYTES_MAX)));
       if (list !== undefined && !this.#lists.has(host)) this.#lists.set(host, list);
     }
   }

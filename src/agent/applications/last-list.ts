@@ -21,7 +21,7 @@ export const lastList = openObject({
   /** When the host last confirmed the list, as Unix time. */
   seenMs: integer(0),
   containers: list(openObject(containerFields), CONTAINERS_MAX + REMOVED_MAX),
-  /** The containers that ran when the host was drained; null while it is in service. */
+  /** The containers that ran when the host was drained; null while it is in service, or if that is not known. */
   ranAtDrain: nullable(list(reportedName, CONTAINERS_MAX + REMOVED_MAX)),
 });
 export type LastList = Parsed<typeof lastList>;
@@ -30,7 +30,7 @@ export type ReportedList = Pick<LastList, 'version' | 'containers'>;
 export function nextList(
   before: LastList | undefined,
   reported: ReportedList,
-  isDrained: boolean,
+  isJustDrained: boolean,
   nowMs: number,
 ): LastList {
   const { version } = reported;
@@ -38,7 +38,7 @@ export function nextList(
     version === before?.version
       ? before.containers
       : withFormerAddresses(reported.containers, before?.containers ?? [], nowMs);
-  const ranAtDrain = isDrained ? (before?.ranAtDrain ?? runningNames(containers)) : null;
+  const ranAtDrain = isJustDrained ? runningNames(containers) : (before?.ranAtDrain ?? null);
   return { version, seenMs: nowMs, containers, ranAtDrain };
 }
 

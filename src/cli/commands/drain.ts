@@ -37,13 +37,10 @@ async function setDrained(context: Context, node: string | null, drained: boolea
 }
 
 function sentencesOf(change: DrainChange): readonly string[] {
-  const { node, drained, unconfirmed, neededForQuorum, notRunning = [], incomplete } = change;
-  const sentences = [`${node.name} is ${drained ? 'drained' : 'in service'}`, ...effectSentences(change)];
-  if (notRunning.length > 0)
-    sentences.push(
-      `Running at the drain, but not now: ${notRunning.join(', ')}`,
-      `Start them on ${node.name}. Only containers with a restart policy return after a reboot.`,
-    );
+  const { node, drained, unconfirmed, neededForQuorum, incomplete } = change;
+  const sentences = drained
+    ? [`${node.name} is drained`, ...effectSentences(change)]
+    : [`${node.name} is in service`, ...resumeSentences(change)];
   if (incomplete)
     sentences.push(
       `Warning: the containers of ${node.name} could not all be checked. "tsflannel ps" shows why.`,
@@ -63,11 +60,25 @@ function sentencesOf(change: DrainChange): readonly string[] {
   return sentences;
 }
 
+function resumeSentences({ node, notRunning = [], incomplete }: DrainChange): readonly string[] {
+  if (notRunning === null) return ['This host does not know what ran at the drain. Check "tsflannel ps".'];
+  if (notRunning.length === 0) return [];
+  const advice = `Start them on ${node.name}. Only containers with a restart policy return after a reboot.`;
+  return [`Running at the drain, but not now: ${notRunning.join(', ')}`, ...(incomplete ? [] : [advice])];
+}
+
 /** What goes down is never cut short. */
-function effectSentences({ withdrawn, remaining, missing = [] }: DrainChange): readonly string[] {
+function effectSentences({
+  withdrawn,
+  remaining,
+  missing = [],
+  numberedNames = [],
+}: DrainChange): readonly string[] {
   const sentences: string[] = [];
   const replaced = withdrawn.filter((name) => !remaining.includes(name));
   if (replaced.length > 0) sentences.push(`Replicas take over from: ${shortList(replaced, NAMED_MAX)}`);
+  if (numberedNames.length > 0)
+    sentences.push(`Numbered names that no replica has: ${numberedNames.join(', ')}`);
   const inUse = remaining.map((name) => {
     const part = missing.find(({ container }) => container === name);
     return part === undefined ? name : missingText(part, withdrawn.includes(name));

@@ -30,6 +30,8 @@ export interface DrainEffect {
   /** Those from which they do not take over everything. */
   readonly remaining: readonly string[];
   readonly missing: readonly MissingPart[];
+  /** Few clients use these, so they do not keep a container in use. */
+  readonly numberedNames: readonly string[];
 }
 
 /** One way in which clients find a container. */
@@ -55,7 +57,9 @@ export function drainEffect(facts: DrainFacts): DrainEffect {
     if (remains) remaining.push(container.name);
     if (remains || container.ports.length > 0) missing.push(missingPart(container, lost));
   }
-  return { withdrawn, remaining, missing };
+  const replaced = running.filter(({ name }) => !remaining.includes(name));
+  const numberedNames = replaced.filter((each) => replicas.lackNumberedName(each)).map(({ name }) => name);
+  return { withdrawn, remaining, missing, numberedNames };
 }
 
 function missingPart(container: Container, lost: readonly Use[]): MissingPart {
@@ -98,6 +102,12 @@ class Replicas {
       ...byName.map((use) => (followsOwner ? use : { ...use, isTakenOver: false })),
       ...this.#routesOf(container),
     ];
+  }
+
+  lackNumberedName(container: Container): boolean {
+    const name = container.name.toLowerCase();
+    const isInDns = container.networks.some(({ names }) => names.includes(name));
+    return isInDns && isNumbered(container, name) && this.#holders(name, container).length === 0;
   }
 
   #usesOn(attachment: ContainerNetwork, container: Container): readonly Use[] {
@@ -165,11 +175,13 @@ class Replicas {
   }
 }
 
-/** Nobody relies on an id, on the name of a pod's infra container, or on the number that Compose has given a replica. */
-function chosenNames({ project, service }: Container, { names }: ContainerNetwork): readonly string[] {
-  const isNumbered = (name: string): boolean =>
-    service !== null && serviceInName(project, name) === service.toLowerCase();
-  return names.filter((name) => !isShortId(name.replace(/-infra$/, '')) && !isNumbered(name));
+/** Leaves out the generated ones: an id, the name of a pod's infra container, and Compose's numbered name. */
+function chosenNames(container: Container, { names }: ContainerNetwork): readonly string[] {
+  return names.filter((name) => !isShortId(name.replace(/-infra$/, '')) && !isNumbered(container, name));
+}
+
+function isNumbered({ project, service }: Container, name: string): boolean {
+  return service !== null && serviceInName(project, name) === service.toLowerCase();
 }
 
 function hasProxyLabels({ labels }: LabelGroup): boolean {

@@ -155,6 +155,13 @@ describe('the report of drain', () => {
     });
   });
 
+  test('mentions a numbered name that no replica has, which does not keep its container in use', () => {
+    const beside = (names: string) =>
+      between(named('pg-db-2 db', DRAINED, onShop), named(names, OTHER, onShop));
+    expect(beside('pg-db-1 db')).toMatchObject({ remaining: [], numberedNames: ['pg-db-2'] });
+    expect(beside('pg-db-2 db').numberedNames).toEqual([]);
+  });
+
   test('does not count a namesake on another network', () => {
     expect(between(named('db', DRAINED, onShop), named('db', OTHER, { project: 'pg' })).remaining).toEqual([
       'db',

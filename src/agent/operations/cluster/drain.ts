@@ -24,7 +24,7 @@ const RESPONSE_MS = 3_000;
 
 type ContainerFindings = Pick<
   DrainChange,
-  'withdrawn' | 'remaining' | 'missing' | 'notRunning' | 'incomplete'
+  'withdrawn' | 'remaining' | 'missing' | 'numberedNames' | 'notRunning' | 'incomplete'
 >;
 const NO_EFFECT: ContainerFindings = { withdrawn: [], remaining: [] };
 
@@ -73,10 +73,10 @@ async function drainFindings(
 
 async function resumeFindings(operation: Operation, member: Member): Promise<ContainerFindings> {
   const { containers, incomplete } = await listContainers(operation, member);
-  const ranAtDrain = operation.agent.services?.lastLists.get(member.nodeId)?.ranAtDrain ?? [];
-  const running = containers.filter(
-    ({ node, state, unavailable }) => node.id === member.nodeId && state === 'running' && !unavailable,
-  );
+  const ranAtDrain = operation.agent.services?.lastLists.get(member.nodeId)?.ranAtDrain ?? null;
+  const own = containers.filter(({ node }) => node.id === member.nodeId);
+  if (ranAtDrain === null) return { ...NO_EFFECT, notRunning: own.length > 0 ? null : [], incomplete };
+  const running = own.filter(({ state, unavailable }) => state === 'running' && !unavailable);
   const notRunning = ranAtDrain.filter((name) => !running.some((container) => container.name === name));
   return { ...NO_EFFECT, notRunning, incomplete };
 }

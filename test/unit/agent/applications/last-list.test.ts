@@ -39,14 +39,13 @@ test('a container keeps its former address through a reboot, until it has that a
   ]);
 });
 
-test('what ran at the drain, apart from jobs, is kept until the host is resumed', () => {
+test('what ran at the drain, apart from jobs, outlasts later lists', () => {
   const drained = after(
     undefined,
     [reported('db', '10.6.2.2'), reported('old'), reported('job', '10.6.2.3', { oneOff: true })],
     true,
   );
-  expect(after(drained, [], true).ranAtDrain).toEqual(['db']);
-  expect(after(drained, []).ranAtDrain).toBeNull();
+  expect(after(drained, []).ranAtDrain).toEqual(['db']);
 });
 
 test('DNS names tell what has started and stopped since the last list', () => {
@@ -108,6 +107,16 @@ describe('the keeper of last lists', () => {
     await fetchInto(directory);
     await using keeper = keeperIn(directory, isVoter);
     await vi.waitFor(() => expect(keeper.get(node(2))?.containers).toEqual([{ ...db, image }]), 10_000);
+  });
+
+  test('knows what ran only at a drain that it has witnessed, and forgets that at the resume', async () => {
+    await using keeper = keeperIn(temporaryDirectory());
+    const ranAtDrainAfter = (isDrained: boolean): unknown => {
+      keeper.update({ ...withDb, hosts: withDb.hosts.map((host) => ({ ...host, isDrained })) });
+      keeper.remember(node(2), report);
+      return keeper.get(node(2))?.ranAtDrain;
+    };
+    expect([true, false, true, false].map(ranAtDrainAfter)).toEqual([null, null, ['db'], null]);
   });
 
   test('deletes the list of a host that has left', async () => {
