@@ -256,6 +256,11 @@ export class DataPlane implements AsyncDisposable {
     return [...this.#options.firewall.protection.failures, ...this.#fastPathFailures];
   }
 
+  /** Why the rules that isolate or restrict named networks are not up to date; null if they are. */
+  get networkRulesFailure(): Problem | null {
+    return this.#options.firewall.protection.networkRulesFailure;
+  }
+
   /** The bytes that this host has relayed between others; null if it does not relay. */
   get relayedBytes(): number | null {
     return this.#options.firewall.relayedBytes();

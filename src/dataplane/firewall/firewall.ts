@@ -38,6 +38,8 @@ export interface Protection {
   readonly closedNetworks: ReadonlyMap<string, Problem>;
   /** The features that have failed. They are among `problems` too. */
   readonly failures: readonly Problem[];
+  /** The one of them that concerns the isolation or the restrictions of named networks. */
+  readonly networkRulesFailure: Problem | null;
   /** From this `performance.now` time on, `apply` tries the refused rules again. Infinite if there are none. */
   readonly retryAtMs: number;
 }
@@ -46,6 +48,7 @@ export const FULL_PROTECTION: Protection = {
   unfiltered: [],
   closedNetworks: new Map(),
   failures: [],
+  networkRulesFailure: null,
   retryAtMs: Number.POSITIVE_INFINITY,
 };
 

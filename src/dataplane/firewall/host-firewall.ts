@@ -284,7 +284,12 @@ export class HostFirewall implements Firewall {
       }),
     );
     this.#openNetworks = networks.filter((bridge) => !closedNetworks.has(bridge));
-    this.#rules = { unfiltered, closedNetworks, failures: failures.problems };
+    this.#rules = {
+      unfiltered,
+      closedNetworks,
+      failures: failures.problems,
+      networkRulesFailure: isolation.failure,
+    };
     this.#problems = distinct([...applied.values()].flatMap((one) => one.problems));
     await this.#settings.restoreUnneeded(networks.length > 0);
     return wrote.includes(true) || [isolation, ...applied.values()].some((one) => one.wrote);

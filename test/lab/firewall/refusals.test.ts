@@ -130,6 +130,8 @@ test.each([...TABLES, ...RULES])(
     expect(await missing()).toEqual(one.lacks.toSorted());
     expect(reported()).toContainEqual(expect.stringContaining(one.feature));
     expect(closedNetworks()).toEqual(one.closes ?? []);
+    const ofIsolation = reported().find((text) => text.includes('isolate named networks'));
+    expect(firewall.protection.networkRulesFailure?.text).toBe(ofIsolation);
   },
 );
 

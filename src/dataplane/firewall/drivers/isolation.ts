@@ -24,6 +24,8 @@ export interface Isolated {
   readonly bridges: readonly string[];
   /** Why other networks are not; null if all are. */
   readonly obstacle: Problem | null;
+  /** Why the isolation or the restrictions are not up to date, even if earlier rules still hold. */
+  readonly failure: Problem | null;
 }
 
 export class Isolation {
@@ -87,10 +89,12 @@ export class Isolation {
       ...(await this.#keepBootFilter(config, needsBootFilter, restricted)),
     ];
     const failure = error === null ? null : failures.add(effectOf(variant), error);
+    const lacksOnlyFeature = typeof variant === 'object' && variant.effect !== undefined;
     return {
       wrote: wrote || restricted.wrote || wroteOthers.includes(true),
       bridges: isolated.map(({ bridge }) => bridge),
       obstacle: isolated.length < networks.length ? failure : restricted.failure,
+      failure: restricted.failure ?? (lacksOnlyFeature ? null : failure),
     };
   }
 
