@@ -7,13 +7,11 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import type { ListExchange } from '../cluster/lists/list-exchange.ts';
-import { bridgeOf } from '../cluster/state/named-network.ts';
 import type { NodeId } from '../cluster/state/node-id.ts';
 import { messageOf } from '../lib/errors.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Kernel } from '../linux/kernel.ts';
 import { isShuttingDown } from '../linux/system-state.ts';
-import { egressBypass } from '../runtime/containers/default-route.ts';
 import { Balancer } from '../services/addresses/balancer.ts';
 import { type Announcement, Announcer } from '../services/announce/announcer.ts';
 import { IDENTITY_ANNOUNCEMENT } from '../services/announce/identity-announcement.ts';
@@ -26,6 +24,7 @@ import { Discovery } from '../services/discovery/discovery.ts';
 import { NameService } from '../services/dns/name-service.ts';
 import { Enforcer } from '../services/policy/enforcer.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
+import { hostTopologyProblems } from './host-topology.ts';
 import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import type { RunningAgent } from './operations/operation.ts';
@@ -108,7 +107,7 @@ export class ContainerServices {
     for (const part of parts) this.#parts.add(part);
     this.#watchPorts(kernel);
     this.#parts.report(() => this.#staleProblem());
-    this.#parts.report(() => this.#egressProblem());
+    this.#parts.report(() => hostTopologyProblems(agent, this.catalog));
     this.#distribute(this.catalog);
     this.started = Promise.all([this.names.flush(), this.#discovery.flush()]);
   }
@@ -211,13 +210,6 @@ export class ContainerServices {
   async #responds(host: NodeId, signal: AbortSignal): Promise<boolean> {
     const { failure } = await queryHost(this.#agent, host, { method: 'containers', known: null }, signal);
     return failure !== 'unreachable';
-  }
-
-  #egressProblem(): Problem | null {
-    const { state, containers } = this.#agent.engine;
-    const confined = this.catalog.settings.networks.named.filter(({ egress }) => egress === 'internet');
-    if (state === null || confined.length === 0) return null;
-    return egressBypass({ networks: state.networks, containers }, confined.map(bridgeOf));
   }
 
   /** Names the running hosts whose changes reach this one neither directly nor through the log. */

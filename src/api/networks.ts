@@ -3,16 +3,19 @@
 import { dnsAddressOf } from '../config/domain.ts';
 import { RESTRICTIONS } from '../config/restrictions.ts';
 import type { Cidr } from '../lib/net/cidr.ts';
+import { printable } from '../lib/printable.ts';
 import {
   array,
   boolean,
   cidr,
   either,
   ip,
+  list,
   looseObject,
   nullable,
   number,
   oneOf,
+  openObject,
   optional,
   type Parsed,
   string,
@@ -78,6 +81,46 @@ export const serviceEntry = looseObject({
 });
 export type ServiceEntry = Parsed<typeof serviceEntry>;
 
+/** The most bypasses, and the most clashes of names, that one host reports for a network. */
+export const FINDINGS_MAX = 1_024;
+
+/** From another host, which may be faulty. */
+const reported = (value: unknown): string => printable(string(value).slice(0, 511));
+
+/** One way in which a running container gets past the restrictions of a network. */
+const bypass = openObject({
+  container: reported,
+  /**
+   * Despite `--egress internet` it reaches the `lan`, or only its `host`. Despite the policy it accepts everybody
+   * on another `network`, or on a `published-port`.
+   */
+  kind: oneOf('lan', 'host', 'network', 'published-port'),
+  /** That other network; null for a published port. */
+  network: nullable(reported),
+});
+export type Bypass = Parsed<typeof bypass>;
+
+/** `identity` is `PROJECT/SERVICE` or `/CONTAINER`. */
+const party = openObject({ container: reported, identity: reported });
+
+/** A name that leads `client` to `server` on a network, although it probably means `intended`. */
+const nameClash = openObject({
+  name: reported,
+  client: party,
+  server: party,
+  /** Whether the policy keeps the client from that server. */
+  forbidden: boolean,
+  intended: party,
+  intendedNetwork: reported,
+});
+export type NameClash = Parsed<typeof nameClash>;
+
+/** What a host has found among all networks of its containers. Left out if it could not look. */
+export const findingFields = {
+  bypasses: optional(list(bypass, FINDINGS_MAX)),
+  nameClashes: optional(list(nameClash, FINDINGS_MAX)),
+};
+
 const networkHost = looseObject({
   node,
   ...sliceFields,
@@ -89,6 +132,7 @@ const networkHost = looseObject({
   rulesRefused: optional(boolean),
   /** Null if the host's containers are not known. */
   containers: nullable(array(networkContainer)),
+  ...findingFields,
 });
 export type NetworkHost = Parsed<typeof networkHost>;
 

@@ -324,14 +324,14 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
   });
 
   if (LONG)
-    test('status names a container that leaves through another network, until that is internal', async () => {
+    test('status names a container that reaches the LAN through another network, or only its host', async () => {
       const { shell, agent } = host('b');
       await shell('docker network create own && docker network connect own backup');
       expect((await agent.reports('egress-bypassed')).text).toContain('backup (through own)');
       await shell('docker network disconnect own backup && docker network rm own');
       await shell('docker network create --internal own && docker network connect own backup');
-      await passes('the warning is gone', async () =>
-        expect(await agent.problemCodes()).not.toContain('egress-bypassed'),
+      await passes('the warning has changed', async () =>
+        expect((await agent.reports('egress-bypassed')).text).toContain('reach their host'),
       );
       await holds(allTraffic(peer('backup'), { name: 'the LAN', address: '192.0.2.129' }, false));
     });

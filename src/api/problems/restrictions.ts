@@ -1,6 +1,8 @@
 /** Problems of restricted networks. */
-import { ALLOW_FROM_LABEL, DOMAIN } from '../../config/domain.ts';
+
+import { ALLOW_FROM_LABEL } from '../../config/domain.ts';
 import { ALLOW_ENTRIES_MAX } from '../../config/limits.ts';
+import { type ClashOnNetwork, CONFINE_ADVICE, clashAdvice, clashText } from '../bypasses.ts';
 import { andMore, define, list } from './definition.ts';
 
 const INVALID_CAUSES = {
@@ -33,9 +35,14 @@ const BYPASS_CAUSES = {
     reason: () => 'on the default network and on local networks',
     fix: () => 'Move the container to a network from "tsflannel network create NAME --policy enforce".',
   },
+  'local-network': {
+    reason: () => 'on a local network, where all neighbours reach every port',
+    fix: () => 'Take the container off that network; permitted containers reach it on the named one.',
+  },
   'published-port': {
     reason: () => 'on published ports, which accept everybody who reaches them',
-    fix: () => 'Remove "ports:" or -p, or publish on 127.0.0.1. Permitted containers need no published port.',
+    fix: () =>
+      'If the port is meant to be public, as a proxy\'s is, say so with an entry such as "*/*:443". Otherwise publish it on 127.0.0.1.',
   },
   sidecar: {
     reason: () => "on a container that shares another's network namespace",
@@ -59,6 +66,17 @@ function causesOf<T extends object>(causes: T): readonly (keyof T)[] {
 }
 
 const containers: readonly string[] = ['shop-db-1'];
+
+const clash: ClashOnNetwork & { readonly count: number } = {
+  name: 'db',
+  network: 'proxy',
+  client: { container: 'shop-api-1', identity: 'shop/api' },
+  server: { container: 'blog-db-1', identity: 'blog/db' },
+  forbidden: true,
+  intended: { container: 'shop-db-1', identity: 'shop/db' },
+  intendedNetwork: 'shop_default',
+  count: 1,
+};
 
 export const RESTRICTION_PROBLEMS = {
   'allow-from-invalid': define({
@@ -88,10 +106,19 @@ export const RESTRICTION_PROBLEMS = {
     title: 'Name leads to a forbidden container',
     severity: 'warning',
     check: 'D24',
-    examples: [{ name: 'db', network: 'web', client: 'shop-api-1', server: 'blog-db-1', count: 1 }],
-    text: ({ name, network, client, server, count }, runtime) =>
-      `${runtime.name} may resolve the name ${name} to ${server}, which the policy of network ${network} does not let ${client} reach${andMore(count)}.`,
-    fix: ({ name }) => `Use ${name}.PROJECT.project.${DOMAIN}, or give the services different names.`,
+    examples: [clash, { ...clash, intendedNetwork: clash.network }],
+    text: (facts) =>
+      `${clashText(facts)}, and the policy does not permit that connection${andMore(facts.count)}.`,
+    fix: (facts) => clashAdvice(facts),
+  }),
+  'name-shadowed': define({
+    title: "Name leads to another project's container",
+    severity: 'warning',
+    check: 'D24',
+    examples: [{ ...clash, forbidden: false }],
+    text: (facts, runtime) =>
+      `${clashText(facts)}, because ${runtime.name} takes the first network that has it${andMore(facts.count)}.`,
+    fix: (facts) => clashAdvice(facts),
   }),
   'policy-not-applied': define({
     title: 'Policies are not applied',
@@ -115,14 +142,16 @@ export const RESTRICTION_PROBLEMS = {
       cause === 'no-runtime' ? `Start or restart ${runtime.name}.` : 'Follow the advice for the database.',
   }),
   'egress-bypassed': define({
-    title: 'Containers reach the LAN through another network',
+    title: 'Containers reach the LAN or their host through another network',
     severity: 'warning',
     check: 'D24',
-    examples: [{ containers: ['shop-api-1 (through shop_default)'] as readonly string[] }],
+    examples: (['lan', 'host'] as const).map((reach) => ({
+      reach,
+      containers: ['shop-api-1 (through shop_default)'],
+    })),
     text: (facts) =>
-      `--egress internet does not bind these containers, whose default route is on another network: ${list(facts.containers)}.`,
-    fix: () =>
-      'Give that network "internal: true" in compose.yaml and recreate it, or remove the containers from it.',
+      `Despite --egress internet, these containers reach ${facts.reach === 'lan' ? 'the LAN' : 'their host'} through another network: ${list(facts.containers)}.`,
+    fix: () => CONFINE_ADVICE,
   }),
   'containers-not-admitted': define({
     title: 'Containers are not admitted to a restricted network',

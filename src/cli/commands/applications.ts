@@ -6,6 +6,7 @@ import { denialCause, suggestLabels } from '../../api/denials.ts';
 import { EXIT, type ExitCode } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
+import { withoutMisdirected } from '../misdirected-denials.ts';
 import { switchOption } from '../options.ts';
 import {
   absentHostNotes,
@@ -138,12 +139,14 @@ async function listSuggestions(context: Context, name: string | undefined): Prom
   const all = await context.ask('applications', { withConnections: true });
   const { hosts, truncated, restricted } = all;
   const denials = selectDenials(all, name);
-  const suggestions = suggestLabels(denials);
+  const { intended, warnings } = await withoutMisdirected(context, denials);
+  const suggestions = suggestLabels(intended);
   const isFound = name === undefined || denials.length > 0 || selectConnections(all, name) !== null;
   const unfixable = denials.filter(
     ({ missingEntry, formerServer }) => missingEntry === null && !formerServer,
   );
   const notes = [
+    ...warnings.map((warning) => wrap(warning)),
     ...unfixable.map((denial) => wrap(denialCause(denial).text)),
     ...formerServerNotes(denials),
     ...hostNotes(all),
@@ -152,7 +155,7 @@ async function listSuggestions(context: Context, name: string | undefined): Prom
   const comments = notes.map((note) => note.replace(/^/gm, '# '));
   const text = layOut(context, isFound ? suggestionText(suggestions) : notFound(name), comments);
   return {
-    document: { suggestions, denials, hosts, truncated, restricted },
+    document: { suggestions, warnings, denials, hosts, truncated, restricted },
     text,
     steady: { suggestions },
     isFound,

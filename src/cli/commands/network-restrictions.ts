@@ -1,9 +1,12 @@
 /** The options of `network create` and `network update` that restrict a network, and how they are shown. */
+import { bypassText, CONFINE_ADVICE, clashAdvice, clashText, isWayOut } from '../../api/bypasses.ts';
 import type { NetworkDetails } from '../../api/networks.ts';
+import { andMore } from '../../api/problems/definition.ts';
 import { ALLOW_ENTRIES_MAX } from '../../config/limits.ts';
 import {
   destinationEntry,
   EGRESS_MODES,
+  hasPolicy,
   isAddressOrPort,
   NO_ENTRY,
   networkEntry,
@@ -11,8 +14,10 @@ import {
   type Restrictions,
   splitEntries,
 } from '../../config/restrictions.ts';
+import { shortList } from '../../lib/errors.ts';
+import { groupBy } from '../../lib/group-by.ts';
 import { type Flags, type OptionHelp, type OptionSpec, parseBoolean } from '../options.ts';
-import { table } from '../text/format.ts';
+import { table, wrap } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
 
 type ListOption = OptionSpec<readonly string[]>;
@@ -102,4 +107,44 @@ export function permissionTables({ permissions = [] }: NetworkDetails): readonly
     accepts.join('\n') || NO_ENTRY,
   ]);
   return rows.length === 0 ? [] : [table(['SERVER', 'CONTAINERS', 'ACCEPTS'], rows)];
+}
+
+/** Which containers of all hosts get past the restrictions, and which names lead astray. */
+export function findingSections(details: NetworkDetails): readonly string[] {
+  return [...bypassSections(details), ...clashSections(details)];
+}
+
+function bypassSections(details: NetworkDetails): readonly string[] {
+  const { name, egress, hosts } = details;
+  if (!hasPolicy(details) && egress !== 'internet') return [];
+  const sections: string[] = [];
+  const rows = hosts.flatMap(({ node, bypasses = [] }) =>
+    bypasses.map((bypass) => [node.name, bypass.container, bypassText(bypass)]),
+  );
+  if (rows.length > 0)
+    sections.push(
+      wrap(`These containers get past the restrictions of network ${name}:`),
+      table(['HOST', 'CONTAINER', 'HOW'], rows),
+    );
+  if (hosts.some(({ bypasses = [] }) => bypasses.some(isWayOut)))
+    sections.push(wrap(`--egress does not bind containers on another network. ${CONFINE_ADVICE}`));
+  const unchecked = hosts.filter(
+    ({ bypasses, containers }) => bypasses === undefined && containers?.length !== 0,
+  );
+  if (unchecked.length > 0) {
+    const names = shortList(unchecked.map(({ node }) => node.name));
+    sections.push(wrap(`It is not known whether containers on ${names} get past the restrictions.`));
+  }
+  return sections;
+}
+
+/** One for each name that a server takes from others. */
+function clashSections({ name: network, hosts }: NetworkDetails): readonly string[] {
+  return hosts.flatMap(({ node, nameClashes = [] }) => {
+    const groups = groupBy(nameClashes, ({ name, server }) => `${name} ${server.container}`);
+    return [...groups.values()].map((same) => {
+      const clash = { ...same[0], network };
+      return wrap(`${node.name}: ${clashText(clash)}${andMore(same.length)}. ${clashAdvice(clash)}`);
+    });
+  });
 }

@@ -18,6 +18,7 @@ import { usageError } from '../usage-errors.ts';
 import { confirmEntries } from './confirm-entries.ts';
 import {
   egressText,
+  findingSections,
   givenRestrictions,
   permissionTables,
   policyText,
@@ -139,7 +140,8 @@ const update: CommandSpec = {
     const isRestricting = hasRestrictions(options);
     const limits = isRestricting ? `\nPolicy: ${policyText(updated)}. Egress: ${egressText(updated)}.` : '';
     const text = `Updated network ${updated.name}. Host access: ${hostAccessText(updated)}.${labels}${limits}`;
-    context.output.report({ document: updated, text });
+    const findings = isRestricting ? findingSections(updated) : [];
+    context.output.report({ document: updated, text: [text, ...findings].join('\n\n') });
     // These options need no Docker.
     const hosts = updated.hosts.filter(
       ({ state, rulesRefused }) => rulesRefused || state === 'unreachable' || state === 'pending',
@@ -207,6 +209,7 @@ function detailsText(details: NetworkDetails): string {
     table(['HOST', 'SLICE', 'GATEWAY', 'STATE', 'CONTAINERS'], rows),
     ...serviceTables(details.services),
     ...permissionTables(details),
+    ...findingSections(details),
     ...(isPartial ? ['This host is a learner. Run the command on a voter to see the other hosts.'] : []),
     ...notices.map((notice) => wrap(notice)),
   ].join('\n\n');

@@ -2,7 +2,7 @@
 
 import { containerFields, denial, reportedName as name } from '../../api/applications.ts';
 import { flow } from '../../api/flow.ts';
-import { LOCAL_NETWORK_STATES } from '../../api/networks.ts';
+import { findingFields, LOCAL_NETWORK_STATES } from '../../api/networks.ts';
 import { listeners } from '../../api/why.ts';
 import { DENIALS_MAX, LEASES_MAX } from '../../config/limits.ts';
 import { printable } from '../../lib/printable.ts';
@@ -86,6 +86,7 @@ export const networkReport = openObject({
   state: oneOf(...LOCAL_NETWORK_STATES, 'unknown'),
   reason: nullable(sentence),
   rulesRefused: optional(boolean),
+  ...findingFields,
   containers: nullable(
     list(openObject({ name: sentence, address: nullable(ip), running: boolean }), NETWORK_CONTAINERS_MAX),
   ),

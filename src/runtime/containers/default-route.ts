@@ -1,11 +1,11 @@
-/** Finds containers whose default route is on another network than it should be. Pure. */
+/** Which network has a container's default route, and the containers for which it is the wrong one. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
 import type { DockerContents } from '../networks/network-plan.ts';
 import { isOnLease } from '../networks/problems.ts';
-import type { ListedContainer } from './containers.ts';
+import type { EngineEndpoint, ListedContainer } from './containers.ts';
 
 /**
  * Finds containers that other hosts cannot reach because of their default route. A network in this host's subnet gives a
@@ -36,39 +36,40 @@ export function defaultRouteProblems(
     });
 }
 
-/** Names the containers on one of the `confined` bridges that leave through a network without egress rules. */
-export function egressBypass(
-  { networks, containers }: Pick<DockerContents, 'networks' | 'containers'>,
-  confined: readonly string[],
-): Problem | null {
-  const byId = new Map(networks.map((network) => [network.id, network]));
-  const isConfined = (network: EngineNetwork | undefined): boolean =>
-    confined.includes(network?.device ?? '');
-  const affected = containers.flatMap((container) => {
-    const { name, state, endpoints } = container;
-    if (state === 'stopped' || !endpoints.some(({ network }) => isConfined(byId.get(network)))) return [];
-    const chosen = defaultRouteNetwork(container, byId);
-    return chosen === undefined || isConfined(chosen) ? [] : `${name} (through ${chosen.name})`;
-  });
-  return affected.length === 0 ? null : problem('egress-bypassed', { containers: affected.sort() });
-}
-
-/** Docker prefers the highest gateway priority, then a dual-stack network, then the first name. */
 export function defaultRouteNetwork(
-  { endpoints }: ListedContainer,
+  container: ListedContainer,
   networks: ReadonlyMap<string, EngineNetwork>,
 ): EngineNetwork | undefined {
-  const candidates = endpoints.flatMap(({ network: id, gatewayPriority = 0 }) => {
-    const network = networks.get(id);
-    // Swarm's overlay networks have no gateway; Docker adds one only for a container that has no other.
-    return network === undefined || network.internal || network.driver === 'overlay'
-      ? []
-      : [{ network, gatewayPriority }];
+  return orderedEndpoints(container, networks).find(({ network }) => hasGateway(network))?.network;
+}
+
+/**
+ * The order in which Docker tries a container's networks, for its default route and for names: the highest
+ * gateway priority, then those that are not internal, then dual-stack ones, then by name.
+ */
+export function orderedEndpoints(
+  { endpoints }: ListedContainer,
+  networks: ReadonlyMap<string, EngineNetwork>,
+): readonly { readonly endpoint: EngineEndpoint; readonly network: EngineNetwork }[] {
+  const known = endpoints.flatMap((endpoint) => {
+    const network = networks.get(endpoint.network);
+    return network === undefined ? [] : { endpoint, network };
   });
-  return candidates.sort(
+  return known.sort(
     (a, b) =>
-      b.gatewayPriority - a.gatewayPriority ||
+      (b.endpoint.gatewayPriority ?? 0) - (a.endpoint.gatewayPriority ?? 0) ||
+      Number(a.network.internal ?? false) - Number(b.network.internal ?? false) ||
       Number(b.network.ipv6) - Number(a.network.ipv6) ||
       (a.network.name < b.network.name ? -1 : 1),
-  )[0]?.network;
+  );
+}
+
+/** Swarm's overlay networks have no gateway; Docker adds one only for a container that has no other. */
+export function hasGateway({ internal, driver }: EngineNetwork): boolean {
+  return !internal && driver !== 'overlay';
+}
+
+/** Whether a network connects its containers straight to the LAN. */
+export function isOnLan({ driver }: EngineNetwork): boolean {
+  return driver === 'macvlan' || driver === 'ipvlan';
 }

@@ -4,7 +4,7 @@ import type { Problem } from '../../api/status.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { ListedContainer } from '../../runtime/containers/containers.ts';
-import { defaultRouteNetwork } from '../../runtime/containers/default-route.ts';
+import { defaultRouteNetwork, isOnLan } from '../../runtime/containers/default-route.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
@@ -19,12 +19,9 @@ export interface DockerFacts {
   readonly forwardsInternal: boolean;
 }
 
-/** The drivers that connect a container straight to the LAN. */
-const LAN_DRIVERS: readonly string[] = ['macvlan', 'ipvlan'];
-
 /** For the containers whose default route bypasses this host. */
 export function bypassProblems(clients: readonly LocalContainer[], facts: DockerFacts): readonly Problem[] {
-  if (!facts.networks.some(({ driver }) => LAN_DRIVERS.includes(driver))) return [];
+  if (!facts.networks.some(isOnLan)) return [];
   const networks = new Map(facts.networks.map((network) => [network.id, network]));
   const gateways = new Set<string>(facts.named.map(({ gateway }) => gateway));
   const followsDefaultRoute = ({ dnsServers: [first] }: LocalContainer): boolean =>
@@ -33,7 +30,7 @@ export function bypassProblems(clients: readonly LocalContainer[], facts: Docker
   const ids = new Set(members.filter(followsDefaultRoute).map(({ id }) => id));
   const affected = facts.containers.filter(({ id }) => ids.has(id));
   return [...groupBy(affected, (each) => defaultRouteNetwork(each, networks))].flatMap(([network, same]) =>
-    network !== undefined && LAN_DRIVERS.includes(network.driver)
+    network !== undefined && isOnLan(network)
       ? problem('names-bypass-host', { network: network.name, containers: same.map(({ name }) => name) })
       : [],
   );

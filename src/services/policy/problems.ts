@@ -2,25 +2,16 @@
 
 import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
 import { EVERYBODY, hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { cached } from '../../lib/immutable.ts';
 import { printable } from '../../lib/printable.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
-import { namesOn } from '../catalog/hosts.ts';
-import type { Attachment, LocalContainer } from '../catalog/local/local-container.ts';
-import { identityAt, isPermitted, PING } from '../catalog/permissions.ts';
+import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { unmatchedOnNetwork } from '../catalog/unmatched-entries.ts';
 
 type Containers = readonly LocalContainer[];
-type Clash = Omit<FactsOf<'name-leads-to-forbidden'>, 'count'>;
-
-interface Holder {
-  readonly name: string;
-  readonly identity: ContainerIdentity;
-}
 
 const ENTRY_LENGTH_MAX = 80;
 
@@ -28,14 +19,10 @@ export const policyProblems: (catalog: Catalog) => readonly Problem[] = cached((
   const { named } = catalog.settings.networks;
   const running = catalog.local?.filter(({ isRunning }) => isRunning) ?? [];
   const labelled = running.filter(({ identity }) => identity.allowFrom !== undefined);
-  const clashes = named.filter(hasPolicy).flatMap((network) => nameClashes(catalog, running, network));
   return [
     ...named.filter(hasPolicy).flatMap((network) => unmatchedOn(catalog, network)),
     ...invalidLabels(labelled),
     ...bypassedLabels(labelled, named),
-    ...clashes
-      .slice(0, 1)
-      .map((first) => problem('name-leads-to-forbidden', { ...first, count: clashes.length })),
   ];
 });
 
@@ -95,37 +82,4 @@ export function beyondLimit({ own, local }: Catalog, ids: readonly string[]): Pr
     );
   const containers = running.filter(isLeftOut).map(({ name }) => name);
   return containers.length === 0 ? null : problem('containers-not-admitted', { cause: 'limit', containers });
-}
-
-/**
- * Docker resolves a name to all local containers that have it. That misleads a client if it may not reach one
- * of them, while it may reach another holder of the name, on any host.
- */
-function nameClashes({ hosts }: Catalog, running: Containers, network: NetworkWithSlice): readonly Clash[] {
-  const local = running.flatMap(({ attachments }) =>
-    attachments.filter((each) => each.network === network.id),
-  );
-  const remote = hosts.flatMap((host) => (host.isOwn ? [] : namesOn(host, network.id).containers));
-  const holdersIn = (records: readonly Pick<Attachment, 'names' | 'addresses'>[]): readonly Holder[] =>
-    records.flatMap(({ names, addresses: [address] }) => {
-      const identity = address && identityAt(hosts, address);
-      return identity ? names.map((name) => ({ name, identity })) : [];
-    });
-  const localHolders = holdersIn(local);
-  const everywhere = groupBy([...localHolders, ...holdersIn(remote)], ({ name }) => name);
-  const clients = [...new Set(localHolders.map(({ identity }) => identity))];
-
-  return [...groupBy(localHolders, ({ name }) => name)].flatMap(([name, here]) => {
-    const all = everywhere.get(name) ?? here;
-    if (all.length < 2) return [];
-    // A container has no reason to look up its own name.
-    for (const client of clients.filter((each) => !here.some(({ identity }) => identity === each))) {
-      const reaches = ({ identity: server }: Holder): boolean =>
-        isPermitted(network, { client, server, ...PING });
-      const forbidden = here.find((holder) => !reaches(holder));
-      if (forbidden !== undefined && all.some(reaches))
-        return { name, network: network.name, client: client.name, server: forbidden.identity.name };
-    }
-    return [];
-  });
 }

@@ -180,14 +180,6 @@ describe('warnings', () => {
     const sidecar = container('side', '', { owner: 'vpn', labels: { [ALLOW_FROM]: 'none' } });
     expect(warnings(member('/vpn', 2), sidecar)).toEqual([expect.stringContaining('network namespace')]);
   });
-
-  test('a forbidden namesake is named only if a client on its host may reach another', () => {
-    const databases = [member('shop/db', 2), member('blog/db', 3)];
-    expect(warnings(...databases, member('/other', 4))).toEqual([]);
-    expect(warnings(...databases, member('shop/api', 4))).toEqual([
-      expect.stringMatching(/name db to blog-db-3, .* shop-api-4/),
-    ]);
-  });
 });
 
 describe('denials', () => {

@@ -1,18 +1,20 @@
 /** The host queries about named networks: which addresses the hosts use, and the state of a network on each. */
 
-import type { NetworkHost, NetworkStatus } from '../../../api/networks.ts';
+import { FINDINGS_MAX, type NetworkHost, type NetworkStatus } from '../../../api/networks.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import { NETWORK_CONTAINERS_MAX } from '../../../cluster/queries/reports.ts';
 import { gatewayOf, isRemoved, type NamedNetwork, sliceOf } from '../../../cluster/state/named-network.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { hasPolicy } from '../../../config/restrictions.ts';
-import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/bridge-filter.ts';
-import { RESTRICTION_TABLE } from '../../../dataplane/firewall/rules/restriction-tables.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
+import { bypassesOf } from '../../../diagnose/topology/bypasses.ts';
+import { nameClashes } from '../../../diagnose/topology/name-clashes.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
+import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import { DOCKER_TIMEOUT_MS } from '../../docker-networks.ts';
+import { hostTopology } from '../../host-topology.ts';
 import type { RangeInUse } from '../networks/network-ranges.ts';
 import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
 import { queryAll, queryHost } from './query-host.ts';
@@ -41,6 +43,17 @@ export async function localNetworkState(
     reason: here?.failure?.text ?? local.reason ?? placementReason(here?.state),
     ...(here?.failure && { rulesRefused: true }),
     containers: containers?.slice(0, NETWORK_CONTAINERS_MAX) ?? null,
+    ...findingsOn(agent, id),
+  };
+}
+
+function findingsOn(agent: RunningAgent, id: string): Pick<NetworkHost, 'bypasses' | 'nameClashes'> {
+  const network = containerNetworks(agent.dataPlane.snapshot).named.find((each) => each.id === id);
+  const topology = hostTopology(agent);
+  if (network === undefined || topology === null) return {};
+  return {
+    bypasses: bypassesOf(topology, network).slice(0, FINDINGS_MAX),
+    nameClashes: nameClashes(topology, network, agent.services?.catalog.hosts ?? []).slice(0, FINDINGS_MAX),
   };
 }
 
@@ -58,10 +71,7 @@ async function unappliedState(
   };
   if ((replica?.state?.index ?? 0) < index || !(await untilAborted(flush(), deadline(FLUSH_MS))))
     return { state: 'pending', reason: null, containers: null };
-  const refused =
-    dataPlane.failures.find(
-      ({ text }) => text.includes(ISOLATION_TABLE) || text.includes(RESTRICTION_TABLE),
-    ) ?? (needsPolicy ? services?.enforcer.failureOn([id]) : null);
+  const refused = dataPlane.networkRulesFailure ?? (needsPolicy ? services?.enforcer.failureOn([id]) : null);
   return refused ? { state: 'failed', reason: refused.text, rulesRefused: true, containers: null } : null;
 }
 

@@ -1,0 +1,13 @@
+/** What a container is to a policy, on any of its networks. Pure. */
+import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import { cached } from '../../lib/immutable.ts';
+import { composeOf } from '../../services/catalog/local/compose.ts';
+import { identityOf } from '../../services/catalog/local/identities.ts';
+import { parseLabels } from '../../services/catalog/local/labels.ts';
+import type { Endpoint } from './topology.ts';
+
+export const identify: (endpoint: Endpoint) => ContainerIdentity = cached(({ container, addresses }) => {
+  const { labels } = container;
+  const { identity } = identityOf(container, composeOf(labels), parseLabels(labels).allowFrom);
+  return { ...identity, address: addresses[0] };
+});

@@ -1,0 +1,181 @@
+/**
+ * All networks of this host's running containers, the cluster's and the runtime's own, and so which one an
+ * address or a name goes through. Every report about that starts here. Pure.
+ */
+import { bridgeOf } from '../../cluster/state/named-network.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import type { EngineContainer, EngineEndpoint } from '../../runtime/containers/containers.ts';
+import { hasGateway, orderedEndpoints } from '../../runtime/containers/default-route.ts';
+import type { EngineNetwork } from '../../runtime/engine/engine.ts';
+import { DEFAULT_BRIDGE } from '../../runtime/names.ts';
+import type { Runtime } from '../../runtime/runtime.ts';
+import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
+import { composeOf } from '../../services/catalog/local/compose.ts';
+
+export interface TopologyInput {
+  readonly runtime: Pick<Runtime, 'name' | 'defaultNetwork'>;
+  readonly containers: readonly EngineContainer[];
+  readonly networks: readonly EngineNetwork[];
+  readonly named: readonly NetworkWithSlice[];
+  /** This host's subnets of the shared network. */
+  readonly subnets: readonly Cidr[];
+}
+
+/** A running container on one network. */
+export interface Endpoint {
+  readonly container: EngineContainer;
+  readonly network: EngineNetwork;
+  readonly kind: 'named' | 'shared' | 'local';
+  /** Null for the other kinds. */
+  readonly named: NetworkWithSlice | null;
+  readonly addresses: readonly [Ip, ...Ip[]];
+  /** The names that the runtime resolves to it on this network, in lower case. */
+  readonly names: readonly string[];
+  /** The values of `--link`, as `name:alias`. */
+  readonly links: readonly string[];
+}
+
+/** How a container's packets to one address leave it. */
+export interface Route {
+  readonly endpoint: Endpoint;
+  readonly source: Ip;
+  /** False if they go to the network's gateway. */
+  readonly isOnLink: boolean;
+}
+
+const SHORT_ID_LENGTH = 12;
+
+export class Topology {
+  /** Those that run, sidecars too. */
+  readonly containers: readonly EngineContainer[];
+  readonly endpoints: readonly Endpoint[];
+  /** Docker tries a container's networks in a fixed order. Podman may use any of them. */
+  readonly #isOrdered: boolean;
+  readonly #byContainer: ReadonlyMap<string, readonly Endpoint[]>;
+  readonly #byNetwork: ReadonlyMap<EngineNetwork, readonly Endpoint[]>;
+  readonly #byName: ReadonlyMap<string, readonly { readonly endpoint: Endpoint }[]>;
+
+  constructor(input: TopologyInput) {
+    const networks = new Map<string, EngineNetwork>();
+    for (const network of input.networks) networks.set(network.id, network).set(network.name, network);
+    this.containers = input.containers.filter(({ state }) => state !== 'stopped');
+    this.endpoints = this.containers.flatMap((container) => describeEndpoints(container, networks, input));
+    this.#isOrdered = input.runtime.name === 'Docker';
+    this.#byContainer = groupBy(this.endpoints, ({ container }) => container.id);
+    this.#byNetwork = groupBy(this.endpoints, ({ network }) => network);
+    const records = this.endpoints.flatMap((endpoint) => endpoint.names.map((name) => ({ name, endpoint })));
+    this.#byName = groupBy(records, ({ name, endpoint }) => `${endpoint.network.id} ${name}`);
+  }
+
+  /** In Docker's order. A sidecar has those of its owner. */
+  endpointsOf({ id, networkOwner }: EngineContainer): readonly Endpoint[] {
+    return this.#byContainer.get(networkOwner ?? id) ?? [];
+  }
+
+  endpointsOn(network: EngineNetwork): readonly Endpoint[] {
+    return this.#byNetwork.get(network) ?? [];
+  }
+
+  endpointAt(ip: Ip): Endpoint | undefined {
+    return this.endpoints.find(({ addresses }) => addresses.includes(ip));
+  }
+
+  /** The endpoints that may have a container's default route. With Docker there is at most one. */
+  exitsOf(container: EngineContainer): readonly Endpoint[] {
+    const exits = this.endpointsOf(container).filter(({ network }) => hasGateway(network));
+    return this.#isOrdered ? exits.slice(0, 1) : exits;
+  }
+
+  /** Null if the container has no route to the address. */
+  routeTo(container: EngineContainer, ip: Ip): Route | null {
+    const onLink = this.endpointsOf(container).find(({ network }) =>
+      network.subnets.some((subnet) => cidrContains(subnet, ip)),
+    );
+    const endpoint = onLink ?? this.exitsOf(container)[0];
+    const source = endpoint?.addresses.find((address) => ipFamily(address) === ipFamily(ip));
+    if (endpoint === undefined || source === undefined) return null;
+    return { endpoint, source, isOnLink: onLink !== undefined };
+  }
+
+  /** The holders of a name, or of NAME.NETWORK, on all networks of a container. */
+  holdersOf(container: EngineContainer, name: string): readonly Endpoint[] {
+    const own = this.endpointsOf(container);
+    const linked = own.flatMap(({ network, links }) => this.#holdersOn(network, linkTarget(links, name)));
+    if (linked.length > 0) return linked;
+    const plain = own.flatMap(({ network }) => this.#holdersOn(network, name));
+    if (plain.length > 0) return plain;
+    return own.flatMap(({ network }) => this.#holdersOn(network, withoutNetwork(name, network)));
+  }
+
+  /**
+   * What the runtime responds to a container's query: the holders on the first network that has any. Only if
+   * there are none does the cluster's DNS get the query.
+   */
+  resolve(container: EngineContainer, name: string): readonly Endpoint[] {
+    const holders = this.holdersOf(container, name);
+    return this.#isOrdered ? holders.filter(({ network }) => network === holders[0]?.network) : holders;
+  }
+
+  /** False if a neighbour may have further aliases, because it was not inspected. */
+  knowsAllNames(container: EngineContainer): boolean {
+    const neighbours = this.endpointsOf(container).flatMap(({ network }) => this.endpointsOn(network));
+    return neighbours.every((neighbour) => neighbour.container.details !== null);
+  }
+
+  #holdersOn(network: EngineNetwork, name: string | null): readonly Endpoint[] {
+    if (name === null) return [];
+    return this.#byName.get(`${network.id} ${name}`)?.map(({ endpoint }) => endpoint) ?? [];
+  }
+}
+
+function describeEndpoints(
+  container: EngineContainer,
+  networks: ReadonlyMap<string, EngineNetwork>,
+  input: TopologyInput,
+): readonly Endpoint[] {
+  const isShared = (ip: Ip): boolean => input.subnets.some((subnet) => cidrContains(subnet, ip));
+  return orderedEndpoints(container, networks).flatMap(({ endpoint, network }): readonly Endpoint[] => {
+    const [first, ...others] = endpoint.addresses;
+    if (first === undefined) return [];
+    const addresses = [first, ...others] as const;
+    const named = input.named.find((each) => bridgeOf(each) === network.device) ?? null;
+    const otherKind = addresses.some(isShared) ? 'shared' : 'local';
+    const hasDns = network.name !== DEFAULT_BRIDGE && network.name !== input.runtime.defaultNetwork;
+    const names = hasDns ? runtimeNames(container, endpoint) : [];
+    return [
+      {
+        container,
+        network,
+        kind: named ? 'named' : otherKind,
+        named,
+        addresses,
+        names,
+        links: endpoint.links,
+      },
+    ];
+  });
+}
+
+function runtimeNames(container: EngineContainer, { aliases }: EngineEndpoint): readonly string[] {
+  const { id, name, labels, details } = container;
+  // Only an inspection shows aliases, but Compose always makes the service one.
+  const further =
+    details === null ? [composeOf(labels).service ?? name] : [details.hostname || name, ...aliases];
+  const all = [name, id.slice(0, SHORT_ID_LENGTH), ...further];
+  return [...new Set(all.map((each) => each.toLowerCase()))];
+}
+
+function linkTarget(links: readonly string[], name: string): string | null {
+  for (const link of links) {
+    const [target = '', alias] = link.toLowerCase().split(':');
+    if (alias === name) return target;
+  }
+  return null;
+}
+
+function withoutNetwork(name: string, network: EngineNetwork): string | null {
+  const suffix = `.${network.name.toLowerCase()}`;
+  return name.endsWith(suffix) ? name.slice(0, -suffix.length) : null;
+}
