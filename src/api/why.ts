@@ -4,7 +4,7 @@
  * `hostView` has checked it.
  */
 
-import type { Ip } from '../lib/net/ip.ts';
+import { type Ip, toIp } from '../lib/net/ip.ts';
 import {
   array,
   boolean,
@@ -43,6 +43,9 @@ export const LISTENERS_MAX = 16;
 /** The TCP sockets on which a container listens. Of those on loopback, only the ones on an examined port. */
 export const listeners = list(openObject({ address: ip, port: tcpPort }), LISTENERS_MAX);
 export type Listeners = ReturnType<typeof listeners>;
+
+/** Stands for `ip` in a request if only the sender's host can know the address of the name. */
+export const NO_ADDRESS: Ip = toIp('0.0.0.0');
 
 /** The request. With `name`, the address that the container at `from` gets for that name replaces `ip`. Older agents ignore it. */
 export const whyFields = {
@@ -183,10 +186,27 @@ const PEER_ANSWERS = [
 ];
 export type PeerAnswer = ReturnType<(typeof PEER_ANSWERS)[number]>;
 
+export const LOOKUP_ADDRESSES_MAX = 64;
+
+/** What the sending container gets for a name. */
+const lookup = looseObject({
+  /** Who responds. `unknown`: the runtime may, for a neighbour whose aliases the agent has not read. */
+  resolver: oneOf('runtime', 'cluster', 'unknown'),
+  addresses: list(ip, LOOKUP_ADDRESSES_MAX),
+  /** A container of the sender's project that has the name too, on a network that the runtime tries later. */
+  shadowed: optional(looseObject({ container: name, network: name })),
+});
+export type Lookup = ReturnType<typeof lookup>;
+
 export const whyObservations = looseObject({
   ip,
   from: nullable(ip),
   host: string,
+  /** The network through which the sender reaches `ip`; null if none. Left out unless it is a known container. */
+  network: optional(nullable(name)),
+  lookup: optional(lookup),
+  /** If `ip` fails, the other addresses of the name or service that work. */
+  working: optional(list(ip, LOOKUP_ADDRESSES_MAX)),
   owner: either<Owner>(...OWNERS),
   path: nullable(pathsToPeer),
   here: nullable(hostView),

@@ -1,26 +1,25 @@
-/** Runs `why` for an address or name with an optional TCP port, and adds what the state of the container explains. */
+/** Gathers the facts for `why` from the agents. src/diagnose/why/causes.ts draws the conclusion. */
 
 import type { WhyAnswer } from '../api/answers.ts';
 import type { Container } from '../api/applications.ts';
 import { addressesOf } from '../api/connections.ts';
-import { containerFault } from '../api/problems/container-conclusions.ts';
-import { NETWORK_CAUSES } from '../api/problems/network-conclusions.ts';
-import type { Conclusion } from '../api/why.ts';
+import { NO_ADDRESS } from '../api/why.ts';
 import { PORT_MAX } from '../config/limits.ts';
 import { ContainerIndex, commonNetwork } from '../diagnose/connections/container-index.ts';
 import { nearestName } from '../diagnose/connections/name-faults.ts';
 import { usesHostNetwork } from '../diagnose/connections/separation.ts';
 import {
-  hostAsTarget,
-  inTermsOfContainers,
-  loopbackConclusion,
-  namedNetworkAt,
-  projectsNote,
-  withoutClusterAddress,
-} from '../diagnose/why/container-causes.ts';
+  allAddressesOf,
+  type Case,
+  containerMeant,
+  isSenderItself,
+  type Question,
+} from '../diagnose/why/case.ts';
+import { concludeCase } from '../diagnose/why/causes.ts';
+import { namedNetworkAt, withoutClusterAddress } from '../diagnose/why/container-causes.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
-import { type Ip, ipFamily, isLoopback, parseIp } from '../lib/net/ip.ts';
+import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
 import { hostNames, normaliseName } from '../services/catalog/name-grammar.ts';
 import { requireOneOwner } from '../services/dns/resolve/ambiguous-name.ts';
 import type { Context } from './context.ts';
@@ -29,8 +28,8 @@ import { usageError } from './usage-errors.ts';
 /** `NAME`, `NAME:PORT` or `[IPv6]:PORT`. A DNS name has at most 253 characters and a final dot. */
 const TARGET = /^(?:\[([\da-f:.]{1,64})\]|([\w.-]{1,254}))(?::(\d{1,5}))?$/i;
 
-/** The conclusions about an address that the state of its container explains better. */
-const SYMPTOMS = /^(nobody-|container-silent|port-|unknown)/;
+/** The errors of a learner, and of an older agent, for which the list of containers has to do. */
+const CANNOT_EXAMINE: readonly string[] = ['not-a-voter', 'not-understood', 'not-of-this-host'];
 
 /** Without facts if the target has no address to examine. */
 export type WhyReport = Omit<WhyAnswer, 'facts'> & { readonly facts: WhyAnswer['facts'] | null };
@@ -45,98 +44,130 @@ export async function askWhy(
   source: string | null,
   node?: string,
 ): Promise<WhyReport> {
-  const { name, port } = parseTarget(text);
-  const literal = parseIp(name);
+  const question = await identify(context, text, source, node);
+  const answer = await examine(context, question, node);
+  const conclusion = concludeCase({
+    ...question,
+    answer,
+    targetHost: await hostAt(context, question),
+    entered: answer === null ? undefined : await enteredNetwork(context, question, answer),
+  });
+  const { index, target, client } = question;
+  if (conclusion === null) {
+    const nobody = index.unknownName(target, client);
+    throw usageError(nobody.text, nobody.fix);
+  }
+  const hasFacts = answer !== null && (answer.facts.ip !== NO_ADDRESS || target === NO_ADDRESS);
+  const report = hasFacts ? { ...answer, conclusion } : { facts: null, conclusion };
+  const canSend = client === undefined || isHostProgram(client) || senderAddress(question) !== null;
+  return canSend ? report : withoutSender(index, client, report);
+}
+
+/** Finds the containers that the arguments mean. Throws TsflannelError. */
+async function identify(
+  context: Context,
+  text: string,
+  source: string | null,
+  node?: string,
+): Promise<Question> {
+  const { name: target, port } = parseTarget(text);
   const fromIp = parseIp(source ?? '');
-  let caveat = '';
+  let listFailure: string | null = null;
   const listed = await context.ask('applications', { withConnections: false }).catch((error: Error) => {
     // Without the list of containers the network can still be examined, but no sender can be found by its name.
     if (source !== null && !fromIp) throw error;
-    caveat = ` The state of the containers was not checked: ${error.message}`;
+    listFailure = error.message;
     return { hosts: [], containers: [] };
   });
   const index = new ContainerIndex(listed);
   const [client] = source === null ? [] : fromIp ? index.find(fromIp) : [senderNamed(index, source, node)];
-  const [server] = index.find(name, client);
-  const lacksAddress = client !== undefined && !fromIp && addressesOf(client).length === 0;
-  if (source !== null && (name === 'localhost' || (lacksAddress && literal && isLoopback(literal))))
-    return { facts: null, conclusion: loopbackConclusion(index, name, source, client) };
-  if (lacksAddress) {
-    const fault = server && withoutClusterAddress(index, server, client);
-    const isHost = usesHostNetwork(client);
-    // A failing health check does not keep a host from connecting.
-    if (fault && !(isHost && fault.code === 'container-unhealthy')) return { facts: null, conclusion: fault };
-    if (!isHost) return withoutSender(index, client, await askWhy(context, text, null, node));
-    const report = await askAsHost(context, index, text, client);
-    return client.state === 'running' ? report : withoutSender(index, client, report);
-  }
-  const [from = null] = fromIp ? [fromIp] : client ? addressesFor(client, server) : [];
-  // The sender's host resolves a container's name, and may arrive at another address than this one.
-  const isJudged = !literal && client !== undefined && server !== undefined;
-  const addresses = isJudged
-    ? addressesFor(server, client)
-    : literal
-      ? [literal]
-      : await lookUp(context, name);
-  const ip = addresses.find((each) => from === null || ipFamily(each) === ipFamily(from)) ?? addresses[0];
-  if (ip === undefined) return { facts: null, conclusion: withoutAddress(index, name, client) };
-  const params = { ip, from, ...(port && { port }), ...(isJudged && { name }) };
-  const host = fromIp ? node : (client?.node.id ?? node);
-  const answer = await (host
-    ? context.ask('hostWhy', { ...params, node: host })
-    : context.ask('why', params));
-  if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
-    throw new TsflannelError(agentTooOld());
-  if (source !== null && isLoopback(ip))
-    return { ...answer, conclusion: loopbackConclusion(index, ip, source, client) };
-  const targetHost = listed.hosts.find((each) => hostNames(each.name).includes(name));
-  if (targetHost && !server && answer.conclusion.code === 'networks-isolated')
-    return { ...answer, conclusion: hostAsTarget(index, targetHost.name, port) };
-  const explained = { ...answer, conclusion: inTermsOfContainers(index, name, answer, client) };
-  const conclusion =
-    misdirection(index, literal ? null : name, answer) ?? withContainerState(index, explained, client);
-  if (client && conclusion.kind === 'works') caveat += projectsNote(index, name, client, answer.facts.ip);
-  if (!literal && conclusion.kind === 'works') caveat += unconfirmedNote(index, answer.facts.ip);
-  if (!literal && source === null) caveat += namesakeNote(index, name, answer.facts.ip);
-  return { ...answer, conclusion: { ...conclusion, text: conclusion.text + caveat } };
+  const meant = containerMeant(index, target, client);
+  return { index, listFailure, target, port, source, client, meant };
 }
 
-/** The addresses of a container on the network that it shares with the other one, or else on all. */
+/** Has the sender's host examine the target. Null if there is no address to examine. Throws TsflannelError. */
+async function examine(context: Context, question: Question, node?: string): Promise<WhyAnswer | null> {
+  const { target, port, source, client } = question;
+  if (isSenderItself(question)) return null;
+  const from = senderAddress(question);
+  // The sender's host resolves a name, and may arrive at another address than the expected one.
+  const isResolvedThere = from !== null && !parseIp(target);
+  const expected = await expectedAddress(context, question, from);
+  if (expected === undefined && !isResolvedThere) return null;
+
+  const params = {
+    ip: expected ?? NO_ADDRESS,
+    from,
+    ...(port && { port }),
+    ...(isResolvedThere && { name: target }),
+  };
+  const isOnItsHost =
+    client !== undefined && !parseIp(source ?? '') && (from !== null || usesHostNetwork(client));
+  const host = isOnItsHost ? client.node.id : node;
+  const request = host ? context.ask('hostWhy', { ...params, node: host }) : context.ask('why', params);
+  const answer = await request.catch((error: unknown) => {
+    const isOutsideCluster = client !== undefined && addressesOf(client).length === 0;
+    const listMayTell = expected === undefined || (isOutsideCluster && question.meant !== undefined);
+    if (listMayTell && error instanceof TsflannelError && CANNOT_EXAMINE.includes(error.refusal.code))
+      return null;
+    throw error;
+  });
+  if (answer === null || (answer.facts.ip === NO_ADDRESS && isResolvedThere && !answer.facts.lookup))
+    return null;
+  if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
+    throw new TsflannelError(agentTooOld());
+  return answer;
+}
+
+/** Any address tells its host which container is meant. Agents up to 0.4.0 need the one that faces the target. */
+function senderAddress({ source, client, meant }: Question): Ip | null {
+  const own = client === undefined ? [] : [...addressesFor(client, meant), ...allAddressesOf(client)];
+  return parseIp(source ?? '') ?? own[0] ?? null;
+}
+
+async function expectedAddress(
+  context: Context,
+  question: Question,
+  from: Ip | null,
+): Promise<Ip | undefined> {
+  const { target, client, meant } = question;
+  const literal = parseIp(target);
+  if (literal !== undefined) return literal;
+  const addresses =
+    client && meant && !usesHostNetwork(client) ? addressesFor(meant, client) : await lookUp(context, target);
+  return addresses.find((each) => from === null || ipFamily(each) === ipFamily(from)) ?? addresses[0];
+}
+
+/** The addresses of a container on the cluster's network that it shares with the other one, or else on all. */
 function addressesFor(container: Container, other?: Container): readonly Ip[] {
   const network = other && commonNetwork(container, other);
   return network && network.kind !== 'local' ? network.addresses : addressesOf(container);
 }
 
-/** Throws TsflannelError unless a container has had the name. */
-function withoutAddress(index: ContainerIndex, name: string, client?: Container): Conclusion {
-  const [server] = index.find(name, client);
-  if (server?.replicaOf === name) return index.noReplica(name, client);
-  const fault = server && withoutClusterAddress(index, server, client);
-  if (fault) return fault;
-  const { text, fix } = index.unknownName(name, client);
-  throw usageError(text, fix);
+/** The host that a container's target is a name or the address of. */
+async function hostAt(context: Context, question: Question): Promise<string | undefined> {
+  const { target, source, meant } = question;
+  if (source === null || meant !== undefined || isSenderItself(question)) return undefined;
+  // With a damaged database there are no leases, but addresses can still be examined.
+  const { data: leases } = await context.ask('leases', {}).catch(() => ({ data: [] }));
+  return leases.find(({ nodeName, publicIp }) => publicIp === target || hostNames(nodeName).includes(target))
+    ?.nodeName;
 }
 
-/** For a sender with the network mode host, which reaches what the programs of its host reach. */
-async function askAsHost(
+/** A host needs no access for the addresses of its own containers, but does for their names and services. */
+async function enteredNetwork(
   context: Context,
-  index: ContainerIndex,
-  text: string,
-  client: Container,
-): Promise<WhyReport> {
-  const host = client.node.name;
-  const report = await askWhy(context, text, null, client.node.id);
-  const { facts, service, conclusion } = report;
-  // A host needs no access for its own containers, but does for any service address.
-  const network =
-    service?.network ?? (facts?.owner.kind === 'peer' ? namedNetworkAt(index, facts.ip) : undefined);
-  if (network !== undefined) {
-    const { name, hostAccess = [] } = await context.ask('networkInspect', { network });
-    if (hostAccess !== 'all' && !hostAccess.includes(host))
-      return { ...report, conclusion: NETWORK_CAUSES.noHostAccess(client.name, host, name, hostAccess) };
-  }
-  const note = `${client.name} has the network mode host, so it counts as ${host}, where short names of containers do not resolve.`;
-  return { ...report, conclusion: { ...conclusion, text: `${conclusion.text} ${note}` } };
+  { index, target, client }: Question,
+  { facts, service }: WhyAnswer,
+): Promise<Case['entered']> {
+  if (client === undefined || !usesHostNetwork(client)) return undefined;
+  const needsAccess = facts.owner.kind === 'peer' || !parseIp(target);
+  const network = service?.network ?? (needsAccess ? namedNetworkAt(index, facts.ip) : undefined);
+  return network === undefined ? undefined : await context.ask('networkInspect', { network });
+}
+
+function isHostProgram(client: Container): boolean {
+  return usesHostNetwork(client) && client.state === 'running';
 }
 
 /** For a sender without an address, which may have exited because of the very fault. Throws TsflannelError. */
@@ -164,55 +195,6 @@ function senderNamed(index: ContainerIndex, name: string, node?: string): Contai
     `--from: No running container on the cluster's networks is named "${name}".`,
     meant === undefined ? 'List the containers with "tsflannel ps".' : `Did you mean ${meant}?`,
   );
-}
-
-/** Compares where a name or service has led with what the containers' own hosts say. */
-function misdirection(
-  index: ContainerIndex,
-  name: string | null,
-  { facts, service }: WhyAnswer,
-): Conclusion | null {
-  if (service === undefined) return name === null ? null : index.misdirection(name, [facts.ip]);
-  const active = service.replicas.filter((replica) => replica.active).map(({ address }) => address);
-  return index.misdirection(service.name, active);
-}
-
-function unconfirmedNote(index: ContainerIndex, ip: Ip): string {
-  const [holder] = index.find(ip);
-  if (!holder?.stale) return '';
-  return ` ${holder.node.name} has not confirmed that ${holder.name} still has this address.`;
-}
-
-/** A fault of the container replaces its symptom. A paused one even accepts connections. Other faults are mentioned. */
-function withContainerState(
-  index: ContainerIndex,
-  { facts, conclusion, service }: WhyAnswer,
-  client?: Container,
-): Conclusion {
-  if (service && conclusion.code === 'no-replica') return index.noReplica(service.name, client);
-  const [server] = index.find(facts.ip);
-  const fault = server && containerFault(server);
-  if (!fault) return conclusion;
-  const isSymptom =
-    conclusion.kind === 'works' ? fault.code === 'container-paused' : SYMPTOMS.test(conclusion.code);
-  if (isSymptom && fault.code !== 'container-unhealthy') return fault;
-  return server.state === 'running'
-    ? { ...conclusion, text: `${conclusion.text} ${fault.text}` }
-    : conclusion;
-}
-
-/** A stopped container has no DNS name, so without a sender the name may have led to another application's container. */
-function namesakeNote(index: ContainerIndex, name: string, ip: Ip): string {
-  const [examined] = index.find(ip);
-  if (examined === undefined) return '';
-  const isOfOtherApplication = (one: Container): boolean =>
-    one.networks.some(({ kind }) => kind !== 'local') &&
-    (one.project !== examined.project || !commonNetwork(one, examined));
-  const [fault] = index
-    .find(name)
-    .filter(isOfOtherApplication)
-    .flatMap((one) => containerFault(one) ?? []);
-  return fault ? ` The name also belongs to another application: ${fault.text}` : '';
 }
 
 function agentTooOld(): UserError {

@@ -29,11 +29,20 @@ export function boundSockets(
   { id, pid }: ContainerProcess,
   protocol: 'tcp' | 'udp',
 ): readonly BoundSocket[] | null {
-  // In another pid namespace than the runtime's, the number is that of another process.
-  if (!readUntil(`/proc/${pid}/cgroup`, null).includes(id)) return null;
+  if (!isVisible({ id, pid })) return null;
   const end = protocol === 'tcp' ? CONNECTION_ROW : null;
   const tables = [protocol, `${protocol}6`].map((table) => readUntil(`/proc/${pid}/net/${table}`, end));
   return parseSockets(tables.join('\n'), protocol);
+}
+
+/** A file of the container's /proc/net; empty if the process is gone or cannot be seen. */
+export function readNetFile(container: ContainerProcess, name: string): string {
+  return isVisible(container) ? readUntil(`/proc/${container.pid}/net/${name}`, null) : '';
+}
+
+/** In another pid namespace than the runtime's, the number is that of another process. */
+function isVisible({ id, pid }: ContainerProcess): boolean {
+  return readUntil(`/proc/${pid}/cgroup`, null).includes(id);
 }
 
 /** Parses tables such as /proc/net/tcp, and leaves out Docker's embedded DNS server. Pure. */

@@ -8,7 +8,10 @@ export const CAUSE_CODES = {
   'network-internal': '`--from` is on an internal network, and the address is outside it',
   'network-unavailable': 'the address is in a named network that is not set up on this host',
   'policy-denied': "the network's policy does not permit the connection; the missing entry is shown",
-  'egress-denied': '`--from` is on a network with `--egress internet`, and the address is private or nearby',
+  'egress-denied':
+    '`--from` sends through a network with `--egress internet`, and the address is private or nearby',
+  'address-unconfirmed':
+    'a container on an enforced network has a new address, which the host of the other end has not confirmed',
   'no-replica': 'the address belongs to a service without a running container',
   'link-down-here': "this host's interface to the other hosts is down",
   'wrong-address':
@@ -29,7 +32,7 @@ export const CAUSE_CODES = {
   'reverse-path': 'a host drops the packets because its return route uses another interface (rp_filter)',
   'foreign-route':
     "another program's route diverts the packets, such as that of a Docker network in the same range",
-  'no-route-here': 'this host has no route for the packets',
+  'no-route-here': 'this host, or the container of `--from`, has no route for the packets',
   'no-route-there': 'the other host has no route for the replies',
   'nobody-here': 'no container on this host has the address',
   'nobody-there': 'no container on the other host has it',
@@ -41,7 +44,7 @@ export const CAUSE_CODES = {
   'container-paused': 'the container is paused',
   'container-unhealthy': 'the container fails its health check; `why` only adds that to another conclusion',
   'container-silent': 'the container exists, but does not reply to pings from its own host',
-  'port-closed': 'the container refuses the connection',
+  'port-closed': 'the container or host refuses the connection',
   'port-filtered':
     'the container replies to pings but not on the port, and no forwarding rule of the hosts drops it',
 } as const;

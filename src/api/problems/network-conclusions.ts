@@ -31,6 +31,30 @@ export const NETWORK_CAUSES = {
       `${from} is on the internal network ${network}, which has no way out to ${ip}.`,
       'Also connect the container to a network that is not internal.',
     ),
+  otherBridge: (ip: string, holder: string, network: string): Conclusion =>
+    cause(
+      'networks-isolated',
+      `${ip} is the address of ${holder} on network ${network}, which the sender is not on.`,
+      "Use the container's name, and run this command again with it.",
+    ),
+  noRoute: (client: string, ip: string): Conclusion =>
+    cause(
+      'no-route-here',
+      `${client} has no route to ${ip}.`,
+      'Connect it to a network with a gateway for that address family.',
+    ),
+  refused: (ip: string, port: number, network: string): Conclusion =>
+    cause(
+      'port-closed',
+      `${ip} is reachable through network ${network}, but refuses connections to TCP port ${port}.`,
+      `Check that a program listens on port ${port} there, and not only on localhost.`,
+    ),
+  dottedHostname: (name: string, holder: string, host: string, network: string): Conclusion =>
+    cause(
+      'name-unresolved',
+      `${name} is the hostname of ${holder} on ${host}. A hostname with a dot resolves only on its own host.`,
+      `Make it an alias too: "aliases: [${name}]" under its network ${network} in compose.yaml, or "--network-alias ${name}". Before Docker 26, the alias must differ from the hostname.`,
+    ),
   unavailable: (host: string, network: string): Conclusion =>
     cause(
       'network-unavailable',
@@ -43,10 +67,10 @@ export const NETWORK_CAUSES = {
       `Service ${service} has no running container, so connections to it are refused.`,
       `Start a container with the label io.tsflannel.service=${commandWord(service, 'NAME')}.`,
     ),
-  unresolved: (client: string, name: string, ip: string): Conclusion =>
+  unresolved: (client: string, name: string, reachable: string | null): Conclusion =>
     cause(
       'name-unresolved',
-      `${client} can reach ${ip}, but cannot resolve the name ${name}.`,
+      `${client} ${reachable === null ? '' : `can reach ${reachable}, but `}cannot resolve the name ${name}.`,
       `Use the full name that "tsflannel names ${name} --json" shows, or check "tsflannel status".`,
     ),
   noDnsServer: (client: string, address: string): Conclusion =>
@@ -75,7 +99,46 @@ export const NETWORK_CAUSES = {
     ),
 };
 
+const TEST_INSIDE = 'Test it from inside the container, with "docker exec".';
+
 export const NETWORK_DOUBTS = {
+  customRoute: (client: string, ip: string): Conclusion =>
+    unknown(
+      `${client} has a route of its own to ${ip}, as through a VPN, which its host cannot follow.`,
+      TEST_INSIDE,
+    ),
+  pastHost: (ip: string, network: string, driver: string): Conclusion =>
+    unknown(
+      `Packets to ${ip} leave through the ${driver} network ${network}, where the host neither filters nor tests them.`,
+      TEST_INSIDE,
+    ),
+  noProbe: (ip: string, network: string): Conclusion =>
+    unknown(
+      `Packets to ${ip} leave through network ${network}, where the host cannot send a probe.`,
+      TEST_INSIDE,
+    ),
+  noReplyThrough: (host: string, ip: string, network: string): Conclusion =>
+    unknown(
+      `${ip} does not respond through network ${network}, and no fault was found on ${host}.`,
+      'Check that it is running, and the firewalls there and on the way.',
+    ),
+  outsideForHost: (ip: string): Conclusion =>
+    unknown(
+      `${ip} is on no network of the cluster, and a host's own connections to it are not tested.`,
+      TEST_INSIDE,
+    ),
+  nameForHost: (name: string, ip: string, fullName: string): Conclusion =>
+    unknown(
+      `${ip} responds, but it depends on the host's resolver whether ${name} resolves.`,
+      `Use ${fullName}.`,
+    ),
+  unknownRoute: (client: string, host: string): Conclusion =>
+    unknown(
+      `The agent on ${host} cannot tell through which network ${client} makes this connection.`,
+      `Upgrade tsflannel on ${host}, or check with "tsflannel status" there that it can read the containers.`,
+    ),
+  unknownAliases: ({ text, fix }: Conclusion, client: string): Conclusion =>
+    unknown(`${text} It may be an alias on a local network of ${client}, where the agent reads none.`, fix),
   untested: (ip: string, port: number | undefined, network: string, peer: string): Conclusion =>
     unknown(
       `${ip} is on network ${network} on ${peer}. It was not tested, because this host cannot send a probe from a container's address.`,

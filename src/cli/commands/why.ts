@@ -65,13 +65,14 @@ type Row = readonly [name: string, value: string];
 
 /** The observations in the order in which a packet meets them: this host first, then the other one. */
 function rows(
-  { ip, from, host, owner, path, here, there, ping, port }: WhyObservations,
+  { ip, from, host, network, owner, path, here, there, ping, port }: WhyObservations,
   name: string | null,
 ): readonly Row[] {
   const rows: Row[] = [
     ['address', `${named({ ip, name })}, ${ownerText(owner)}`],
     ['from', from === null ? `any container on ${host}` : `${from} on ${host}`],
   ];
+  if (network) rows.push(['network', network]);
   if (path !== null) rows.push(['path', pathText(path)]);
   if (here !== null && owner.kind === 'peer')
     rows.push(...viewRows(host, here, { request: here.out, reply: here.in }));

@@ -96,7 +96,7 @@ export async function tracePackets(parts: TracedHost, query: PacketQuery): Promi
 type Header = Omit<Packet, 'in' | 'out'>;
 
 /** The first packet of a ping or a TCP connection, and its reply. */
-function headersOf({ src, dst, port }: PacketQuery): readonly [request: Header, reply: Header] {
+export function headersOf({ src, dst, port }: PacketQuery): readonly [request: Header, reply: Header] {
   const request = { src, dst, state: 'new' } as const;
   const reply = { src: dst, dst: src, state: 'established' } as const;
   if (port !== undefined)
@@ -138,7 +138,7 @@ async function presenceOf(
   return state === 'answers' ? 'present' : 'unknown';
 }
 
-async function readRules(own: Ip): Promise<Ruleset | null> {
+export async function readRules(own: Ip): Promise<Ruleset | null> {
   try {
     return await readRuleset(exec, ipFamily(own));
   } catch (error) {

@@ -28,12 +28,15 @@ const backup: Container = {
 };
 
 function cluster(containers: readonly Container[], hostAccess: 'all' | readonly string[] = []) {
-  const ask = vi.fn(async (method: string, { ip, node }: Record<string, unknown>) => {
-    if (method === 'applications') return { hosts: [], containers };
+  const hosts = containers.flatMap(({ node, unavailable }) =>
+    unavailable ? { ...node, state: 'unreachable', lastSeen: null } : [],
+  );
+  const ask = vi.fn(async (method: string, { ip, from, node }: Record<string, unknown>) => {
+    if (method === 'applications') return { hosts, containers };
     if (method === 'names') return [{ kind: 'container', addresses: ['10.6.2.2'] }];
     if (method === 'networkInspect') return { name: 'shop', hostAccess };
     const owner = { kind: node === 'b' ? 'own' : 'peer' };
-    return { facts: { ip, owner, here: null }, conclusion: works('works', 'It responds.') };
+    return { facts: { ip, from, owner, here: null }, conclusion: works('works', 'It responds.') };
   });
   const why = async (target: string, from: string) =>
     (await askWhy(Object({ ask }), target, from)).conclusion;
@@ -43,7 +46,11 @@ function cluster(containers: readonly Container[], hostAccess: 'all' | readonly 
 describe('a client with the network mode host', () => {
   test.for([['all'], [['a']]] as const)('is probed from its host with host access %j', async ([access]) => {
     const { ask, why } = cluster([backup, db], access);
-    expect(await why('db:5432', 'backup')).toMatchObject({ kind: 'works' });
+    expect(await why('db.shop.tsflannel.internal:5432', 'backup')).toMatchObject({ kind: 'works' });
+    expect(await why('db:5432', 'backup')).toMatchObject({
+      kind: 'cause',
+      fix: 'Use db.shop.tsflannel.internal.',
+    });
     expect(ask).toHaveBeenCalledWith('hostWhy', { node: 'a', ip: '10.6.2.2', from: null, port: 5432 });
   });
 
@@ -59,7 +66,7 @@ describe('a client with the network mode host', () => {
       [{ ...backup, node: db.node }, db],
       [backup, onShared],
     ])
-      expect(await cluster(containers).why('db', 'backup')).toMatchObject({ kind: 'works' });
+      expect(await cluster(containers).why('10.6.2.2', 'backup')).toMatchObject({ kind: 'works' });
   });
 
   test('is reported if it has stopped', async () => {
@@ -84,4 +91,26 @@ test('a service in two projects is mentioned unless both share it on purpose', a
   expect((await cluster([api, blue, green]).why('store', 'api')).text).toContain('the wrong one');
   const shared = cluster([api, blue, { ...green, sharesService: true }]);
   expect((await shared.why('store', 'api')).text).toBe('It responds.');
+});
+
+test("an agent that does not say which network it took gives no verdict on a project's own container", async () => {
+  const onOwn = (one: Container, address: string): Container => ({
+    ...one,
+    node: api.node,
+    networks: [...one.networks, { name: 'own', kind: 'local', addresses: [toIp(address)], names: [] }],
+  });
+  const client = onOwn(api, '172.18.0.2');
+  expect(await cluster([client, db]).why('db:80', 'api')).toMatchObject({ kind: 'works' });
+  const { why } = cluster([client, onOwn(db, '172.18.0.3')]);
+  expect(await why('db:80', 'api')).toMatchObject({
+    kind: 'unknown',
+    fix: expect.stringContaining('Upgrade'),
+  });
+});
+
+test('a container that was shut down with its host is not taken for a typing mistake', async () => {
+  const networks = db.networks.map((network) => ({ ...network, addresses: [] }));
+  const gone: Container = { ...db, networks, state: 'stopped', stale: true, unavailable: true };
+  const { code, text } = await cluster([api, gone, container('db2', 'a', '10.6.1.3')]).why('db', 'api');
+  expect([code, text]).toEqual(['peer-silent', expect.stringContaining('db is on b')]);
 });

@@ -6,14 +6,14 @@ import type { RunningAgent } from '../operation.ts';
 
 /** The sockets on the `refused` ports come first. Undefined unless a visible container has the address. */
 export function listenersAt(
-  { services }: RunningAgent,
+  { engine }: RunningAgent,
   ip: Ip,
   refused: readonly number[],
 ): Listeners | undefined {
-  const container = services?.catalog.local?.find(
-    ({ addresses, foreign }) => addresses.includes(ip) || foreign?.addresses.includes(ip),
+  const container = engine.containers.find(({ endpoints }) =>
+    endpoints.some(({ addresses }) => addresses.includes(ip)),
   );
-  const sockets = container && boundSockets(container, 'tcp');
+  const sockets = container?.details && boundSockets({ id: container.id, pid: container.details.pid }, 'tcp');
   if (!sockets) return undefined;
   const onRefused = sockets.filter(({ port }) => refused.includes(port));
   const others = sockets.filter(({ address, port }) => !refused.includes(port) && !isLoopback(address));

@@ -22,7 +22,7 @@ import { addressesOf, announcedProject, isReachable } from '../../../services/dn
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
-import { pathsToSubnet } from './why.ts';
+import { pathsToSubnet } from './why-address.ts';
 import { hostAccessCommand } from './why-named-network.ts';
 
 const WAIT_MS = 1_000;

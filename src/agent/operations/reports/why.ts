@@ -1,101 +1,71 @@
-/**
- * `why` in the agent: finds out which host holds an address, how this host and the holder treat packets to it, and
- * whether it replies. src/diagnose/why/conclusion.ts draws the conclusion.
- */
-
+/** `why` in the agent: finds the addresses that the target means to the sender, and examines each. */
 import type { WhyAnswer } from '../../../api/answers.ts';
-import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
+import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
-import type {
-  Conclusion,
-  HostView,
-  Owner,
-  PathsToPeer,
-  PeerAnswer,
-  WhyObservations,
-} from '../../../api/why.ts';
-import type { Replica } from '../../../cluster/replica.ts';
-import { shownAddress } from '../../../cluster/state/address-claims.ts';
-import { awaitedAddress } from '../../../cluster/state/flannel-host.ts';
-import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
-import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
-import { networkFamilies, subnetRange } from '../../../config/network-config.ts';
-import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
-import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
-import { isCutOff } from '../../../diagnose/peers/diagnosis.ts';
-import { conclude } from '../../../diagnose/why/conclusion.ts';
-import { networkAt, separation } from '../../../diagnose/why/named-networks.ts';
-import { deadline } from '../../../lib/deadline.ts';
-import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
-import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
-import { type Family, type Ip, ipAdd, ipFamily, maskIp } from '../../../lib/net/ip.ts';
-import { pingOnce } from '../../../linux/icmp/ping.ts';
-import { nextProbePort } from '../../../linux/probe-ports.ts';
-import { probePort } from '../../../linux/tcp-probe.ts';
-import { nodeRef, type RunningAgent } from '../operation.ts';
-import {
-  type HostLeases,
-  holderOf,
-  leasesForPacket,
-  viewOfPeer,
-  viewOfThisHost,
-} from '../queries/host-view.ts';
+import { NO_ADDRESS } from '../../../api/why.ts';
+import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import type { RunningAgent } from '../operation.ts';
 import { listenersAt } from './listeners.ts';
-import { resolveAs } from './resolve-as.ts';
+import { lookUpAs, unresolvedFor } from './resolve-as.ts';
 import { listServices } from './services.ts';
-import { pathsToPeer } from './status.ts';
-import { CONNECT_MS, concludeInSlice, forHost, PING_MS, probeRemote } from './why-named-network.ts';
-import { restrictionVerdict } from './why-restricted.ts';
+import { examineAddress, locate } from './why-address.ts';
+import { examineFrom, senderAt } from './why-sender.ts';
 
-/** One run of `why` for an address in a subnet that some host holds. */
-interface Inquiry extends Params<'why'> {
-  readonly agent: RunningAgent;
-  readonly snapshot: HostLeases;
-  /** This host's subnet in the family of the address, or its slice of the address's named network. */
-  readonly own: Cidr;
-  readonly isNamed: boolean;
-  readonly signal: AbortSignal;
-}
+type Examine = (ip: Ip) => Promise<WhyAnswer>;
 
-type Probe = Pick<Inquiry, 'ip' | 'port' | 'signal'>;
-
-/** How many replicas of a service are examined. A host serves five such requests at once. */
-const REPLICAS_MAX = 4;
+/** How many addresses of a name or service are examined. A host serves five such requests at once. */
+const EXAMINED_MAX = 4;
 
 export async function why(
   agent: RunningAgent,
   params: Params<'why'>,
   signal: AbortSignal,
 ): Promise<WhyAnswer> {
-  const { name, from } = params;
-  const client = agent.names?.containers.find(({ addresses }) => from !== null && addresses.includes(from));
-  if (name === undefined || client === undefined) return await examineService(agent, params, signal);
-  const resolved = resolveAs(agent, client, name).filter((ip) => ipFamily(ip) === ipFamily(params.ip));
-  const ip = resolved.find((each) => each === params.ip) ?? resolved[0] ?? params.ip;
-  const answer = await examineService(agent, { ...params, ip }, signal);
-  if (resolved.length > 0 || answer.conclusion.kind !== 'works') return answer;
-  const unresolved = NETWORK_CAUSES.unresolved(client.name, name, ip);
-  const { text, fix } = agent.names?.obstacleFor(client, name) ?? unresolved;
-  return { ...answer, conclusion: { ...unresolved, text, fix } };
+  const { name, from, ip: expected } = params;
+  const sender = senderAt(agent, from);
+  const examine: Examine = async (ip) => {
+    const answer = sender
+      ? await examineFrom(agent, sender, { ...params, ip }, signal)
+      : await examineAddress(agent, { ...params, ip }, signal);
+    return withListeners(agent, answer);
+  };
+  if (name === undefined || sender === null) return await examineService(agent, expected, examine);
+
+  const lookup = lookUpAs(agent, sender, name, ipFamily(expected));
+  const withLookup = (answer: WhyAnswer): WhyAnswer => ({ ...answer, facts: { ...answer.facts, lookup } });
+  const addresses = lookup.addresses.slice(0, EXAMINED_MAX);
+  const answers = await Promise.all(addresses.map((ip) => examineService(agent, ip, examine)));
+  const worst = worstOf(answers);
+  if (worst !== undefined) return withLookup(worst);
+
+  // What keeps the sender from the address usually explains the missing name too.
+  const direct = expected === NO_ADDRESS ? null : await examineService(agent, expected, examine);
+  if (direct?.conclusion.kind === 'cause') return withLookup(direct);
+  const reachable = direct?.conclusion.kind === 'works' ? expected : null;
+  const conclusion = unresolvedFor(agent, sender, name, reachable);
+  return withLookup({ ...(direct ?? locate(agent, params)), conclusion });
 }
 
-/** For a service, examines the replicas that get connections, and reports on the first that fails. */
-async function examineService(
-  agent: RunningAgent,
-  params: Params<'why'>,
-  signal: AbortSignal,
-): Promise<WhyAnswer> {
-  const service = listServices(agent).find(({ address }) => address === params.ip);
-  const replicas = service?.replicas.filter(({ active }) => active).slice(0, REPLICAS_MAX) ?? [];
-  const answers = await Promise.all(
-    replicas.map(({ address: ip }) => examine(agent, { ...params, ip }, signal)),
-  );
-  const failed = answers.find(({ conclusion }) => conclusion.kind !== 'works');
-  const answer = withListeners(agent, failed ?? answers[0] ?? (await examine(agent, params, signal)));
+/** For a service, examines the replicas that get connections. */
+async function examineService(agent: RunningAgent, ip: Ip, examine: Examine): Promise<WhyAnswer> {
+  const service = listServices(agent).find(({ address }) => address === ip);
+  const replicas = service?.replicas.filter(({ active }) => active).slice(0, EXAMINED_MAX) ?? [];
+  const answers = await Promise.all(replicas.map(({ address }) => examine(address)));
+  const answer = worstOf(answers) ?? (await examine(ip));
   if (service === undefined) return answer;
   // No host holds the address of a service.
   const isEmpty = answer.conclusion.code === 'no-lease';
   return { ...answer, service, ...(isEmpty && { conclusion: NETWORK_CAUSES.noReplica(service.name) }) };
+}
+
+/** The first that fails, with the addresses that work. */
+function worstOf(answers: readonly WhyAnswer[]): WhyAnswer | undefined {
+  const failed = answers.find(({ conclusion }) => conclusion.kind !== 'works');
+  const working = answers
+    .filter(({ conclusion }) => conclusion.kind === 'works')
+    .map(({ facts }) => facts.ip);
+  if (failed === undefined || working.length === 0) return failed ?? answers[0];
+  return { ...failed, facts: { ...failed.facts, working } };
 }
 
 function withListeners(agent: RunningAgent, answer: WhyAnswer): WhyAnswer {
@@ -103,196 +73,4 @@ function withListeners(agent: RunningAgent, answer: WhyAnswer): WhyAnswer {
   if (port?.state !== 'closed') return answer;
   const listeners = there?.kind === 'view' ? there.view.listeners : listenersAt(agent, ip, [port.number]);
   return { ...answer, ...(listeners && { listeners }) };
-}
-
-async function examine(agent: RunningAgent, params: Params<'why'>, signal: AbortSignal): Promise<WhyAnswer> {
-  const verdict = await restrictionVerdict(agent, params);
-  if (verdict.kind === 'denied') return await examinePath(agent, params, signal, verdict.conclusion);
-  const answer = await examinePath(agent, { ...params, from: verdict.from }, signal, null);
-  const text = `${answer.conclusion.text} ${verdict.note}`.trim();
-  return { ...answer, conclusion: { ...answer.conclusion, text } };
-}
-
-/** With a `denial`, nothing is probed. */
-async function examinePath(
-  agent: RunningAgent,
-  params: Params<'why'>,
-  signal: AbortSignal,
-  denial: Conclusion | null,
-): Promise<WhyAnswer> {
-  const { ip, from } = params;
-  const snapshot = leasesForPacket(agent, ip, from ?? ip);
-  if (snapshot === null) throw new TsflannelError(noNetwork());
-  const own = snapshot.own && subnetOf(snapshot.own, ipFamily(ip));
-  const networks = agent.dataPlane.networks.list;
-  const [source, target] = [networkAt(networks, from), networkAt(networks, ip)];
-  const local = source === undefined ? own : source.slice;
-  if (from !== null && (local === null || !cidrContains(local, from)))
-    throw new TsflannelError(sourceNotLocal(from, local));
-  const owner = target ? sliceOwner(agent, snapshot, target, ip) : ownerOf(agent, snapshot, ip);
-  const name = agent.names?.scope.directory.fullNameOf(ip) ?? null;
-  const host = agent.options.name;
-  const nothing = { ip, from, host, owner, path: null, here: null, there: null, ping: null };
-  const apart = separation(networks, { ...nothing, isInDefault: owner.kind !== 'outside' }) ?? denial;
-  if (apart !== null) return { facts: nothing, conclusion: apart, name };
-  const network = target?.network.name;
-  if (network !== undefined && owner.kind === 'own') {
-    const facts = { ...nothing, ...(await probeAsHost(gatewayOf(owner.subnet), { ...params, signal })) };
-    return { facts, conclusion: concludeInSlice(facts, network), name };
-  }
-  if (network !== undefined && owner.kind !== 'peer')
-    return { facts: nothing, conclusion: NETWORK_CAUSES.noSlice(ip, network), name };
-  const near = target === undefined ? own : target.slice;
-  if (near === null || !('subnet' in owner)) return { facts: nothing, conclusion: conclude(nothing), name };
-
-  const inquiry = { ...params, agent, snapshot, own: near, isNamed: network !== undefined, signal };
-  const lease = holderOf(snapshot, ip);
-  if (owner.kind === 'own' || lease === undefined) {
-    const facts = { ...nothing, ...(await observeLocal(inquiry)) };
-    return { facts, conclusion: conclude(facts), name };
-  }
-  // A slice takes the path of its holder's subnet.
-  const subnet = (network === undefined ? null : lease.subnet) ?? owner.subnet;
-  const paths = pathsToSubnet(agent, subnet);
-  const dead = paths !== null && isCutOff(paths) ? { lease, subnet, paths } : null;
-  const [observed] = await Promise.all([
-    observeRemote(inquiry, lease),
-    dead && agent.outages.examine(dead, signal),
-  ]);
-  const facts = { ...nothing, path: paths, ...observed };
-  if (network !== undefined && observed === null)
-    return { facts, conclusion: NETWORK_DOUBTS.untested(ip, params.port, network, owner.name), name };
-  const conclusion = conclude(facts, dead && agent.outages.diagnose(dead));
-  return {
-    facts,
-    conclusion: target && from === null ? forHost(agent, target, facts, conclusion) : conclusion,
-    name,
-  };
-}
-
-async function observeLocal(inquiry: Inquiry): Promise<Partial<WhyObservations>> {
-  const { agent, snapshot, own, ip, port, signal } = inquiry;
-  // Traces packets that arrive from an arbitrary address outside this host's subnet.
-  const query = { src: ipAdd(cidrBase(own), -1), dst: ip, isTunnelled: false, ...(port && { port }) };
-  const [here, tried] = await Promise.all([viewOfThisHost(agent, snapshot, query, signal), tryPort(inquiry)]);
-  return { here, ...tried };
-}
-
-/** Null if an address of a named network cannot be probed. */
-async function observeRemote(inquiry: Inquiry, peer: Lease): Promise<Partial<WhyObservations> | null> {
-  const { own, from, isNamed, signal } = inquiry;
-  const [views, probed] = await Promise.all([
-    viewsOfBoth(inquiry, peer),
-    isNamed ? probeRemote(from ?? cidrBase(own), inquiry, signal) : probeAsHost(cidrBase(own), inquiry),
-  ]);
-  return probed && { ...views, ...probed };
-}
-
-async function probeAsHost(source: Ip, probe: Probe): Promise<Pick<WhyObservations, 'ping' | 'port'>> {
-  const { ip, signal } = probe;
-  const [ping, tried] = await Promise.all([
-    pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal }),
-    tryPort(probe, source),
-  ]);
-  const rttMs = ping.kind === 'answered' ? ping.rttMs : null;
-  return { ...tried, ping: ping.kind === 'unable' ? null : { answered: rttMs !== null, rttMs } };
-}
-
-async function tryPort({ ip, port, signal }: Probe, source?: Ip): Promise<Pick<WhyObservations, 'port'>> {
-  if (port === undefined) return {};
-  const probe = { to: ip, port, sourcePort: nextProbePort(), ...(source && { source }) };
-  const state = await probePort(probe, deadline(CONNECT_MS, signal));
-  return { port: { number: port, state } };
-}
-
-/** Each host is asked about the path by which the other one sends, which may differ by direction. */
-async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObservations, 'here' | 'there'>> {
-  const { agent, snapshot, own, ip, from, port, signal } = inquiry;
-  // Without --from, the first address that Docker gives to a container stands for any container of this host.
-  const packet = { src: from ?? ipAdd(cidrBase(own), 2), dst: ip, ...(port && { port }) };
-  const device = tunnelOf(snapshot.config)?.device(ipFamily(ip));
-  const usesTunnel = (view: HostView | null): boolean =>
-    device !== undefined && view?.out.route?.iface === device;
-  const direct = await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled: false }, signal);
-  const response = await viewOfPeer(agent, peer, { ...packet, isTunnelled: usesTunnel(direct) }, signal);
-  // An older agent ignores the port, and evaluates its firewall for a ping.
-  const there: PeerAnswer =
-    response.kind === 'view' && response.view.port !== port ? { kind: 'old' } : response;
-  const isTunnelled = usesTunnel(
-    response.kind === 'view' && response.view.out.route ? response.view : direct,
-  );
-  return {
-    there,
-    here: isTunnelled ? await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled }, signal) : direct,
-  };
-}
-
-function ownerOf(
-  { connectedReplica: replica }: RunningAgent,
-  { config, own, peers }: HostLeases,
-  ip: Ip,
-): Owner {
-  const networks = networkFamilies(config).flatMap((family) => subnetRange(config, family)?.network ?? []);
-  const holds = (lease: Lease): Cidr | undefined =>
-    subnetsOf(lease).find((subnet) => cidrContains(subnet, ip));
-  const ours = own === null ? undefined : holds(own);
-  if (own !== null && ours !== undefined) return { kind: 'own', subnet: ours, state: own.state };
-  for (const lease of peers) {
-    const subnet = holds(lease);
-    if (subnet !== undefined) return peerOwner(replica, lease, subnet, ipFamily(ip));
-  }
-  if (!networks.some((network) => cidrContains(network, ip))) {
-    const allowedBy = config.AllowedSources?.find((range) => cidrContains(range, ip));
-    return { kind: 'outside', networks, ...(allowedBy && { allowedBy }) };
-  }
-  const [, holder] =
-    [...(replica?.state?.reservations ?? [])].find(([subnet]) => cidrContains(subnet, ip)) ?? [];
-  return { kind: 'none', reservedFor: holder === undefined ? null : nodeRef(replica, holder).name };
-}
-
-/** The host whose slice of a named network contains the address. */
-function sliceOwner(
-  { connectedReplica: replica }: RunningAgent,
-  snapshot: HostLeases,
-  on: NetworkOnHost,
-  ip: Ip,
-): Owner {
-  const length = sliceLength(on.network.range);
-  const subnet = cidrOf(maskIp(ip, length), length);
-  if (subnet === on.slice) return { kind: 'own', subnet, state: 'active' };
-  const lease = holderOf(snapshot, ip);
-  return lease ? peerOwner(replica, lease, subnet, 4) : { kind: 'none', reservedFor: null };
-}
-
-function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: Family): Owner {
-  const { nodeId: id, attributes, state } = lease;
-  const publicIp = shownAddress(family === 4 ? attributes.publicIp : attributes.publicIpv6);
-  const reserved = awaitedAddress(lease) !== null || replica?.state?.reservations.get(subnet) === id;
-  const nat = attributes.behindNat && { behindNat: true };
-  return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, ...nat, subnet, state, reserved };
-}
-
-export function pathsToSubnet(
-  { dataPlane, connectedReplica: replica }: RunningAgent,
-  subnet: Cidr,
-): PathsToPeer | null {
-  const path = dataPlane.paths.detailed.get(subnet);
-  const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
-  return path === undefined || lease === undefined
-    ? null
-    : pathsToPeer({ dataPlane, connectedReplica: replica }, lease, path);
-}
-
-function noNetwork(): UserError {
-  const text = 'This host has not received the network configuration yet.';
-  return userError('no-network', EXIT.failed, text, 'Check "tsflannel status".');
-}
-
-function sourceNotLocal(from: Ip, own: Cidr | null): UserError {
-  return userError(
-    'not-of-this-host',
-    EXIT.usage,
-    `--from ${from} is not in the subnet of this host${own === null ? '' : ` (${own})`}.`,
-    `Run the command on the host that has that container. For an external host, "tsflannel why ${from}" shows whether it may connect to containers.`,
-  );
 }

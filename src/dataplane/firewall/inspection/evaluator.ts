@@ -23,6 +23,8 @@ export interface Packet {
   /** The source port; left out if it is arbitrary. */
   readonly sourcePort?: number;
   readonly state: 'new' | 'established';
+  /** The destination before NAT; left out if the packet was not translated. */
+  readonly originalDst?: Ip;
   /** The bits that are known to be set in the packet's mark. */
   readonly mark?: number;
 }
@@ -87,6 +89,18 @@ export function evaluatePacket(ruleset: Ruleset, hooks: readonly Hook[], packet:
   if (doubtful !== undefined)
     return { verdict: 'unsure', rule: doubtful.end === 'drop' ? doubtful.rule : doubtful.possibleDrop };
   return { verdict: 'pass', rule: null };
+}
+
+/** Where Docker's NAT sends a packet for an address of this host; null if it leaves the packet alone. */
+export function dockerTranslation(
+  { iptables }: Ruleset,
+  packet: Packet,
+): Pick<Packet, 'dst' | 'port'> | null {
+  const rules = iptables.flatMap((variant) => variant.get('nat')?.get('DOCKER')?.rules ?? []);
+  const first = rules.find((text) => iptablesRule(text, packet).match === 'yes') ?? '';
+  const [, address = '', port] = / --to-destination \[?([\da-f.:]+)\]?:(\d+)/.exec(first) ?? [];
+  const dst = parseIp(address);
+  return dst === undefined ? null : { dst, port: Number(port) };
 }
 
 /** A rule or policy that drops the packet if the packet gets that far. */
@@ -226,7 +240,8 @@ const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) =>
   '-i': (value, packet) => named(value, packet.in),
   '-o': (value, packet) => named(value, packet.out),
   '-p': (value, { protocol }) => protocolIs(value, protocol),
-  '--ctstate': (value, { state }) => stateIs(value, state),
+  '--ctstate': (value, { state, originalDst }) =>
+    originalDst && value.split(',').includes('DNAT') ? 'yes' : stateIs(value, state),
   '--state': (value, { state }) => stateIs(value, state),
   '--dport': (value, { port }) => inPortList(value, port),
   '--dports': (value, { port }) => inPortList(value, port),
@@ -234,7 +249,8 @@ const IPTABLES_TESTS: Readonly<Record<string, (value: string, packet: Packet) =>
   '--sports': (value, { sourcePort }) => inPortList(value, sourcePort),
   '--icmp-type': (value, { state }) => yesIf(value === 'any' || value === (state === 'new' ? '8' : '0')),
   '--dst-type': (value, { out }) => addressTypeIs(value, out),
-  '--ctorigdst': (value, { src, dst, state }) => within(value, state === 'new' ? dst : src),
+  '--ctorigdst': (value, { src, dst, originalDst = dst, state }) =>
+    within(value, state === 'new' ? originalDst : src),
   '--mark': (value, packet) => hasMark(value.split('/'), packet),
   '--comment': () => 'yes',
 };

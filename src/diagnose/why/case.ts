@@ -1,0 +1,68 @@
+/** Everything that the command `why` has gathered about one question, from which causes.ts concludes. Pure. */
+import type { WhyAnswer } from '../../api/answers.ts';
+import type { Container } from '../../api/applications.ts';
+import { addressesOf } from '../../api/connections.ts';
+import type { NetworkDetails } from '../../api/networks.ts';
+import { type Ip, isLoopback, parseIp } from '../../lib/net/ip.ts';
+import { type ContainerIndex, commonNetwork } from '../connections/container-index.ts';
+
+export interface Question {
+  /** The containers of all hosts. */
+  readonly index: ContainerIndex;
+  /** Why they could not be listed; null if they were. */
+  readonly listFailure: string | null;
+  /** An address, or a name in lower case. */
+  readonly target: string;
+  readonly port: number | undefined;
+  /** The value of `--from`. */
+  readonly source: string | null;
+  /** The container that `source` means, or the owner of its network. */
+  readonly client: Container | undefined;
+  /** The container that the user probably means by the target. */
+  readonly meant: Container | undefined;
+}
+
+export interface Case extends Question {
+  /** What the sender's host has found. Null if there was no address to examine. */
+  readonly answer: WhyAnswer | null;
+  /** The host that the target is a name or an address of. */
+  readonly targetHost: string | undefined;
+  /** For a client with the network mode host, the named network to which its host would need access. */
+  readonly entered: Pick<NetworkDetails, 'name' | 'hostAccess'> | undefined;
+}
+
+/** If no holder of a name shares a network with the client, that of its own project should. */
+export function containerMeant(
+  index: ContainerIndex,
+  target: string,
+  client?: Container,
+): Container | undefined {
+  const holders = index.find(target, client);
+  const [nearest] = holders;
+  if (nearest === undefined || !client?.project || commonNetwork(nearest, client)) return nearest;
+  return holders.find(({ project, removed }) => project === client.project && !removed) ?? nearest;
+}
+
+/** On all its networks, those of the cluster first. */
+export function allAddressesOf({ networks }: Container): readonly Ip[] {
+  return networks.flatMap(({ addresses }) => addresses);
+}
+
+/** The container that has or had the examined address. One of a local network counts only on the client's host. */
+export function examinedContainer({ index, answer, client }: Case): Container | undefined {
+  if (answer === null) return undefined;
+  const { ip } = answer.facts;
+  const holders = index.find(ip);
+  return holders.find((one) => addressesOf(one).includes(ip)) ?? holders[0] ?? index.on(client?.node.id, ip);
+}
+
+/** Whether the target is a name for which the sender gets no address. */
+export function isUnresolved({ answer }: Case): boolean {
+  return answer === null || answer.conclusion.code === 'name-unresolved';
+}
+
+/** Whether the target is localhost, as seen from a container. */
+export function isSenderItself({ source, target }: Question): boolean {
+  const ip = parseIp(target);
+  return source !== null && (ip === undefined ? target === 'localhost' : isLoopback(ip));
+}

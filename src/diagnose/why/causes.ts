@@ -1,0 +1,230 @@
+/**
+ * The conclusion of `tsflannel why`: the first of one ordered list of causes that applies. Each reads only the
+ * gathered facts, and never another's result. Pure.
+ */
+import type { Container } from '../../api/applications.ts';
+import type { CauseCode } from '../../api/problems/cause-codes.ts';
+import { cause } from '../../api/problems/conclusions.ts';
+import { containerFault } from '../../api/problems/container-conclusions.ts';
+import { list } from '../../api/problems/definition.ts';
+import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import type { Conclusion } from '../../api/why.ts';
+import { DOMAIN } from '../../config/domain.ts';
+import { parseIp } from '../../lib/net/ip.ts';
+import { DEFAULT_BRIDGE } from '../../runtime/names.ts';
+import { isInDomain, qualifiersOf, splitName } from '../../services/catalog/name-grammar.ts';
+import { commonNetwork } from '../connections/container-index.ts';
+import { refusal } from '../connections/refusal.ts';
+import { separated, usesHostNetwork } from '../connections/separation.ts';
+import { allAddressesOf, type Case, examinedContainer, isSenderItself, isUnresolved } from './case.ts';
+import { loopbackConclusion, namedNetworkAt, withoutClusterAddress } from './container-causes.ts';
+import { notesOn } from './notes.ts';
+
+type Cause = (facts: Case) => Conclusion | null;
+
+const CAUSES: readonly Cause[] = [
+  // The sender
+  loopback,
+  senderWithoutAddress,
+  noHostAccess,
+  outsideForHost,
+  unknownRoute,
+  // The name
+  noReplica,
+  outdatedName,
+  nameForHost,
+  dottedHostname,
+  unresolvedName,
+  unlistedName,
+  shadowedName,
+  // The networks
+  addressOfOtherHost,
+  noCommonNetwork,
+  // The receiver
+  containerState,
+  refusedPort,
+  // The routes, rules and probes
+  packets,
+];
+
+/** The results of probes that the state of the container explains better. */
+const SYMPTOMS: readonly (CauseCode | 'unknown')[] = [
+  'nobody-here',
+  'nobody-there',
+  'container-silent',
+  'port-closed',
+  'port-filtered',
+  'unknown',
+];
+
+/** Null if the target is a name that nobody has. */
+export function concludeCase(facts: Case): Conclusion | null {
+  for (const find of CAUSES) {
+    const conclusion = find(facts);
+    if (conclusion === null) continue;
+    // If only some addresses fail, a connection's fate depends on which it gets. The code still names the fault.
+    const kind = facts.answer?.facts.working ? 'unknown' : conclusion.kind;
+    return { ...conclusion, kind, text: [conclusion.text, ...notesOn(facts, conclusion)].join(' ') };
+  }
+  return null;
+}
+
+function hasResult({ answer }: Case, codes: readonly (CauseCode | 'unknown')[]): boolean {
+  return codes.some((code) => code === answer?.conclusion.code);
+}
+
+function loopback(facts: Case): Conclusion | null {
+  const { index, target, source, client } = facts;
+  return source !== null && isSenderItself(facts) ? loopbackConclusion(index, target, source, client) : null;
+}
+
+/** The probes came from the host, so they do not show what separates the two containers. */
+function senderWithoutAddress({ index, client, meant }: Case): Conclusion | null {
+  if (client === undefined || meant === undefined || allAddressesOf(client).length > 0) return null;
+  return withoutClusterAddress(index, meant, client);
+}
+
+function noHostAccess({ client, entered }: Case): Conclusion | null {
+  if (client === undefined || entered === undefined) return null;
+  const { name, hostAccess = [] } = entered;
+  if (hostAccess === 'all' || hostAccess.includes(client.node.name)) return null;
+  return NETWORK_CAUSES.noHostAccess(client.name, client.node.name, name, hostAccess);
+}
+
+function outsideForHost(facts: Case): Conclusion | null {
+  const { client, target } = facts;
+  if (client === undefined || !usesHostNetwork(client) || !hasResult(facts, ['outside'])) return null;
+  return NETWORK_DOUBTS.outsideForHost(target);
+}
+
+/** An agent of 0.4.0, or one that cannot read its runtime, knows only the cluster's networks. */
+function unknownRoute(facts: Case): Conclusion | null {
+  const { index, target, targetHost, client, answer } = facts;
+  if (client === undefined || answer?.facts.from == null) return null;
+  if (answer.facts.network !== undefined || answer.facts.lookup !== undefined) return null;
+  const onLocal: Container = { ...client, networks: client.networks.filter(({ kind }) => kind === 'local') };
+  const isNeighbour = !parseIp(target) && index.find(target).some((one) => commonNetwork(onLocal, one));
+  const mayLeaveElsewhere =
+    client.networks.length > 1 && hasResult(facts, ['egress-denied', 'network-internal']);
+  const isHost = targetHost !== undefined && hasResult(facts, ['networks-isolated']);
+  const isUntested = isNeighbour || mayLeaveElsewhere || isHost || hasResult(facts, ['outside']);
+  return isUntested ? NETWORK_DOUBTS.unknownRoute(client.name, client.node.name) : null;
+}
+
+function noReplica(facts: Case): Conclusion | null {
+  const { index, target, client, meant, answer } = facts;
+  if (answer?.service && hasResult(facts, ['no-replica']))
+    return index.noReplica(answer.service.name, client);
+  const isDown = meant?.replicaOf === target && allAddressesOf(meant).length === 0;
+  return isDown && isUnresolved(facts) ? index.noReplica(target, client) : null;
+}
+
+/** Compares where the cluster's DNS or a service has led with what the containers' own hosts say. */
+function outdatedName({ index, target, answer }: Case): Conclusion | null {
+  if (answer === null || answer.facts.lookup?.resolver === 'runtime') return null;
+  const { facts, service } = answer;
+  if (service === undefined) return parseIp(target) ? null : index.misdirection(target, [facts.ip]);
+  const active = service.replicas.filter((replica) => replica.active).map(({ address }) => address);
+  return index.misdirection(service.name, active);
+}
+
+/** A program of a host can rely only on full names, and on a named network only on that with the network. */
+function nameForHost({ index, target, client, answer }: Case): Conclusion | null {
+  if (client?.state !== 'running' || !usesHostNetwork(client)) return null;
+  if (parseIp(target) || answer?.conclusion.kind !== 'works') return null;
+  const { ip } = answer.facts;
+  const [label] = splitName(target);
+  const network = namedNetworkAt(index, ip)?.toLowerCase();
+  if (network === undefined)
+    return isInDomain(target) ? null : NETWORK_DOUBTS.nameForHost(target, ip, `${label}.${DOMAIN}`);
+  if (isInDomain(target) && qualifiersOf(target, 'network').includes(network)) return null;
+  return { ...NETWORK_CAUSES.unresolved(client.name, target, ip), fix: `Use ${label}.${network}.${DOMAIN}.` };
+}
+
+function dottedHostname(facts: Case): Conclusion | null {
+  const { index, target, client, meant } = facts;
+  const holder = index.containers.find(({ hostname }) => hostname === target);
+  if (holder === undefined || meant !== undefined || !isUnresolved(facts)) return null;
+  const network = (client && commonNetwork(holder, client)) ?? holder.networks[0];
+  return (
+    withoutClusterAddress(index, holder, client) ??
+    NETWORK_CAUSES.dottedHostname(target, holder.name, holder.node.name, network?.name ?? 'NETWORK')
+  );
+}
+
+function unresolvedName(facts: Case): Conclusion | null {
+  const { index, target, client, meant, answer } = facts;
+  if (!isUnresolved(facts) || meant === undefined) return null;
+  const fault = withoutClusterAddress(index, meant, client);
+  // On the default bridge, `--link` writes names into /etc/hosts.
+  const mayHaveLink = client?.networks.some(({ name }) => name === DEFAULT_BRIDGE);
+  const isCertain = answer?.facts.lookup?.resolver === 'cluster' && !mayHaveLink;
+  if (fault?.kind === 'unknown' && isCertain) return null;
+  return fault ?? index.missingName(target, meant, client);
+}
+
+/** For a name that no listed container has, but another may. */
+function unlistedName(facts: Case): Conclusion | null {
+  const { index, target, client, answer } = facts;
+  if (!isNobody(facts)) return null;
+  const nobody = index.unknownName(target, client);
+  if (nobody.code !== 'name-unresolved') return nobody;
+  if (client === undefined || answer?.facts.lookup?.resolver !== 'unknown') return null;
+  return NETWORK_DOUBTS.unknownAliases(nobody, client.name);
+}
+
+function isNobody(facts: Case): boolean {
+  return isUnresolved(facts) && facts.meant === undefined && facts.targetHost === undefined;
+}
+
+/** Opening the way to the namesake would be the wrong fix. */
+function shadowedName(facts: Case): Conclusion | null {
+  const { target, answer } = facts;
+  const own = answer?.facts.lookup?.shadowed;
+  if (own === undefined || answer?.conclusion.kind !== 'cause') return null;
+  return { ...answer.conclusion, fix: `Use ${target}.${own.network}, or give the services different names.` };
+}
+
+/** For an address that a container has on a local network of another host than the client's. */
+function addressOfOtherHost(facts: Case): Conclusion | null {
+  const { index, client, answer } = facts;
+  if (client === undefined || answer?.facts.owner.kind !== 'outside') return null;
+  const { ip, ping } = answer.facts;
+  const isSilent = ping?.answered === false && hasResult(facts, ['unknown', 'nobody-here']);
+  if (!isSilent || examinedContainer(facts) !== undefined) return null;
+  const holders = index.containers.filter((one) => allAddressesOf(one).includes(ip));
+  if (holders.length === 0) return null;
+  return cause(
+    'outside',
+    `${ip} is the address of ${list(holders.map(({ name, node }) => `${name} on ${node.name}`))} in a local network, which other hosts cannot reach.`,
+    "Use the container's name, and run this command again with it.",
+  );
+}
+
+function noCommonNetwork(facts: Case): Conclusion | null {
+  const { client } = facts;
+  const server = examinedContainer(facts);
+  if (client === undefined || server === undefined || commonNetwork(server, client)) return null;
+  return hasResult(facts, ['networks-isolated']) ? separated(client, server) : null;
+}
+
+/** A paused container even accepts connections. A failing health check keeps nobody from connecting. */
+function containerState(facts: Case): Conclusion | null {
+  const server = examinedContainer(facts);
+  if (server === undefined) return null;
+  const fault = server.unavailable ? facts.index.faultOf(server) : containerFault(server);
+  if (fault === null || fault.code === 'container-unhealthy') return null;
+  const seemsToWork = facts.answer?.conclusion.kind === 'works' && fault.code === 'container-paused';
+  return seemsToWork || hasResult(facts, SYMPTOMS) ? fault : null;
+}
+
+function refusedPort(facts: Case): Conclusion | null {
+  const { answer, port } = facts;
+  const server = examinedContainer(facts);
+  if (answer === null || port === undefined || server === undefined || server.stale) return null;
+  return hasResult(facts, ['port-closed']) ? refusal(server, answer.facts.ip, port, answer.listeners) : null;
+}
+
+function packets(facts: Case): Conclusion | null {
+  return isNobody(facts) ? null : (facts.answer?.conclusion ?? null);
+}

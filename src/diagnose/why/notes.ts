@@ -1,0 +1,158 @@
+/** The sentences that `why` adds to a conclusion. None changes the verdict. Pure. */
+import type { Container, ContainerNetwork } from '../../api/applications.ts';
+import { containerFault } from '../../api/problems/container-conclusions.ts';
+import { commandWord, list, plural } from '../../api/problems/definition.ts';
+import type { Conclusion } from '../../api/why.ts';
+import { DOMAIN } from '../../config/domain.ts';
+import { parseIp } from '../../lib/net/ip.ts';
+import { splitName } from '../../services/catalog/name-grammar.ts';
+import { commonNetwork } from '../connections/container-index.ts';
+import { usesHostNetwork } from '../connections/separation.ts';
+import { type Case, examinedContainer } from './case.ts';
+import { namedNetworkAt } from './container-causes.ts';
+
+type Note = (facts: Case, conclusion: Conclusion) => string | null;
+
+const NOTES: readonly Note[] = [
+  workingAddresses,
+  runningWithFault,
+  survivedStopSignal,
+  shadowedName,
+  severalProjects,
+  hiddenReplicas,
+  publishedPort,
+  unconfirmedAddress,
+  formerOwner,
+  stoppedNamesake,
+  hostNetwork,
+  missingList,
+];
+
+export function notesOn(facts: Case, conclusion: Conclusion): readonly string[] {
+  return NOTES.flatMap((note) => note(facts, conclusion) ?? []);
+}
+
+function workingAddresses({ target, answer }: Case): string | null {
+  const working = answer?.facts.working;
+  return working
+    ? `Only some connections are affected: ${target} also leads to ${list(working)}, where they work.`
+    : null;
+}
+
+function formerOwner({ index, target }: Case): string | null {
+  const ip = parseIp(target);
+  return (ip && index.formerOwnerNote(ip)) || null;
+}
+
+function runningWithFault(facts: Case, { code }: Conclusion): string | null {
+  const server = examinedContainer(facts);
+  const fault = server?.state === 'running' ? containerFault(server) : null;
+  return fault === null || fault.code === code ? null : fault.text;
+}
+
+function survivedStopSignal({ index, target, client, answer }: Case): string | null {
+  const holders = index.find(answer?.service?.name ?? target, client);
+  const survivor = holders.find(
+    (one) => one.stopping && !one.stale && (!client || commonNetwork(one, client)),
+  );
+  if (survivor === undefined) return null;
+  const { name, node, replicaOf } = survivor;
+  const service = replicaOf ? `, and from service ${replicaOf} and DNS while another replica is healthy` : '';
+  return `${name} on ${node.name} got its stop signal and still runs, so it is withdrawn from proxies${service}. Unless it is shutting down, run "docker restart ${commandWord(name, 'CONTAINER')}" there.`;
+}
+
+function shadowedName(facts: Case): string | null {
+  const { target, answer } = facts;
+  const own = answer?.facts.lookup?.shadowed;
+  const server = examinedContainer(facts);
+  if (own === undefined || server === undefined) return null;
+  return `The name ${target} leads to ${server.name}, and not to the project's own ${own.container}, which is ${target}.${own.network}.`;
+}
+
+function severalProjects({ index, target, client, answer }: Case): string | null {
+  const network = answer === null ? undefined : namedNetworkAt(index, answer.facts.ip);
+  if (client === undefined || network === undefined) return null;
+  const hasName = ({ networks, replicaOf }: Container): boolean =>
+    networks.some((each) => each.name === network && (replicaOf === target || each.names.includes(target)));
+  const holders = index.find(target, client).filter((one) => one.state === 'running' && hasName(one));
+  const projects = [...new Set(holders.flatMap(({ project }) => project ?? []))].sort();
+  const isIntended = holders.every(
+    ({ project, replicaOf, sharesService }) => project === null || (replicaOf === target && sharesService),
+  );
+  if (projects.length < 2 || isIntended) return null;
+  return `Note that several Compose projects have a ${target} on network ${network} (${list(projects)}), so ${client.name} may reach the wrong one.`;
+}
+
+/** Clustered software that looks for its peers under such a name forms one island on each host. */
+function hiddenReplicas(facts: Case): string | null {
+  const { index, target, client, answer } = facts;
+  const server = examinedContainer(facts);
+  if (client === undefined || server === undefined || answer?.facts.lookup?.resolver !== 'runtime')
+    return null;
+  const [label] = splitName(target);
+  const networkTo = (replica: Container): ContainerNetwork | undefined =>
+    commonNetwork(
+      { ...replica, networks: replica.networks.filter(({ names }) => names.includes(label)) },
+      client,
+    );
+  const hidden = index
+    .find(target, client)
+    .filter(
+      (one) => one.state === 'running' && one.node.id !== client.node.id && one.project === server.project,
+    )
+    .filter(networkTo);
+  const network = hidden[0] && networkTo(hidden[0]);
+  if (network === undefined) return null;
+  const onShared =
+    server.project === null ? `${label}.${DOMAIN}` : `${label}.${server.project}.project.${DOMAIN}`;
+  const complete =
+    network.kind === 'named' ? `tasks.${label} or ${label}.${network.name}.${DOMAIN}` : onShared;
+  const hosts = list([...new Set(hidden.map(({ node }) => node.name))]);
+  return `${target} lists only the containers on ${client.node.name}, and hides ${plural(hidden.length, 'replica')} on ${hosts}. To list all, use ${complete}.`;
+}
+
+function publishedPort({ index, targetHost, port, client }: Case, { kind, code }: Conclusion): string | null {
+  if (targetHost === undefined || port === undefined || client === undefined) return null;
+  const containers = index.containers.filter(({ node }) => node.name === targetHost);
+  const publisher = containers.find(({ ports }) =>
+    ports.some(({ protocol, hostPort }) => protocol === 'tcp' && hostPort === port),
+  );
+  const publishes = publisher && `${publisher.name} publishes port ${port} on ${targetHost}`;
+  if (kind === 'works') return publishes ? `${publishes}.` : null;
+  if (code !== 'port-closed' && code !== 'unknown') return null;
+  if (publishes) return `${publishes}; check that it is not only on 127.0.0.1.`;
+  // A learner is told neither images nor ports.
+  if (containers.some(({ image }) => image === null)) return null;
+  return `No container there publishes port ${port}; "expose" does not publish a port.`;
+}
+
+function unconfirmedAddress(facts: Case, { kind }: Conclusion): string | null {
+  const holder = examinedContainer(facts);
+  if (kind !== 'works' || parseIp(facts.target) || !holder?.stale) return null;
+  return `${holder.node.name} has not confirmed that ${holder.name} still has this address.`;
+}
+
+/** A stopped container has no DNS name, so without a sender the name may have led to another application's. */
+function stoppedNamesake(facts: Case): string | null {
+  const { index, target, source } = facts;
+  const examined = examinedContainer(facts);
+  if (source !== null || parseIp(target) || examined === undefined) return null;
+  const isOfOtherApplication = (one: Container): boolean =>
+    one.networks.some(({ kind }) => kind !== 'local') &&
+    (one.project !== examined.project || !commonNetwork(one, examined));
+  const [fault] = index
+    .find(target)
+    .filter(isOfOtherApplication)
+    .flatMap((one) => containerFault(one) ?? []);
+  return fault ? `The name also belongs to another application: ${fault.text}` : null;
+}
+
+function hostNetwork({ client, answer }: Case, { code }: Conclusion): string | null {
+  if (client === undefined || !usesHostNetwork(client) || answer === null || code === 'networks-isolated')
+    return null;
+  return `${client.name} has the network mode host, so it counts as ${client.node.name}.`;
+}
+
+function missingList({ listFailure }: Case): string | null {
+  return listFailure === null ? null : `The state of the containers was not checked: ${listFailure}`;
+}

@@ -1,0 +1,55 @@
+/**
+ * The conclusion about a container's packets that do not stay on a network of the cluster: those to a
+ * neighbour on a local network, to its host, or through its gateway. Pure.
+ */
+import { CAUSES, DOUBTS, works } from '../../api/problems/conclusions.ts';
+import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import type { Conclusion, Evaluation, WhyObservations } from '../../api/why.ts';
+import type { Endpoint, Route } from '../topology/topology.ts';
+
+/** What the sender's host does with the first packet. */
+export interface Passage {
+  readonly route: Route;
+  /** `published`: the destination is a port of this host that NAT passes on to a container. */
+  readonly kind: 'bridged' | 'host' | 'published' | 'forwarded';
+  /** The container of this host that would get the packet. */
+  readonly receiver: Endpoint | undefined;
+  /** By the rules of other programs, Docker's among them. */
+  readonly firewall: Evaluation;
+}
+
+/** What stops the packet on this host; null if nothing is known to. */
+export function passageFault(
+  { host, ip }: WhyObservations,
+  passage: Passage,
+  port: number | null,
+): Conclusion | null {
+  const { route, kind, receiver, firewall } = passage;
+  const { network } = route.endpoint;
+  const place = { host, side: 'here' } as const;
+  if (network.internal && (kind === 'forwarded' || kind === 'published'))
+    return NETWORK_CAUSES.internal(route.source, network.name, ip);
+  if (firewall.verdict !== 'drop' || firewall.rule === null) return null;
+  if (kind === 'forwarded' && receiver !== undefined)
+    return NETWORK_CAUSES.otherBridge(ip, receiver.container.name, receiver.network.name);
+  return CAUSES.firewall(place, firewall.rule, port);
+}
+
+/** For a packet without a `passageFault`, after the probes. */
+export function concludePassage(facts: WhyObservations, passage: Passage): Conclusion {
+  const { host, ip, ping, port } = facts;
+  const { route, kind, receiver, firewall } = passage;
+  const network = route.endpoint.network.name;
+  const isReached = port === undefined ? ping?.answered === true : port.state === 'open';
+  if (port?.state === 'closed') return NETWORK_CAUSES.refused(ip, port.number, network);
+  if (!isReached && kind === 'bridged' && receiver === undefined)
+    return CAUSES.noContainer({ host, side: 'here' }, ip);
+  if (!isReached) return NETWORK_DOUBTS.noReplyThrough(host, ip, network);
+
+  // The probe comes from the host, and so does not meet the rules for a container's packets.
+  if (firewall.rule !== null) return DOUBTS.unclearRule(host, firewall.rule);
+  if (firewall.verdict !== 'pass') return DOUBTS.unreadableRules(host);
+  const result = port === undefined ? 'replies to pings' : `accepts connections to TCP port ${port.number}`;
+  const subject = kind === 'bridged' && receiver ? `${receiver.container.name} (${ip})` : ip;
+  return works(kind === 'forwarded' ? 'works' : 'local', `${subject} ${result} through network ${network}.`);
+}

@@ -1,0 +1,71 @@
+/** Looks up in this host's routes and firewall rules what becomes of a container's first packet. Sends nothing. */
+import { type Evaluation, sendable } from '../../api/why.ts';
+import {
+  dockerTranslation,
+  evaluatePacket,
+  type Packet,
+  type Ruleset,
+} from '../../dataplane/firewall/inspection/evaluator.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { ForwardingLookup } from '../../linux/netlink/forwarding-lookup.ts';
+import { procSysctls } from '../../linux/sysctl.ts';
+import type { Route, Topology } from '../topology/topology.ts';
+import type { Passage } from './passage.ts';
+import { headersOf, readRules } from './trace.ts';
+
+const UNREAD: Evaluation = { verdict: 'unknown', rule: null };
+const UNFILTERED: Evaluation = { verdict: 'pass', rule: null };
+const BRIDGE_FILTER = { 4: 'net/bridge/bridge-nf-call-iptables', 6: 'net/bridge/bridge-nf-call-ip6tables' };
+
+export interface PassageQuery {
+  readonly route: Route;
+  /** The bridge of the route's network. */
+  readonly bridge: string;
+  readonly ip: Ip;
+  readonly port: number | undefined;
+}
+
+/** Returns an errno if the kernel does not route the packet. Throws KernelError. */
+export async function tracePassage(topology: Topology, query: PassageQuery): Promise<Passage | string> {
+  const { route, bridge, ip, port } = query;
+  // Such packets never leave the container.
+  if (ip === route.source) return { route, kind: 'bridged', receiver: route.endpoint, firewall: UNFILTERED };
+  using kernel = ForwardingLookup.open();
+  const found = await kernel.forwarded(await kernel.links(), route.source, ip, bridge);
+  if (typeof found === 'string') return found;
+  const rules = await readRules(ip);
+  const [header] = headersOf({ src: route.source, dst: ip, isTunnelled: false, ...(port && { port }) });
+  const packet: Packet = { ...header, in: bridge, out: found.iface };
+  if (found.type === 'local') return { route, ...toHost(topology, rules, packet) };
+
+  const isBridged = found.iface === bridge;
+  const isFiltered = !isBridged || (await procSysctls.read(BRIDGE_FILTER[ipFamily(ip)])) === '1';
+  const firewall =
+    rules === null ? UNREAD : sendable(evaluatePacket(rules, ['prerouting', 'forward'], packet));
+  return {
+    route,
+    kind: isBridged ? 'bridged' : 'forwarded',
+    receiver: topology.endpointAt(ip),
+    firewall: isFiltered ? firewall : UNFILTERED,
+  };
+}
+
+/** Docker serves a published port to some bridges by NAT, and to others by a program of the host. */
+function toHost(topology: Topology, rules: Ruleset | null, packet: Packet): Omit<Passage, 'route'> {
+  if (rules === null) return { kind: 'host', receiver: undefined, firewall: UNREAD };
+  const translation = dockerTranslation(rules, packet);
+  if (translation === null) {
+    const firewall = sendable(evaluatePacket(rules, ['prerouting', 'input'], packet));
+    return { kind: 'host', receiver: undefined, firewall };
+  }
+  const receiver = topology.endpointAt(translation.dst);
+  const translated = {
+    ...packet,
+    ...translation,
+    originalDst: packet.dst,
+    out: receiver?.network.device ?? null,
+  };
+  const beforeNat = evaluatePacket(rules, ['prerouting'], packet);
+  const firewall = beforeNat.verdict === 'pass' ? evaluatePacket(rules, ['forward'], translated) : beforeNat;
+  return { kind: 'published', receiver, firewall: sendable(firewall) };
+}
