@@ -172,6 +172,7 @@ export default defineConfig({
           'examples',
           'failover',
           'flush',
+          'further-networks',
           'managed-network',
           'mistakes',
           'names',

@@ -14,9 +14,10 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name failover.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts | sort | xargs)"
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name failover.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts ! -name why.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts test/docker/examples.test.ts'
   'differential --project docker test/docker/differential.test.ts'
+  'why --project docker test/docker/why.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'restarts --project docker test/docker/restarts.test.ts'
   "restricted $(echo test/docker/restricted*.test.ts) test/lab/firewall/policy.test.ts"

@@ -1,0 +1,150 @@
+/** Generates Compose applications as people write them, and the named networks that they use. Pure. */
+import type { Random } from '../../../raft/sim/random.ts';
+import { ALLOW_FROM } from '../../support/restricted.ts';
+
+export interface Layout {
+  readonly networks: readonly NamedNetwork[];
+  readonly services: readonly Service[];
+}
+
+export interface NamedNetwork {
+  readonly name: string;
+  readonly isInternal: boolean;
+  /** Further options of `network create`. */
+  readonly options: readonly string[];
+}
+
+export interface Service {
+  readonly project: string;
+  readonly name: string;
+  /** It has one container on each. */
+  readonly hosts: readonly string[];
+  /** The keys of its networks in compose.yaml; none with `network_mode`. */
+  readonly networks: readonly string[];
+  /** The names that it has beside those from Compose. */
+  readonly furtherNames: readonly string[];
+  readonly publishedPort: number | null;
+  /** Its other keys in compose.yaml. */
+  readonly settings: object;
+}
+
+/** Every service but a sidecar responds on this port with its container and host. */
+export const PORT = 80;
+export const SHARED = 'tsflannel';
+
+/** Docker orders a container's networks by name, and these sort before, between and after each other. */
+const PROJECTS = ['auth', 'shop', 'wiki'];
+const NETWORKS = ['apps', 'proxy', 'web', 'zone'];
+const NETWORK_MODES = ['service:app', 'service:app', 'service:app', 'host', 'bridge'];
+const LABELS = ['none', 'app', `app:${PORT}`, 'app:81', `*/*:${PORT}`, '*, wiki/app', 'auth/*, shop/*'];
+
+export function oneOf<T>(random: Random, items: readonly T[]): T {
+  const item = random.pick(items);
+  if (item === undefined) throw new Error('nothing to choose from');
+  return item;
+}
+
+/** `exception` is an entry for `--allow-to`. */
+export function generateLayout(random: Random, hosts: readonly string[], exception: string): Layout {
+  const projects = random.sample(PROJECTS, 2);
+  const networks = random.sample(NETWORKS, 2).map((name, place) => ({
+    name,
+    isInternal: place > 0 && random.chance(0.5),
+    options: [
+      `--policy=${oneOf(random, ['open', 'audit', 'enforce', 'enforce'])}`,
+      `--allow-from=${oneOf(random, ['none', `${projects[0]}/app`, `${projects[1]}/*:${PORT}`])}`,
+      `--host-access=${random.chance(0.3)}`,
+      `--egress=${oneOf(random, ['all', 'internet'])}`,
+      `--allow-to=${oneOf(random, ['none', exception])}`,
+    ],
+  }));
+  const services = projects.flatMap((project, place) =>
+    generateProject(random, { project, hosts, networks, firstPort: 8_000 + 10 * place }),
+  );
+  return { networks, services };
+}
+
+interface ProjectOptions {
+  readonly project: string;
+  readonly hosts: readonly string[];
+  readonly networks: readonly NamedNetwork[];
+  readonly firstPort: number;
+}
+
+function generateProject(random: Random, options: ProjectOptions): readonly Service[] {
+  const { project, hosts, networks, firstPort } = options;
+  const [main = '', second = ''] = networks.map(({ name }) => name);
+  const home = random.sample(hosts, 1);
+  const inFront = [[main], [main, 'default'], [main, 'default'], [main, 'back'], [main, 'default', 'back']];
+  const behind = [['default'], ['back'], [second], [second, 'back'], [SHARED], [SHARED, 'default']];
+  const usual = [...inFront, [main, second], [main, SHARED]];
+
+  function generateService(name: string, place: number): Service {
+    const hostname = oneOf(random, [null, null, `${name}-node`, `${name}.${project}.test`]);
+    const service = random.chance(0.25) ? `${name}-service` : null;
+    const publishedPort = random.chance(0.35) ? firstPort + place : null;
+    const labels = {
+      ...(random.chance(0.3) && { [ALLOW_FROM]: oneOf(random, LABELS) }),
+      ...(service && { 'io.tsflannel.service': service }),
+    };
+    return {
+      project,
+      name,
+      hosts: oneOf(random, [home, home, home, hosts, random.sample(hosts, 1)]),
+      networks: oneOf(random, name === 'app' ? usual : [...usual, ...behind]),
+      furtherNames: [hostname, service, aliasOf(name)].filter((each) => each !== null),
+      publishedPort,
+      settings: {
+        labels,
+        ...(hostname && { hostname }),
+        ...(publishedPort && { ports: [`${oneOf(random, ['', '', '127.0.0.1:'])}${publishedPort}:${PORT}`] }),
+      },
+    };
+  }
+
+  const app = generateService('app', 0);
+  const sidecar: Service = {
+    ...app,
+    name: 'sidecar',
+    networks: [],
+    furtherNames: [],
+    publishedPort: null,
+    settings: { network_mode: oneOf(random, NETWORK_MODES), command: 'sleep 3600' },
+  };
+  return [
+    app,
+    generateService('db', 1),
+    generateService('redis', 2),
+    ...(random.chance(0.6) ? [sidecar] : []),
+  ];
+}
+
+/** A service has this alias on the last of its networks only. */
+function aliasOf(service: string): string {
+  return `${service}-alias`;
+}
+
+export function containerOf({ project, name }: Service): string {
+  return `${project}-${name}-1`;
+}
+
+/** The compose.yaml of services of one project, for one host. */
+export function composeFile({ networks }: Layout, services: readonly Service[], host: string): string {
+  const external = [SHARED, ...networks.map(({ name }) => name)].map((name) => [name, { external: true }]);
+  return JSON.stringify({
+    services: Object.fromEntries(services.map((service) => [service.name, composeService(service, host)])),
+    networks: { back: { internal: true }, ...Object.fromEntries(external) },
+  });
+}
+
+function composeService(service: Service, host: string): object {
+  const { name, networks, settings } = service;
+  const endpoints = networks.map((key) => [key, { aliases: key === networks.at(-1) ? [aliasOf(name)] : [] }]);
+  return {
+    image: 'busybox',
+    command: `nc -ll -p ${PORT} -e echo ${containerOf(service)}@${host}`,
+    stop_signal: 'SIGKILL',
+    ...(networks.length > 0 && { networks: Object.fromEntries(endpoints) }),
+    ...settings,
+  };
+}
