@@ -216,6 +216,11 @@ export class PeerTransport implements Transport {
     return session === undefined ? null : { openedMs: session.openedMs, localAddress: session.localAddress };
   }
 
+  /** True if there is a session with a replica, and this one has opened it. */
+  hasDialled(replica: ReplicaId): boolean {
+    return this.#links.get(replica)?.session?.dialled === true;
+  }
+
   /** The replicas with which a session is open. */
   connectedReplicas(): ReplicaId[] {
     return [...this.#links.values()].filter((link) => link.session !== undefined).map((link) => link.replica);

@@ -324,6 +324,10 @@ export class Replica implements AsyncDisposable {
     return this.#transport.sessionWith(replica);
   }
 
+  hasDialled(replica: ReplicaId): boolean {
+    return this.#transport.hasDialled(replica);
+  }
+
   /** To be called when the addresses of this host have changed. Reconnects the sessions that used an old address. */
   readdress(addresses: ReadonlySet<Ip>): void {
     this.#transport.readdress(addresses);

@@ -61,7 +61,7 @@ export class World {
 
   haveSession(a: SimulatedHost, b: SimulatedHost): boolean {
     const dials = (from: SimulatedHost, to: SimulatedHost) =>
-      this.voters.includes(from) || from.agent?.learnerPeers.includes(to.id) === true;
+      this.voters.includes(from) || from.agent?.hasDialled(to.id) === true;
     return this.mayConnect(a, b) && (dials(a, b) || dials(b, a));
   }
 
@@ -148,6 +148,7 @@ class SimulatedAgent {
   readonly #listeners: (() => void)[] = [];
   readonly #sessions = new Map<SimulatedAgent, AbortController>();
   readonly #paths = new Map();
+  #dialled: readonly ReplicaId[] = [];
   #seen = '';
 
   constructor(world: World, host: SimulatedHost) {
@@ -196,7 +197,9 @@ class SimulatedAgent {
   connectedAgents = () => [...this.#sessions.keys()].map(({ id }) => id);
   connectToLearners = (learners: readonly ReplicaId[]) => {
     this.learnerPeers = learners;
+    this.#dialled = learners.filter((id) => this.hasDialled(id) || !this.reachesAgent(id));
   };
+  hasDialled = (id: ReplicaId): boolean => this.#dialled.includes(id);
   reachesAgent = (id: ReplicaId) => this.connectedAgents().includes(id);
   peers = () => this.connectedAgents().map((replica) => ({ replica, connected: true }));
   onChange = (listener: () => void) => this.#listeners.push(listener);

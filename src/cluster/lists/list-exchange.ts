@@ -40,6 +40,7 @@ export type ExchangingReplica = Pick<
   | 'readBarrier'
   | 'connectedAgents'
   | 'connectToLearners'
+  | 'hasDialled'
   | 'onChange'
   | 'onSessionChange'
   | 'listServer'

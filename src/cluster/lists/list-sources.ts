@@ -38,8 +38,6 @@ export function relaysNeeded({ voters, learners }: Configuration, a: ReplicaId, 
 /** Chooses the learners with which a learner keeps a session, because too few voters pass their lists on. */
 export class DirectSources {
   #dialAtMs: ReadonlyMap<ReplicaId, number> = new Map();
-  /** The sessions that this host has asked for, and so has to end. */
-  readonly #dialled = new Set<ReplicaId>();
 
   /** When the result of `update` changes by itself; infinite if it does not. */
   nextChangeMs(nowMs: number): number {
@@ -47,11 +45,12 @@ export class DirectSources {
   }
 
   update(
-    { id, raft }: Pick<Replica, 'id' | 'raft'>,
+    replica: Pick<Replica, 'id' | 'raft' | 'hasDialled'>,
     connected: ReadonlySet<ReplicaId>,
     relayCount: (learner: ReplicaId) => number,
     nowMs: number,
   ): readonly ReplicaId[] {
+    const { id, raft } = replica;
     const { voters, learners } = raft.configuration;
     const takesPart = learners.length <= DIRECT_LEARNERS_MAX && learners.includes(id);
     const others = takesPart ? learners.filter((learner) => learner !== id) : [];
@@ -63,10 +62,9 @@ export class DirectSources {
       const isMissing = relayCount(learner) < relaysNeeded(raft.configuration, id, learner);
       if (isMissing && isCutOff) dialAtMs.set(learner, this.#dialAtMs.get(learner) ?? nowMs + RELAY_MS);
       const isDue = (dialAtMs.get(learner) ?? Number.POSITIVE_INFINITY) <= nowMs;
-      if (isDue) this.#dialled.add(learner);
-      else if (!connected.has(learner)) this.#dialled.delete(learner);
-      const isUseful = isMissing || !this.#dialled.has(learner);
-      if (isDue || (connected.has(learner) && isUseful)) kept.push(learner);
+      // The host that has opened a session ends it, because the other cannot tell whether it is still needed.
+      const staysOpen = connected.has(learner) && (isMissing || !replica.hasDialled(learner));
+      if (isDue || staysOpen) kept.push(learner);
     }
     this.#dialAtMs = dialAtMs;
     return kept;
