@@ -243,6 +243,23 @@ test.each([
   check(world, 0);
 });
 
+test('a service whose only replica is on a lost host holds its connections until the list is back', async () => {
+  const { world, b, c } = await deployed(1, 1, 1);
+  const destinations = () =>
+    b.agent?.keeper.catalog.services.filter(({ name }) => name === 'site-service').map(destinationsOf);
+  b.run([]);
+  cutOff(world, c, world.cuts);
+  swap(c);
+  for (const isOn of [false, true]) {
+    c.isOn = isOn;
+    await pass(world, PROMISE_MS);
+    expect(destinations()).toMatchObject([{ active: [], awaitsList: true }]);
+  }
+  world.cuts.clear();
+  await pass(world, PROMISE_MS);
+  expect(destinations()).toMatchObject([{ active: ['10.6.2.3'] }]);
+});
+
 test('without lists, only the addresses that have changed hands are closed, also after a restart', async () => {
   const { world, b, c } = await deployed(1, 1, 2);
   cutOff(world, c, world.cuts);

@@ -40,6 +40,8 @@ export interface BalancedService {
   readonly local: readonly Ip[];
   /** The replicas that may have connections. */
   readonly reachable: readonly Ip[];
+  /** Set if all replicas are on hosts with outdated lists. Packets are then dropped, so that clients keep trying. */
+  readonly awaitsList?: true;
 }
 
 /** Before Docker's destination NAT. nft lists this number as it is written. */
@@ -60,7 +62,9 @@ const DROP_STRAY_RESET = 'ct state invalid tcp flags rst ip daddr @tsf-replicas 
 
 export function balancingTables(networks: readonly BalancedNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
-  const served = concat(networks.map(({ services }) => services)).filter(({ active }) => active.length > 0);
+  const served = concat(networks.map(({ services }) => services)).filter(
+    ({ active, awaitsList }) => active.length > 0 || awaitsList,
+  );
   const parts = served.map(partsOf);
   const toService = `oifname ${ANY_BRIDGE} ct original ip daddr @tsf-pools`;
   const sets: readonly NamedSet[] = [
@@ -137,6 +141,7 @@ const partsOf = cached((service: BalancedService) => {
 
 /** With a hash, an idle connection finds its replica again after conntrack has forgotten it. */
 function choice({ active }: BalancedService): string {
+  if (active.length === 0) return 'drop';
   if (active.length === 1) return `dnat to ${active[0]}`;
   const map = active.map((ip, index) => `${index} : ${ip}`).join(', ');
   return `dnat to jhash ip saddr . th sport mod ${active.length} seed 0x1 map { ${map} }`;

@@ -9,13 +9,15 @@ import type { BalancedService } from './balancing-table.ts';
 export type Destinations = Omit<BalancedService, 'local'>;
 
 export const destinationsOf: (service: Service) => BalancedService = cached((service) => {
-  const active = activeReplicas(service);
+  const chosen = activeReplicas(service);
+  const active = chosen.filter(({ host }) => !host.isOutdated);
   const reachable = service.replicas.filter(({ host }) => host.liveness !== 'lost');
   return {
     address: service.address,
     active: addressesOf(active),
     local: addressesOf(active.filter(({ host }) => host.isOwn)),
     reachable: addressesOf(reachable),
+    ...(active.length === 0 && chosen.length > 0 && { awaitsList: true }),
   };
 });
 

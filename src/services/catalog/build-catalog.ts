@@ -29,6 +29,7 @@ export interface CatalogInputs {
   readonly lists: ReadonlyMap<NodeId, HostList>;
   /** A host without an entry is up. */
   readonly liveness: ReadonlyMap<NodeId, Liveness>;
+  readonly outdated?: ReadonlySet<NodeId>;
   readonly local: readonly LocalContainer[] | null;
 }
 
@@ -50,7 +51,8 @@ export function buildCatalog(inputs: CatalogInputs, previous?: Catalog): Catalog
 }
 
 /** The members with the lists that they have announced. */
-function announcedHosts({ nodeId: ownId, state, lists, liveness }: CatalogInputs): readonly CatalogHost[] {
+function announcedHosts(inputs: CatalogInputs): readonly CatalogHost[] {
+  const { nodeId: ownId, state, lists, liveness, outdated } = inputs;
   if (state === null) {
     const unnamed = { memberName: '', names: NONE, addresses: NONE };
     return [{ nodeId: ownId, ...unnamed, isOwn: true, liveness: 'up', isDrained: false, ...EMPTY_LIST }];
@@ -62,6 +64,7 @@ function announcedHosts({ nodeId: ownId, state, lists, liveness }: CatalogInputs
     addresses: hostAddresses(state, member),
     isOwn: member.nodeId === ownId,
     liveness: liveness.get(member.nodeId) ?? 'up',
+    ...(outdated?.has(member.nodeId) && { isOutdated: true }),
     isDrained: member.drained === true,
     ...(lists.get(member.nodeId) ?? loggedList(state, member.nodeId)),
   });

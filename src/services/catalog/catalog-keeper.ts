@@ -161,6 +161,7 @@ export class CatalogKeeper implements AsyncDisposable {
       state: this.#state,
       lists: this.#readLists(),
       liveness: this.#hosts.read(snapshot?.peers ?? [], paths.current),
+      outdated: this.#hosts.outdated,
       local: this.#readLocal(settings),
     };
   }
@@ -222,7 +223,7 @@ export class CatalogKeeper implements AsyncDisposable {
 }
 
 function areSame(a: CatalogInputs, b: CatalogInputs): boolean {
-  const others = ['isCaughtUp', 'settings', 'lists', 'liveness', 'local'] as const;
+  const others = ['isCaughtUp', 'settings', 'lists', 'liveness', 'outdated', 'local'] as const;
   return (
     others.every((key) => a[key] === b[key]) && STATE_PARTS.every((key) => a.state?.[key] === b.state?.[key])
   );

@@ -58,6 +58,8 @@ export interface CatalogHost extends HostList {
   readonly addresses: readonly Ip[];
   readonly isOwn: boolean;
   readonly liveness: Liveness;
+  /** Set for a lost host whose containers must get no connections until its list has arrived. */
+  readonly isOutdated?: true;
   /** See draining.ts. */
   readonly isDrained: boolean;
 }

@@ -8,7 +8,13 @@ import { reuse } from '../../../lib/immutable.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { Worker } from '../../../lib/worker.ts';
 import { RESTART_MS, type WatchingReplica, watchAgents } from './agent-watch.ts';
-import { type HostEvidence, type Liveness, LivenessTracker, type PathEvidence } from './liveness.ts';
+import {
+  type HostEvidence,
+  isOutdated,
+  type Liveness,
+  LivenessTracker,
+  type PathEvidence,
+} from './liveness.ts';
 
 export type Paths = ReadonlyMap<Cidr, Pick<PeerPath, 'state' | 'isProbing'>>;
 
@@ -44,6 +50,7 @@ export class HostWatch implements AsyncDisposable {
   /** The hosts whose agent or list is in doubt, with the time of their next query. */
   #doubtful = new Map<NodeId, number>();
   #queryPauseMs = QUERY_PAUSE_MS;
+  #outdated: ReadonlySet<NodeId> = new Set();
   #liveness: ReadonlyMap<NodeId, Liveness> = new Map();
 
   constructor(options: HostWatchOptions) {
@@ -56,6 +63,11 @@ export class HostWatch implements AsyncDisposable {
     this.#agents = watchAgents(replica, onGone, onError);
     this.#querier = new Worker({ run: (signal) => this.#query(signal), onError });
     this.#timer = new Worker({ run: async () => onChange(), onError });
+  }
+
+  /** The hosts that were `isOutdated` at the last `read`; the same set while nothing changes. */
+  get outdated(): ReadonlySet<NodeId> {
+    return this.#outdated;
   }
 
   /** The liveness of the peers that are not up; the same map while nothing changes. */
@@ -77,6 +89,10 @@ export class HostWatch implements AsyncDisposable {
     for (const host of this.#confirmed) if (!evidence.has(host)) this.#confirmed.delete(host);
     this.#reportReachability(evidence);
     this.#liveness = reuse(this.#liveness, this.#tracker.update(evidence, nowMs));
+    const outdated = [...evidence].filter(([host, each]) =>
+      isOutdated(this.#liveness.get(host) ?? 'up', each),
+    );
+    this.#outdated = reuse(this.#outdated, new Set(outdated.map(([host]) => host)));
     this.#planQueries(evidence, nowMs);
     this.#timer.wake(Math.min(this.#tracker.nextChangeMs, ...this.#lapsesAtMs.values()) - nowMs);
     return this.#liveness;

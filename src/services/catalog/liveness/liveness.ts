@@ -40,6 +40,15 @@ export function isRunning(liveness: Liveness): boolean {
   return liveness !== 'lost' && liveness !== 'unknown';
 }
 
+/**
+ * Whether a lost host's list is unfit even as a last resort, because packets will reach it again before its list
+ * arrives. A host that has never replied to a probe may be reachable all along.
+ */
+export function isOutdated(liveness: Liveness, { path, listVersion }: HostEvidence): boolean {
+  if (liveness !== 'lost') return false;
+  return path === 'up' || (path === 'down' && listVersion === null);
+}
+
 function livenessOf({ path, agent }: HostEvidence): Liveness {
   if (path === 'down') return 'lost';
   if (path === 'up') return agent === 'gone' ? 'agent-gone' : 'up';
