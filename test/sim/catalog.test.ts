@@ -287,6 +287,17 @@ test('a policy holds when a host restarts with the logged list after its peer ha
   expect(leaks(world)).toEqual([]);
 });
 
+test('learners that reach only one of three voters, and not each other, open their addresses later', async () => {
+  const { world, b, c } = await deployed(1, 3, 2);
+  for (const voter of world.voters.slice(1)) await voter.stopAgent();
+  world.cuts.add(pairOf(b, c));
+  swap(c);
+  await pass(world, 20_000);
+  expect(closedTo(c, b)).toHaveLength(2);
+  await pass(world, 11_000);
+  expect(closedTo(c, b)).toEqual([]);
+});
+
 test('learners keep no session with each other once a voter passes their lists on', async () => {
   const { world, b, c } = await deployed(1, 1, 2);
   await world.voters[0]?.stopAgent();

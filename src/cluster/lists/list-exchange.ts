@@ -27,6 +27,9 @@ import { ReceivedLists } from './received-lists.ts';
 /** How long news of hosts without containers gathers in a larger cluster. */
 const IDLE_HOST_MS = 10_000;
 
+/** Twice the time in which a silent session is closed, because a list may pass two voters. */
+const AGED_MS = 30_000;
+
 /** How soon the polls follow a change of members or roles. Most entries of the log are none. */
 const ROLES_MS = 500;
 
@@ -163,10 +166,20 @@ export class ListExchange {
   }
 
   #offerOwn(offer: Offer): void {
-    this.#confirmationsFrom(this.#replica?.state ?? null).record(offer.list.identities, offer.sequence);
+    const confirmations = this.#confirmationsFrom(this.#replica?.state ?? null);
+    confirmations.record(offer.list.identities, offer.sequence);
+    if (confirmations.lastChange === offer.sequence) this.#age(offer.sequence);
     if (offer.settledAt !== null) this.#receipts.settled = offer.sequence;
     this.#feed.set(this.#options.nodeId, isWithinLimits(offer.list) ? offer : null);
     this.#notifier.wake();
+  }
+
+  #age(sequence: number): void {
+    const timer = setTimeout(() => {
+      this.#receipts.aged = sequence;
+      this.#notifier.wake();
+    }, AGED_MS);
+    timer.unref();
   }
 
   #noteReceipt(kind: ReceiptKind, peer: ReplicaId, sequence: number): void {
@@ -275,13 +288,12 @@ export class ListExchange {
   }
 
   #connectToLearners(replica: ExchangingReplica, connected: ReadonlySet<ReplicaId>): void {
-    const relayCount = (learner: ReplicaId): number => {
+    const sourcesOf = (learner: ReplicaId): readonly ReplicaId[] => {
       const host = memberByReplica(replica.state, learner)?.nodeId;
-      const sources = host === undefined ? [] : this.#received.sourcesOf(host);
-      return sources.filter((source) => source !== learner).length;
+      return host === undefined ? [] : this.#received.sourcesOf(host);
     };
     const nowMs = performance.now();
-    replica.connectToLearners(this.#direct.update(replica, connected, relayCount, nowMs));
+    replica.connectToLearners(this.#direct.update(replica, connected, sourcesOf, nowMs));
     this.#pollUpdater.wake(this.#direct.nextChangeMs(nowMs) - nowMs);
   }
 

@@ -47,7 +47,7 @@ export class DirectSources {
   update(
     replica: Pick<Replica, 'id' | 'raft' | 'hasDialled'>,
     connected: ReadonlySet<ReplicaId>,
-    relayCount: (learner: ReplicaId) => number,
+    sourcesOf: (learner: ReplicaId) => readonly ReplicaId[],
     nowMs: number,
   ): readonly ReplicaId[] {
     const { id, raft } = replica;
@@ -59,11 +59,14 @@ export class DirectSources {
     const dialAtMs = new Map<ReplicaId, number>();
     const kept: ReplicaId[] = [];
     for (const learner of others) {
-      const isMissing = relayCount(learner) < relaysNeeded(raft.configuration, id, learner);
+      const sources = sourcesOf(learner);
+      const relays = sources.filter((source) => source !== learner);
+      const isMissing = relays.length < relaysNeeded(raft.configuration, id, learner);
       if (isMissing && isCutOff) dialAtMs.set(learner, this.#dialAtMs.get(learner) ?? nowMs + RELAY_MS);
       const isDue = (dialAtMs.get(learner) ?? Number.POSITIVE_INFINITY) <= nowMs;
+      const isInUse = isMissing && sources.includes(learner);
       // The host that has opened a session ends it, because the other cannot tell whether it is still needed.
-      const staysOpen = connected.has(learner) && (isMissing || !replica.hasDialled(learner));
+      const staysOpen = connected.has(learner) && (isInUse || !replica.hasDialled(learner));
       if (isDue || staysOpen) kept.push(learner);
     }
     this.#dialAtMs = dialAtMs;

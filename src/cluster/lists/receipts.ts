@@ -8,6 +8,8 @@ export type ReceiptKind = 'request' | 'feed';
 export class Receipts {
   /** The newest version that a quorum has stored. */
   settled = 0;
+  /** The newest version that is older than any session which may have died unnoticed. One relay is enough for it. */
+  aged = 0;
   readonly #sequences: Readonly<Record<ReceiptKind, Map<ReplicaId, number>>> = {
     request: new Map(),
     feed: new Map(),
@@ -37,10 +39,11 @@ export class Receipts {
     const byOwner = isDirect ? this.of('request', owner) : 0;
     const relays = sources.filter((source) => source !== owner);
     if (relays.length === 0) return byOwner;
-    // Hosts that poll each other both wait for the other, or a relay's confirmation could overtake a list.
-    if (isDirect && configuration.learners.length <= FEW_LEARNERS_MAX) return Math.max(byOwner, this.settled);
     const newestFirst = relays.map((relay) => this.of('feed', relay)).sort((a, b) => b - a);
-    const byRelays = newestFirst[relaysNeeded(configuration, self, owner) - 1] ?? 0;
-    return Math.max(byOwner, byRelays, this.settled);
+    const byOneRelay = Math.min(newestFirst[0] ?? 0, this.aged);
+    const byMajority = newestFirst[relaysNeeded(configuration, self, owner) - 1] ?? 0;
+    // Hosts that poll each other both wait for the other, or the relays' confirmation could overtake a list.
+    const isMutual = isDirect && configuration.learners.length <= FEW_LEARNERS_MAX;
+    return Math.max(byOwner, isMutual ? 0 : byMajority, byOneRelay, this.settled);
   }
 }

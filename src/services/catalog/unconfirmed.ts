@@ -40,8 +40,12 @@ export function closureBetween(closures: readonly Closure[], a: Ip, b: Ip): Clos
 }
 
 /** Whether a confirmation is on its way, and normally arrives within milliseconds. */
-export function awaitsConfirmation({ unconfirmed }: Catalog): boolean {
-  return [...(unconfirmed?.values() ?? [])].some(({ hasList }) => hasList);
+export function awaitsConfirmation(catalog: Catalog): boolean {
+  return allClosures(catalog).some(({ hasList }) => hasList);
+}
+
+function allClosures(catalog: Catalog): readonly Closure[] {
+  return catalog.settings.networks.named.flatMap((network) => closuresOn(catalog, network));
 }
 
 /** The host of a container on an enforced network, if its list does not arrive. It may have closed the address. */
@@ -58,7 +62,7 @@ export function hostWithoutList({ hosts, unconfirmed, settings }: Catalog, addre
 export function unconfirmedProblem(catalog: Catalog): Problem | null {
   if (catalog.unconfirmed === undefined) return null;
   const running = { ...catalog, hosts: catalog.hosts.filter(({ liveness }) => liveness !== 'lost') };
-  const closures = catalog.settings.networks.named.flatMap((network) => closuresOn(running, network));
+  const closures = allClosures(running);
   if (closures.length === 0) return null;
   const closed = new Set(closures.flatMap(({ addresses }) => addresses));
   const identities = catalog.own?.identities.filter(({ address }) => closed.has(address)) ?? [];

@@ -25,6 +25,8 @@ export function closingRules({ id, range, slice, policy }: NetworkWithSlice): {
     // A host's own access depends on no list.
     `${isGateway('ip saddr', range)} return`,
     `${isGateway('ip daddr', range)} return`,
+    // An open TCP connection still has the ends for which it was permitted.
+    'ct state established tcp flags ! syn return',
     `ct direction original jump ${ATTEMPT_RECORD.chain.name}`,
     'drop',
   ]);

@@ -11,7 +11,7 @@ test.each([
     const learners = Array.from({ length: count }, (_, place) => toReplicaId(place + 2));
     const replica = Object({ id: 2, raft: { leader: null, configuration: { voters: [1], learners } } });
     const sources = new DirectSources();
-    const counts = [0, 1_000].map((nowMs) => sources.update(replica, new Set(), () => 0, nowMs).length);
+    const counts = [0, 1_000].map((nowMs) => sources.update(replica, new Set(), () => [], nowMs).length);
     expect(counts).toEqual([0, dialled]);
   },
 );
