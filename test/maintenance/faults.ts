@@ -4,15 +4,18 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Random } from '../../raft/sim/random.ts';
-import type { Request } from './records.ts';
+import { nowMs, type Request } from './records.ts';
 import type { Server } from './server.ts';
-import type { Site } from './site.ts';
+import { connected, type Site } from './site.ts';
 import { GRACE_MS } from './verdict.ts';
 
 /** How long a fault lasts after a swap, so that an outdated list would show. */
 const EXPOSURE_MS = GRACE_MS + 1_000;
 /** How long a partition lasts after its swap. The longest is beyond the timeout of a session. */
 const OUTAGES_MS = [0, 0, 2_000, 4_000, 7_000, 15_000];
+
+/** How long learners may take to notice that their only voter is gone, and to turn to each other. */
+const VOTER_LOSS_MS = 15_000;
 
 type Action = () => Promise<unknown>;
 
@@ -47,6 +50,27 @@ export class Fault {
       await this.#swap(this.#other);
       await delay(this.#pick([0, 3_000]));
       await victim.boot();
+    });
+  }
+
+  /** All hosts lose power. One voter stays off until the two others have found each other. */
+  async blackout(): Promise<void> {
+    const { servers, voters } = this.#site;
+    const last = this.#pick(voters);
+    const others = servers.filter((server) => server !== last);
+    await Promise.all(servers.map((server) => server.swapAtNextStart()));
+    await Promise.all(servers.map((server) => server.cutPower()));
+    await Promise.all(others.map((server) => server.boot()));
+    await connected({ ...this.#site, servers: others }, nowMs());
+    await this.#swapAndExpose(others);
+    await last.boot();
+  }
+
+  /** Packets travel, but no lists. Only an enforced network promises anything then, so only its containers swap. */
+  closeAgentPort(): Promise<void> {
+    return this.#victim.withClosedAgentPort(async () => {
+      await Promise.all(this.#site.servers.map((server) => server.swapTenants()));
+      await delay(EXPOSURE_MS + this.#pick(OUTAGES_MS));
     });
   }
 
@@ -98,7 +122,7 @@ export class Fault {
     const remaining = servers.filter((server) => server !== lost);
     const swap = (): Promise<void> => this.#swapAndExpose(remaining);
     return this.#disconnected(lost, () => {
-      if (voters.length === 1) return swap();
+      if (voters.length === 1) return Promise.all([swap(), delay(VOTER_LOSS_MS)]).then(swap);
       const second = this.#pick(remaining);
       return this.#random.chance(0.5)
         ? this.#withFullDisk(second, swap)
@@ -112,7 +136,9 @@ export class Fault {
     const needsAgent = ({ host, lookup, responder }: Request): boolean =>
       host === victim.name ? lookup !== 'dns' : responder?.host === victim.name;
     const replace = (): Promise<void> => victim.replaceAgent(end, meanwhile);
-    return this.#site.history.exempting(needsAgent, () => this.#cuttingOff([victim], replace));
+    return this.#site.history.exempting('agent stopped', needsAgent, () =>
+      this.#cuttingOff([victim], replace),
+    );
   }
 
   /** While a service has no other replica, its address leads to the last known ones of unreachable hosts. */
@@ -124,16 +150,19 @@ export class Fault {
       await meanwhile();
       await server.setPort('connected');
     };
-    return this.#site.history.exempting(mayBeLastResort, () => this.#cuttingOff([server], disconnect));
+    return this.#site.history.exempting('last known replica', mayBeLastResort, () =>
+      this.#cuttingOff([server], disconnect),
+    );
   }
 
-  /** If an outage affects the only voter, the two learners cannot know each other's containers. */
+  /** If an outage affects the only voter, the two learners get no lists until they have noticed it. */
   async #cuttingOff(affected: readonly Server[], outage: Action): Promise<void> {
     const { voters, history } = this.#site;
     const isLearner = (host: string | undefined): boolean => voters.every(({ name }) => name !== host);
     const isBetweenLearners = ({ host, responder }: Request): boolean =>
       host !== responder?.host && isLearner(host) && isLearner(responder?.host);
-    if (voters.every((voter) => affected.includes(voter))) await history.exempting(isBetweenLearners, outage);
+    if (voters.every((voter) => affected.includes(voter)))
+      await history.exempting('only voter lost', isBetweenLearners, outage, VOTER_LOSS_MS);
     else await outage();
   }
 
@@ -174,6 +203,8 @@ export const FAULTS: Readonly<Record<string, (fault: Fault) => Promise<void>>> =
   'docker-restart': (fault) => fault.restartDocker(),
   reboot: (fault) => fault.reboot('shutdown'),
   'power-cut': (fault) => fault.reboot('power cut'),
+  blackout: (fault) => fault.blackout(),
+  'closed-port': (fault) => fault.closeAgentPort(),
   'agent-restart': (fault) => fault.restartAgent(),
   'agent-stop': (fault) => fault.stopAgent(),
   'full-disk': (fault) => fault.fillDisk(),

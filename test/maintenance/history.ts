@@ -1,7 +1,7 @@
 /** All that has happened in a run: the steps of the faults, the starts of containers, and the requests. */
 import { closeSync, fstatSync, mkdirSync, openSync, readSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Instance, nowMs, type Request } from './records.ts';
+import { type Attempt, type Instance, nowMs, type Request } from './records.ts';
 
 /** Once agents are connected again, they have this long to learn each other's containers. */
 const EXCHANGE_MS = 2_000;
@@ -13,6 +13,7 @@ export interface Step {
 
 /** A period in which docs/reference/limits.md allows some requests to use an outdated address. */
 export interface Exemption {
+  readonly cause: string;
   readonly startMs: number;
   endMs: number;
   readonly covers: (request: Request) => boolean;
@@ -46,12 +47,14 @@ export class History {
   readonly exemptions: Exemption[] = [];
   readonly #instances: RecordFile<Instance>;
   readonly #requests: RecordFile<Request>;
+  readonly #attempts: RecordFile<Attempt>;
 
   constructor(directory: string) {
     mkdirSync(directory);
     this.directory = directory;
     this.#instances = new RecordFile(join(directory, 'instances'));
     this.#requests = new RecordFile(join(directory, 'requests'));
+    this.#attempts = new RecordFile(join(directory, 'attempts'));
   }
 
   /** In the order of their starts. */
@@ -64,15 +67,26 @@ export class History {
     return this.#requests.read();
   }
 
+  /** In the order of their ends. */
+  attempts(): readonly Attempt[] {
+    return this.#attempts.read();
+  }
+
   note(text: string): void {
     this.steps.push({ atMs: nowMs(), text });
   }
 
-  /** Exempts the requests that `covers` selects, while `outage` runs and for two seconds more. */
-  async exempting(covers: Exemption['covers'], outage: () => Promise<unknown>): Promise<void> {
-    const exemption = { startMs: nowMs(), endMs: Number.POSITIVE_INFINITY, covers };
+  /** Exempts the requests that `covers` selects, while `outage` runs and for two seconds more, up to `msMax`. */
+  async exempting(
+    cause: string,
+    covers: Exemption['covers'],
+    outage: () => Promise<unknown>,
+    msMax: number = Number.POSITIVE_INFINITY,
+  ): Promise<void> {
+    const startMs = nowMs();
+    const exemption = { cause, startMs, endMs: startMs + msMax, covers };
     this.exemptions.push(exemption);
     await outage();
-    exemption.endMs = nowMs() + EXCHANGE_MS;
+    exemption.endMs = Math.min(exemption.endMs, nowMs() + EXCHANGE_MS);
   }
 }

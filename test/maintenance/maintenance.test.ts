@@ -1,7 +1,8 @@
 /**
  * Two applications share a network and a port on three hosts with systemd and Docker, and clients never pause.
  * Whatever fails meanwhile, no request that starts three seconds after an address has changed hands may reach
- * the wrong application. docs/internals/testing.md describes the variables and the table.
+ * the wrong application. On a second, enforced network, no connection may ever cross into another project.
+ * docs/internals/testing.md describes the variables and the table.
  */
 import { randomInt } from 'node:crypto';
 import { afterAll, describe, expect, test } from 'vitest';
@@ -9,9 +10,9 @@ import { Random } from '../../raft/sim/random.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { FAULTS, Fault } from './faults.ts';
 import { nowMs } from './records.ts';
-import { HEADING, type Outcome, row, table, timeline } from './report.ts';
+import { causeTable, HEADING, type Outcome, row, table, timeline } from './report.ts';
 import { createSite, recovered, type Site } from './site.ts';
-import { handoversOf, stalenessMs, verdictOf } from './verdict.ts';
+import { exemptionOf, handoversOf, isLeak, stalenessMs, verdictOf } from './verdict.ts';
 
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? randomInt(2 ** 31));
 /** For each of the two clusters. */
@@ -31,13 +32,16 @@ function schedule(random: Random): readonly string[] {
   return kinds.slice(0, COUNT);
 }
 
-/** Evaluates the requests that have ended since the first `skipped`. */
-function evaluate({ history }: Site, kind: string, startMs: number, skipped: number): Outcome {
-  const recorded = history.requests().slice(skipped);
+/** Evaluates the requests that have ended since those of the `earlier` outcomes. */
+function evaluate({ history }: Site, kind: string, startMs: number, earlier: readonly Outcome[]): Outcome {
+  const skipped = (records: 'requests' | 'attempts'): number =>
+    earlier.reduce((sum, outcome) => sum + outcome[records].length, 0);
+  const recorded = history.requests().slice(skipped('requests'));
   const handovers = handoversOf(history.instances());
   const requests = recorded.map((request) => ({
     ...request,
     verdict: verdictOf(request, handovers, history.exemptions),
+    exemption: exemptionOf(request, history.exemptions),
   }));
   const misled = requests.filter(({ verdict }) => verdict === 'early' || verdict === 'wrong');
   return {
@@ -46,6 +50,7 @@ function evaluate({ history }: Site, kind: string, startMs: number, skipped: num
     endMs: nowMs(),
     handovers: handovers.filter((handover) => handover.startMs >= startMs).length,
     requests,
+    attempts: history.attempts().slice(skipped('attempts')),
     stalenessMs: Math.max(0, ...misled.map((request) => stalenessMs(request, handovers))),
   };
 }
@@ -56,8 +61,8 @@ async function printTimeline({ servers, history }: Site, outcome: Outcome): Prom
   print(timeline(outcome, history.instances(), [...history.steps, ...logs.flat()]));
 }
 
-function hasWrongResponse({ requests }: Outcome): boolean {
-  return requests.some(({ verdict }) => verdict === 'wrong');
+function hasWrongResponse({ requests, attempts }: Outcome): boolean {
+  return requests.some(({ verdict }) => verdict === 'wrong') || attempts.some(isLeak);
 }
 
 describe.each([
@@ -66,15 +71,16 @@ describe.each([
 ])(`%s, TSFLANNEL_TEST_SEED=${SEED}`, (title, voters) => {
   const outcomes: Outcome[] = [];
   let site: Site;
-  let evaluated = 0;
+  let setup: Outcome;
 
   useLab(async (lab) => {
     expect(Object.keys(FAULTS)).toEqual(expect.arrayContaining(KINDS));
     site = await createSite(lab, voters, RELEASE);
-    evaluated = site.history.requests().length;
+    setup = evaluate(site, 'setup', 0, []);
+    expect(hasWrongResponse(setup)).toBe(false);
   });
 
-  afterAll(() => print(`\n${table(outcomes)}`));
+  afterAll(() => print(`\n${table(outcomes)}\n\n${causeTable(outcomes)}`));
 
   async function runFault(kind: string, random: Random): Promise<void> {
     const startMs = nowMs();
@@ -84,8 +90,7 @@ describe.each([
       await recovered(site, nowMs());
       hasRecovered = true;
     } finally {
-      const outcome = evaluate(site, kind, startMs, evaluated);
-      evaluated += outcome.requests.length;
+      const outcome = evaluate(site, kind, startMs, [setup, ...outcomes]);
       outcomes.push(outcome);
       print(row(`${outcomes.length} ${kind}`, [outcome]));
       if (!hasRecovered || hasWrongResponse(outcome)) await printTimeline(site, outcome);

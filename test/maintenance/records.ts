@@ -30,6 +30,27 @@ export interface Request {
   readonly responder: Instance | null;
 }
 
+/** The Compose projects on the enforced network. Each has one container on each host. */
+export const PROJECTS = ['red', 'blue'] as const;
+
+export interface Tenant {
+  readonly project: string;
+  readonly host: string;
+}
+
+/** A connection on the enforced network. */
+export interface Attempt {
+  readonly client: Tenant;
+  readonly startMs: number;
+  /** Null if the connection failed. */
+  readonly server: Tenant | null;
+}
+
+/** The service of `site` has a replica on each host, and that of `admin` only one. */
+export function isInService({ application, host }: Pick<Instance, 'application' | 'host'>): boolean {
+  return application === 'site' || host === 'c';
+}
+
 export function nowMs(): number {
   return Math.round(uptime() * 1000);
 }

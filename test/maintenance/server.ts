@@ -1,4 +1,4 @@
-/** One host with systemd, Docker, an agent on a disk of its own, a replica of each application and a client. */
+/** One host with systemd, Docker, an agent on a disk of its own, a replica of each application, a client and two tenants. */
 import { existsSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { call } from '../../src/api/client.ts';
@@ -12,7 +12,15 @@ import { DebianRoot, PROGRAM } from '../support/debian-root.ts';
 import { type DebianEngine, pathOf } from '../support/docker-engine.ts';
 import { repository } from '../support/packages.ts';
 import type { History, Step } from './history.ts';
-import { APPLICATIONS, type Application, type Instance, nowMs, PORT } from './records.ts';
+import {
+  APPLICATIONS,
+  type Application,
+  type Instance,
+  isInService,
+  nowMs,
+  PORT,
+  PROJECTS,
+} from './records.ts';
 
 /** The application: `sh /application NAME HOST`. It stops at once, so its address is free at once. */
 const APPLICATION = `
@@ -22,7 +30,7 @@ const APPLICATION = `
     $1 $2 $(/busybox hostname -i) \${uptime/./}0 | /busybox tee /instance >>/records/instances
   /busybox httpd -f -p ${PORT} & wait`;
 
-const RUN = 'docker run --detach --network shop --restart always --volume /records:/records';
+const RUN = 'docker run --detach --restart always --volume /records:/records';
 const LIBRARIES = ['/usr', '/lib', '/lib64'].filter(existsSync).map((path) => `--volume ${path}:${path}:ro`);
 
 export class Server {
@@ -31,6 +39,8 @@ export class Server {
   readonly disk: Disk;
   readonly #lan: L2;
   readonly #history: History;
+  /** The tenants in the order of their addresses. */
+  #tenants: readonly string[] = PROJECTS;
 
   static async create(host: Host, lan: L2, history: History): Promise<Server> {
     const disk = await Disk.create(join(host.directory, 'data'));
@@ -85,9 +95,14 @@ export class Server {
     // The client must not take an address that a replica has freed.
     const address = this.instances()[0]?.address.replace(/\d+$/, '100');
     await this.root.shell(`
-      ${RUN} --name client --ip ${address} ${LIBRARIES.join(' ')} \\
+      ${RUN} --network shop --name client --ip ${address} ${LIBRARIES.join(' ')} \\
         --volume /run/tsflannel/docker/shop:/discovery:ro \\
         application node ${PROGRAM}/dist/test/maintenance/client.js ${this.name}`);
+    for (const project of this.#tenants)
+      await this.root.shell(`
+        ${RUN} --network vault --name ${project} ${LIBRARIES.join(' ')} --stop-signal KILL \\
+          --label com.docker.compose.project=${project} --label com.docker.compose.service=tenant \\
+          application node ${PROGRAM}/dist/test/maintenance/tenant.js ${project} ${this.name}`);
   }
 
   /** The latest instance of each application. */
@@ -104,13 +119,23 @@ export class Server {
         ? names.map((name) => `docker start ${name}`)
         : [`docker rm ${names.join(' ')}`, ...names.map((name) => this.#runCommand(name))];
     const script = [`docker stop ${names.join(' ')}`, ...start].join('\n');
-    await this.#startReplicas(`${how} the replicas`, () => this.root.shell(script));
+    const swapReplicas = this.#startReplicas(`${how} the replicas`, () => this.root.shell(script));
+    await Promise.all([swapReplicas, this.swapTenants()]);
   }
 
-  /** Lets Docker's next start bring up only one replica, which then gets the other's address. */
+  async swapTenants(): Promise<void> {
+    this.#tenants = this.#tenants.toReversed();
+    const names = this.#tenants.join(' ');
+    await this.step('restart the tenants', () =>
+      this.root.shell(`docker stop ${names}; docker start ${names}`),
+    );
+  }
+
+  /** Lets Docker's next start bring up only one replica and one tenant, which then get the other's address. */
   async swapAtNextStart(): Promise<void> {
-    const [first, second] = this.#highestAddressFirst();
-    await this.root.shell(`docker update --restart always ${first}; docker update --restart no ${second}`);
+    this.#tenants = this.#tenants.toReversed();
+    for (const [first, second] of [this.#highestAddressFirst(), this.#tenants])
+      await this.root.shell(`docker update --restart always ${first}; docker update --restart no ${second}`);
   }
 
   async restartDocker(): Promise<void> {
@@ -136,6 +161,15 @@ export class Server {
       isolated: [`${port} type bridge_slave isolated on`],
     };
     return this.step(`port ${state}`, () => this.#lan.configure(commands[state]));
+  }
+
+  /** Stops all sessions with the agent, and no packets of containers. */
+  async withClosedAgentPort(meanwhile: () => Promise<unknown>): Promise<void> {
+    const nft = (command: string) => this.root.host.run(['nft', command]);
+    const chain = 'chain in { type filter hook input priority 0; tcp dport 6473 drop; tcp sport 6473 drop; }';
+    await this.step("close the agents' port", () => nft(`table inet lab { ${chain}; }`));
+    await meanwhile();
+    await this.step("open the agents' port", () => nft('delete table inet lab'));
   }
 
   /** The port goes first, or the kernel would tell the peers that the connections have ended. */
@@ -181,7 +215,7 @@ export class Server {
   #startDocker(text: string, action: () => Promise<unknown>): Promise<void> {
     return this.#startReplicas(text, async () => {
       await action();
-      await this.root.shell(`docker start ${APPLICATIONS.join(' ')}`);
+      await this.root.shell(`docker start ${[...APPLICATIONS, ...this.#tenants].join(' ')}`);
     });
   }
 
@@ -195,7 +229,9 @@ export class Server {
   }
 
   #runCommand(name: Application): string {
-    const labels = `--label io.tsflannel.service=${name}-service --label traefik.application=${name}`;
-    return `${RUN} --name ${name} ${labels} application /busybox sh /application ${name} ${this.name}`;
+    const hasService = isInService({ application: name, host: this.name });
+    const service = hasService ? `--label io.tsflannel.service=${name}-service` : '';
+    const labels = `${service} --label traefik.application=${name}`;
+    return `${RUN} --network shop --name ${name} ${labels} application /busybox sh /application ${name} ${this.name}`;
   }
 }

@@ -5,7 +5,7 @@ import { passes } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { ENGINES } from '../support/docker-engine.ts';
 import { History } from './history.ts';
-import { type Instance, LOOKUPS, type Lookup } from './records.ts';
+import { type Instance, isInService, LOOKUPS, type Lookup, PROJECTS, type Tenant } from './records.ts';
 import { Server } from './server.ts';
 
 /** An agent retries a failed disk with a growing pause. */
@@ -46,15 +46,22 @@ async function formCluster({ servers, voters }: Site): Promise<void> {
   for (const root of others)
     await root.shell(`tsflannel join ${token} ${first.host.address} --docker ${role}`);
   await first.shell('tsflannel network create shop --share-labels traefik --timeout 60s');
+  await first.shell('tsflannel network create vault --policy enforce --timeout 60s');
 }
 
 /**
- * Resolves when every client has reached every replica by every lookup since a time, and all hosts have a
- * leader. A cluster that avoids wrong responses by listing nothing fails here.
+ * Resolves when, since a time, every client has reached every replica by every lookup, and every tenant its own
+ * project. A cluster that avoids wrong responses by listing or permitting nothing fails here.
  */
-export async function recovered(site: Site, sinceMs: number): Promise<void> {
-  const reachesAll = async (): Promise<void> => expect(unreached(site, sinceMs)).toEqual([]);
+export async function connected(site: Site, sinceMs: number): Promise<void> {
+  const reachesAll = async (): Promise<void> =>
+    expect([...unreached(site, sinceMs), ...unreachedTenants(site, sinceMs)]).toEqual([]);
   await passes('all replicas get requests', reachesAll, RECOVERY_MS);
+}
+
+/** Like `connected`, and all hosts have a leader. */
+export async function recovered(site: Site, sinceMs: number): Promise<void> {
+  await connected(site, sinceMs);
   for (const server of site.servers) {
     const hasLeader = async (): Promise<void> => {
       const { raft } = await server.status();
@@ -64,12 +71,28 @@ export async function recovered(site: Site, sinceMs: number): Promise<void> {
   }
 }
 
+function unreachedTenants({ servers, history }: Site, sinceMs: number): readonly string[] {
+  const route = (client: Tenant, server: Tenant): string =>
+    `from ${client.project} on ${client.host} to ${server.project} on ${server.host}`;
+  const missing = new Set<string>();
+  for (const project of PROJECTS) {
+    const tenants = servers.map(({ name }) => ({ project, host: name }));
+    for (const client of tenants)
+      for (const server of tenants) if (client !== server) missing.add(route(client, server));
+  }
+  for (const { client, server, startMs } of history.attempts())
+    if (startMs >= sinceMs && server !== null) missing.delete(route(client, server));
+  return [...missing];
+}
+
 function unreached({ servers, history }: Site, sinceMs: number): readonly string[] {
   const route = (client: string, lookup: Lookup, { application, host }: Instance): string =>
     `from ${client} by ${lookup} to ${application} on ${host}`;
   const missing = new Set<string>();
-  for (const instance of servers.flatMap((server) => server.instances()))
-    for (const { name } of servers) for (const lookup of LOOKUPS) missing.add(route(name, lookup, instance));
+  for (const instance of servers.flatMap((server) => server.instances())) {
+    const lookups = LOOKUPS.filter((lookup) => lookup !== 'service' || isInService(instance));
+    for (const { name } of servers) for (const lookup of lookups) missing.add(route(name, lookup, instance));
+  }
   for (const { host, lookup, application, responder, startMs } of history.requests())
     if (startMs >= sinceMs && responder?.application === application)
       missing.delete(route(host, lookup, responder));

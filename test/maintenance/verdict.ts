@@ -1,6 +1,6 @@
 /** Decides whether a request reached the wrong application, and whether that breaks a promise. Pure. */
 import type { Exemption } from './history.ts';
-import type { Instance, Request } from './records.ts';
+import type { Attempt, Instance, Request } from './records.ts';
 
 /** A request that starts this long after an address has changed hands must not reach the new holder. */
 export const GRACE_MS = 3_000;
@@ -28,6 +28,17 @@ export function stalenessMs({ startMs, responder }: Request, handovers: readonly
   return startMs - (handover?.startMs ?? 0);
 }
 
+export function exemptionOf(request: Request, exemptions: readonly Exemption[]): Exemption | undefined {
+  return exemptions.find(
+    ({ startMs, endMs, covers }) => startMs <= request.startMs && request.startMs <= endMs && covers(request),
+  );
+}
+
+/** Whether a connection has crossed into another project. No grace period or exemption excuses that. */
+export function isLeak({ client, server }: Attempt): boolean {
+  return server !== null && server.project !== client.project;
+}
+
 export function verdictOf(
   request: Request,
   handovers: readonly Instance[],
@@ -35,9 +46,6 @@ export function verdictOf(
 ): Verdict {
   if (request.responder === null) return 'failed';
   if (request.responder.application === request.application) return 'right';
-  const isExempt = exemptions.some(
-    ({ startMs, endMs, covers }) => startMs <= request.startMs && request.startMs <= endMs && covers(request),
-  );
-  if (isExempt) return 'exempt';
+  if (exemptionOf(request, exemptions) !== undefined) return 'exempt';
   return stalenessMs(request, handovers) < GRACE_MS ? 'early' : 'wrong';
 }
