@@ -107,6 +107,25 @@ test("a namesake that hides a project's own container is named, and not suggeste
   expect(await responder('a', 'wiki-app', /Use (\S+),/.exec(fix)?.[1] ?? '')).toBe('wiki-redis@a');
 });
 
+test('IPv6, the gateway priority and links each change where a name leads', async () => {
+  const { shell } = host('a');
+  const leadsTo = async (name: string, server: string): Promise<void> => {
+    expect(await responder('a', 'mall-app', name)).toBe(`${server}@a`);
+    await says(`why ${name}:80 --from mall-app`, `works: ${server} `);
+  };
+  await shell('docker network create first && docker network create --ipv6 second');
+  await run('a', 'one-db', ['first']);
+  await run('a', 'two-db', ['second']);
+  await run('a', 'mall-app', ['bus', 'first', 'second']);
+  await leadsTo('db', 'two-db');
+  await shell('docker network disconnect first mall-app');
+  await shell('docker network connect --gw-priority 1 --link one-db:store first mall-app');
+  await leadsTo('store', 'one-db');
+  await says('why db:80 --from mall-app', 'works: one-db ');
+  const { address } = await host('a').engine.container('one-db');
+  expect(await shell('docker exec mall-app nslookup -type=a db.')).toContain(address);
+});
+
 test('the rules of Docker and of the administrator count for local networks, the host and the LAN', async () => {
   const { shell, agent } = host('a');
   await shell('docker network create -o com.docker.network.bridge.enable_icc=false mute');

@@ -15,6 +15,8 @@ import { headersOf, readRules } from './trace.ts';
 
 const UNREAD: Evaluation = { verdict: 'unknown', rule: null };
 const UNFILTERED: Evaluation = { verdict: 'pass', rule: null };
+/** That of Podman, or of Docker's nftables backend. */
+const OTHER_NAT: Evaluation = { verdict: 'unsure', rule: "the runtime's rules for published ports." };
 const BRIDGE_FILTER = { 4: 'net/bridge/bridge-nf-call-iptables', 6: 'net/bridge/bridge-nf-call-ip6tables' };
 
 export interface PassageQuery {
@@ -53,6 +55,8 @@ export async function tracePassage(topology: Topology, query: PassageQuery): Pro
 /** Docker serves a published port to some bridges by NAT, and to others by a program of the host. */
 function toHost(topology: Topology, rules: Ruleset | null, packet: Packet): Omit<Passage, 'route'> {
   if (rules === null) return { kind: 'host', receiver: undefined, firewall: UNREAD };
+  if (isPublished(topology, packet) && !rules.iptables.some((tables) => tables.get('nat')?.has('DOCKER')))
+    return { kind: 'host', receiver: undefined, firewall: OTHER_NAT };
   const translation = dockerTranslation(rules, packet);
   if (translation === null) {
     const firewall = sendable(evaluatePacket(rules, ['prerouting', 'input'], packet));
@@ -68,4 +72,9 @@ function toHost(topology: Topology, rules: Ruleset | null, packet: Packet): Omit
   const beforeNat = evaluatePacket(rules, ['prerouting'], packet);
   const firewall = beforeNat.verdict === 'pass' ? evaluatePacket(rules, ['forward'], translated) : beforeNat;
   return { kind: 'published', receiver, firewall: sendable(firewall) };
+}
+
+function isPublished({ containers }: Topology, { port }: Packet): boolean {
+  const published = containers.flatMap(({ summary }) => summary?.ports ?? []);
+  return published.some(({ protocol, hostPort }) => protocol === 'tcp' && hostPort === port);
 }
