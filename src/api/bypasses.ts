@@ -1,6 +1,6 @@
 /** How the commands word what gets past a network's restrictions, and names that lead astray. Pure. */
 import { DOMAIN } from '../config/domain.ts';
-import type { Bypass, NameClash } from './networks.ts';
+import { type Bypass, FINDINGS_MAX, type NameClash, type NetworkHost } from './networks.ts';
 import { defaultNetworkLine } from './problems/network-advice.ts';
 
 export type ClashOnNetwork = NameClash & { readonly network: string };
@@ -22,6 +22,18 @@ export function bypassText({ kind, network }: Bypass): string {
 
 export function isWayOut({ kind }: Bypass): boolean {
   return kind === 'lan' || kind === 'host';
+}
+
+/** The hosts whose findings are missing or cut, and that may have containers on the network. */
+export function uncheckedHosts(hosts: readonly NetworkHost[]): readonly string[] {
+  const isWhole = (findings?: readonly object[]): boolean =>
+    findings !== undefined && findings.length < FINDINGS_MAX;
+  return hosts
+    .filter(
+      ({ containers, bypasses, nameClashes }) =>
+        containers?.length !== 0 && !(isWhole(bypasses) && isWhole(nameClashes)),
+    )
+    .map(({ node }) => node.name);
 }
 
 export function clashText(clash: ClashOnNetwork): string {

@@ -186,6 +186,8 @@ const PEER_ANSWERS = [
 ];
 export type PeerAnswer = ReturnType<(typeof PEER_ANSWERS)[number]>;
 
+/** How many addresses of a name or service are examined. A host serves five such requests at once. */
+export const EXAMINED_MAX = 4;
 export const LOOKUP_ADDRESSES_MAX = 64;
 
 /** What the sending container gets for a name. */

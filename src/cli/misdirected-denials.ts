@@ -1,12 +1,13 @@
 /** Keeps `connections --suggest` from offering to permit connections that a clash of names has sent astray. */
 import type { Denial } from '../api/applications.ts';
-import { type ClashOnNetwork, clashAdvice, clashText } from '../api/bypasses.ts';
+import { type ClashOnNetwork, clashAdvice, clashText, uncheckedHosts } from '../api/bypasses.ts';
+import { shortList, TsflannelError } from '../lib/errors.ts';
 import type { Context } from './context.ts';
 
 export interface SortedDenials {
   /** Those for which a label may be suggested. */
   readonly intended: readonly Denial[];
-  /** One for each of the others. */
+  /** One for each of the others, and for each network that was not checked on all hosts. */
   readonly warnings: readonly string[];
 }
 
@@ -15,9 +16,10 @@ export async function withoutMisdirected(
   denials: readonly Denial[],
 ): Promise<SortedDenials> {
   const networks = [...new Set(denials.map(({ network }) => network))];
-  const clashes = (await Promise.all(networks.map((network) => clashesOn(context, network)))).flat();
+  const checks = await Promise.all(networks.map((network) => checkNames(context, network)));
+  const clashes = checks.flatMap((check) => check.clashes);
   const intended: Denial[] = [];
-  const warnings: string[] = [];
+  const warnings = checks.flatMap(({ caveat }) => caveat ?? []);
   for (const denial of denials) {
     const clash = clashes.find((each) => explains(each, denial));
     if (clash === undefined || denial.missingEntry === null) intended.push(denial);
@@ -29,9 +31,22 @@ export async function withoutMisdirected(
   return { intended, warnings };
 }
 
-async function clashesOn(context: Context, network: string): Promise<readonly ClashOnNetwork[]> {
-  const { hosts } = await context.ask('networkInspect', { network });
-  return hosts.flatMap(({ nameClashes = [] }) => nameClashes.map((clash) => ({ ...clash, network })));
+async function checkNames(
+  context: Context,
+  network: string,
+): Promise<{ readonly clashes: readonly ClashOnNetwork[]; readonly caveat: string | null }> {
+  const doubt = `An entry for network ${network} may come from a name that led to the wrong container. That was not checked`;
+  try {
+    const { hosts } = await context.ask('networkInspect', { network });
+    const clashes = hosts.flatMap(({ nameClashes = [] }) =>
+      nameClashes.map((clash) => ({ ...clash, network })),
+    );
+    const unchecked = uncheckedHosts(hosts);
+    return { clashes, caveat: unchecked.length === 0 ? null : `${doubt} on ${shortList(unchecked)}.` };
+  } catch (error) {
+    if (!(error instanceof TsflannelError)) throw error;
+    return { clashes: [], caveat: `${doubt}: ${error.refusal.text}` };
+  }
 }
 
 function explains({ network, client, server }: ClashOnNetwork, denial: Denial): boolean {

@@ -182,7 +182,8 @@ function withoutSender(index: ContainerIndex, client: Container, report: WhyRepo
 /** The container of this name, if possible one with an address on the host `node`. Throws TsflannelError. */
 function senderNamed(index: ContainerIndex, name: string, node?: string): Container {
   const all = index.find(name).map((one) => index.networkOwnerOf(one));
-  const running = all.filter((one) => addressesOf(one).length > 0);
+  const inCluster = all.filter((one) => addressesOf(one).length > 0);
+  const running = inCluster.length > 0 ? inCluster : all.filter((one) => allAddressesOf(one).length > 0);
   requireOneOwner(name, running);
   const candidates = running.length > 0 ? running : all;
   const sender =

@@ -143,11 +143,20 @@ test('the rules of Docker and of the administrator count for local networks, the
   await shell('iptables -D INPUT 1 && iptables -D DOCKER-USER 1');
 });
 
-test("a container's own route through a neighbour gives no verdict", async () => {
+test("a container's own route or tunnel gives no verdict", async () => {
   const { engine } = host('a');
   const gateway = await engine.container('wiki-redis');
   await (await engine.container('wiki-app')).namespace.ip(`route add ${ROUTER} via ${gateway.address}`);
-  await says(`why ${ROUTER}:80 --from wiki-app`, /^unknown: wiki-app has a route of its own/);
+  await says(`why ${ROUTER}:80 --from wiki-app`, /^unknown: wiki-app has a route or device/);
+  await says(`why ${ROUTER}:80 --from wiki-redis`, /^works/);
+  await gateway.namespace.configure([
+    'link add vpn0 up type veth peer name vpn1',
+    'link set vpn1 up',
+    'route add default dev vpn0 table 52',
+    `rule add to ${ROUTER} table 52`,
+  ]);
+  expect(await responder('a', 'wiki-redis', ROUTER)).toBe('');
+  await says(`why ${ROUTER}:80 --from wiki-redis`, /^unknown: wiki-redis has a route or device/);
 });
 
 test('a short name that hides replicas comes with the names that list all', async () => {

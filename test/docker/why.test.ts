@@ -125,16 +125,19 @@ async function mistakeIn(question: Question, containers: readonly Running[]): Pr
   const asked = `${nameOf(question.client)} to ${question.target}`;
   const outcome = `${asked} reached ${responder || 'nobody'}; ${verdict}: ${answer?.conclusion.text ?? 'rejected'}`;
   if (LONG) process.stdout.write(`${outcome}\n`);
+  const server = containers.find((each) => nameOf(each) === responder);
+  const isResponder = (address: string): boolean => server?.addresses.includes(address) === true;
+  // The statement is then that some connections fail, and that the others reach these addresses.
+  const working = answer?.facts?.working;
+  if (working !== undefined) return responder === '' || working.some(isResponder) ? null : outcome;
   if (verdict === 'unknown') return null;
   if ((verdict === 'works') !== (responder !== '')) return outcome;
-
-  const server = containers.find((each) => nameOf(each) === responder);
   if (server === undefined || answer === null) return null;
   const { facts, service, conclusion } = answer;
   if (facts.ip === server.hostAddress)
     return conclusion.text.includes(containerOf(server.service)) ? null : outcome;
   const named = service?.replicas.map(({ address }) => address) ?? facts.lookup?.addresses ?? [facts.ip];
-  return named.some((address) => server.addresses.includes(address)) ? null : outcome;
+  return named.some(isResponder) ? null : outcome;
 }
 
 /** Expects that exactly those members of a network reach the LAN which are said to. */

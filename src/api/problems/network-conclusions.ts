@@ -104,7 +104,7 @@ const TEST_INSIDE = 'Test it from inside the container, with "docker exec".';
 export const NETWORK_DOUBTS = {
   customRoute: (client: string, ip: string): Conclusion =>
     unknown(
-      `${client} has a route of its own to ${ip}, as through a VPN, which its host cannot follow.`,
+      `${client} has a route or device of its own, as for a VPN, so its host cannot tell how it reaches ${ip}.`,
       TEST_INSIDE,
     ),
   pastHost: (ip: string, network: string, driver: string): Conclusion =>

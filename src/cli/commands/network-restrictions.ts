@@ -1,5 +1,12 @@
 /** The options of `network create` and `network update` that restrict a network, and how they are shown. */
-import { bypassText, CONFINE_ADVICE, clashAdvice, clashText, isWayOut } from '../../api/bypasses.ts';
+import {
+  bypassText,
+  CONFINE_ADVICE,
+  clashAdvice,
+  clashText,
+  isWayOut,
+  uncheckedHosts,
+} from '../../api/bypasses.ts';
 import type { NetworkDetails } from '../../api/networks.ts';
 import { andMore } from '../../api/problems/definition.ts';
 import { ALLOW_ENTRIES_MAX } from '../../config/limits.ts';
@@ -128,13 +135,13 @@ function bypassSections(details: NetworkDetails): readonly string[] {
     );
   if (hosts.some(({ bypasses = [] }) => bypasses.some(isWayOut)))
     sections.push(wrap(`--egress does not bind containers on another network. ${CONFINE_ADVICE}`));
-  const unchecked = hosts.filter(
-    ({ bypasses, containers }) => bypasses === undefined && containers?.length !== 0,
-  );
-  if (unchecked.length > 0) {
-    const names = shortList(unchecked.map(({ node }) => node.name));
-    sections.push(wrap(`It is not known whether containers on ${names} get past the restrictions.`));
-  }
+  const unchecked = uncheckedHosts(hosts);
+  if (unchecked.length > 0)
+    sections.push(
+      wrap(
+        `Not all containers on ${shortList(unchecked)} were checked, so some may get past the restrictions.`,
+      ),
+    );
   return sections;
 }
 

@@ -4,7 +4,7 @@
  */
 import type { Container } from '../../api/applications.ts';
 import type { CauseCode } from '../../api/problems/cause-codes.ts';
-import { cause } from '../../api/problems/conclusions.ts';
+import { cause, unknown } from '../../api/problems/conclusions.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
@@ -62,11 +62,15 @@ export function concludeCase(facts: Case): Conclusion | null {
   for (const find of CAUSES) {
     const conclusion = find(facts);
     if (conclusion === null) continue;
-    // If only some addresses fail, a connection's fate depends on which it gets. The code still names the fault.
-    const kind = facts.answer?.facts.working ? 'unknown' : conclusion.kind;
-    return { ...conclusion, kind, text: [conclusion.text, ...notesOn(facts, conclusion)].join(' ') };
+    const text = [conclusion.text, ...notesOn(facts, conclusion)].join(' ');
+    return dependsOnClient(facts) ? unknown(text, conclusion.fix) : { ...conclusion, text };
   }
   return null;
+}
+
+/** If only some addresses of a name fail, a client that tries them all connects. A service gives it no choice. */
+function dependsOnClient({ answer }: Case): boolean {
+  return answer?.facts.working !== undefined && answer.service === undefined;
 }
 
 function hasResult({ answer }: Case, codes: readonly (CauseCode | 'unknown')[]): boolean {

@@ -2,7 +2,7 @@
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { commandWord, list, plural } from '../../api/problems/definition.ts';
-import type { Conclusion } from '../../api/why.ts';
+import { type Conclusion, EXAMINED_MAX } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { parseIp } from '../../lib/net/ip.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
@@ -15,6 +15,7 @@ type Note = (facts: Case, conclusion: Conclusion) => string | null;
 
 const NOTES: readonly Note[] = [
   workingAddresses,
+  untestedAddresses,
   runningWithFault,
   survivedStopSignal,
   shadowedName,
@@ -37,6 +38,12 @@ function workingAddresses({ target, answer }: Case): string | null {
   return working
     ? `Only some connections are affected: ${target} also leads to ${list(working)}, where they work.`
     : null;
+}
+
+function untestedAddresses({ answer }: Case): string | null {
+  const all =
+    answer?.service?.replicas.filter(({ active }) => active) ?? answer?.facts.lookup?.addresses ?? [];
+  return all.length > EXAMINED_MAX ? `Only ${EXAMINED_MAX} of ${all.length} addresses were tested.` : null;
 }
 
 function formerOwner({ index, target }: Case): string | null {
@@ -111,14 +118,17 @@ function hiddenReplicas(facts: Case): string | null {
   return `${target} lists only the containers on ${client.node.name}, and hides ${plural(hidden.length, 'replica')} on ${hosts}. To list all, use ${complete}.`;
 }
 
-function publishedPort({ index, targetHost, port, client }: Case, { kind, code }: Conclusion): string | null {
+function publishedPort(
+  { index, targetHost, port, client, answer }: Case,
+  { code }: Conclusion,
+): string | null {
   if (targetHost === undefined || port === undefined || client === undefined) return null;
   const containers = index.containers.filter(({ node }) => node.name === targetHost);
   const publisher = containers.find(({ ports }) =>
     ports.some(({ protocol, hostPort }) => protocol === 'tcp' && hostPort === port),
   );
   const publishes = publisher && `${publisher.name} publishes port ${port} on ${targetHost}`;
-  if (kind === 'works') return publishes ? `${publishes}.` : null;
+  if (answer?.facts.port?.state === 'open') return publishes ? `${publishes}.` : null;
   if (code !== 'port-closed' && code !== 'unknown') return null;
   if (publishes) return `${publishes}; check that it is not only on 127.0.0.1.`;
   // A learner is told neither images nor ports.

@@ -114,3 +114,16 @@ test('a container that was shut down with its host is not taken for a typing mis
   const { code, text } = await cluster([api, gone, container('db2', 'a', '10.6.1.3')]).why('db', 'api');
   expect([code, text]).toEqual(['peer-silent', expect.stringContaining('db is on b')]);
 });
+
+test('a sender that two projects have on their own networks is ambiguous', async () => {
+  const workers = ['blog', 'wiki'].map(
+    (project, at): Container => ({
+      ...api,
+      name: `${project}-worker-1`,
+      project,
+      service: 'worker',
+      networks: [{ name: project, kind: 'local', addresses: [toIp(`172.2${at}.0.2`)], names: [] }],
+    }),
+  );
+  await expect(cluster([...workers, db]).why('db', 'worker')).rejects.toThrow('are named worker');
+});

@@ -10,7 +10,7 @@ import { concludePassage, passageFault } from '../../../diagnose/why/passage.ts'
 import { tracePassage } from '../../../diagnose/why/trace-passage.ts';
 import { cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { nextHop } from '../../../linux/container-routes.ts';
+import { nextHop, usesOwnDevice } from '../../../linux/container-routes.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import { containerNetworks, networkAt } from '../../../services/catalog/container-networks.ts';
 import { hostTopology } from '../../host-topology.ts';
@@ -55,8 +55,11 @@ export async function examineFrom(
 
 /** The container's routing table decides where it can be read. `custom`: it leads into a VPN or to a neighbour. */
 function actualRoute({ topology, container }: Sender, ip: Ip): Route | 'custom' | null {
-  const hop = nextHop({ id: container.id, pid: container.details?.pid ?? 0 }, ip);
-  if (hop === 'unreadable') return topology.routeTo(container, ip);
+  const expected = topology.routeTo(container, ip);
+  const init = { id: container.id, pid: container.details?.pid ?? 0 };
+  if (!expected?.isOnLink && usesOwnDevice(init)) return 'custom';
+  const hop = nextHop(init, ip);
+  if (hop === 'unreadable') return expected;
   if (hop === null) return null;
   const toHop = topology.routeTo(container, hop);
   if (!toHop?.isOnLink) return 'custom';

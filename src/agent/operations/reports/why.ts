@@ -2,7 +2,7 @@
 import type { WhyAnswer } from '../../../api/answers.ts';
 import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
-import { NO_ADDRESS } from '../../../api/why.ts';
+import { EXAMINED_MAX, NO_ADDRESS } from '../../../api/why.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import type { RunningAgent } from '../operation.ts';
 import { listenersAt } from './listeners.ts';
@@ -12,9 +12,6 @@ import { examineAddress, locate } from './why-address.ts';
 import { examineFrom, senderAt } from './why-sender.ts';
 
 type Examine = (ip: Ip) => Promise<WhyAnswer>;
-
-/** How many addresses of a name or service are examined. A host serves five such requests at once. */
-const EXAMINED_MAX = 4;
 
 export async function why(
   agent: RunningAgent,
