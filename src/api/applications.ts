@@ -185,6 +185,8 @@ export const denial = openObject({
   missingEntry: nullable(entry),
   /** The server that had the address `to` before, and that the client seems to mean. */
   formerServer: optional(reportedName),
+  /** The host that has not confirmed the new address of one end, if that is why the packets are dropped. */
+  unconfirmedBy: optional(reportedName),
 });
 export type Denial = Parsed<typeof denial>;
 

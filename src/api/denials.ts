@@ -3,6 +3,7 @@ import { ALLOW_FROM_LABEL } from '../config/domain.ts';
 import { groupBy } from '../lib/group-by.ts';
 import type { Denial } from './applications.ts';
 import { cause } from './problems/conclusions.ts';
+import { LIST_EXCHANGE_FIX, unconfirmedText } from './problems/unconfirmed.ts';
 import type { Conclusion } from './why.ts';
 
 /** A value for the label of the containers of one service, or of a plain container. */
@@ -18,7 +19,13 @@ export function trafficText({ protocol, port }: Pick<Denial, 'protocol' | 'port'
 }
 
 export function denialCause(denial: Omit<Denial, 'packets' | 'ageSeconds' | 'from' | 'to'>): Conclusion {
-  const { network, enforced, client, server, entries, missingEntry, formerServer } = denial;
+  const { network, enforced, client, server, entries, missingEntry, formerServer, unconfirmedBy } = denial;
+  if (unconfirmedBy !== undefined)
+    return cause(
+      'address-unconfirmed',
+      unconfirmedText(network, client, server, unconfirmedBy),
+      LIST_EXCHANGE_FIX,
+    );
   const drops = enforced ? 'drops' : 'would drop';
   const text = `The policy of network ${network} ${drops} ${trafficText(denial)} from ${client} to ${server}`;
   if (formerServer !== undefined)

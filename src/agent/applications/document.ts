@@ -67,6 +67,7 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     return { ...one, ...(cause && { cause }), ...(formerServer && { formerServer }) };
   });
   const connections = withinBytes(inListOrder(explained), LIST_BYTES_MAX);
+  const byPolicy = denials.filter(({ unconfirmedBy }) => unconfirmedBy === undefined);
   const isCut =
     containers.length < all.length ||
     connections.length < merged.length ||
@@ -77,7 +78,7 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     removed: containers.filter(({ removed }) => removed),
     services: [...directory.services.values()],
     connections,
-    ...(denials.length > 0 && { denials }),
+    ...(byPolicy.length > 0 && { denials: byPolicy }),
     truncated: isCut || hosts.some(({ host }) => host.truncated),
     restricted,
   };
