@@ -37,12 +37,12 @@ export class World {
   readonly states: ClusterState[];
   /** The pairs of hosts whose agents cannot connect. Their containers still can. */
   readonly cuts = new Set<string>();
-  /** The same for pairs whose sessions stay open, because they have not noticed yet. */
+  /** The same for pairs whose sessions stay open, because they have not noticed yet. Raft's datagrams still pass. */
   readonly silentCuts = new Set<string>();
   readonly errors: unknown[] = [];
   readonly random: Random;
   /** Called with each new catalog of any host. */
-  onCatalog: () => void = () => undefined;
+  onCatalog: (host: SimulatedHost) => void = () => undefined;
 
   constructor(random: Random, voters: number, learners: number) {
     this.random = random;
@@ -59,14 +59,10 @@ export class World {
     return a.agent !== null && b.agent !== null && !this.cuts.has(pairOf(a, b));
   }
 
-  haveSession(a: SimulatedHost, b: SimulatedHost): boolean {
+  areConnected(a: SimulatedHost, b: SimulatedHost): boolean {
     const dials = (from: SimulatedHost, to: SimulatedHost) =>
       this.voters.includes(from) || from.agent?.hasDialled(to.id) === true;
     return this.mayConnect(a, b) && (dials(a, b) || dials(b, a));
-  }
-
-  areConnected(a: SimulatedHost, b: SimulatedHost): boolean {
-    return this.haveSession(a, b) && !this.silentCuts.has(pairOf(a, b));
   }
 
   /** The leader, if this host reaches one. */
@@ -177,7 +173,7 @@ class SimulatedAgent {
       onReachability: () => undefined,
       onCatalog: () => {
         this.#announce();
-        world.onCatalog();
+        world.onCatalog(host);
       },
       onError,
     });
@@ -242,7 +238,7 @@ class SimulatedAgent {
     const world = this.#world;
     const host = this.#host;
     const peers = world.hosts.flatMap(
-      (each) => (each !== host && world.haveSession(host, each) && each.agent) || [],
+      (each) => (each !== host && world.areConnected(host, each) && each.agent) || [],
     );
     for (const [peer, session] of this.#sessions)
       if (!peers.includes(peer) && this.#sessions.delete(peer)) session.abort();

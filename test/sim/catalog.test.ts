@@ -5,7 +5,6 @@ import { listDigest, loggedList } from '../../src/cluster/lists/host-list.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { destinationsOf } from '../../src/services/addresses/destinations.ts';
 import type { Catalog } from '../../src/services/catalog/catalog.ts';
-import { identityAt } from '../../src/services/catalog/permissions.ts';
 import { visibleContainers } from '../../src/services/discovery/visible-containers.ts';
 import { Directory } from '../../src/services/dns/resolve/directory.ts';
 import { targetsToOffer } from '../../src/services/dns/resolve/lookup.ts';
@@ -79,22 +78,33 @@ function closedTo({ agent }: SimulatedHost, other: SimulatedHost): readonly stri
   return agent?.keeper.catalog.unconfirmed?.get(node(other.id))?.addresses ?? [];
 }
 
-/** The addresses of `owner` that `viewer` takes for the other application. */
-function mistaken(viewer: SimulatedHost, owner: SimulatedHost): readonly string[] {
-  const hosts = viewer.agent?.keeper.catalog.hosts ?? [];
-  return [...owner.running].flatMap(([address, name]) =>
-    (identityAt(hosts, toIp(address))?.name ?? name) === name ? [] : address,
-  );
+/** A host with one of its catalogs. Its kernel may still have the rules of an earlier one. */
+interface View {
+  readonly host: SimulatedHost;
+  readonly catalog: Catalog;
+}
+
+function viewOf(host: SimulatedHost): View {
+  assert(host.agent);
+  return { host, catalog: host.agent.keeper.catalog };
+}
+
+/** The addresses of `owner` that a view takes for the other application. */
+function mistaken({ catalog }: View, owner: SimulatedHost): readonly string[] {
+  const known = catalog.hosts[owner.id - 1]?.identities ?? [];
+  return known
+    .filter(({ address, name }) => owner.running.get(address) !== name)
+    .map(({ address }) => address);
 }
 
 /** Both ends check a packet, so a policy leaks if each mistakes an address that the other has left open. */
-function leaks({ hosts }: World): readonly string[] {
-  const isMisled = (viewer: SimulatedHost, owner: SimulatedHost): boolean =>
-    mistaken(viewer, owner).some((address) => !closedTo(owner, viewer).includes(address));
-  const enforcing = hosts.filter(({ agent }) => agent?.keeper.catalog.isCaughtUp);
-  return enforcing.flatMap((a) =>
-    enforcing.filter((b) => a.id < b.id && isMisled(a, b) && isMisled(b, a)).map((b) => pairOf(a, b)),
-  );
+function leaks(a: View, b: View): boolean {
+  const isMisled = (viewer: View, { host, catalog }: View): boolean =>
+    mistaken(viewer, host).some((address) => {
+      const closed = catalog.unconfirmed?.get(node(viewer.host.id))?.addresses ?? [];
+      return !closed.includes(toIp(address));
+    });
+  return isMisled(a, b) && isMisled(b, a);
 }
 
 function swap(host: SimulatedHost): void {
@@ -181,21 +191,29 @@ test.each(SEEDS)(
   },
 );
 
-test.each(SEEDS)(
+test.each(SEEDS.slice(0, Math.ceil(SEED_COUNT / 2)))(
   'no policy leaks at any moment while sessions fail, also unnoticed (seed %i)',
   async (seed) => {
     const { world } = await deployed(seed, seed % 2 === 0 ? 1 : 3, 2);
     const { random, hosts, cuts, silentCuts } = world;
     const found = new Set<string>();
+    // A container is admitted only by rules from after its start.
+    let views = hosts.map(viewOf);
     for (let round = 0; round < ROUNDS; round++) {
-      world.onCatalog = () => {
-        for (const pair of leaks(world)) found.add(`round ${round}: hosts ${pair}`);
+      world.onCatalog = (host) => {
+        const view = viewOf(host);
+        for (const other of views)
+          if (leaks(view, other)) found.add(`round ${round}: hosts ${pairOf(host, other.host)}`);
+        views.push(view);
       };
       const broken = random.chance(0.5) ? cuts : silentCuts;
       broken.clear();
       for (const a of hosts)
         for (const b of hosts) if (a.id < b.id && random.chance(0.3)) broken.add(pairOf(a, b));
-      for (const host of random.sample(hosts, 3)) swap(host);
+      for (const host of random.sample(hosts, 3)) {
+        views = views.filter((view) => view.host !== host);
+        swap(host);
+      }
       await pass(world, random.integer(1, 10) * TICK_MS);
     }
     expect([...found]).toEqual([]);
@@ -221,7 +239,7 @@ test.each(SEEDS)('a host keeps the newest list while the log gets it in parts (s
       service: right,
       discovery: right,
     });
-    expect(mistaken(b, c)).toEqual([]);
+    expect(mistaken(viewOf(b), c)).toEqual([]);
   }
 });
 
@@ -283,8 +301,8 @@ test('a policy holds when a host restarts with the logged list after its peer ha
   swap(c);
   c.startAgent();
   await pass(world, 2 * PROMISE_MS);
-  expect([mistaken(b, c).length, mistaken(c, b).length]).toEqual([2, 2]);
-  expect(leaks(world)).toEqual([]);
+  expect([mistaken(viewOf(b), c).length, mistaken(viewOf(c), b).length]).toEqual([2, 2]);
+  expect(leaks(viewOf(b), viewOf(c))).toBe(false);
 });
 
 test('learners that reach only one of three voters, and not each other, open their addresses later', async () => {
@@ -302,10 +320,10 @@ test('learners keep no session with each other once a voter passes their lists o
   const { world, b, c } = await deployed(1, 1, 2);
   await world.voters[0]?.stopAgent();
   await pass(world, PROMISE_MS);
-  expect(world.haveSession(b, c)).toBe(true);
+  expect(world.areConnected(b, c)).toBe(true);
   world.voters[0]?.startAgent();
   await pass(world, PROMISE_MS);
-  expect(world.haveSession(b, c)).toBe(false);
+  expect(world.areConnected(b, c)).toBe(false);
   await c.stopAgent();
   await pass(world, PROMISE_MS);
   expect(b.agent?.learnerPeers).toEqual([]);

@@ -36,6 +36,7 @@ export class Confirmations {
   /** The highest `Contact.sequence` of each host. A confirmation outlasts the contact. */
   #confirmed: ReadonlyMap<NodeId, number> = new Map();
   #lastChange = 0;
+  #isWaiting = false;
 
   /** `logged` are this host's identities in the log at the start, which other hosts know too. */
   constructor(logged: Identities) {
@@ -47,9 +48,9 @@ export class Confirmations {
     return this.#lastChange;
   }
 
-  /** Whether a host had yet to confirm that version, at the last call of `unconfirmed`. */
-  awaits(host: NodeId): boolean {
-    return (this.#confirmed.get(host) ?? this.#lastChange) < this.#lastChange;
+  /** Whether the last call of `unconfirmed` has found a host whose list arrives, and whose confirmation is due. */
+  get isWaiting(): boolean {
+    return this.#isWaiting;
   }
 
   /** Notes a version of this host's list. */
@@ -83,6 +84,7 @@ export class Confirmations {
       result.set(host, { hasList, addresses: doubtful.map(({ address }) => address) });
     }
     this.#confirmed = confirmed;
+    this.#isWaiting = [...result.values()].some(({ hasList }) => hasList);
     return result;
   }
 

@@ -21,7 +21,7 @@ import { ListPoll } from './list-poll.ts';
 import { DirectSources, FEW_LEARNERS_MAX, peersToPoll } from './list-sources.ts';
 import { OwnList } from './own-list.ts';
 import type { ListsRequest, Offer, Update } from './protocol.ts';
-import { type ReceiptKind, Receipts } from './receipts.ts';
+import { Receipts } from './receipts.ts';
 import { ReceivedLists } from './received-lists.ts';
 
 /** How long news of hosts without containers gathers in a larger cluster. */
@@ -82,6 +82,8 @@ export class ListExchange {
   readonly #notifier: Worker;
   /** Null until this host's containers are known. */
   #confirmations: Confirmations | null = null;
+  /** The newest version of this host's list that the log has. */
+  #settled = 0;
   #replica: ExchangingReplica | null = null;
   /** The replica and the role for which the polls were started. */
   #polling: { readonly replica: ExchangingReplica; readonly isVoter: boolean } | null = null;
@@ -155,13 +157,18 @@ export class ListExchange {
     const replica = this.#replica;
     const owner = state.members.get(host)?.replicaId;
     const sources = this.#received.sourcesOf(host);
-    const { settled } = this.#receipts;
+    const version = this.#received.offerOf(host);
+    const settled = this.#settled;
     // A list that is over a limit travels only through the log.
-    if (replica === null || owner === undefined || sources.length === 0)
+    if (replica === null || owner === undefined || version === null)
       return { hasList: false, sequence: isWithinLimits(loggedList(state, host)) ? 0 : settled };
     if (!this.#feed.offersOwn) return { hasList: true, sequence: settled };
     if (sources.some((source) => this.#polls.get(source)?.lacks(host))) return { hasList: true, sequence: 0 };
-    const sequence = this.#receipts.confirmedFor(owner, sources, replica.id, replica.raft.configuration);
+    const sequence = this.#receipts.confirmedFor(
+      { owner, version, sources },
+      replica.id,
+      replica.raft.configuration,
+    );
     return { hasList: true, sequence };
   }
 
@@ -169,7 +176,7 @@ export class ListExchange {
     const confirmations = this.#confirmationsFrom(this.#replica?.state ?? null);
     confirmations.record(offer.list.identities, offer.sequence);
     if (confirmations.lastChange === offer.sequence) this.#age(offer.sequence);
-    if (offer.settledAt !== null) this.#receipts.settled = offer.sequence;
+    if (offer.settledAt !== null) this.#settled = offer.sequence;
     this.#feed.set(this.#options.nodeId, isWithinLimits(offer.list) ? offer : null);
     this.#notifier.wake();
   }
@@ -177,16 +184,13 @@ export class ListExchange {
   #age(sequence: number): void {
     const timer = setTimeout(() => {
       this.#receipts.aged = sequence;
-      this.#notifier.wake();
+      this.#followReceipts();
     }, AGED_MS);
     timer.unref();
   }
 
-  #noteReceipt(kind: ReceiptKind, peer: ReplicaId, sequence: number): void {
-    const before = this.#receipts.of(kind, peer);
-    if (sequence <= before) return;
-    this.#receipts.note(kind, peer, sequence);
-    if (before < (this.#confirmations?.lastChange ?? 0)) this.#notifier.wake();
+  #followReceipts(): void {
+    if (this.#confirmations?.isWaiting) this.#notifier.wake();
   }
 
   #followSession(peer: ReplicaId): void {
@@ -203,7 +207,8 @@ export class ListExchange {
   #serve(reader: ReplicaId, request: ListsRequest): Promise<RpcAnswer> {
     return new Promise((respond) => {
       this.#dismiss(reader);
-      this.#noteReceipt('request', reader, this.#feed.ownSequenceAt(request));
+      this.#receipts.noteRequest(reader, { sequence: this.#feed.ownSequenceAt(request), own: request.own });
+      this.#followReceipts();
       const page = this.#feed.page(request);
       if (page === null) this.#readers.set(reader, { request, respond });
       else respond({ kind: 'lists', ...page });
@@ -221,7 +226,8 @@ export class ListExchange {
 
   /** Hundreds of learners need not be woken for each host that joins, and has no containers yet. */
   #passOn(host: NodeId): void {
-    this.#followSources(host);
+    // Another source of the same version may begin or end a session between learners.
+    if (this.#polling?.isVoter === false) this.#pollUpdater.wake(ROLES_MS);
     const offer = this.#received.offerOf(host);
     if (offer !== null && !isEmpty(offer.list)) this.#withContainers.add(host);
     const isIdle = !this.#withContainers.has(host) && isEmpty(loggedList(this.#replica?.state ?? null, host));
@@ -229,12 +235,6 @@ export class ListExchange {
       this.#idleHosts.add(host);
       this.#idleNotifier.wake(IDLE_HOST_MS);
     } else this.#offer(host, offer);
-  }
-
-  /** Another source of the same version can end a direct session, or complete a confirmation. */
-  #followSources(host: NodeId): void {
-    if (this.#polling?.isVoter === false) this.#pollUpdater.wake(ROLES_MS);
-    if (this.#confirmations?.awaits(host)) this.#notifier.wake();
   }
 
   #passOnIdleHosts(): void {
@@ -302,6 +302,7 @@ export class ListExchange {
       replica,
       peer,
       all,
+      ownVersion: () => this.#own.version,
       onUpdates: (updates) => this.#receive(peer, all, updates),
       onReset: () => this.#withdrawAll(peer),
       onError: this.#options.onError,
@@ -319,13 +320,14 @@ export class ListExchange {
     for (const [host, offer] of offers) {
       if (host !== sender && !mayRelay) continue;
       if (host === this.#options.nodeId) {
-        if (offer?.run === this.#run) this.#noteReceipt('feed', peer, offer.sequence);
+        if (offer?.run === this.#run) this.#receipts.noteRelay(peer, offer.sequence);
         continue;
       }
       if (offer === null || (offer.isRelayed && this.#polling?.isVoter)) this.#received.withdraw(peer, host);
       else if (!this.#received.accept(state, peer, host, offer)) missing.push(host);
       this.#passOn(host);
     }
+    this.#followReceipts();
     return missing;
   }
 

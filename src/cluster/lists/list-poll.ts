@@ -3,7 +3,7 @@ import type { ReplicaId } from '../../../raft/index.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica.ts';
 import type { NodeId } from '../state/node-id.ts';
-import type { Update } from './protocol.ts';
+import type { ListVersion, Update } from './protocol.ts';
 
 /** The pause between two requests, in which changes gather. */
 const PAUSE_MS = 25;
@@ -16,6 +16,7 @@ export interface ListPollOptions {
   readonly peer: ReplicaId;
   /** Whether the peer is a voter, and so may pass on the lists of other hosts. */
   readonly all: boolean;
+  readonly ownVersion: () => ListVersion;
   /** Returns the hosts whose lists are needed whole. */
   readonly onUpdates: (updates: readonly Update[]) => readonly NodeId[];
   /** Called when all offers of the peer have ended. */
@@ -58,10 +59,10 @@ export class ListPoll {
   async #poll(): Promise<void> {
     this.#request = new AbortController();
     const { signal } = this.#request;
-    const { replica, peer, all, onUpdates } = this.#options;
+    const { replica, peer, all, ownVersion, onUpdates } = this.#options;
     const cursor = { run: this.#run, since: this.#since, missing: [...this.#missing] };
     // The request needs no timeout, because it ends with its session.
-    const response = await replica.ask(peer, { method: 'lists', all, ...cursor }, signal);
+    const response = await replica.ask(peer, { method: 'lists', all, ...cursor, own: ownVersion() }, signal);
     if (signal.aborted) return;
     if (response?.kind !== 'lists') {
       this.#reset();

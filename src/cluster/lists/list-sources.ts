@@ -54,7 +54,6 @@ export class DirectSources {
     const { voters, learners } = raft.configuration;
     const takesPart = learners.length <= DIRECT_LEARNERS_MAX && learners.includes(id);
     const others = takesPart ? learners.filter((learner) => learner !== id) : [];
-    // Only the host that is cut off dials, so one that is switched off costs the others nothing.
     const isCutOff = raft.leader === null || !voters.some((voter) => connected.has(voter));
     const dialAtMs = new Map<ReplicaId, number>();
     const kept: ReplicaId[] = [];
@@ -62,7 +61,9 @@ export class DirectSources {
       const sources = sourcesOf(learner);
       const relays = sources.filter((source) => source !== learner);
       const isMissing = relays.length < relaysNeeded(raft.configuration, id, learner);
-      if (isMissing && isCutOff) dialAtMs.set(learner, this.#dialAtMs.get(learner) ?? nowMs + RELAY_MS);
+      // A host whose list no voter has is off, which should cost the others nothing, or dials by itself.
+      const mayRun = isCutOff || relays.length > 0;
+      if (isMissing && mayRun) dialAtMs.set(learner, this.#dialAtMs.get(learner) ?? nowMs + RELAY_MS);
       const isDue = (dialAtMs.get(learner) ?? Number.POSITIVE_INFINITY) <= nowMs;
       const isInUse = isMissing && sources.includes(learner);
       // The host that has opened a session ends it, because the other cannot tell whether it is still needed.

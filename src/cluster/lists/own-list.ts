@@ -7,7 +7,7 @@ import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica.ts';
 import type { NodeId } from '../state/node-id.ts';
 import { areSameLists, type HostList, loggedList } from './host-list.ts';
-import type { Offer } from './protocol.ts';
+import type { ListVersion, Offer } from './protocol.ts';
 
 /** The pause before a list is settled, so that a burst of changes is settled once. */
 const SETTLE_MS = 1_000;
@@ -30,6 +30,10 @@ export class OwnList {
   constructor(options: OwnListOptions) {
     this.#options = options;
     this.#settler = new Worker({ run: (signal) => this.#settle(signal), onError: options.onError });
+  }
+
+  get version(): ListVersion {
+    return { run: this.#options.run, sequence: this.#offer?.sequence ?? 0 };
   }
 
   set(list: HostList): void {

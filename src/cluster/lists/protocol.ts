@@ -45,6 +45,9 @@ export type SentOffer = Parsed<typeof sentOffer>;
 const update = openObject({ nodeId, offer: nullable(sentOffer) });
 export type Update = Parsed<typeof update>;
 
+const listVersion = openObject({ run, sequence: integer(0) });
+export type ListVersion = Parsed<typeof listVersion>;
+
 export const LISTS_REQUEST = {
   /** The `run` and `revision` of the last response. */
   run,
@@ -53,6 +56,8 @@ export const LISTS_REQUEST = {
   all: boolean,
   /** The hosts whose list the sender could not build, and needs whole. */
   missing: list(nodeId, MEMBERS_MAX),
+  /** The present version of the sender's own list. Version 0.4.0 leaves it out, and ignores it. */
+  own: optional(listVersion),
 };
 export type ListsRequest = ObjectOf<typeof LISTS_REQUEST>;
 

@@ -1,49 +1,58 @@
-/** Which version of this host's list each connected agent has, and what follows for other hosts. No I/O. */
+/**
+ * Which version of this host's list each connected agent has, and what follows for other hosts. The log confirms
+ * nothing, because its datagrams may pass while lists are stuck. No I/O.
+ */
 import type { Configuration, ReplicaId } from '../../../raft/index.ts';
-import { FEW_LEARNERS_MAX, relaysNeeded } from './list-sources.ts';
+import { relaysNeeded } from './list-sources.ts';
+import type { ListVersion } from './protocol.ts';
 
-/** `request`: the agent has asked for what follows that version. `feed`: it offers that version to others. */
-export type ReceiptKind = 'request' | 'feed';
+/** What an agent's last request for lists has shown. */
+interface Acknowledgement {
+  readonly sequence: number;
+  /** The version of that agent's own list at the time. Version 0.4.0 does not tell. */
+  readonly own: ListVersion | undefined;
+}
+
+/** Another host's list as it arrives here. */
+export interface Arrival {
+  readonly owner: ReplicaId;
+  readonly version: ListVersion;
+  readonly sources: readonly ReplicaId[];
+}
 
 export class Receipts {
-  /** The newest version that a quorum has stored. */
-  settled = 0;
   /** The newest version that is older than any session which may have died unnoticed. One relay is enough for it. */
   aged = 0;
-  readonly #sequences: Readonly<Record<ReceiptKind, Map<ReplicaId, number>>> = {
-    request: new Map(),
-    feed: new Map(),
-  };
+  readonly #acknowledged = new Map<ReplicaId, Acknowledgement>();
+  /** The version that each voter offers to others. */
+  readonly #relayed = new Map<ReplicaId, number>();
 
-  of(kind: ReceiptKind, peer: ReplicaId): number {
-    return this.#sequences[kind].get(peer) ?? 0;
+  noteRequest(reader: ReplicaId, acknowledgement: Acknowledgement): void {
+    this.#acknowledged.set(reader, acknowledgement);
   }
 
-  note(kind: ReceiptKind, peer: ReplicaId, sequence: number): void {
-    this.#sequences[kind].set(peer, sequence);
+  noteRelay(voter: ReplicaId, sequence: number): void {
+    this.#relayed.set(voter, sequence);
   }
 
   keepOnly(peers: ReadonlySet<ReplicaId>): void {
-    for (const byPeer of Object.values(this.#sequences))
+    for (const byPeer of [this.#acknowledged, this.#relayed])
       for (const peer of byPeer.keys()) if (!peers.has(peer)) byPeer.delete(peer);
   }
 
-  /** The newest version that is confirmed for the host `owner`, whose own list arrives from `sources`. */
-  confirmedFor(
-    owner: ReplicaId,
-    sources: readonly ReplicaId[],
-    self: ReplicaId,
-    configuration: Configuration,
-  ): number {
-    const isDirect = sources.includes(owner);
-    const byOwner = isDirect ? this.of('request', owner) : 0;
+  /** The newest version that is confirmed for the owner of a list. */
+  confirmedFor(arrival: Arrival, self: ReplicaId, configuration: Configuration): number {
+    const { owner, sources } = arrival;
     const relays = sources.filter((source) => source !== owner);
-    if (relays.length === 0) return byOwner;
-    const newestFirst = relays.map((relay) => this.of('feed', relay)).sort((a, b) => b - a);
-    const byOneRelay = Math.min(newestFirst[0] ?? 0, this.aged);
+    const newestFirst = relays.map((relay) => this.#relayed.get(relay) ?? 0).sort((a, b) => b - a);
     const byMajority = newestFirst[relaysNeeded(configuration, self, owner) - 1] ?? 0;
-    // Hosts that poll each other both wait for the other, or the relays' confirmation could overtake a list.
-    const isMutual = isDirect && configuration.learners.length <= FEW_LEARNERS_MAX;
-    return Math.max(byOwner, isMutual ? 0 : byMajority, byOneRelay, this.settled);
+    const byOneRelay = Math.min(newestFirst[0] ?? 0, this.aged);
+    return Math.max(this.#byOwner(arrival), byMajority, byOneRelay);
+  }
+
+  /** A request can overtake its sender's list, and counts only once that has arrived. */
+  #byOwner({ owner, version }: Arrival): number {
+    const { sequence = 0, own = version } = this.#acknowledged.get(owner) ?? {};
+    return own.run === version.run && own.sequence <= version.sequence ? sequence : 0;
   }
 }
