@@ -23,12 +23,16 @@ interface Entry {
   readonly versions: readonly (Offer & { readonly revision: number })[];
 }
 
+type HostEntry = readonly [NodeId, Entry];
+
 export class ListFeed {
   readonly #ownId: NodeId;
   readonly #run: string;
   /** In the order of their revisions. */
   readonly #entries = new Map<NodeId, Entry>();
   #revision = 0;
+  /** The result of the last search. Hundreds of readers are at the same revision. */
+  #recent: { readonly since: number; readonly entries: readonly HostEntry[] } | null = null;
 
   constructor(ownId: NodeId, run: string) {
     this.#ownId = ownId;
@@ -45,6 +49,7 @@ export class ListFeed {
     if (isSameVersion(before?.offer ?? null, offer)) return false;
     const revision = ++this.#revision;
     const versions = offer === null ? [] : [...(before?.versions ?? []), { ...offer, revision }];
+    this.#recent = null;
     this.#entries.delete(host);
     this.#entries.set(host, { revision, offer, versions: versions.slice(-VERSIONS_KEPT) });
     if (this.#entries.size > MEMBERS_MAX) this.#forgetOldestWithdrawal();
@@ -59,7 +64,7 @@ export class ListFeed {
     const updates: Update[] = [];
     let revision = since;
     let bytes = 0;
-    for (const [nodeId, entry] of this.#entriesFor(request)) {
+    for (const [nodeId, entry] of this.#entriesFor(request, since)) {
       if (entry.revision <= since && !missing.has(nodeId)) continue;
       const known = entry.versions.findLast((version) => version.revision <= since);
       const offer = entry.offer && encode(entry.offer, missing.has(nodeId) ? EMPTY_LIST : known?.list);
@@ -78,10 +83,16 @@ export class ListFeed {
     return versions.findLast(({ revision }) => revision <= since)?.sequence ?? 0;
   }
 
-  #entriesFor({ all }: ListsRequest): Iterable<readonly [NodeId, Entry]> {
-    if (all) return this.#entries;
+  #entriesFor({ all, missing }: ListsRequest, since: number): Iterable<HostEntry> {
+    if (all) return missing.length > 0 ? this.#entries : this.#changedSince(since);
     const own = this.#entries.get(this.#ownId);
     return own === undefined ? [] : [[this.#ownId, own]];
+  }
+
+  #changedSince(since: number): readonly HostEntry[] {
+    if (this.#recent?.since !== since)
+      this.#recent = { since, entries: [...this.#entries].filter(([, { revision }]) => revision > since) };
+    return this.#recent.entries;
   }
 
   #forgetOldestWithdrawal(): void {
