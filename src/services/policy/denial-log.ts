@@ -36,6 +36,7 @@ import {
   stillDenied,
   withoutStragglers,
 } from './denials.ts';
+import { unconfirmedDenial } from './denials-unconfirmed.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 export interface DenialReport {
@@ -88,7 +89,15 @@ export class DenialLog {
     const nowMs = Date.now();
     const records = stillDenied(this.#recordsWith(drops, networks), networks, nowMs);
     const isComplete = nowMs - this.#overflowMs > DENIAL_MS && !isFull(records);
-    return { denials: describeDenials(records, networks, nowMs, this.#departed), isComplete };
+    const unconfirmed = drops
+      .flatMap(toAttempt)
+      .flatMap((each) => unconfirmedDenial(each, networks, nowMs) ?? []);
+    const denials = [...unconfirmed, ...describeDenials(records, networks, nowMs, this.#departed)];
+    denials.sort((a, b) => a.ageSeconds - b.ageSeconds);
+    return {
+      denials: denials.slice(0, DENIALS_MAX),
+      isComplete: isComplete && denials.length <= DENIALS_MAX,
+    };
   }
 
   /** Empties the kernel's sets, whose records refer to `networks` from now on. Never rejects. */
@@ -128,8 +137,11 @@ export class DenialLog {
   }
 
   #recordsWith(drops: readonly Drop[], networks: readonly PolicyNetwork[]): readonly DenialRecord[] {
-    const added = attribute(drops.flatMap(toAttempt), networks);
-    return [...this.#records, ...added];
+    const nowMs = Date.now();
+    const denied = drops
+      .flatMap(toAttempt)
+      .filter((each) => unconfirmedDenial(each, networks, nowMs) === null);
+    return [...this.#records, ...attribute(denied, networks)];
   }
 
   async #save(): Promise<void> {
