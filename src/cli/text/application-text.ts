@@ -188,10 +188,10 @@ export function absentHostNotes(connections: readonly Connection[]): readonly st
     const failing = all.filter(isFailing);
     const clients = distinctList(failing.map(({ client }) => endName(client)));
     const servers = distinctList(failing.map((one) => one.lookup ?? one.service ?? endName(one.server)));
-    const effect = failing.length > 0 ? `, so ${clients} cannot reach ${servers}` : '';
+    const effect = failing.length > 0 ? `${clients} cannot reach ${servers} on` : 'Connections were cut with';
     const command = `tsflannel connections ${commandWord(host, 'HOST')}`;
     return wrap(
-      `${host} is unavailable${effect}. "${command}" lists the ${count(all.length, 'affected connection')}.`,
+      `${effect} ${host}, which is not responding. "${command}" lists the ${count(all.length, 'affected connection')}.`,
     );
   });
 }

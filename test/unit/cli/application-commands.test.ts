@@ -186,7 +186,7 @@ test('a host that is off has unavailable containers, and one note in place of it
   });
   expect((await run('ps')).stdout).toMatch(/^shop-db-1 .* unavailable /m);
   const [all, ofHost] = await Promise.all([run('connections'), run('connections host-b')]);
-  expect(all.stdout).toContain('host-b is unavailable, so shop-web-1 cannot reach shop-db-1.');
+  expect(all.stdout).toContain('shop-web-1 cannot reach shop-db-1 on host-b, which is not responding.');
   expect(all.stdout).not.toContain('5432');
   expect(ofHost.stdout).toMatch(/5432.*5433/s);
 });
