@@ -81,7 +81,7 @@ const LONG_UPGRADES: Readonly<Record<string, readonly string[]>> = {
   [LEVEL_6_RELEASE]: ['*'],
   [LEVEL_7_RELEASE]: ['*'],
   [LEVEL_8_RELEASE]: ['*'],
-  [LEVEL_9_RELEASE]: ['level-9'],
+  [LEVEL_9_RELEASE]: ['level-9', 'port-ranges'],
 };
 
 /** Lets the projects share transformed modules, in a folder that the guest can write too. Otherwise each transforms the source again. */
@@ -155,7 +155,7 @@ export default defineConfig({
             ...(release === LEVEL_6_RELEASE ? ['test/upgrade/level-6.test.ts'] : []),
             ...(release === LEVEL_7_RELEASE ? ['test/upgrade/level-7.test.ts'] : []),
             ...(release === LEVEL_8_RELEASE ? ['test/upgrade/level-8.test.ts'] : []),
-            ...(release === LEVEL_9_RELEASE ? ['test/upgrade/level-9.test.ts'] : []),
+            ...(release === LEVEL_9_RELEASE ? ['test/upgrade/{level-9,port-ranges}.test.ts'] : []),
           ],
           exclude: longOnly('upgrade', ...(LONG_UPGRADES[release] ?? [])),
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },

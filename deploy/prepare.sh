@@ -121,6 +121,12 @@ need_keepalived() {
     libsnmp40 libpci3 libsensors5 libwrap0 libnsl2 libperl5.36 libglib2.0-0
 }
 
+# Unpacked only, because an installed firewalld would filter the machine's own traffic.
+need_firewalld() {
+  need_tools dbus-daemon:dbus pkaction:polkitd python3:python3 && releases=bookworm need_unpacked /var/cache/tsflannel-firewalld firewalld \
+    python3-firewall python3-dbus python3-gi python3-nftables gir1.2-glib-2.0 libgirepository-1.0-1 libglib2.0-0
+}
+
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
 
 # docker-py and the libraries that it imports, which are all plain Python.

@@ -71,6 +71,7 @@ for piece in "${pieces[@]}"; do
   echo "==> $name"
   # The test says what is missing if this fails.
   if [ "$name" = podman ] || [ "$name" = restricted ]; then (. deploy/prepare.sh && need_debian_podman) || true; fi
+  if [ "$name" = restricted ]; then (. deploy/prepare.sh && need_firewalld) || true; fi
   if [ "$name" = packages ]; then (. deploy/prepare.sh && need_debian_ssh) || true; fi
   if [ "$name" = restarts ]; then (. deploy/prepare.sh && need_debian_nginx) || true; fi
   if [ "$name" = docker ]; then (. deploy/prepare.sh && need_prometheus) || true; fi

@@ -37,6 +37,7 @@ import { containerNetwork, engineFailure, engineProblems } from '../runtime/netw
 import { DockerUnit } from '../runtime/startup/docker-unit.ts';
 import { projectNetworks } from '../services/catalog/project-networks.ts';
 import type { NameService } from '../services/dns/name-service.ts';
+import type { EgressKeeper } from '../services/policy/egress/egress-keeper.ts';
 import { ContainerReader } from './applications/container-reader.ts';
 import { Backups } from './backups.ts';
 import { CacheWriter } from './cache-writer.ts';
@@ -47,6 +48,7 @@ import { DiskFault } from './disk-fault.ts';
 import { DiskRecovery } from './disk-recovery.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
 import { HostChecks } from './host-checks.ts';
+import { startEgressKeeper } from './host-egress.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
 import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keeper.ts';
 import { CopyCheck } from './membership/copy-check.ts';
@@ -84,6 +86,7 @@ export class Agent implements RunningAgent {
   readonly networks: DockerNetworks;
   readonly outages: Outages = new Outages(this);
   readonly engine: EngineWatcher;
+  readonly egress: EgressKeeper;
   readonly resolvers: HostResources['resolvers'];
   readonly containers: ContainerReader = new ContainerReader(this);
   readonly flows: RunningAgent['flows'];
@@ -183,6 +186,7 @@ export class Agent implements RunningAgent {
       log,
       onChange: () => {
         this.services?.refresh();
+        this.egress.wake();
         this.#checkReady();
       },
     });
@@ -199,15 +203,21 @@ export class Agent implements RunningAgent {
         this.containers.update();
         this.services?.followEngine();
         this.resolvers.wake();
+        this.egress.wake();
         this.networks.wake();
         this.#managedNetwork.wake();
       },
-      onEvent: (event) => this.#managedNetwork.noteEvent(event),
+      onEvent: (event) => {
+        void this.egress.noteEvent(event);
+        this.#managedNetwork.noteEvent(event);
+      },
       keepsLabels: () => dataPlane.snapshot?.networks?.list.some(sharesLabels) === true,
     });
     this.engine = this.#parts.add(engine);
+    this.egress = this.#parts.add(startEgressKeeper(this, resources));
     this.resolvers.follow({
       engine,
+      networks: () => dataPlane.snapshot?.networks?.list ?? [],
       catalog: () => this.services?.catalog,
       onChange: () => dataPlane.setEngine(engine.state),
     });
@@ -413,6 +423,7 @@ export class Agent implements RunningAgent {
   }
 
   #followNetworks(): void {
+    this.egress.wake();
     this.services?.refresh();
     this.networks.wake();
   }

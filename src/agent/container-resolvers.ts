@@ -1,9 +1,11 @@
 /**
  * Tracks the DNS servers that `--egress internet` has to permit. resolvers.json in the run directory passes them on to
- * the next agent, and exists while a container runs on a named network.
+ * the next agent, and exists while a container runs on a named network or a confined bridge.
  */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { NamedNetwork } from '../cluster/state/named-network.ts';
+import { limitsEgress } from '../config/restrictions.ts';
 import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
 import { messageOf } from '../lib/errors.ts';
 import { reuse } from '../lib/immutable.ts';
@@ -14,6 +16,7 @@ import { Worker } from '../lib/worker.ts';
 import type { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
 import { readDaemonArguments } from '../runtime/startup/daemon-arguments.ts';
 import type { Catalog } from '../services/catalog/catalog.ts';
+import type { LocalContainer } from '../services/catalog/local/local-container.ts';
 import {
   NO_HISTORY,
   type ResolverHistory,
@@ -22,10 +25,12 @@ import {
   withObservation,
 } from '../services/dns/upstream/resolver-history.ts';
 import { readAllResolvers } from '../services/dns/upstream/resolver-settings.ts';
+import { listingNetwork, ownerOf } from '../services/policy/egress/project-bridges.ts';
 
 interface Sources {
-  readonly engine: Pick<EngineWatcher, 'isCurrent' | 'client'>;
+  readonly engine: Pick<EngineWatcher, 'isCurrent' | 'client' | 'state'>;
   readonly catalog: () => Pick<Catalog, 'local' | 'settings'> | undefined;
+  readonly networks: () => readonly NamedNetwork[];
   /** Called when dockerd's command line has changed. */
   readonly onChange: () => void;
 }
@@ -76,15 +81,24 @@ export class ContainerResolvers implements AsyncDisposable {
     this.#observe();
     this.wake();
     const catalog = this.#sources?.catalog();
-    const networks = catalog?.settings.networks.named.filter(({ egress = 'all' }) => egress !== 'all') ?? [];
-    const confined = catalog?.local?.filter(
-      (container) => container.isRunning && networks.some(({ id }) => container.networks.includes(id)),
-    );
+    const networks = catalog?.settings.networks.named.filter(limitsEgress) ?? [];
+    const onBridges = this.#onConfinedBridges();
+    const isConfined = (container: LocalContainer): boolean =>
+      onBridges.has(container.name) || networks.some(({ id }) => container.networks.includes(id));
+    const confined = catalog?.local?.filter((container) => container.isRunning && isConfined(container));
     return resolversOf(this.#history, confined ?? null);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#worker.close();
+  }
+
+  /** The names of the running containers on the networks of listed projects. */
+  #onConfinedBridges(): ReadonlySet<string> {
+    const named = this.#sources?.networks() ?? [];
+    const networks = this.#sources?.engine.state?.networks ?? [];
+    const confined = networks.filter((network) => listingNetwork(named, ownerOf(network)) !== undefined);
+    return new Set(confined.flatMap(({ containers }) => containers));
   }
 
   #observe(): void {
@@ -105,7 +119,9 @@ export class ContainerResolvers implements AsyncDisposable {
       this.#observe();
     }
     if (catalog.local === null) return;
-    const isNeeded = catalog.local.some(({ isRunning, networks }) => isRunning && networks.length > 0);
+    const isNeeded =
+      this.#onConfinedBridges().size > 0 ||
+      catalog.local.some(({ isRunning, networks }) => isRunning && networks.length > 0);
     await this.#save(isNeeded ? this.#history : null);
   }
 

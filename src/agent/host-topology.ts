@@ -24,7 +24,8 @@ export function hostTopology(agent: RunningAgent): Topology | null {
 
   const subnets = [snapshot.own, ...(snapshot.draining ?? [])].flatMap(subnetsOf);
   const { named } = containerNetworks(snapshot);
-  const topology = new Topology({ runtime, containers, networks: state.networks, named, subnets });
+  const listing = snapshot.networks?.list ?? [];
+  const topology = new Topology({ runtime, containers, networks: state.networks, named, listing, subnets });
   latest.set(agent, { inputs, topology });
   return topology;
 }

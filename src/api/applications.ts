@@ -3,7 +3,7 @@
  * web UI show this document. Each type is derived from the parser that reads it.
  */
 import { ALLOW_ENTRIES_MAX, NAMES_PER_CONTAINER_MAX, PORTS_PER_CONTAINER_MAX } from '../config/limits.ts';
-import { labelEntry } from '../config/restrictions.ts';
+import { destinationEntry, labelEntry } from '../config/restrictions.ts';
 import { printable } from '../lib/printable.ts';
 import {
   array,
@@ -190,6 +190,28 @@ export const denial = openObject({
 });
 export type Denial = Parsed<typeof denial>;
 
+/** The attempts of one client at one destination that a network's `--egress` does not permit. */
+export const egressDenial = openObject({
+  network: reportedName,
+  /** False in an audit, which drops nothing. */
+  enforced: boolean,
+  client: denialEnd,
+  /** The Compose project whose exceptions count for the client. */
+  project: nullable(denialEnd),
+  from: ip,
+  to: ip,
+  protocol: oneOf(...PROTOCOLS),
+  /** Null for a ping. */
+  port: nullable(port),
+  packets: integer(0),
+  ageSeconds: integer(0),
+  /** True if `to` is the host's address on a project's bridge; left out otherwise. */
+  toGateway: optional(boolean),
+  /** The entry that `--allow-to` lacks. */
+  missingEntry: canonical('destination', destinationEntry),
+});
+export type EgressDenial = Parsed<typeof egressDenial>;
+
 const applicationHost = looseObject({
   ...nodeRefFields,
   /** `old`: the host's version does not report containers and connections. */
@@ -222,6 +244,9 @@ export const applications = looseObject({
   connections: array(connection),
   /** Those of the last week, the latest first. Left out if there are none, or connections were not requested. */
   denials: optional(array(denial)),
+  /** The same for `--egress`, with the present `--allow-to` of the networks that they name. */
+  egressDenials: optional(array(egressDenial)),
+  egressExceptions: optional(array(looseObject({ network: string, allowTo: array(string) }))),
   /** Whether a limit has cut a list, here or on any host. */
   truncated: boolean,
   /** True on a learner, which sees no images of other hosts, and only connections with an end on its own host. */

@@ -5,7 +5,7 @@ import { defaultNetworkLine } from './problems/network-advice.ts';
 
 export type ClashOnNetwork = NameClash & { readonly network: string };
 
-export const CONFINE_ADVICE: string = `Take them off that network, or replace it with one from "tsflannel network create NAME --egress internet". For a project's own network, add ${defaultNetworkLine('NAME')} to compose.yaml.`;
+export const CONFINE_ADVICE: string = `With Docker, --egress-projects confines a project's own bridge, unless that has a custom name. Otherwise take them off that network, or replace it with one from "tsflannel network create NAME --egress internet". For a project's own network, add ${defaultNetworkLine('NAME')} to compose.yaml.`;
 
 export function bypassText({ kind, network }: Bypass): string {
   switch (kind) {

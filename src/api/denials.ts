@@ -1,7 +1,10 @@
 /** How `why`, `connections` and the web UI word a denial, and the labels that would end it. Pure. */
 import { ALLOW_FROM_LABEL } from '../config/domain.ts';
+import { missingException, type Outbound, type Restrictions } from '../config/restrictions.ts';
 import { groupBy } from '../lib/group-by.ts';
+import { ipFamily } from '../lib/net/ip.ts';
 import type { Denial } from './applications.ts';
+import { allowToCommand } from './egress-suggestions.ts';
 import { cause } from './problems/conclusions.ts';
 import { LIST_EXCHANGE_FIX, unconfirmedText } from './problems/unconfirmed.ts';
 import type { Conclusion } from './why.ts';
@@ -51,17 +54,24 @@ export function outdatedAddressFix(client: string, formerServer: string): string
   return `If ${client} means ${formerServer}, restart ${client}, so that it resolves the name again.`;
 }
 
-/** `allowTo` is the network's present list, which the option would replace. */
 export function egressCause(
-  { name, allowTo = [] }: { readonly name: string; readonly allowTo?: readonly string[] },
-  to: string,
-  port: number | null,
+  network: Restrictions & { readonly name: string },
+  outbound: Outbound,
 ): Conclusion {
-  const entry = port === null ? to : `${to}:${port}`;
+  const { name, egressProjects = [], allowTo = [] } = network;
+  const listed = egressProjects.find((project) => project === outbound.project);
+  const subject = listed === undefined ? `Network ${name}` : `Network ${name} with its project ${listed}`;
+  if (ipFamily(outbound.to) === 6)
+    return cause(
+      'egress-denied',
+      `${subject} may reach only the IPv4 internet.`,
+      'Use an IPv4 address of the server.',
+    );
+  const entry = missingException(network, outbound);
   return cause(
     'egress-denied',
-    `Network ${name} may reach only the internet, and its --allow-to lacks the entry "${entry}".`,
-    `To permit it, run "tsflannel network update ${name} --allow-to ${[...allowTo, entry].join(',')}".`,
+    `${subject} may reach only the internet, and its --allow-to lacks the entry "${entry}".`,
+    `To permit it, run "${allowToCommand(name, [...allowTo, entry])}".`,
   );
 }
 

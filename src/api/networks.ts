@@ -1,12 +1,13 @@
 /** The documents about named networks: what `tsflannel network ... --json` prints, and the `networks` of `status`. */
 
 import { dnsAddressOf } from '../config/domain.ts';
-import { RESTRICTIONS } from '../config/restrictions.ts';
+import { projectEntry, RESTRICTIONS } from '../config/restrictions.ts';
 import type { Cidr } from '../lib/net/cidr.ts';
 import { printable } from '../lib/printable.ts';
 import {
   array,
   boolean,
+  canonical,
   cidr,
   either,
   ip,
@@ -115,10 +116,14 @@ const nameClash = openObject({
 });
 export type NameClash = Parsed<typeof nameClash>;
 
+const projectNames = list(canonical('project', projectEntry), FINDINGS_MAX);
+
 /** What a host has found among all networks of its containers. Left out if it could not look. */
 export const findingFields = {
   bypasses: optional(list(bypass, FINDINGS_MAX)),
   nameClashes: optional(list(nameClash, FINDINGS_MAX)),
+  /** The Compose projects there that the network's options name, and those that `--egress-projects` lacks. */
+  projects: optional(openObject({ present: projectNames, unlisted: projectNames })),
 };
 
 const networkHost = looseObject({

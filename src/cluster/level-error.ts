@@ -1,6 +1,6 @@
 /** The error that names the hosts which keep a command from raising the cluster's feature level. Pure. */
 
-import { hasRestrictions } from '../config/restrictions.ts';
+import { hasRestrictions, newerRestriction, type Restrictions } from '../config/restrictions.ts';
 import { newestSetting } from '../config/setting-levels.ts';
 import { EXIT, shortList, type UserError, userError } from '../lib/errors.ts';
 import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from './state/command.ts';
@@ -16,11 +16,11 @@ export interface LevelObstacle {
 export function requestedFeature(proposal: Proposal): string | null {
   switch (proposal.kind) {
     case 'network-create':
-      if (hasRestrictions(proposal)) return 'A restricted network';
+      if (hasRestrictions(proposal)) return restrictedFeature(proposal);
       if (proposal.shareLabels) return '"--share-labels"';
       return proposal.hostAccess ? '"--host-access"' : '"network create"';
     case 'network-update':
-      return hasRestrictions(proposal) ? 'A restricted network' : '"network update"';
+      return hasRestrictions(proposal) ? restrictedFeature(proposal) : '"network update"';
     case 'member-drain':
       return '"member drain"';
     case 'release-address':
@@ -36,6 +36,10 @@ export function requestedFeature(proposal: Proposal): string | null {
     default:
       return null;
   }
+}
+
+function restrictedFeature(restrictions: Restrictions): string {
+  return newerRestriction(restrictions) ?? 'A restricted network';
 }
 
 export function levelError(proposal: Proposal, obstacles: readonly LevelObstacle[]): UserError {

@@ -1,12 +1,14 @@
 /** The options of restricted networks, and the syntax of their lists and of `io.tsflannel.allow-from`. Pure. */
 
-import { type Cidr, cidrBase, cidrFamily, cidrLength, parseCidr } from '../lib/net/cidr.ts';
+import { cached, NONE } from '../lib/immutable.ts';
+import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength, parseCidr } from '../lib/net/cidr.ts';
+import type { Ip } from '../lib/net/ip.ts';
 import { canonical, list, type ObjectOf, oneOf, optional } from '../lib/strict-json.ts';
 import { ALLOW_ENTRIES_MAX } from './limits.ts';
 
 export const POLICY_MODES = ['open', 'audit', 'enforce'] as const;
 export type PolicyMode = (typeof POLICY_MODES)[number];
-export const EGRESS_MODES = ['all', 'internet'] as const;
+export const EGRESS_MODES = ['all', 'audit', 'internet'] as const;
 
 /** The name of a project, a service or a container. */
 export const IDENTITY_NAME = /^[\w.-]{1,255}$/;
@@ -17,9 +19,17 @@ export const DEFAULT_ENTRIES: readonly string[] = ['*'];
 /** The selector of all containers. */
 export const EVERYBODY = '*/*';
 
-export interface Port {
+/** The feature level of `--egress audit`, `--egress-projects`, exceptions for one project, and port ranges. */
+export const PROJECTS_LEVEL = 10;
+
+/** Both ends are included, and equal for a single port. */
+export interface PortRange {
+  readonly first: number;
+  readonly last: number;
+}
+
+export interface Port extends PortRange {
   readonly protocol: 'tcp' | 'udp';
-  readonly number: number;
 }
 
 /** An entry of an allow-from list. */
@@ -32,9 +42,11 @@ export interface Grant {
 
 /** An entry of `--allow-to`. */
 export interface Destination {
+  /** The Compose project that may connect; null for all containers. */
+  readonly project: string | null;
   readonly range: Cidr;
-  /** A port of TCP and UDP; null for all ports and protocols. */
-  readonly port: number | null;
+  /** Ports of TCP and UDP; null for all ports and protocols. */
+  readonly ports: PortRange | null;
 }
 
 const PORT_MAX = 65_535;
@@ -45,13 +57,35 @@ export function splitEntries(list: string): readonly string[] {
   return [...new Set(entries)];
 }
 
+function parsePorts(text: string): PortRange | undefined {
+  const [, from, to = from] = /^([1-9]\d{0,4})(?:-([1-9]\d{0,4}))?$/.exec(text) ?? [];
+  if (from === undefined) return undefined;
+  const ports = { first: Number(from), last: Number(to) };
+  return ports.first <= ports.last && ports.last <= PORT_MAX ? ports : undefined;
+}
+
+/** As both entries and nft write them. */
+export function portsText({ first, last }: PortRange): string {
+  return first === last ? `${first}` : `${first}-${last}`;
+}
+
+export function includesPort({ first, last }: PortRange, port: number | null): boolean {
+  return port !== null && first <= port && port <= last;
+}
+
+/** For a valid entry of any list. */
+export function hasPortRange(entry: string): boolean {
+  return /:\d+-/.test(entry);
+}
+
 export function parseGrant(entry: string): Grant | undefined {
-  const [, who = '', number, protocol] = /^([^:]+)(?::([1-9]\d{0,4})(?:\/(tcp|udp))?)?$/i.exec(entry) ?? [];
+  const [, who = '', numbers, protocol] = /^([^:]+)(?::([\d-]+)(?:\/(tcp|udp))?)?$/i.exec(entry) ?? [];
   const selector = parseSelector(who);
-  if (selector === undefined || Number(number) > PORT_MAX) return undefined;
-  if (number === undefined) return { selector, port: null };
+  if (selector === undefined) return undefined;
+  if (numbers === undefined) return { selector, port: null };
+  const ports = parsePorts(numbers);
   const isUdp = protocol?.toLowerCase() === 'udp';
-  return { selector, port: { protocol: isUdp ? 'udp' : 'tcp', number: Number(number) } };
+  return ports && { selector, port: { protocol: isUdp ? 'udp' : 'tcp', ...ports } };
 }
 
 /** Compose writes the names of projects in lower case. */
@@ -68,7 +102,7 @@ function parseSelector(text: string): string | undefined {
 
 export function grantText({ selector, port }: Grant): string {
   if (port === null) return selector;
-  return `${selector}:${port.number}${port.protocol === 'udp' ? '/udp' : ''}`;
+  return `${selector}:${portsText(port)}${port.protocol === 'udp' ? '/udp' : ''}`;
 }
 
 /** Whether a selector refers to the project of the container that has the label. */
@@ -93,33 +127,44 @@ export function networkEntry(entry: string): string | undefined {
  * have stored such entries, so only new input is checked.
  */
 export function isAddressOrPort(entry: string): boolean {
-  return /^\d[\d./:]*(tcp|udp)?$/.test(entry);
+  return /^(\d[\d./:]*|\d+-\d+\/?)(tcp|udp)?$/.test(entry);
+}
+
+/** A project's name as Compose writes it; undefined if Compose would not accept it. */
+export function projectEntry(entry: string): string | undefined {
+  const name = entry.toLowerCase();
+  return /^[a-z\d][\w-]{0,254}$/i.test(entry) && name !== NO_ENTRY ? name : undefined;
 }
 
 /** An address with bits beyond its prefix is invalid: `192.168.1.5/24` would open more than it seems to. */
 export function parseDestination(entry: string): Destination | undefined {
-  const [, address, length = '32', port] = /^([\d.]+)(?:\/(\d+))?(?::([1-9]\d{0,4}))?$/.exec(entry) ?? [];
+  const [, owner, address, length = '32', numbers] =
+    /^(?:([^=]+)=)?([\d.]+)(?:\/(\d+))?(?::([\d-]+))?$/.exec(entry) ?? [];
   const range = parseCidr(`${address}/${length}`);
   if (range === undefined || cidrFamily(range) !== 4 || cidrBase(range) !== address) return undefined;
-  if (port === undefined) return { range, port: null };
-  return Number(port) > PORT_MAX ? undefined : { range, port: Number(port) };
+  const project = owner === undefined ? null : projectEntry(owner);
+  const ports = numbers === undefined ? null : parsePorts(numbers);
+  return project === undefined || ports === undefined ? undefined : { project, range, ports };
 }
 
 /** An entry of `--allow-to` in its one spelling; undefined if it is invalid. */
 export function destinationEntry(entry: string): string | undefined {
   const destination = parseDestination(entry);
   if (destination === undefined) return undefined;
-  const { range, port } = destination;
+  const { project, range, ports } = destination;
   const addresses = cidrLength(range) === 32 ? cidrBase(range) : range;
-  return port === null ? addresses : `${addresses}:${port}`;
+  const target = ports === null ? addresses : `${addresses}:${portsText(ports)}`;
+  return project === null ? target : `${project}=${target}`;
 }
 
-/** The options that limit a network's traffic. Each needs feature level 9. */
+/** The options that limit a network's traffic. `restrictionLevel` tells the feature level that they need. */
 export const RESTRICTIONS = {
   policy: optional(oneOf(...POLICY_MODES)),
   /** The containers that every container accepts. */
   allowFrom: optional(list(canonical('entry', networkEntry), ALLOW_ENTRIES_MAX)),
   egress: optional(oneOf(...EGRESS_MODES)),
+  /** The Compose projects whose own networks `egress` limits too. */
+  egressProjects: optional(list(canonical('project', projectEntry), ALLOW_ENTRIES_MAX)),
   /** The exceptions to `egress`. */
   allowTo: optional(list(canonical('destination', destinationEntry), ALLOW_ENTRIES_MAX)),
 };
@@ -128,15 +173,18 @@ export const NO_RESTRICTIONS: Required<Restrictions> = {
   policy: 'open',
   allowFrom: [],
   egress: 'all',
+  egressProjects: [],
   allowTo: [],
 };
 
 /** Those of a network's options that are restrictions. */
-export function restrictionsOf({ policy, allowFrom, egress, allowTo }: Restrictions): Restrictions {
+export function restrictionsOf(network: Restrictions): Restrictions {
+  const { policy, allowFrom, egress, egressProjects, allowTo } = network;
   return {
     ...(policy && { policy }),
     ...(allowFrom && { allowFrom }),
     ...(egress && { egress }),
+    ...(egressProjects && { egressProjects }),
     ...(allowTo && { allowTo }),
   };
 }
@@ -147,4 +195,61 @@ export function hasRestrictions(network: Restrictions): boolean {
 
 export function hasPolicy({ policy = 'open' }: Restrictions): boolean {
   return policy !== 'open';
+}
+
+/** True in an audit too. */
+export function limitsEgress({ egress = 'all' }: Restrictions): boolean {
+  return egress !== 'all';
+}
+
+const parseDestinations = cached((entries: readonly string[]) =>
+  entries.flatMap((entry) => parseDestination(entry) ?? []),
+);
+
+/** The exceptions of just this project; with null, those for all containers. */
+export function exceptionsOf(
+  { allowTo = NONE }: Restrictions,
+  project: string | null,
+): readonly Destination[] {
+  return parseDestinations(allowTo).filter((destination) => destination.project === project);
+}
+
+/** The projects that have exceptions of their own. */
+export function exceptedProjects({ allowTo = NONE }: Restrictions): readonly string[] {
+  return [...new Set(parseDestinations(allowTo).flatMap(({ project }) => project ?? []))];
+}
+
+/** A connection to an address outside a network. */
+export interface Outbound {
+  /** The project whose exceptions count for it. */
+  readonly project: string | null;
+  readonly to: Ip;
+  /** Null unless it is TCP or UDP. */
+  readonly port: number | null;
+}
+
+export function isExcepted(network: Restrictions, { project, to, port }: Outbound): boolean {
+  return [...exceptionsOf(network, null), ...exceptionsOf(network, project)].some(
+    ({ range, ports }) => cidrContains(range, to) && (ports === null || includesPort(ports, port)),
+  );
+}
+
+/** The narrowest entry of `--allow-to` that the network would take, and that permits the connection. */
+export function missingException({ policy }: Restrictions, { project, to, port }: Outbound): string {
+  const target = port === null ? to : `${to}:${port}`;
+  const owner = policy === 'enforce' && project !== null ? projectEntry(project) : undefined;
+  return owner === undefined ? target : `${owner}=${target}`;
+}
+
+/** Names what needs `PROJECTS_LEVEL` among these restrictions; null if nothing does. */
+export function newerRestriction(restrictions: Restrictions): string | null {
+  const { egress, egressProjects, allowFrom = [], allowTo = [] } = restrictions;
+  if (egress === 'audit') return '"--egress audit"';
+  if (egressProjects !== undefined) return '"--egress-projects"';
+  if (exceptedProjects(restrictions).length > 0) return 'An exception for one project';
+  return [...allowFrom, ...allowTo].some(hasPortRange) ? 'A port range' : null;
+}
+
+export function restrictionLevel(restrictions: Restrictions): number {
+  return newerRestriction(restrictions) === null ? 9 : PROJECTS_LEVEL;
 }

@@ -33,6 +33,7 @@ import { NO_CHAINS, transaction } from '../../src/linux/firewall/iptables-text.t
 import type { Table, TableName } from '../../src/linux/firewall/nft-description.ts';
 import { balancingTables } from '../../src/services/addresses/balancing-table.ts';
 import { type Interception, namesTables } from '../../src/services/dns/intercept/ruleset.ts';
+import { ipv4Tables, ipv6Tables } from '../../src/services/policy/egress/egress-table.ts';
 import type { PolicyNetwork } from '../../src/services/policy/policy-networks.ts';
 import { policyTables } from '../../src/services/policy/policy-table.ts';
 import { portTables } from '../../src/services/policy/port-table.ts';
@@ -223,6 +224,26 @@ const WITH_POLICY: readonly PolicyNetwork[] = [
   },
   { ...BACK, gateway: toIp('10.7.1.17'), policy: 'audit', local: [], remote: [] },
 ];
+const LISTING = {
+  ...SHOP,
+  gateway: toIp('10.6.1.1'),
+  removingOn: [],
+  policy: 'enforce',
+  allowFrom: ['/proxy:8000-8100'],
+  egress: 'internet',
+  egressProjects: ['shop'],
+  allowTo: ['192.168.1.5:25', 'edge=0.0.0.0/0', 'shop=192.168.1.0/24:5000-5010'],
+} as const;
+const AUDITING = { ...BACK, removingOn: [], egress: 'audit', egressProjects: ['wiki'] } as const;
+const PROJECT_BRIDGES = [
+  {
+    device: 'br-0123456789ab',
+    project: 'shop',
+    subnets: ['172.18.0.0/16', 'fd18::/64'].map(toCidr),
+    network: LISTING,
+  },
+  { device: 'br-ba9876543210', project: 'wiki', subnets: [toCidr('172.19.0.0/16')], network: AUDITING },
+];
 const BINDINGS = [{ port: 7, mac: mac(7), address: toIp('10.6.1.2') }];
 
 /** The samples of each table, by the name of their file. The compiler demands an entry for a new table. */
@@ -245,7 +266,18 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
     restricted: [...restrictionTables(RESTRICTED, SURROUNDINGS), ...closedBridgeTables(RESTRICTED, 'bridge')],
     'restricted-by-address': closedBridgeTables(RESTRICTED, 'address'),
   },
+  'tsflannel-egress': {
+    egress: [ipv4Tables, ipv6Tables].flatMap((tablesOf) =>
+      tablesOf({
+        networks: [LISTING, AUDITING],
+        named: [LISTING],
+        bridges: PROJECT_BRIDGES,
+        around: SURROUNDINGS,
+      }),
+    ),
+  },
   'tsflannel-policy': {
+    'policy-exceptions': policyTables([{ ...LISTING, local: [ofShop('api', '10.6.1.2')], remote: [] }]),
     policy: [...policyTables(WITH_POLICY), ...portTables(WITH_POLICY, BINDINGS, 'bridge')],
     'policy-by-address': portTables(WITH_POLICY, BINDINGS, 'address'),
   },

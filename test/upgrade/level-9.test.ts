@@ -43,6 +43,14 @@ test('a host with 0.4.0 joins with a binding token, and is bound', async () => {
   expect((await a.cli(CREATE)).stderr).toBe('');
 });
 
+test.each(['--egress=audit', '--egress-projects=blog', '--allow-to=blog=10.0.0.1', '--allow-from=/a:1-2'])(
+  '%s waits for a host with 0.4.0',
+  async (option) => {
+    const { text } = await a.refused(['network', 'create', 'web', '--policy=enforce', option]);
+    expect(text).toContain('(feature level 10) on b.');
+  },
+);
+
 test('a host with 0.4.0 joins a recovered cluster, and keeps its drain and its binding', async () => {
   await a.json(['member', 'drain', 'b']);
   await Promise.all([a.stop(), b.stop()]);

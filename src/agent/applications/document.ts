@@ -8,7 +8,8 @@ import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import { withAbsentHost } from '../../diagnose/connections/absent-hosts.ts';
 import { ContainerIndex } from '../../diagnose/connections/container-index.ts';
-import { deniedConnections, explainEgress, mergeDenials } from '../../diagnose/connections/denials.ts';
+import { deniedConnections, mergeDenials } from '../../diagnose/connections/denials.ts';
+import { exceptionsFor, explainEgress, mergeEgressDenials } from '../../diagnose/connections/egress.ts';
 import { type Directory, inListOrder, mergeFlows } from '../../diagnose/connections/merge.ts';
 
 export const CONNECTIONS_MAX = 10_000;
@@ -22,6 +23,7 @@ export interface SurveyedHost {
   readonly containers: readonly HostContainer[];
   readonly stale: boolean;
   readonly denials: readonly Denial[];
+  readonly egressDenials?: FlowReport['egressDenials'];
   readonly flows: readonly Flow[];
   readonly lookups: NonNullable<FlowReport['lookups']>;
   readonly refusing?: FlowReport['refusing'];
@@ -49,6 +51,9 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     index.formerOwners.reconsider(denial, Date.now()),
   );
   const denials = withinBytes(allDenials, DENIAL_BYTES_MAX);
+  const allEgress = mergeEgressDenials(hosts.flatMap((host) => host.egressDenials ?? []));
+  const egressDenials = withinBytes(allEgress, DENIAL_BYTES_MAX - JSON.stringify(denials).length);
+  const egressByHost = new Map(hosts.map(({ host, egressDenials: own }) => [host.id, own]));
   const merged = [
     ...deniedConnections(denials, index),
     ...hosts.flatMap((host) => failedLookups(host, index)),
@@ -62,7 +67,9 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     const refusing = refusingByHost.get(node?.id ?? '')?.find((each) => each.address === address);
     const cause =
       isFailing(one) &&
-      (one.cause ?? explainEgress(one, networks) ?? index.explain(one, refusing?.listeners));
+      (one.cause ??
+        explainEgress(one, networks, egressByHost.get(one.client.node?.id ?? '')) ??
+        index.explain(one, refusing?.listeners));
     const formerServer = index.formerOwnerMeant(one)?.container.name;
     return { ...one, ...(cause && { cause }), ...(formerServer && { formerServer }) };
   });
@@ -71,7 +78,8 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
   const isCut =
     containers.length < all.length ||
     connections.length < merged.length ||
-    denials.length < allDenials.length;
+    denials.length < allDenials.length ||
+    egressDenials.length < allEgress.length;
   return {
     hosts: hosts.map(({ host }) => host).sort((a, b) => compareNames(a.name, b.name)),
     containers: containers.filter(({ removed }) => !removed).sort(byProjectAndName),
@@ -79,6 +87,10 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
     services: [...directory.services.values()],
     connections,
     ...(byPolicy.length > 0 && { denials: byPolicy }),
+    ...(egressDenials.length > 0 && {
+      egressDenials,
+      egressExceptions: exceptionsFor(egressDenials, networks),
+    }),
     truncated: isCut || hosts.some(({ host }) => host.truncated),
     restricted,
   };

@@ -16,6 +16,7 @@ import { groupBy } from '../../lib/group-by.ts';
 import { KernelError } from '../../linux/kernel.ts';
 import { scanConntrack, UnrepliedEnds } from '../../linux/netlink/conntrack-table.ts';
 import { procSysctls } from '../../linux/sysctl.ts';
+import { entriesAtLevel } from '../../services/catalog/port-ranges.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { listenersAt } from '../operations/reports/listeners.ts';
 import { resolveAs } from '../operations/reports/resolve-as.ts';
@@ -53,7 +54,7 @@ export class FlowReader implements Disposable {
 
   /** A report with at most `flowsMax` flows. */
   async report(flowsMax: number): Promise<FlowReport> {
-    const { flows, denials = [], truncated, ...notes } = await this.#newest();
+    const { flows, denials = [], egressDenials = [], truncated, ...notes } = await this.#newest();
     const lookups = (this.#agent.names?.pollFailedLookups() ?? [])
       .filter(({ client, name }) => resolveAs(this.#agent, client, name).length === 0)
       .map(({ client, name, count, lastMs }) => {
@@ -61,12 +62,18 @@ export class FlowReader implements Disposable {
         return { container: client.name, name, count, ageSeconds };
       });
     const latestDenials = withinBytes(denials.slice(0, flowsMax), DENIAL_BYTES_MAX);
+    const latestEgress = withinBytes(
+      egressDenials.slice(0, flowsMax),
+      DENIAL_BYTES_MAX - JSON.stringify(latestDenials).length,
+    );
+    const lacksDenials = latestDenials.length < denials.length || latestEgress.length < egressDenials.length;
     return {
       ...notes,
       ...(denials.length > 0 && { denials: latestDenials }),
+      ...(egressDenials.length > 0 && { egressDenials: latestEgress }),
       lookups,
       flows: mostImportant(flows, flowsMax),
-      truncated: truncated || flows.length > flowsMax || latestDenials.length < denials.length,
+      truncated: truncated || flows.length > flowsMax || lacksDenials,
     };
   }
 
@@ -107,11 +114,14 @@ export class FlowReader implements Disposable {
       const hasAllEntries = await scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
       const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
       const denied = this.#agent.services?.enforcer.denials.report() ?? { denials: [], isComplete: true };
+      const egress = this.#agent.egress.report();
+      const level = this.#agent.connectedReplica?.state?.featureLevel ?? 0;
       return {
         ...report,
         refusing: refusingContainers(this.#agent, report.flows),
-        denials: denied.denials,
-        truncated: report.truncated || !denied.isComplete,
+        denials: denied.denials.map((each) => ({ ...each, entries: entriesAtLevel(each.entries, level) })),
+        egressDenials: egress.denials,
+        truncated: report.truncated || !denied.isComplete || !egress.isComplete,
         hidesBridgeTraffic: await hidesBridgeTraffic(this.#agent),
       };
     } catch (error) {

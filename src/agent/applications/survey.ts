@@ -167,6 +167,7 @@ export class ApplicationSurvey implements Disposable {
       containers,
       stale,
       denials: flows?.denials ?? [],
+      egressDenials: flows?.egressDenials,
       flows: flows?.flows ?? [],
       lookups: flows?.lookups ?? [],
       refusing: flows?.refusing,

@@ -51,6 +51,8 @@ export function dataFiles(dataDir: string) {
     clock: join(dataDir, 'clock.json'),
     /** The connections that policies have denied on this host. */
     denials: join(dataDir, 'denials.json'),
+    /** The bridges of confined projects, and the connections that `--egress` has denied. */
+    egress: join(dataDir, 'egress.json'),
     /** The directory with the last known containers of each host. */
     lastLists: join(dataDir, 'last-containers'),
     /** The directory with copies of the cluster's state. */
@@ -140,6 +142,7 @@ export async function forgetMembership(dataDir: string): Promise<void> {
     files.copyMarker,
     files.clock,
     files.denials,
+    files.egress,
     files.setup,
   ])
     await rm(path, { force: true });

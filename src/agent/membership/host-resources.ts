@@ -19,6 +19,7 @@ import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import type { Firewall } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
 import type { MacStore } from '../../dataplane/firewall/peer-macs.ts';
+import { EGRESS_TABLE } from '../../dataplane/firewall/rules/egress.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
@@ -47,7 +48,7 @@ export interface HostResources extends FormerPlace, AsyncDisposable {
   readonly watcher: InterfaceWatcher;
   readonly firewall: Firewall;
   readonly tables: NftTables;
-  /** For policies and services, so that withdrawing a permission or a replica does not wait for DNS. */
+  /** For policies, projects and services, so that withdrawing a permission or a replica does not wait for DNS. */
   readonly urgentTables: NftTables;
   readonly resolvers: ContainerResolvers;
   readonly fastPath: FastPath;
@@ -134,7 +135,7 @@ function openFirewall(
   const urgent = cleanup.add(new NftSession(exec, ['nft'], onFailure));
   const inSession: Exec = (argv, input) => {
     const subject = input?.split('\n', 1)[0] ?? argv.join(' ');
-    const isUrgent = subject.includes(POLICY_TABLE) || subject.includes(SERVICES_TABLE);
+    const isUrgent = [POLICY_TABLE, SERVICES_TABLE, EGRESS_TABLE].some((table) => subject.includes(table));
     return (isUrgent ? urgent : usual).exec(argv, input);
   };
   const firewall = new HostFirewall({

@@ -28,6 +28,7 @@ import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
+import type { EgressKeeper } from '../../services/policy/egress/egress-keeper.ts';
 import type { Enforcer } from '../../services/policy/enforcer.ts';
 import type { LastList, ReportedList } from '../applications/last-list.ts';
 import type { ContainerResolvers } from '../container-resolvers.ts';
@@ -69,6 +70,7 @@ export interface RunningAgent {
     diagnose(dead: DeadSubnet): PeerFault;
   };
   readonly engine: EngineWatcher;
+  readonly egress: Pick<EgressKeeper, 'failureOn' | 'flush' | 'report'>;
   readonly resolvers: Pick<ContainerResolvers, 'permitted'>;
   readonly containers: { report(role: 'voter' | 'learner', known: string | null): ContainerReport };
   /** These two list the connections of this host and the applications of all. Each exists only while somebody looks. */

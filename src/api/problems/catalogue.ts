@@ -12,6 +12,7 @@ import type { Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
 import { DOCKER_PROBLEMS } from './docker.ts';
 import { DOCKER_NETWORK_PROBLEMS } from './docker-networks.ts';
+import { EGRESS_PROBLEMS } from './egress.ts';
 import { ERROR_PROBLEMS } from './errors.ts';
 import { FIREWALL_PROBLEMS } from './firewall.ts';
 import { HOST_LIMIT_PROBLEMS } from './host-limits.ts';
@@ -39,6 +40,7 @@ const DEFINITIONS = {
   ...PEER_PROBLEMS,
   ...PRECONDITION_PROBLEMS,
   ...RESTRICTION_PROBLEMS,
+  ...EGRESS_PROBLEMS,
   ...ALLOW_FROM_PROBLEMS,
   ...ROUTE_PROBLEMS,
   ...SERVICE_PROBLEMS,

@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Applications } from '../../api/applications.ts';
 import { denialCause, suggestLabels } from '../../api/denials.ts';
+import { suggestExceptions } from '../../api/egress-suggestions.ts';
 import { EXIT, type ExitCode } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
@@ -23,12 +24,13 @@ import {
   whyHint,
 } from '../text/application-text.ts';
 import { denialNotes, formerServerNotes, selectDenials, suggestionText } from '../text/denial-text.ts';
+import { egressNotes, exceptionText, selectEgressDenials } from '../text/egress-text.ts';
 import { count, wrap } from '../text/format.ts';
 import { serviceTables } from '../text/service-text.ts';
 import { type WatchedReport, watchReports } from '../text/watch.ts';
 
 const WATCH = switchOption('watch', 'show the list again whenever it changes');
-const SUGGEST = switchOption('suggest', 'print the labels that would permit what policies have denied');
+const SUGGEST = switchOption('suggest', 'print the labels and --allow-to that would permit what was denied');
 const ALL = { ...switchOption('all', 'has no effect: stopped containers are always listed'), short: 'a' };
 const POLL_MS = 1_000;
 const PAUSE_MS_MIN = 300;
@@ -107,8 +109,13 @@ async function listConnections(context: Context, name: string | undefined): Prom
   const selected = name === undefined ? all.connections : selectConnections(all, name);
   const shown = selected ?? [];
   const denials = selectDenials(all, name);
-  const isFound = selected !== null || denials.length > 0;
-  const { containers: _, removed: _removed, ...document } = { ...all, connections: shown, denials };
+  const egressDenials = selectEgressDenials(all, name);
+  const isFound = selected !== null || denials.length + egressDenials.length > 0;
+  const {
+    containers: _,
+    removed: _removed,
+    ...document
+  } = { ...all, connections: shown, denials, egressDenials };
   const folded = new Set(
     shown.filter(({ unavailableHost: host }) => host && host.name.toLowerCase() !== name?.toLowerCase()),
   );
@@ -120,6 +127,7 @@ async function listConnections(context: Context, name: string | undefined): Prom
     ...absentHostNotes([...folded]),
     ...causeNotes(rows.filter(({ cause }) => cause?.code !== 'policy-denied')),
     ...denialNotes(denials),
+    ...egressNotes(egressDenials),
     ...hostNotes(all),
     ...bridgeNote(all, name === undefined ? all.containers : selectContainers(all.containers, name)),
     ...learnerNote(all),
@@ -130,6 +138,7 @@ async function listConnections(context: Context, name: string | undefined): Prom
     ...document,
     connections: shown.map((one) => ({ ...one, count: 0, ageSeconds: 0, cause: one.cause?.code })),
     denials: denials.map(({ client, server, port }) => `${client} ${server} ${port}`).sort(),
+    egressDenials: egressDenials.map(({ client, to, port }) => `${client} ${to} ${port}`).sort(),
   };
   return { document, text, steady, isFound };
 }
@@ -141,7 +150,11 @@ async function listSuggestions(context: Context, name: string | undefined): Prom
   const denials = selectDenials(all, name);
   const { intended, warnings } = await withoutMisdirected(context, denials);
   const suggestions = suggestLabels(intended);
-  const isFound = name === undefined || denials.length > 0 || selectConnections(all, name) !== null;
+  const egressDenials = selectEgressDenials(all, name);
+  const egressSuggestions = suggestExceptions(egressDenials, all);
+  const exceptions = egressSuggestions.map((each) => exceptionText(each, egressDenials));
+  const isFound =
+    name === undefined || denials.length + egressDenials.length > 0 || selectConnections(all, name) !== null;
   const unfixable = denials.filter(
     ({ missingEntry, formerServer }) => missingEntry === null && !formerServer,
   );
@@ -153,11 +166,20 @@ async function listSuggestions(context: Context, name: string | undefined): Prom
     ...learnerNote(all),
   ];
   const comments = notes.map((note) => note.replace(/^/gm, '# '));
-  const text = layOut(context, isFound ? suggestionText(suggestions) : notFound(name), comments);
+  const text = layOut(context, isFound ? suggestionText(suggestions, exceptions) : notFound(name), comments);
   return {
-    document: { suggestions, warnings, denials, hosts, truncated, restricted },
+    document: {
+      suggestions,
+      egressSuggestions,
+      warnings,
+      denials,
+      egressDenials,
+      hosts,
+      truncated,
+      restricted,
+    },
     text,
-    steady: { suggestions },
+    steady: { suggestions, egressSuggestions },
     isFound,
   };
 }

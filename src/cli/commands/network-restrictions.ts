@@ -15,15 +15,18 @@ import {
   EGRESS_MODES,
   hasPolicy,
   isAddressOrPort,
+  limitsEgress,
   NO_ENTRY,
   networkEntry,
   POLICY_MODES,
+  projectEntry,
   type Restrictions,
   splitEntries,
 } from '../../config/restrictions.ts';
 import { shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type Flags, type OptionHelp, type OptionSpec, parseBoolean } from '../options.ts';
+import { projectSections } from '../text/egress-text.ts';
 import { table, wrap } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
 
@@ -42,27 +45,44 @@ const ALLOW_FROM: ListOption = {
   negatable: true,
   repeatable: true,
   help: 'the containers that all others accept, such as edge/traefik; replaces the list',
-  expected: 'a list of PROJECT/SERVICE, PROJECT/*, */* or /CONTAINER, each with an optional :PORT[/udp]',
+  expected:
+    'a list of PROJECT/SERVICE, PROJECT/*, */* or /CONTAINER, each with an optional :PORT[-PORT][/udp]',
   parse: (text) => parseList(text, (entry) => (isAddressOrPort(entry) ? undefined : networkEntry(entry))),
 };
 const EGRESS: OptionSpec<(typeof EGRESS_MODES)[number]> = {
   name: 'egress',
   hint: 'MODE',
-  help: 'internet: keep containers from the hosts, the LAN and private ranges; all (default)',
-  expected: 'all or internet',
+  help: 'internet: keep containers from the hosts, the LAN and private ranges; audit: only record such connections; all (default)',
+  expected: 'all, audit or internet',
   parse: (text) => EGRESS_MODES.find((mode) => mode === text),
+};
+const EGRESS_PROJECTS: ListOption = {
+  name: 'egress-projects',
+  hint: 'PROJECT,...',
+  negatable: true,
+  repeatable: true,
+  help: 'extend --egress to the own networks of these Compose projects; replaces the list',
+  expected: 'a list of Compose projects, such as blog,wiki',
+  parse: (text) => parseList(text, projectEntry),
 };
 const ALLOW_TO: ListOption = {
   name: 'allow-to',
   hint: 'ADDRESS,...',
   negatable: true,
   repeatable: true,
-  help: 'exceptions to --egress internet, such as 192.168.1.5:25; replaces the list',
-  expected: 'a list of IPv4 addresses or subnets with an optional port, such as 192.168.1.5:25,10.1.0.0/16',
+  help: 'exceptions to --egress internet, such as 192.168.1.5:25, or for one project wiki=192.168.1.5:445; replaces the list',
+  expected:
+    'a list of IPv4 addresses or subnets with an optional PROJECT= and :PORT[-PORT], such as 192.168.1.5:25,wiki=10.1.0.0/16',
   parse: (text) => parseList(text, destinationEntry),
 };
 
-export const RESTRICTION_OPTIONS: readonly OptionHelp[] = [POLICY, ALLOW_FROM, EGRESS, ALLOW_TO];
+export const RESTRICTION_OPTIONS: readonly OptionHelp[] = [
+  POLICY,
+  ALLOW_FROM,
+  EGRESS,
+  EGRESS_PROJECTS,
+  ALLOW_TO,
+];
 
 /** An empty text is invalid: it is more likely an unset variable than the wish to cut off the proxy. */
 function parseList(
@@ -79,11 +99,13 @@ export function givenRestrictions(flags: Flags): Restrictions {
   const policy = flags.get(POLICY);
   const allowFrom = givenList(flags, ALLOW_FROM);
   const egress = flags.get(EGRESS);
+  const egressProjects = givenList(flags, EGRESS_PROJECTS);
   const allowTo = givenList(flags, ALLOW_TO);
   return {
     ...(policy && { policy }),
     ...(allowFrom && { allowFrom }),
     ...(egress && { egress }),
+    ...(egressProjects && { egressProjects }),
     ...(allowTo && { allowTo }),
   };
 }
@@ -102,8 +124,9 @@ export function policyText({ policy = 'open', allowFrom = [] }: Restrictions): s
   return allowFrom.length === 0 ? policy : `${policy}, allow from ${allowFrom.join(', ')}`;
 }
 
-export function egressText({ egress = 'all', allowTo = [] }: Restrictions): string {
-  return allowTo.length === 0 ? egress : `${egress}, allow to ${allowTo.join(', ')}`;
+export function egressText({ egress = 'all', egressProjects = [], allowTo = [] }: Restrictions): string {
+  const scope = egressProjects.length === 0 ? egress : `${egress} (also for ${egressProjects.join(', ')})`;
+  return allowTo.length === 0 ? scope : `${scope}, allow to ${allowTo.join(', ')}`;
 }
 
 /** None for a network without a policy or without containers. */
@@ -118,12 +141,12 @@ export function permissionTables({ permissions = [] }: NetworkDetails): readonly
 
 /** Which containers of all hosts get past the restrictions, and which names lead astray. */
 export function findingSections(details: NetworkDetails): readonly string[] {
-  return [...bypassSections(details), ...clashSections(details)];
+  return [...bypassSections(details), ...projectSections(details), ...clashSections(details)];
 }
 
 function bypassSections(details: NetworkDetails): readonly string[] {
-  const { name, egress, hosts } = details;
-  if (!hasPolicy(details) && egress !== 'internet') return [];
+  const { name, hosts } = details;
+  if (!hasPolicy(details) && !limitsEgress(details)) return [];
   const sections: string[] = [];
   const rows = hosts.flatMap(({ node, bypasses = [] }) =>
     bypasses.map((bypass) => [node.name, bypass.container, bypassText(bypass)]),

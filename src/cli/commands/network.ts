@@ -125,6 +125,7 @@ const update: CommandSpec = {
     'tsflannel network update shop --share-labels traefik,prometheus',
     'tsflannel network update web --policy enforce --allow-from edge/traefik',
     'tsflannel network update web --egress internet --allow-to 192.168.1.5:25',
+    'tsflannel network update web --egress audit --egress-projects blog,wiki',
   ],
   async run(context, [network = '']) {
     const options = optionsOf(context);

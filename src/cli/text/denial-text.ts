@@ -64,9 +64,12 @@ function denialTable(denials: readonly Denial[]): string {
   );
 }
 
-/** Lines for each project's compose.yaml, and options of `docker run` for plain containers. */
-export function suggestionText(suggestions: readonly Suggestion[]): string {
-  if (suggestions.length === 0)
+/** Lines for each project's compose.yaml, and options of `docker run` for plain containers, then `exceptions`. */
+export function suggestionText(
+  suggestions: readonly Suggestion[],
+  exceptions: readonly string[] = [],
+): string {
+  if (suggestions.length + exceptions.length === 0)
     return `No label is missing for the connections of the last ${DENIAL_DAYS} days.`;
   const byProject = groupBy(suggestions, ({ server }) => server.slice(0, server.indexOf('/')));
   const sections = [...byProject].map(([project, all]) =>
@@ -75,7 +78,7 @@ export function suggestionText(suggestions: readonly Suggestion[]): string {
       : [`# Project ${project}`, 'services:', ...all.flatMap(serviceLines)],
   );
   const warning = "# Keep only the entries that you expect: an intruder's attempts are listed too.";
-  return [warning, ...sections.map((lines) => lines.join('\n'))].join('\n\n');
+  return [warning, ...sections.map((lines) => lines.join('\n')), ...exceptions].join('\n\n');
 }
 
 function serviceLines(suggestion: Suggestion): readonly string[] {

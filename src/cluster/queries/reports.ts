@@ -1,6 +1,6 @@
 /** What one host reports to another about its containers, flows and networks. A host may be faulty, so every field is bounded. Pure. */
 
-import { containerFields, denial, reportedName as name } from '../../api/applications.ts';
+import { containerFields, denial, egressDenial, reportedName as name } from '../../api/applications.ts';
 import { flow } from '../../api/flow.ts';
 import { findingFields, LOCAL_NETWORK_STATES } from '../../api/networks.ts';
 import { listeners } from '../../api/why.ts';
@@ -63,6 +63,7 @@ export type ContainerReport = Parsed<typeof containerReport>;
 export const flowReport = openObject({
   flows: list(flow, FLOWS_MAX),
   denials: optional(list(denial, DENIALS_MAX)),
+  egressDenials: optional(list(egressDenial, DENIALS_MAX)),
   /** The short names for which containers have got no address. */
   lookups: optional(
     list(

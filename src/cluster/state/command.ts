@@ -12,7 +12,7 @@ import {
   PREVIOUS_SUBNETS_MAX,
 } from '../../config/limits.ts';
 import { type NetworkConfig, networkConfig } from '../../config/network-config.ts';
-import { hasRestrictions } from '../../config/restrictions.ts';
+import { hasRestrictions, restrictionLevel } from '../../config/restrictions.ts';
 import { newestSetting } from '../../config/setting-levels.ts';
 import { EXIT } from '../../lib/errors.ts';
 import {
@@ -208,7 +208,7 @@ export class UnknownCommandError extends Error {
  * The format version of a command; decoding accepts no other. Version 2 adds IPv6, 3 the host that changed the
  * configuration, 5 the CA, 6 container names and encryption, 7 Compose projects, named networks and hosts behind NAT,
  * 8 services, shared labels and network options, 9 changes of shared labels, drained hosts and
- * restricted networks; 4 is not used.
+ * restricted networks, 10 confined projects and port ranges; 4 is not used.
  * Any change that an older program would misread needs a new version and a new feature level.
  */
 export function commandVersion(command: Proposal): number {
@@ -222,18 +222,19 @@ export function commandVersion(command: Proposal): number {
     case 'set-ca':
       return 5;
     case 'network-create':
-      if (hasRestrictions(command)) return 9;
+      if (hasRestrictions(command)) return restrictionLevel(command);
       return hasOptions(command) ? 8 : 7;
     case 'network-remove':
     case 'network-confirm-removal':
       return 7;
     case 'network-update':
-      return hasRestrictions(command) ? 9 : 8;
+      return hasRestrictions(command) ? restrictionLevel(command) : 8;
     case 'assign-addresses':
     case 'set-labels':
       return 8;
-    case 'change-labels':
     case 'change-identities':
+      return Math.max(9, ...command.identities.map(restrictionLevel));
+    case 'change-labels':
     case 'member-drain':
     case 'release-address':
       return 9;
@@ -281,7 +282,7 @@ export function encodeCommand(command: Command): Uint8Array {
 }
 
 const versionedCommand = record((fields) => ({
-  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8, 9)),
+  version: fields.get('version', oneOf(1, 2, 3, 5, 6, 7, 8, 9, 10)),
   command: { ...fields.readVariant('kind', COMMANDS), time: fields.get('time', clusterTime) },
 }));
 

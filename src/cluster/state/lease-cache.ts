@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto';
 import { LEASES_MAX, STATE_BYTES_MAX } from '../../config/limits.ts';
 import { networkConfig } from '../../config/network-config.ts';
-import { hasRestrictions } from '../../config/restrictions.ts';
+import { hasRestrictions, newerRestriction } from '../../config/restrictions.ts';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import {
   canonicalJson,
@@ -48,7 +48,7 @@ const CACHE = {
 export type LeaseCache = ObjectOf<typeof CACHE>;
 
 const cacheFile = object({
-  body: object({ formatVersion: oneOf(1, 2, 3, 4, 5, 6), ...CACHE }),
+  body: object({ formatVersion: oneOf(1, 2, 3, 4, 5, 6, 7), ...CACHE }),
   sha256: string,
 });
 
@@ -77,9 +77,10 @@ export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<
 
 /**
  * The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named
- * networks, 5 services and network options, 6 restrictions.
+ * networks, 5 services and network options, 6 restrictions, 7 those of feature level 10.
  */
-function formatVersion({ config, draining, networks }: LeaseCache['snapshot']): 1 | 2 | 3 | 4 | 5 | 6 {
+function formatVersion({ config, draining, networks }: LeaseCache['snapshot']): number {
+  if (networks?.list.some((network) => newerRestriction(network) !== null)) return 7;
   if (networks?.list.some(hasRestrictions)) return 6;
   if (networks?.withServices !== undefined || networks?.list.some(hasOptions)) return 5;
   if (networks !== undefined) return 4;

@@ -22,7 +22,7 @@ export function createNetwork(state: ClusterState, command: CommandOf<'network-c
   // The id is random, so a known one means that the request was repeated.
   const repeated = state.networks.find((network) => network.id === id);
   if (repeated !== undefined) return { state, result: { kind: 'network-created', network: repeated } };
-  const error = creationError(state, name) ?? rangeError(state, range);
+  const error = creationError(state, name) ?? rangeError(state, range) ?? listedTwice(state, spec);
   if (error !== null) return error;
   const network: NamedNetwork = { ...spec, removingOn: [] };
   return {
@@ -35,9 +35,29 @@ export function updateNetwork(state: ClusterState, command: CommandOf<'network-u
   const { kind: _, time: __, id, ...options } = command;
   const before = state.networks.find((one) => one.id === id && !isRemoved(one));
   if (before === undefined) return noSuchNetwork(id);
+  const error = listedTwice(state, command);
+  if (error !== null) return error;
   const network = { ...before, ...options };
   const networks = state.networks.map((one) => (one === before ? network : one));
   return { state: { ...state, networks }, result: { kind: 'network-updated', network } };
+}
+
+/** A project's bridges can follow only one network's limit. */
+function listedTwice(
+  { networks }: ClusterState,
+  { id, egressProjects = [] }: Pick<NamedNetwork, 'id' | 'egressProjects'>,
+): UserError | null {
+  for (const other of networks.filter((network) => network.id !== id && !isRemoved(network))) {
+    const project = egressProjects.find((each) => other.egressProjects?.includes(each));
+    if (project === undefined) continue;
+    return userError(
+      'project-already-listed',
+      EXIT.conflict,
+      `Project ${project} is in the --egress-projects of network ${other.name}, and only one network can list it.`,
+      `Leave it out here, or first take it off the list of ${other.name}.`,
+    );
+  }
+  return null;
 }
 
 export function noSuchNetwork(reference: string): UserError {

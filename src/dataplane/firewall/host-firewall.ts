@@ -39,6 +39,7 @@ import { foreignDrops } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
 import { findForeignBridges } from './rules/bridged-frames.ts';
 import { type FirewallConfig, familyOf, localNetworks } from './rules/config.ts';
+import { EGRESS_TABLE } from './rules/egress.ts';
 import { NFT_TABLE } from './rules/ingress-filter.ts';
 import { type FilterFound, NOTHING_MISSING } from './rules/iptables-filter.ts';
 import type { KernelRules } from './rules/kernel-rules.ts';
@@ -338,8 +339,10 @@ export class HostFirewall implements Firewall {
     this.#config = null;
     const before = await this.#records.readFound();
     const hasBridgeFilter = await this.#isolation.remove(await this.#interfaces(), keepsTunnelClosed);
+    // Projects stay confined for as long as the named networks stay closed.
+    const kept = hasBridgeFilter ? ([EGRESS_TABLE] as const) : [];
     // The main table is removed last, or reduced to the ingress filter.
-    await this.tables.removeUnwanted(NFT_TABLE, RESTRICTION_TABLE);
+    await this.tables.removeUnwanted(NFT_TABLE, RESTRICTION_TABLE, ...kept);
     const rulesFour = await this.#families[4].read();
     const four = await this.#removeFamily(4, rulesFour);
     const rulesSix = await this.#readIpv6(before);

@@ -1,10 +1,7 @@
 /** Joins the denials of all hosts, and relates them to connections. Pure. */
 import { type Connection, type ConnectionEnd, type Denial, FAILURE_SECONDS } from '../../api/applications.ts';
-import { denialCause, egressCause } from '../../api/denials.ts';
-import type { Conclusion } from '../../api/why.ts';
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import { denialCause } from '../../api/denials.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { ContainerIndex } from './container-index.ts';
 
@@ -38,18 +35,4 @@ export function deniedConnections(denials: readonly Denial[], index: ContainerIn
       ageSeconds: denial.ageSeconds,
       cause: denialCause(denial),
     }));
-}
-
-/** The cause of a drop by `--egress internet`; null for any other connection. */
-export function explainEgress(
-  { client, server, outcome, port }: Connection,
-  networks: readonly NamedNetwork[],
-): Conclusion | null {
-  const from = client.address;
-  if (outcome !== 'dropped' || server.kind === 'container' || from === null || server.address === null)
-    return null;
-  const network = networks.find(({ range }) => cidrContains(range, from));
-  return network?.egress === 'internet' && !network.internal
-    ? egressCause(network, server.address, port)
-    : null;
 }

@@ -1,34 +1,40 @@
 /** Finds the containers of this host that get past the restrictions of a named network, and how. Pure. */
 import type { Bypass } from '../../api/networks.ts';
-import { hasPolicy } from '../../config/restrictions.ts';
+import { hasPolicy, limitsEgress } from '../../config/restrictions.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';
 import { isOnLan } from '../../runtime/containers/default-route.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
 import { grantsOf, selectorsOf } from '../../services/catalog/permissions.ts';
 import { identify } from './identify.ts';
+import { isListed, limitOn, usesHostNetwork } from './projects.ts';
 import type { Endpoint, Topology } from './topology.ts';
 
 export function bypassesOf(topology: Topology, network: NetworkWithSlice): readonly Bypass[] {
-  const members = topology.containers.filter((container) =>
-    topology.endpointsOf(container).some(({ named }) => named?.id === network.id),
-  );
-  return members
+  const isMember = (container: EngineContainer): boolean =>
+    topology.endpointsOf(container).some(({ named }) => named?.id === network.id);
+  return topology.containers
+    .filter((container) => isMember(container) || isListed(network, container))
     .sort((a, b) => (a.name < b.name ? -1 : 1))
     .flatMap((container) => [
-      ...(network.egress === 'internet' ? waysOut(topology, container) : []),
-      ...(hasPolicy(network) ? waysIn(topology, container, network) : []),
+      ...(limitsEgress(network) ? waysOut(topology, container, network) : []),
+      ...(hasPolicy(network) && isMember(container) ? waysIn(topology, container, network) : []),
     ]);
 }
 
-/** The network whose `--egress internet` binds the packets that leave through an endpoint; null if none does. */
-export function confinedBy({ named }: Endpoint): NetworkWithSlice | null {
-  return named?.egress === 'internet' ? named : null;
-}
-
-function waysOut(topology: Topology, container: EngineContainer): readonly Bypass[] {
+/** In an audit, those that would stay open. */
+function waysOut(
+  topology: Topology,
+  container: EngineContainer,
+  { id }: NetworkWithSlice,
+): readonly Bypass[] {
+  if (usesHostNetwork(topology, container))
+    return [{ container: container.name, kind: 'lan', network: 'host' }];
   const exits = topology.exitsOf(container);
-  const open = topology.endpointsOf(container).filter((endpoint) => confinedBy(endpoint) === null);
+  const open = topology.endpointsOf(container).filter((endpoint) => {
+    const limiting = limitOn(topology, endpoint)?.network;
+    return limiting?.id !== id && limiting?.egress !== 'internet';
+  });
   const toLan = open.filter((endpoint) => exits.includes(endpoint) || isOnLan(endpoint.network));
   const toHost = open.filter((endpoint) => !toLan.includes(endpoint) && hasHostAddress(endpoint.network));
   return [

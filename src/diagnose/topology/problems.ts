@@ -1,5 +1,6 @@
 /** The warnings of `status` that follow from the further networks of this host's containers. Pure. */
 
+import { isWayOut } from '../../api/bypasses.ts';
 import type { Bypass } from '../../api/networks.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
@@ -9,6 +10,7 @@ import type { CatalogHost } from '../../services/catalog/catalog.ts';
 import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
 import { bypassesOf } from './bypasses.ts';
 import { nameClashes } from './name-clashes.ts';
+import { unlistedProblems } from './projects.ts';
 import type { Topology } from './topology.ts';
 
 export function topologyProblems(
@@ -16,8 +18,11 @@ export function topologyProblems(
   networks: readonly NetworkWithSlice[],
   hosts: readonly CatalogHost[],
 ): readonly Problem[] {
-  const bypasses = networks.flatMap((network) => bypassesOf(topology, network));
+  const bypasses = networks.flatMap((network) =>
+    bypassesOf(topology, network).filter((bypass) => network.egress === 'internet' || !isWayOut(bypass)),
+  );
   return [
+    ...unlistedProblems(topology, networks, hosts),
     ...egressProblems(bypasses),
     ...labelProblems(topology, bypasses),
     ...clashProblems(topology, networks, hosts),

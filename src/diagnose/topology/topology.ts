@@ -2,7 +2,7 @@
  * All networks of this host's running containers, the cluster's and the runtime's own, and so which one an
  * address or a name goes through. Every report about that starts here. Pure.
  */
-import { bridgeOf } from '../../cluster/state/named-network.ts';
+import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
@@ -19,6 +19,8 @@ export interface TopologyInput {
   readonly containers: readonly EngineContainer[];
   readonly networks: readonly EngineNetwork[];
   readonly named: readonly NetworkWithSlice[];
+  /** The named networks that may list projects, also those without a slice here. */
+  readonly listing?: readonly NamedNetwork[];
   /** This host's subnets of the shared network. */
   readonly subnets: readonly Cidr[];
 }
@@ -51,6 +53,8 @@ export class Topology {
   /** Those that run, sidecars too. */
   readonly containers: readonly EngineContainer[];
   readonly endpoints: readonly Endpoint[];
+  readonly networks: readonly EngineNetwork[];
+  readonly listing: readonly NamedNetwork[];
   /** Docker tries a container's networks in a fixed order. Podman may use any of them. */
   readonly #isOrdered: boolean;
   readonly #byContainer: ReadonlyMap<string, readonly Endpoint[]>;
@@ -62,6 +66,8 @@ export class Topology {
     for (const network of input.networks) networks.set(network.id, network).set(network.name, network);
     this.containers = input.containers.filter(({ state }) => state !== 'stopped');
     this.endpoints = this.containers.flatMap((container) => describeEndpoints(container, networks, input));
+    this.networks = input.networks;
+    this.listing = input.listing ?? [];
     this.#isOrdered = input.runtime.name === 'Docker';
     this.#byContainer = groupBy(this.endpoints, ({ container }) => container.id);
     this.#byNetwork = groupBy(this.endpoints, ({ network }) => network);

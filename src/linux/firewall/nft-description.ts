@@ -8,6 +8,7 @@ export const TABLE_NAMES = [
   'tsflannel-names',
   'tsflannel-networks',
   'tsflannel-restricted',
+  'tsflannel-egress',
   'tsflannel-policy',
   'tsflannel-services',
   'tsflannel-relay',
@@ -18,6 +19,7 @@ export type TableName = (typeof TABLE_NAMES)[number];
 
 /** The tables that follow containers. The host's other rules do not depend on them. */
 export const CONTAINER_TABLES: readonly TableName[] = [
+  'tsflannel-egress',
   'tsflannel-names',
   'tsflannel-policy',
   'tsflannel-services',

@@ -70,7 +70,7 @@ export interface EngineNetwork {
 
 const NETWORKS_MAX = 65_536;
 const CONTAINERS_MAX = 65_536;
-const BRIDGE_NAME = 'com.docker.network.bridge.name';
+export const BRIDGE_NAME = 'com.docker.network.bridge.name';
 
 export async function readEngineInfo(client: EngineClient): Promise<EngineInfo> {
   const { runtime, version, apiVersion } = client;
@@ -87,6 +87,14 @@ export async function readNetworks(
   which: 'running' | 'all' = 'running',
 ): Promise<readonly EngineNetwork[]> {
   return (await readNetworksAndContainers(client, which)).networks;
+}
+
+export async function readNetwork(
+  client: EngineClient,
+  id: string,
+): Promise<Omit<EngineNetwork, 'containers'>> {
+  const network = await client.get(`/networks/${encodeURIComponent(id)}`, parseNetwork);
+  return runtimeOf(client).describeNetwork(network);
 }
 
 /** Reads the networks and all containers. `which` says which containers the networks list. */

@@ -1,12 +1,19 @@
-/** Announces the identities of this host's containers. A network with a policy implies their feature level. Pure. */
+/** Announces the identities of this host's containers. A policy implies their feature level, except for port ranges. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { loggedList } from '../../cluster/lists/host-list.ts';
-import { allowedIdentities, hasIdentityChanges, identityChanges } from '../../cluster/state/identities.ts';
+import type { Proposal } from '../../cluster/state/command.ts';
+import {
+  allowedIdentities,
+  type ContainerIdentity,
+  hasIdentityChanges,
+  identityChanges,
+} from '../../cluster/state/identities.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { messageOf } from '../../lib/errors.ts';
 import type { Catalog } from '../catalog/catalog.ts';
+import { identitiesAtLevel, usesPortRange } from '../catalog/port-ranges.ts';
 import type { Announcement, Plan, Progress } from './announcer.ts';
 
 export const IDENTITY_ANNOUNCEMENT: Announcement = { plan, problems };
@@ -14,11 +21,22 @@ export const IDENTITY_ANNOUNCEMENT: Announcement = { plan, problems };
 function plan(nodeId: NodeId, { own }: Catalog, state: ClusterState): Plan {
   if (own === null) return { proposals: [], withheld: null };
   const logged = loggedList(state, nodeId).identities;
-  const changes = identityChanges(logged, allowedIdentities(state, nodeId, own.identities));
-  if (!hasIdentityChanges(changes)) return { proposals: [], withheld: null };
-  return { proposals: [{ kind: 'change-identities', nodeId, ...changes }], withheld: null };
+  const changeTo = (identities: readonly ContainerIdentity[]): Proposal | null => {
+    const changes = identityChanges(logged, identities);
+    return hasIdentityChanges(changes) ? { kind: 'change-identities', nodeId, ...changes } : null;
+  };
+  const wanted = allowedIdentities(state, nodeId, own.identities);
+  const understood = identitiesAtLevel(wanted, state.featureLevel);
+  const change = changeTo(understood);
+  return {
+    proposals: change === null ? [] : [change],
+    withheld: understood === wanted ? null : changeTo(wanted),
+  };
 }
 
-function problems(_: Catalog, { error }: Progress): readonly Problem[] {
-  return error === null ? [] : [problem('identities-not-stored', { reason: messageOf(error) })];
+function problems({ own }: Catalog, { error, isWithholding }: Progress): readonly Problem[] {
+  const found = error === null ? [] : [problem('identities-not-stored', { reason: messageOf(error) })];
+  const containers = [...new Set(own?.identities.filter(usesPortRange).map(({ name }) => name))];
+  if (isWithholding && containers.length > 0) found.push(problem('port-ranges-withheld', { containers }));
+  return found;
 }

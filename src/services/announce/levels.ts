@@ -6,11 +6,14 @@ import type { LabelGroup } from '../../cluster/state/shared-labels.ts';
 import { CONTAINER_NAMES_MAX } from '../../config/limits.ts';
 import { cached, NONE } from '../../lib/immutable.ts';
 import type { Catalog } from '../catalog/catalog.ts';
+import { identitiesAtLevel } from '../catalog/port-ranges.ts';
 
 /** Null before Docker has been read. */
 export function listAtLevel(catalog: Catalog, level: number): HostList | null {
   const { own } = catalog;
-  return own && { ...own, ...namesAtLevel(own, level), groups: groupsAtLevel(catalog, level) };
+  if (own === null) return null;
+  const identities = identitiesAtLevel(own.identities, level);
+  return { ...own, ...namesAtLevel(own, level), groups: groupsAtLevel(catalog, level), identities };
 }
 
 /** Projects and health need level 7. Services and aliases with a dot need level 8. */

@@ -9,6 +9,7 @@ import {
   EVERYBODY,
   type Grant,
   grantText,
+  includesPort,
   isRelative,
   NO_ENTRY,
   parseGrant,
@@ -60,7 +61,7 @@ export function isPermitted(network: Restrictions, { client, server, protocol, p
   const covers = (grant: Grant): boolean =>
     grant.port === null ||
     protocol === 'icmp' ||
-    (grant.port.protocol === protocol && grant.port.number === port);
+    (grant.port.protocol === protocol && includesPort(grant.port, port));
   return grantsOf(network, server).some((grant) => selectors.includes(grant.selector) && covers(grant));
 }
 
@@ -93,7 +94,7 @@ export function missingEntry({ client, server, protocol, port }: Attempt): strin
   const short = isSibling && client.service?.toLowerCase() !== NO_ENTRY ? client.service : null;
   const selector = short ?? identityName(client);
   const hasPort = port !== null && (protocol === 'tcp' || protocol === 'udp');
-  return grantText({ selector, port: hasPort ? { protocol, number: port } : null });
+  return grantText({ selector, port: hasPort ? { protocol, first: port, last: port } : null });
 }
 
 export function identityAt(hosts: readonly CatalogHost[], address: Ip): ContainerIdentity | undefined {

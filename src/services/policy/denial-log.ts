@@ -171,7 +171,7 @@ async function readDenials(path: string): Promise<DenialFile> {
   return unlessMalformed(() => denialFile(parseJsonBytes(bytes, FILE_BYTES_MAX))) ?? EMPTY;
 }
 
-function toAttempt({
+export function toAttempt({
   src,
   dst,
   protocol: number,
@@ -185,6 +185,6 @@ function toAttempt({
   return [{ from: src, to: dst, protocol, port: protocol === 'icmp' ? null : port, packets, lastMs }];
 }
 
-function elementOf({ src, dst, protocol, port }: Drop): string {
+export function elementOf({ src, dst, protocol, port }: Drop): string {
   return protocol === IP_PROTOCOL.icmp ? `${src} . ${dst}` : `${src} . ${dst} . ${protocol} . ${port}`;
 }

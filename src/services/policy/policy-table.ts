@@ -9,7 +9,7 @@
 import { createHash } from 'node:crypto';
 import type { ContainerIdentity } from '../../cluster/state/identities.ts';
 import { bridgeOf } from '../../cluster/state/named-network.ts';
-import { type Grant, grantText } from '../../config/restrictions.ts';
+import { type Grant, grantText, portsText } from '../../config/restrictions.ts';
 import { isGateway } from '../../dataplane/firewall/rules/egress.ts';
 import { SAME_NETWORK_MARK } from '../../dataplane/firewall/rules/isolation-tables.ts';
 import { POLICY_PRIORITY } from '../../dataplane/firewall/rules/restriction-tables.ts';
@@ -28,6 +28,7 @@ import { growingSet, hex, verdictMap } from '../../linux/firewall/nft-text.ts';
 import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';
 import { ATTEMPT_RECORD, CLIENT_PORT_MIN } from './attempt-record.ts';
 import { closedSet, closingRules } from './closed-addresses.ts';
+import { exceptionMarks } from './egress/exception-marks.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 /** The servers that accept the same clients. */
@@ -49,6 +50,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     (network) => `${nftName(bridgeOf(network))} : goto tsf-on-${wholeNetwork(network).id}`,
   );
   const loops = networks.flatMap(({ local }) => local.map(({ address }) => `${address} . ${address}`));
+  const marks = exceptionMarks(networks);
   const sets = [
     verdictMap('tsf-networks', 'ifname', byBridge),
     verdictMap('tsf-requests', 'ipv4_addr', jumps('tsf-to')),
@@ -57,11 +59,13 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     closedSet(networks.flatMap(({ closures = [] }) => closures)),
     ...clientSets(networks, groups),
     ...ATTEMPT_RECORD.sets,
+    ...marks.sets,
   ];
   const chains = [
     ...groups.flatMap(groupChains),
     ATTEMPT_RECORD.chain,
     ...networks.flatMap(networkChains),
+    ...marks.chains,
     filterChain('tsf-forward', 'forward', POLICY_PRIORITY, [
       'iifname vmap @tsf-networks',
       'oifname vmap @tsf-networks',
@@ -157,7 +161,7 @@ function groupChains({ id, grants }: ServerGroup): readonly Chain[] {
     const all = grants.flatMap(({ selector, port }) => {
       const accept = `ip ${client} @${setOf(selector)} accept`;
       if (port === null) return [accept];
-      return [`${port.protocol} ${serverPort} ${port.number} ${accept}`, `icmp type ${ping} ${accept}`];
+      return [`${port.protocol} ${serverPort} ${portsText(port)} ${accept}`, `icmp type ${ping} ${accept}`];
     });
     return [...new Set(all)];
   };

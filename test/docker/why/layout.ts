@@ -1,5 +1,6 @@
 /** Generates Compose applications as people write them, and the named networks that they use. Pure. */
 import type { Random } from '../../../raft/sim/random.ts';
+import { groupBy } from '../../../src/lib/group-by.ts';
 import { ALLOW_FROM } from '../../support/restricted.ts';
 
 export interface Layout {
@@ -36,7 +37,17 @@ export const SHARED = 'tsflannel';
 const PROJECTS = ['auth', 'shop', 'wiki'];
 const NETWORKS = ['apps', 'proxy', 'web', 'zone'];
 const NETWORK_MODES = ['service:app', 'service:app', 'service:app', 'host', 'bridge'];
-const LABELS = ['none', 'app', `app:${PORT}`, 'app:81', `*/*:${PORT}`, '*, wiki/app', 'auth/*, shop/*'];
+const LABELS = [
+  'none',
+  'app',
+  `app:${PORT}`,
+  'app:81',
+  `app:70-${PORT}`,
+  '*/*:81-90',
+  `*/*:${PORT}`,
+  '*, wiki/app',
+  'auth/*, shop/*',
+];
 
 export function oneOf<T>(random: Random, items: readonly T[]): T {
   const item = random.pick(items);
@@ -44,24 +55,46 @@ export function oneOf<T>(random: Random, items: readonly T[]): T {
   return item;
 }
 
-/** `exception` is an entry for `--allow-to`. */
+/** `exception` is an entry for `--allow-to`, with a port below 30. */
 export function generateLayout(random: Random, hosts: readonly string[], exception: string): Layout {
   const projects = random.sample(PROJECTS, 2);
+  // By the place of the network that lists them. There is no third.
+  const listings = groupBy(projects, () => oneOf(random, [0, 0, 0, 1, 2]));
   const networks = random.sample(NETWORKS, 2).map((name, place) => ({
     name,
     isInternal: place > 0 && random.chance(0.5),
     options: [
-      `--policy=${oneOf(random, ['open', 'audit', 'enforce', 'enforce'])}`,
-      `--allow-from=${oneOf(random, ['none', `${projects[0]}/app`, `${projects[1]}/*:${PORT}`])}`,
       `--host-access=${random.chance(0.3)}`,
-      `--egress=${oneOf(random, ['all', 'internet'])}`,
-      `--allow-to=${oneOf(random, ['none', exception])}`,
+      ...generateRestrictions(random, { projects, exception, listed: listings.get(place) ?? [] }),
     ],
   }));
   const services = projects.flatMap((project, place) =>
     generateProject(random, { project, hosts, networks, firstPort: 8_000 + 10 * place }),
   );
   return { networks, services };
+}
+
+interface RestrictionOptions {
+  readonly projects: readonly string[];
+  readonly listed: readonly string[];
+  readonly exception: string;
+}
+
+function generateRestrictions(
+  random: Random,
+  { projects, listed, exception }: RestrictionOptions,
+): readonly string[] {
+  const policy = oneOf(random, ['open', 'audit', 'enforce', 'enforce']);
+  const clients = ['none', `${projects[0]}/app`, `${projects[1]}/*:${PORT}`, `${projects[1]}/*:${PORT}-90`];
+  const target = oneOf(random, [exception, `${exception}-30`]);
+  const narrower = policy === 'enforce' ? projects.map((project) => `${project}=${target}`) : ['none'];
+  return [
+    `--policy=${policy}`,
+    `--allow-from=${oneOf(random, clients)}`,
+    `--egress=${oneOf(random, ['all', 'audit', 'internet', 'internet'])}`,
+    `--egress-projects=${listed.join() || 'none'}`,
+    `--allow-to=${oneOf(random, [...narrower, target])}`,
+  ];
 }
 
 interface ProjectOptions {

@@ -41,6 +41,7 @@ import { change, localState, newestState, nodeRef, type Operation } from '../ope
 import { queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
 import { queryAll } from '../queries/query-host.ts';
 import { listServices } from '../reports/services.ts';
+import { exceptionError, reopeningNotices } from './egress.ts';
 import type { RangeInUse } from './network-ranges.ts';
 import {
   changedRestrictions,
@@ -94,6 +95,7 @@ export async function createNetwork(
   let state = await newestState(operation);
   refuse(creationError(state, name));
   const options = { ...optionsOf(state, wanted), ...changedRestrictions(wanted) };
+  refuse(exceptionError(name, options));
   const occupied = await queryRangesInUse(operation, state, subnet ?? poolOf(state.config));
   const id = randomBytes(5).toString('hex');
   for (;;) {
@@ -124,6 +126,7 @@ export async function updateNetwork(
   const found = findNetwork(before, params.network);
   if (isRemoved(found)) throw new TsflannelError(noSuchNetwork(params.network));
   const options = { ...optionsOf(before, params, found), ...changedRestrictions(params, found) };
+  refuse(exceptionError(found.name, options, found));
   if (needsAuditStep(found, options)) {
     const needsAll = options.policy === 'enforce' && params.yes !== true;
     const isBusy = (host: NetworkHost): boolean => isPending(host) || (needsAll && isSlow(operation, host));
@@ -133,7 +136,7 @@ export async function updateNetwork(
   const updated = await applyOptions(operation, found, options, isPending);
   if (hasRestrictions(params))
     refuse(unappliedError(`Network ${found.name} was updated, but`, updated.hosts));
-  return updated;
+  return { ...updated, notices: [...reopeningNotices(found, options), ...updated.notices] };
 }
 
 /** Whether a host has missed a query although its agent is connected. */

@@ -16,12 +16,14 @@ import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
 import { grantsOf, identityName } from '../../../services/catalog/permissions.ts';
 import { unmatchedOnNetwork } from '../../../services/catalog/unmatched-entries.ts';
+import { egressNotices, withProjectList } from './egress.ts';
 
 /** Those of the wanted restrictions that change something, so that a default raises no feature level. */
 export function changedRestrictions(wanted: Restrictions, before: Restrictions = {}): Restrictions {
   const present: Record<string, unknown> = { ...NO_RESTRICTIONS, ...restrictionsOf(before) };
   const given = Object.entries(restrictionsOf(wanted));
-  return Object.fromEntries(given.filter(([key, value]) => !isDeepStrictEqual(value, present[key])));
+  const changed = given.filter(([key, value]) => !isDeepStrictEqual(value, present[key]));
+  return withProjectList(Object.fromEntries(changed), before);
 }
 
 /**
@@ -82,12 +84,11 @@ export function permissionsOn(
 
 /** Names the options that have no effect, as a mistyped entry has none. */
 export function restrictionNotices(network: NamedNetwork, hosts: readonly CatalogHost[]): readonly string[] {
-  const { name, allowFrom = [], allowTo = [], egress } = network;
+  const { name, allowFrom = [] } = network;
   const notices: string[] = [];
   if (allowFrom.length > 0 && !hasPolicy(network))
     notices.push(`Network ${name} is open, so --allow-from has no effect without "--policy enforce".`);
-  if (allowTo.length > 0 && egress !== 'internet')
-    notices.push(`--allow-to has no effect on network ${name} without "--egress internet".`);
+  notices.push(...egressNotices(network));
   const unmatched = unmatchedOnNetwork(network, hosts);
   if (unmatched.length > 0) notices.push(unmatchedText(name, unmatched));
   return notices;

@@ -6,10 +6,11 @@ import { NETWORK_CONTAINERS_MAX } from '../../../cluster/queries/reports.ts';
 import { gatewayOf, isRemoved, type NamedNetwork, sliceOf } from '../../../cluster/state/named-network.ts';
 import type { NodeId } from '../../../cluster/state/node-id.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
-import { hasPolicy } from '../../../config/restrictions.ts';
+import { hasPolicy, limitsEgress } from '../../../config/restrictions.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { bypassesOf } from '../../../diagnose/topology/bypasses.ts';
 import { nameClashes } from '../../../diagnose/topology/name-clashes.ts';
+import { projectFindings } from '../../../diagnose/topology/projects.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
@@ -47,12 +48,18 @@ export async function localNetworkState(
   };
 }
 
-function findingsOn(agent: RunningAgent, id: string): Pick<NetworkHost, 'bypasses' | 'nameClashes'> {
+function findingsOn(
+  agent: RunningAgent,
+  id: string,
+): Pick<NetworkHost, 'bypasses' | 'nameClashes' | 'projects'> {
   const network = containerNetworks(agent.dataPlane.snapshot).named.find((each) => each.id === id);
   const topology = hostTopology(agent);
   if (network === undefined || topology === null) return {};
   return {
     bypasses: bypassesOf(topology, network).slice(0, FINDINGS_MAX),
+    ...(limitsEgress(network) && {
+      projects: projectFindings(topology, network, agent.services?.catalog.hosts ?? []),
+    }),
     nameClashes: nameClashes(topology, network, agent.services?.catalog.hosts ?? []).slice(0, FINDINGS_MAX),
   };
 }
@@ -66,12 +73,15 @@ async function unappliedState(
   const { dataPlane, services, replica } = agent;
   const needsPolicy = hasPolicy(replica?.state?.networks.find((network) => network.id === id) ?? {});
   const flush = async (): Promise<boolean> => {
-    await dataPlane.flush();
+    await Promise.all([dataPlane.flush(), agent.egress.flush()]);
     return !needsPolicy || (await services?.flushPolicies()) === true;
   };
   if ((replica?.state?.index ?? 0) < index || !(await untilAborted(flush(), deadline(FLUSH_MS))))
     return { state: 'pending', reason: null, containers: null };
-  const refused = dataPlane.networkRulesFailure ?? (needsPolicy ? services?.enforcer.failureOn([id]) : null);
+  const refused =
+    dataPlane.networkRulesFailure ??
+    agent.egress.failureOn(id) ??
+    (needsPolicy ? services?.enforcer.failureOn([id]) : null);
   return refused ? { state: 'failed', reason: refused.text, rulesRefused: true, containers: null } : null;
 }
 

@@ -5,14 +5,16 @@ import { LIST_EXCHANGE_FIX, unconfirmedText, withoutListText } from '../../../ap
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion } from '../../../api/why.ts';
 import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
-import { surroundingsOf } from '../../../dataplane/firewall/drivers/restrictions.ts';
 import { isEgressDenied } from '../../../dataplane/firewall/rules/egress.ts';
+import type { EgressLimit } from '../../../diagnose/topology/projects.ts';
 import { type PolicyVerdict, policyVerdict } from '../../../diagnose/why/policy.ts';
 import { cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { type NetworkWithSlice, networkAt } from '../../../services/catalog/container-networks.ts';
+import { identityAt } from '../../../services/catalog/permissions.ts';
 import { closureBetween, closuresOn, hostWithoutList } from '../../../services/catalog/unconfirmed.ts';
 import { policyNetworks } from '../../../services/policy/policy-networks.ts';
+import { hostSurroundings } from '../../host-egress.ts';
 import type { RunningAgent } from '../operation.ts';
 
 export async function restrictionVerdict(agent: RunningAgent, params: Params<'why'>): Promise<PolicyVerdict> {
@@ -63,28 +65,50 @@ function isGateway({ range }: NetworkWithSlice, ip: Ip): boolean {
   return cidrContains(range, ip) && ip === gatewayOf(cidrOf(ip, sliceLength(range)));
 }
 
-/** The named network of the sender, if the address is not that of a container. */
-function leftNetwork({ services }: RunningAgent, { ip, from }: Params<'why'>): NetworkWithSlice | null {
+/** The limit of the sender's named network, if the address is not that of a container. */
+function leftNetwork({ services }: RunningAgent, { ip, from }: Params<'why'>): EgressLimit | null {
   const { named = [], sharedRanges = [] } = services?.catalog.settings.networks ?? {};
   const source = from === null ? undefined : networkAt(named, from);
   if (source === undefined) return null;
   // No exception to the egress rules would open another container network.
   const isContainer =
     networkAt(named, ip) !== undefined || sharedRanges.some((range) => cidrContains(range, ip));
-  return isContainer && !isGateway(source, ip) ? null : source;
+  if (isContainer && !isGateway(source, ip)) return null;
+  const sender = from && identityAt(services?.catalog.hosts ?? [], from);
+  return { network: source, project: sender?.project ?? null, bridgeSubnets: null };
 }
 
-/** The conclusion if the egress rules of `source` drop the connection. */
+/** The conclusion if the egress rules drop the connection. */
 export async function egressDenial(
   agent: RunningAgent,
-  source: NetworkWithSlice | null,
+  limit: EgressLimit | null,
   { ip, port }: Params<'why'>,
 ): Promise<Conclusion | null> {
-  if (source?.egress !== 'internet') return null;
-  const memberIps = agent.dataPlane.snapshot?.memberIps ?? [];
-  const around = surroundingsOf(await agent.kernel.interfaces(), memberIps, agent.resolvers.permitted());
-  if (!isEgressDenied(source, around, ip, port ?? null)) return null;
-  const refused = agent.dataPlane.networkRulesFailure;
-  if (refused === null) return egressCause(source, ip, port ?? null);
-  return unknown(`Network ${source.name} should not reach ${ip}, but may. ${refused.text}`, refused.fix);
+  if (limit?.network.egress !== 'internet' || (await isNeighbour(agent, limit, ip))) return null;
+  const { network, project, bridgeSubnets } = limit;
+  const around = await hostSurroundings(agent);
+  const outbound = { project, to: ip, port: port ?? null };
+  if (!isEgressDenied(network, around, outbound)) {
+    // On a named network, a project's exceptions are in the policy's table.
+    const needsPolicy =
+      bridgeSubnets === null && isEgressDenied(network, around, { ...outbound, project: null });
+    const failure = needsPolicy ? agent.services?.enforcer.failureOn([network.id]) : null;
+    return failure
+      ? unknown(`Project ${project} should reach ${ip}, but may not. ${failure.text}`, failure.fix)
+      : null;
+  }
+  const refused =
+    bridgeSubnets === null ? agent.dataPlane.networkRulesFailure : agent.egress.failureOn(network.id);
+  if (refused === null) return egressCause(network, outbound);
+  return unknown(`Network ${network.name} should not reach ${ip}, but may. ${refused.text}`, refused.fix);
+}
+
+async function isNeighbour(
+  { kernel }: RunningAgent,
+  { bridgeSubnets }: EgressLimit,
+  ip: Ip,
+): Promise<boolean> {
+  if (!bridgeSubnets?.some((subnet) => cidrContains(subnet, ip))) return false;
+  const { addresses } = await kernel.interfaces();
+  return !addresses.some((address) => address.ip === ip);
 }

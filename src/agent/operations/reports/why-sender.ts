@@ -4,7 +4,7 @@ import { CAUSES, DOUBTS } from '../../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion, WhyObservations } from '../../../api/why.ts';
-import { confinedBy } from '../../../diagnose/topology/bypasses.ts';
+import { limitOn } from '../../../diagnose/topology/projects.ts';
 import type { Route, Topology } from '../../../diagnose/topology/topology.ts';
 import { concludePassage, passageFault } from '../../../diagnose/why/passage.ts';
 import { tracePassage } from '../../../diagnose/why/trace-passage.ts';
@@ -100,7 +100,7 @@ async function examinePassage(
   const target = route.isOnLink || gateways.includes(ip) ? undefined : networkAt(named, ip);
   if (target !== undefined)
     return untested(NETWORK_CAUSES.isolated(route.source, network.name, ip, target.name));
-  const denial = await egressDenial(agent, confinedBy(route.endpoint), params);
+  const denial = await egressDenial(agent, limitOn(topology, route.endpoint), params);
   if (denial !== null) return untested(denial);
 
   const passage = await tracePassage(topology, { route, bridge: network.device, ip, port });

@@ -9,7 +9,7 @@ import { rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
-import type { Table } from '../../../linux/firewall/nft-description.ts';
+import type { Table, TableName } from '../../../linux/firewall/nft-description.ts';
 import { tableText } from '../../../linux/firewall/nft-text.ts';
 import { PODMAN } from '../../../runtime/podman.ts';
 import type { Runtime } from '../../../runtime/runtime.ts';
@@ -23,11 +23,14 @@ import {
 import { usesSnap } from '../../../runtime/startup/snap.ts';
 import { bridgeFilterTable, ISOLATION_TABLE } from '../rules/bridge-filter.ts';
 import type { VxlanId } from '../rules/config.ts';
+import { EGRESS_TABLE } from '../rules/egress.ts';
 import { ingressFilterRuleset, NFT_TABLE } from '../rules/ingress-filter.ts';
 import { RESTRICTION_TABLE } from '../rules/restriction-tables.ts';
 import { findVxlanId } from '../rules/tunnel-filter.ts';
 
 const FILE_BYTES_MAX: number = 256 << 10;
+/** Linux's limit for one argument of a command. */
+const ARGUMENT_BYTES_MAX: number = 128 << 10;
 
 abstract class DropInFile {
   readonly #root: string;
@@ -110,8 +113,11 @@ export class BootFilter extends DropInFile {
 
 /** Loads the tables that close restricted networks. */
 class RestrictionsBootFilter extends DropInFile {
-  constructor(root: string, runtime: Runtime) {
-    super(root, RESTRICTION_TABLE, runtime);
+  readonly #table: TableName;
+
+  constructor(root: string, table: TableName, runtime: Runtime) {
+    super(root, table, runtime);
+    this.#table = table;
   }
 
   /** Idempotent. Removes the drop-in if there are no tables. */
@@ -120,9 +126,20 @@ class RestrictionsBootFilter extends DropInFile {
     await this.install({
       comment: `# Created by tsflannel: keeps restricted networks restricted while no agent runs.
 # To remove it: "${this.runtime.cli} network rm" for each of them, then "tsflannel leave" or delete this file.`,
-      table: RESTRICTION_TABLE,
-      ruleset: tables.map((table) => tableText(RESTRICTION_TABLE, table)).join(''),
+      table: this.#table,
+      ruleset: tables.map((table) => tableText(this.#table, table)).join(''),
     });
+  }
+}
+
+/** Loads the tables that confine projects, which grow with this host's networks. */
+class ProjectsBootFilter extends RestrictionsBootFilter {
+  protected override async install(dropIn: RulesetDropIn): Promise<void> {
+    if (rulesetDropInText(this.runtime.bootUnit, dropIn).length > ARGUMENT_BYTES_MAX)
+      throw new RangeError(
+        `The rules exceed the ${ARGUMENT_BYTES_MAX >> 10} KiB that ${this.path} can load, because listed projects have too many networks.`,
+      );
+    await super.install(dropIn);
   }
 }
 
@@ -130,15 +147,18 @@ class RestrictionsBootFilter extends DropInFile {
 export class NetworksBootFilter extends DropInFile {
   /** A drop-in of its own, so that a kernel which refuses those tables still gets the bridge filter. */
   readonly restrictions: RestrictionsBootFilter;
+  readonly projects: RestrictionsBootFilter;
 
   /** `root` replaces the file system's root in tests. */
   constructor(root = '/', runtime: Runtime = DOCKER) {
     super(root, ISOLATION_TABLE, runtime);
-    this.restrictions = new RestrictionsBootFilter(root, runtime);
+    this.restrictions = new RestrictionsBootFilter(root, RESTRICTION_TABLE, runtime);
+    this.projects = new ProjectsBootFilter(root, EGRESS_TABLE, runtime);
   }
 
   override async remove(): Promise<boolean> {
     await this.restrictions.remove();
+    await this.projects.remove();
     return await super.remove();
   }
 

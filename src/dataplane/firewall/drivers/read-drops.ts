@@ -5,6 +5,7 @@ import { IP_PROTOCOL } from '../../../linux/netlink/conntrack.ts';
 import { readExpiringElements, type SetName } from '../../../linux/netlink/nftables.ts';
 import { ISOLATION_TABLE } from '../rules/bridge-filter.ts';
 import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/drop-record.ts';
+import { EGRESS_TABLE } from '../rules/egress.ts';
 import { REFUSAL_SET } from '../rules/refusal-record.ts';
 import { RESTRICTION_TABLE } from '../rules/restriction-tables.ts';
 
@@ -27,7 +28,7 @@ const REFUSAL_KEY_AT = { client: 0, server: 4, port: 8, originalAddress: 12, ori
 
 /** No drops on a host without named networks. Throws a NetlinkError. */
 export function readDrops(): { readonly drops: readonly Drop[]; readonly isComplete: boolean } {
-  const sets = [ISOLATION_TABLE, RESTRICTION_TABLE].flatMap((table) =>
+  const sets = [ISOLATION_TABLE, RESTRICTION_TABLE, EGRESS_TABLE].flatMap((table) =>
     Object.values(DROP_SETS).map((set) => readRecord({ family: 'ip', table, set })),
   );
   return { drops: sets.flat(), isComplete: sets.every((set) => set.length < DROPS_MAX) };

@@ -25,6 +25,8 @@ import {
 import type { Failures } from './failures.ts';
 import { FrameTables } from './frame-tables.ts';
 
+const LAN_OPEN = 'Until the rules load, the LAN is open to all containers that no earlier rules confine';
+
 export interface Restricted {
   readonly wrote: boolean;
   /** The tables that the kernel has taken; null if it has refused those for packets. */
@@ -83,8 +85,9 @@ export class RestrictionDriver {
       (network) => !this.#inKernel.some((one) => isDeepStrictEqual(one, network)),
     );
     const effect = `Cannot update the rules of restricted networks (nftables table ${RESTRICTION_TABLE}), so new options have no effect on this host, and their networks are cut off from other hosts`;
+    const isLanOpen = this.#packets.error !== null && networks.some(({ egress }) => egress === 'internet');
     const isUsed = networks.length + this.#inKernel.length > 0;
-    const failure = isUsed ? failures.add(effect, error) : null;
+    const failure = isUsed ? failures.add(isLanOpen ? `${effect}. ${LAN_OPEN}` : effect, error) : null;
     const frameTables = closedBridgeTables(this.#inKernel, this.#frames.match);
     const tables = this.#packets.error === null ? [...packetTables, ...frameTables] : null;
     return { wrote, tables, unprotected: changed.map(({ bridge }) => bridge), failure };

@@ -1,29 +1,46 @@
 /** The rules of `--egress internet`, which keep containers from the hosts and the networks around them. Pure. */
 import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
 import { dnsAddressOf } from '../../../config/domain.ts';
-import { parseDestination } from '../../../config/restrictions.ts';
+import {
+  type Destination,
+  exceptedProjects,
+  exceptionsOf,
+  isExcepted,
+  type Outbound,
+  type PortRange,
+  portsText,
+  type Restrictions,
+} from '../../../config/restrictions.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength } from '../../../lib/net/cidr.ts';
 import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
-import { type Ip, ipFamily, ipFromBigInt } from '../../../lib/net/ip.ts';
+import { ipFamily, ipFromBigInt } from '../../../lib/net/ip.ts';
 import { PRIVATE_RANGES } from '../../../lib/net/private-ranges.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
 import {
-  type Chain,
   filterChain,
+  type NamedSet,
   type ObjectName,
   regularChain,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet, intervalSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
+import { anyOf, hashSet, hex, intervalSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
 import { ANY_BRIDGE } from './bridge-filter.ts';
 import type { FirewallNetwork, Surroundings } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
+import { SAME_NETWORK_MARK } from './isolation-tables.ts';
+
+/** The table that confines the bridges of Compose projects, and records attempts for a week. */
+export const EGRESS_TABLE = 'tsflannel-egress';
 
 const DNS_PORT = 53;
 /** After conntrack and before destination NAT, so that a published port counts as a port of its host. */
-const EGRESS_PRIORITY = '-139';
+export const EGRESS_PRIORITY = { mark: '-141', record: '-140', drop: '-139', unmark: '-138' } as const;
 /** Before the agent takes a query, which it might pass on as the host. */
-const QUERY_PRIORITY = 'raw - 6';
+export const QUERY_PRIORITY = { mark: 'raw - 8', record: 'raw - 7', drop: 'raw - 6' } as const;
+export const IS_QUERY: string = `udp dport ${DNS_PORT}`;
+export const TO_DNS_PORT: string = toPorts({ first: DNS_PORT, last: DNS_PORT });
+/** Between `mark` and `unmark`, it is on the packets that an exception of their project permits. */
+export const EXCEPTED_MARK: number = SAME_NETWORK_MARK;
 
 /** Matches the gateway of any host's slice, in a field whose address is known to be in `range`. */
 export function isGateway(field: 'ip saddr' | 'ip daddr', range: Cidr): string {
@@ -31,17 +48,16 @@ export function isGateway(field: 'ip saddr' | 'ip daddr', range: Cidr): string {
   return `${field} & ${hostBits} == 0.0.0.1`;
 }
 
-/** Whether the rules drop a connection to an address outside the network. `port` is null for a ping. */
-export function isEgressDenied(
-  { egress, allowTo = [] }: Pick<FirewallNetwork, 'egress' | 'allowTo'>,
-  around: Surroundings,
-  to: Ip,
-  port: number | null,
-): boolean {
-  if (egress !== 'internet' || (port === DNS_PORT && around.resolvers.includes(to))) return false;
-  const exceptions = allowTo.flatMap((entry) => parseDestination(entry) ?? []);
-  if (exceptions.some((each) => cidrContains(each.range, to) && (each.port ?? port) === port)) return false;
-  return closedRanges(around).some((range) => cidrContains(range, to));
+/** Whether `--egress internet` would drop a connection to an address outside the sender's network. */
+export function isEgressDenied(network: Restrictions, around: Surroundings, outbound: Outbound): boolean {
+  const { to } = outbound;
+  if (isToResolver(around, outbound)) return false;
+  if (ipFamily(to) === 6) return true;
+  return !isExcepted(network, outbound) && closedRanges(around).some((range) => cidrContains(range, to));
+}
+
+export function isToResolver({ resolvers }: Surroundings, { to, port }: Outbound): boolean {
+  return port === DNS_PORT && resolvers.includes(to);
 }
 
 function closedRanges({ nearby }: Surroundings): readonly Cidr[] {
@@ -52,22 +68,18 @@ export function egressRules(
   confined: readonly FirewallNetwork[],
   around: Surroundings,
 ): Omit<Table, 'family'> {
-  const resolvers = new Set(around.resolvers.filter((ip) => ipFamily(ip) === 4));
   const targets = confined.map((network) => `${nftName(network.bridge)} : goto ${chainOf(network)}`);
   return {
-    sets: [
-      verdictMap('tsf-confined', 'ifname', targets),
-      intervalSet('tsf-nearby', 'ipv4_addr', closedRanges(around)),
-      hashSet('tsf-resolvers', 'ipv4_addr', [...resolvers]),
-      ...DROP_RECORD.sets,
-    ],
+    sets: [verdictMap('tsf-confined', 'ifname', targets), ...surroundingSets(around), ...DROP_RECORD.sets],
     chains: [
       ...DROP_RECORD.chains,
-      ...confined.map(networkChain),
-      filterChain('tsf-queries', 'prerouting', QUERY_PRIORITY, [
-        `udp dport ${DNS_PORT} iifname vmap @tsf-confined`,
+      ...confined.map((network) =>
+        regularChain(chainOf(network), namedBridgeRules(network, RECORD_AND_DROP)),
+      ),
+      filterChain('tsf-queries', 'prerouting', QUERY_PRIORITY.drop, [
+        `${IS_QUERY} iifname vmap @tsf-confined`,
       ]),
-      filterChain('tsf-egress', 'prerouting', EGRESS_PRIORITY, [
+      filterChain('tsf-egress', 'prerouting', EGRESS_PRIORITY.drop, [
         `iifname != ${ANY_BRIDGE} accept`,
         'ct direction reply accept',
         'iifname vmap @tsf-confined',
@@ -80,27 +92,58 @@ export function egressRules(
   };
 }
 
-function networkChain(network: FirewallNetwork): Chain {
-  const { range, allowTo = [] } = network;
-  const toPort = (port: number): string => `meta l4proto { tcp, udp } th dport ${port}`;
-  const exceptions = allowTo
-    .flatMap((entry) => parseDestination(entry) ?? [])
-    .map((destination) => {
-      const isAddress = cidrLength(destination.range) === 32;
-      const match = `ip daddr ${isAddress ? cidrBase(destination.range) : destination.range}`;
-      return destination.port === null ? `${match} accept` : `${match} ${toPort(destination.port)} accept`;
-    });
-  return regularChain(chainOf(network), [
-    ...exceptions,
+/** The sets that `leavingRules` use. */
+export function surroundingSets(around: Surroundings): readonly NamedSet[] {
+  const resolvers = new Set(around.resolvers.filter((ip) => ipFamily(ip) === 4));
+  return [
+    intervalSet('tsf-nearby', 'ipv4_addr', closedRanges(around)),
+    hashSet('tsf-resolvers', 'ipv4_addr', [...resolvers]),
+  ];
+}
+
+/** For the packets from a named network's bridge. `deny` is the verdict for those that must not leave. */
+export function namedBridgeRules(
+  network: Pick<FirewallNetwork, 'range' | 'slice' | 'allowTo'>,
+  deny: string,
+): readonly string[] {
+  const { range, slice } = network;
+  const isMarked = `meta mark & ${hex(EXCEPTED_MARK)} != ${hex(0)}`;
+  return [
+    ...exceptionRules(network, null),
+    ...(exceptedProjects(network).length > 0 ? [`${isMarked} accept`] : []),
     // Podman's DNS server listens on the gateway.
-    `ip daddr { ${dnsAddressOf(range)}, ${gatewayOf(network.slice)} } ${toPort(DNS_PORT)} accept`,
-    `ip daddr ${range} ${isGateway('ip daddr', range)} ${RECORD_AND_DROP}`,
+    `ip daddr { ${dnsAddressOf(range)}, ${gatewayOf(slice)} } ${TO_DNS_PORT} accept`,
+    `ip daddr ${range} ${isGateway('ip daddr', range)} ${deny}`,
     `ip daddr ${range} accept`,
+    ...leavingRules(deny),
+  ];
+}
+
+/** For the packets that have no exception, and are not for a neighbour. */
+export function leavingRules(deny: string): readonly string[] {
+  return [
     'ip daddr 255.255.255.255 accept',
-    `ip daddr @tsf-resolvers ${toPort(DNS_PORT)} accept`,
-    `ip daddr @tsf-nearby ${RECORD_AND_DROP}`,
-    `fib daddr type local ${RECORD_AND_DROP}`,
-  ]);
+    `ip daddr @tsf-resolvers ${TO_DNS_PORT} accept`,
+    `ip daddr @tsf-nearby ${deny}`,
+    `fib daddr type local ${deny}`,
+  ];
+}
+
+export function exceptionRules(
+  network: Restrictions,
+  project: string | null,
+  action = 'accept',
+): readonly string[] {
+  return exceptionsOf(network, project).map((destination) => `${toDestination(destination)} ${action}`);
+}
+
+function toDestination({ range, ports }: Destination): string {
+  const match = `ip daddr ${cidrLength(range) === 32 ? cidrBase(range) : range}`;
+  return ports === null ? match : `${match} ${toPorts(ports)}`;
+}
+
+function toPorts(ports: PortRange): string {
+  return `meta l4proto { tcp, udp } th dport ${portsText(ports)}`;
 }
 
 /** Named networks have no IPv6, but a container could reach the bridge's link-local address. */

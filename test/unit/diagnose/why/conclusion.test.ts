@@ -255,7 +255,7 @@ test('the catalogue lists every cause, and no other', () => {
     NETWORK_CAUSES.internal('10.6.0.2', 'shop', '10.5.2.2'),
     NETWORK_CAUSES.unavailable('a', 'shop'),
     NETWORK_CAUSES.noPermittedClient('web', 'shop/db'),
-    egressCause({ name: 'web' }, '192.168.1.5', 25),
+    egressCause({ name: 'web' }, { project: null, to: toIp('192.168.1.5'), port: 25 }),
     NETWORK_CAUSES.noReplica('backend'),
     NETWORK_CAUSES.outdated('db', '10.6.2.2', 'admin', 'b'),
     NETWORK_CAUSES.unresolved('api', 'db', '10.6.2.2'),

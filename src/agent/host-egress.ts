@@ -1,0 +1,34 @@
+/** Connects the rules for confined projects to the parts of an agent. */
+import { NetworksBootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
+import { surroundingsOf } from '../dataplane/firewall/drivers/restrictions.ts';
+import type { Surroundings } from '../dataplane/firewall/rules/config.ts';
+import { serviceRuntime } from '../runtime/engine/engine-socket.ts';
+import { EgressKeeper } from '../services/policy/egress/egress-keeper.ts';
+import { dataFiles } from './membership/data-directory.ts';
+import type { HostResources } from './membership/host-resources.ts';
+import type { RunningAgent } from './operations/operation.ts';
+
+export function startEgressKeeper(agent: RunningAgent, { urgentTables, start }: HostResources): EgressKeeper {
+  const runtime = serviceRuntime(process.env);
+  return new EgressKeeper({
+    engine: agent.engine,
+    snapshot: () => agent.dataPlane.snapshot,
+    surroundings: () => hostSurroundings(agent),
+    tables: urgentTables,
+    bootFilter: runtime && new NetworksBootFilter('/', runtime).projects,
+    path: dataFiles(start.dataDir).egress,
+    log: agent.log,
+  });
+}
+
+export async function hostSurroundings({
+  kernel,
+  dataPlane,
+  resolvers,
+}: RunningAgent): Promise<Surroundings> {
+  return surroundingsOf(
+    await kernel.interfaces(),
+    dataPlane.snapshot?.memberIps ?? [],
+    resolvers.permitted(),
+  );
+}

@@ -1,0 +1,38 @@
+/** The lists for `--allow-to` that would end the denials of `--egress`. Pure. */
+
+import { cidrContains, toCidr } from '../lib/net/cidr.ts';
+import type { Applications, EgressDenial } from './applications.ts';
+
+const LINK_LOCAL = toCidr('169.254.0.0/16');
+
+export interface EgressSuggestion {
+  readonly network: string;
+  /** The whole list, because the option replaces it. */
+  readonly allowTo: readonly string[];
+  /** The entries of `allowTo` that are new. */
+  readonly added: readonly string[];
+}
+
+export function suggestExceptions(
+  denials: readonly EgressDenial[],
+  { egressExceptions = [] }: Pick<Applications, 'egressExceptions'>,
+): readonly EgressSuggestion[] {
+  return egressExceptions.flatMap(({ network, allowTo }) => {
+    const own = denials.filter((denial) => denial.network === network);
+    if (own.length === 0) return [];
+    const needed = own.filter((denial) => objectionTo(denial) === null);
+    const added = [...new Set(needed.map(({ missingEntry }) => missingEntry))].sort();
+    return { network, allowTo: [...new Set([...allowTo, ...added])], added };
+  });
+}
+
+/** Why the missing entry should not be added without a second thought; null if it may. */
+export function objectionTo({ to, missingEntry }: EgressDenial): string | null {
+  // The SDKs of clouds try it by default, also in applications that do not need it.
+  if (cidrContains(LINK_LOCAL, to)) return "may be a cloud's metadata service, which hands out credentials";
+  return missingEntry.includes(':') ? null : 'would open all ports, for a ping or SCTP';
+}
+
+export function allowToCommand(network: string, allowTo: readonly string[]): string {
+  return `tsflannel network update ${network} --allow-to ${allowTo.join(',')}`;
+}

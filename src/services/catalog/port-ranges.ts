@@ -1,0 +1,27 @@
+/** Keeps the port ranges of labels from hosts whose feature level lacks them. Pure. */
+
+import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import { hasPortRange, PROJECTS_LEVEL } from '../../config/restrictions.ts';
+import { cached, NONE } from '../../lib/immutable.ts';
+
+/** The same list if the level allows all of it. Leaving out an entry only ever permits less. */
+export function identitiesAtLevel(
+  identities: readonly ContainerIdentity[],
+  level: number,
+): readonly ContainerIdentity[] {
+  return level >= PROJECTS_LEVEL || !identities.some(usesPortRange) ? identities : identities.map(atLevel9);
+}
+
+export function usesPortRange({ allowFrom = NONE }: ContainerIdentity): boolean {
+  return allowFrom.some(hasPortRange);
+}
+
+const atLevel9 = cached((identity: ContainerIdentity): ContainerIdentity => {
+  const { allowFrom } = identity;
+  return allowFrom === undefined ? identity : { ...identity, allowFrom: entriesAtLevel(allowFrom, 9) };
+});
+
+/** An older host rejects a whole list or report that has a port range. */
+export function entriesAtLevel(entries: readonly string[], level: number): readonly string[] {
+  return level >= PROJECTS_LEVEL ? entries : entries.filter((entry) => !hasPortRange(entry));
+}

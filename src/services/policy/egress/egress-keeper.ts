@@ -1,0 +1,239 @@
+/**
+ * Keeps the tables of egress-table.ts in the kernel and in their boot drop-in, and collects their records. A new
+ * bridge is open until it has its rules, so they wait neither for a pass of the firewall nor for the disk.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { problem } from '../../../api/problems/catalogue.ts';
+import type { Problem } from '../../../api/status.ts';
+import type { LeaseSnapshot } from '../../../cluster/state/lease.ts';
+import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
+import type { NetworkConfig } from '../../../config/network-config.ts';
+import { readRecord } from '../../../dataplane/firewall/drivers/read-drops.ts';
+import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
+import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/egress.ts';
+import { messageOf } from '../../../lib/errors.ts';
+import type { Log } from '../../../lib/log.ts';
+import { Worker } from '../../../lib/worker.ts';
+import type { Table } from '../../../linux/firewall/nft-description.ts';
+import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import type { EngineEvent } from '../../../runtime/engine/engine-event.ts';
+import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
+import { containerNetworks } from '../../catalog/container-networks.ts';
+import { ATTEMPT_RECORD } from '../attempt-record.ts';
+import { elementOf, toAttempt } from '../denial-log.ts';
+import { DENIAL_MS, type RecordedAttempt } from '../denials.ts';
+import { BridgeTracker } from './bridge-tracker.ts';
+import { type EgressFile, readEgressFile, writeEgressFile } from './egress-file.ts';
+import { EgressLog, type EgressReport, NO_EGRESS_HISTORY } from './egress-log.ts';
+import type { Senders } from './egress-records.ts';
+import { ipv4Tables, ipv6Tables } from './egress-table.ts';
+import { confinedBridges, isRecorded, ownerOf } from './project-bridges.ts';
+import { identitiesByAddress } from './senders.ts';
+
+export interface EgressKeeperOptions {
+  readonly engine: Pick<EngineWatcher, 'state' | 'client' | 'containers'>;
+  readonly snapshot: () => LeaseSnapshot<NetworkConfig> | null;
+  readonly surroundings: () => Promise<Surroundings>;
+  readonly tables: Pick<NftTables, 'claim' | 'deleteElements' | 'list'>;
+  /** Null on a host where systemd does not start the runtime. */
+  readonly bootFilter: { write(tables: readonly Table[]): Promise<void> } | null;
+  readonly path: string;
+  readonly log: Log;
+}
+
+/** The longest time for which records are only in the kernel, where a power cut loses them. */
+const COLLECT_MS = 5 * 60_000;
+const SAVE_RETRY_MS = 10_000;
+const SETS = ATTEMPT_RECORD.sets.map(
+  ({ name }) => ({ family: 'ip', table: EGRESS_TABLE, set: name }) as const,
+);
+
+export class EgressKeeper {
+  readonly #options: EgressKeeperOptions;
+  /** One for each family, so that a kernel without the modules for IPv6 still confines IPv4. */
+  readonly #ipv4: TableClaim;
+  readonly #ipv6: TableClaim;
+  readonly #tracker: BridgeTracker;
+  readonly #writer: Worker;
+  readonly #saver: Worker;
+  readonly #restored: Promise<void>;
+  #log = new EgressLog(NO_EGRESS_HISTORY);
+  /** The input of the last write. */
+  #senders: Senders | null = null;
+  #collectAtMs = 0;
+  #saved: EgressFile | null = null;
+
+  constructor(options: EgressKeeperOptions) {
+    const { tables, engine, log } = options;
+    this.#options = options;
+    this.#tracker = new BridgeTracker(engine);
+    this.#writer = new Worker({
+      run: () => this.#write(),
+      onError: (error) => log.warn('egress-not-applied', messageOf(error)),
+    });
+    this.#saver = new Worker({
+      run: () => this.#save(),
+      retryMs: SAVE_RETRY_MS,
+      onError: (error) => log.warn('egress-not-saved', messageOf(error)),
+    });
+    // Tables that were refused reach the drop-in once a later attempt has succeeded.
+    const onWrite = (): void => this.#saver.wake(SAVE_RETRY_MS);
+    this.#ipv4 = tables.claim(EGRESS_TABLE, ['ip'], onWrite);
+    this.#ipv6 = tables.claim(EGRESS_TABLE, ['ip6'], onWrite);
+    this.#restored = this.#restore();
+  }
+
+  /** Why the kernel lacks rules for a network; null if it has them all. */
+  failureOn(networkId: string): Problem | null {
+    const network = this.#networks.find(({ id }) => id === networkId);
+    if (network === undefined) return null;
+    const error = this.#ipv4.error ?? this.#ipv6.error ?? this.#writer.error;
+    if (error !== null)
+      return problem('egress-not-applied', { network: network.name, reason: messageOf(error) });
+    const { state } = this.#options.engine;
+    if (state?.runtime !== 'Podman') return null;
+    const owners = state.networks.map(ownerOf);
+    const projects = network.egressProjects?.filter((project) => owners.includes(project)) ?? [];
+    return projects.length === 0
+      ? null
+      : problem('egress-projects-unsupported', { network: network.name, projects });
+  }
+
+  get problems(): readonly Problem[] {
+    const failures = this.#networks.flatMap(({ id }) => this.failureOn(id) ?? []);
+    const { error } = this.#saver;
+    return error === null
+      ? failures
+      : [...failures, problem('egress-not-saved', { reason: messageOf(error) })];
+  }
+
+  /** Throws a NetlinkError. */
+  report(): EgressReport {
+    const drops = this.#isIdle ? [] : SETS.flatMap((set) => readRecord(set, DENIAL_MS));
+    return this.#log.report(drops.flatMap(toAttempt), Date.now());
+  }
+
+  /** To be called when the networks, the engine's state or the host's surroundings may have changed. */
+  wake(): void {
+    this.#tracker.followEngine();
+    if (!this.#isIdle) this.#writer.wake();
+  }
+
+  async noteEvent(event: EngineEvent): Promise<void> {
+    if (!this.#isIdle && (await this.#tracker.noteEvent(event))) await this.#writer.finish();
+  }
+
+  /** Resolves when a write of the newest options has ended. `failureOn` tells how. */
+  async flush(): Promise<void> {
+    if (!this.#isIdle) await this.#writer.finish();
+  }
+
+  async close(): Promise<void> {
+    await this.#writer.close();
+    if (this.#senders !== null) await this.#collect(this.#senders);
+    await this.#saver.finish();
+    await this.#saver.close();
+  }
+
+  get #networks(): readonly NamedNetwork[] {
+    return this.#options.snapshot()?.networks?.list.filter(isRecorded) ?? [];
+  }
+
+  /** Whether no network uses the tables, and they have been removed. */
+  get #isIdle(): boolean {
+    return this.#senders?.networks.length === 0 && this.#networks.length === 0;
+  }
+
+  async #restore(): Promise<void> {
+    this.#saved = await readEgressFile(this.#options.path);
+    if (this.#saved === null) return;
+    this.#tracker.restore(this.#saved.bridges);
+    this.#log = new EgressLog(this.#saved.history);
+  }
+
+  async #write(): Promise<void> {
+    await this.#restored;
+    if (this.#options.snapshot() === null) return;
+    if (await this.#hasUnknownBridges())
+      throw new Error('Docker has not listed its networks. Start or restart it.');
+    const before = this.#senders;
+    const senders = await this.#readSenders();
+    if (performance.now() >= this.#collectAtMs || !isDeepStrictEqual(senders, before)) {
+      // A write may replace the table with its records. But a new bridge must not wait for their collection.
+      const isUrgent = before !== null && addsOnlyBridges(before, senders);
+      if (!isUrgent) await this.#collect(senders);
+      await Promise.all([this.#ipv4.set(ipv4Tables(senders)), this.#ipv6.set(ipv6Tables(senders))]);
+      if (isUrgent) await this.#collect(senders);
+      this.#senders = senders;
+      this.#collectAtMs = performance.now() + COLLECT_MS;
+      this.#saver.wake();
+    }
+    if (!this.#isIdle) this.#writer.wake(this.#collectAtMs - performance.now());
+  }
+
+  /** Whether an earlier agent has confined bridges that it could not save. A write would open them. */
+  async #hasUnknownBridges(): Promise<boolean> {
+    const { engine, tables } = this.#options;
+    if (this.#senders !== null || engine.state !== null || this.#networks.length === 0) return false;
+    const inKernel = (await tables.list('ip', EGRESS_TABLE))?.match(/\bbr-[0-9a-f]{12}\b/g) ?? [];
+    const known = new Set(this.#tracker.bridges.map(({ device }) => device));
+    return inKernel.some((device) => !known.has(device));
+  }
+
+  async #readSenders(): Promise<Senders> {
+    const { engine, snapshot, surroundings } = this.#options;
+    const networks = this.#networks;
+    const around = networks.length === 0 ? { nearby: [], resolvers: [] } : await surroundings();
+    const clusterNetworks = containerNetworks(snapshot());
+    const outward = networks.filter(({ internal }) => !internal).map(({ id }) => id);
+    return {
+      networks,
+      named: clusterNetworks.named.filter(({ id }) => outward.includes(id)),
+      bridges: confinedBridges(this.#tracker.bridges, networks),
+      around,
+      containers: engine.state && identitiesByAddress(engine.containers),
+      clusterNetworks,
+    };
+  }
+
+  /** Moves the kernel's records into the log. Never rejects. */
+  async #collect(senders: Senders): Promise<void> {
+    const { tables, log } = this.#options;
+    const attempts: RecordedAttempt[] = [];
+    try {
+      for (const name of senders.networks.length === 0 ? [] : SETS) {
+        const drops = readRecord(name, DENIAL_MS);
+        attempts.push(...drops.flatMap(toAttempt));
+        if (drops.length > 0)
+          await tables.deleteElements(name.family, name.table, name.set, drops.map(elementOf));
+      }
+    } catch (error) {
+      log.warn('egress-not-saved', messageOf(error));
+    }
+    this.#log.add(attempts, senders, Date.now());
+  }
+
+  async #save(): Promise<void> {
+    const { path, bootFilter } = this.#options;
+    const senders = this.#senders;
+    if (senders === null) return;
+    const bridges = senders.bridges.map(({ network: _, ...bridge }) => bridge);
+    const { history } = this.#log;
+    const content: EgressFile | null =
+      senders.networks.length === 0 ? null : { formatVersion: 1, bridges, history };
+    try {
+      const forIpv6 = this.#ipv6.error === null ? ipv6Tables(senders) : [];
+      if (this.#ipv4.error === null) await bootFilter?.write([...ipv4Tables(senders), ...forIpv6]);
+    } finally {
+      if (!isDeepStrictEqual(content, this.#saved)) await writeEgressFile(path, content);
+      this.#saved = content;
+    }
+  }
+}
+
+/** Whether there is a new bridge, and the table can take it without being replaced. */
+function addsOnlyBridges(before: Senders, after: Senders): boolean {
+  const known = new Set(before.bridges.map(({ device }) => device));
+  const hasSameSets = isDeepStrictEqual(surroundingSets(before.around), surroundingSets(after.around));
+  return hasSameSets && after.bridges.some(({ device }) => !known.has(device));
+}

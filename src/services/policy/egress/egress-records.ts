@@ -1,0 +1,133 @@
+/** Attributes the attempts that the kernel has recorded by address to projects and containers. Pure. */
+import { type EgressDenial, PROTOCOLS } from '../../../api/applications.ts';
+import type { ContainerIdentity } from '../../../cluster/state/identities.ts';
+import { networkId } from '../../../cluster/state/named-network.ts';
+import { DENIALS_MAX } from '../../../config/limits.ts';
+import { isExcepted, missingException, type Outbound } from '../../../config/restrictions.ts';
+import { isToResolver } from '../../../dataplane/firewall/rules/egress.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import { cidrContains } from '../../../lib/net/cidr.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import { integer, ip, nullable, object, oneOf, type Parsed, string } from '../../../lib/strict-json.ts';
+import { type ContainerNetworks, networkAt } from '../../catalog/container-networks.ts';
+import { identityName } from '../../catalog/permissions.ts';
+import { DENIAL_MS, type RecordedAttempt } from '../denials.ts';
+import type { EgressPlan } from './egress-table.ts';
+import { listingNetwork } from './project-bridges.ts';
+
+export const egressRecord = object({
+  network: networkId,
+  /** The project whose exceptions count: the owner of the bridge, or on a named network the container's. */
+  project: nullable(string),
+  /** `PROJECT/SERVICE` or `/CONTAINER`; null if no container is known to have had the address. */
+  client: nullable(string),
+  from: ip,
+  to: ip,
+  protocol: oneOf(...PROTOCOLS),
+  port: nullable(integer(1, 65_535)),
+  packets: integer(0),
+  lastMs: integer(0, 2 ** 48),
+});
+export type EgressRecord = Parsed<typeof egressRecord>;
+
+/** Who has which address at one time. */
+export interface Senders extends EgressPlan {
+  /** Null while the runtime has not listed them. */
+  readonly containers: ReadonlyMap<Ip, Omit<ContainerIdentity, 'address'>> | null;
+  readonly clusterNetworks: ContainerNetworks;
+}
+
+/** A port scan must not displace the other records. */
+const PER_CLIENT_MAX = 128;
+
+/** Null for an address that is on none of the bridges, and for an attempt that no exception would let through. */
+export function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRecord | null {
+  const { from, to, port } = attempt;
+  const { named, sharedRanges, gateways } = senders.clusterNetworks;
+  const isHost = gateways.includes(to);
+  if (port === 0 || (!isHost && networkAt(named, to) !== undefined)) return null;
+
+  const container = senders.containers?.get(from);
+  const client = container === undefined ? null : identityName(container);
+  const bridge = senders.bridges.find(({ subnets }) => subnets.some((subnet) => cidrContains(subnet, from)));
+  if (bridge !== undefined)
+    return { ...attempt, network: bridge.network.id, project: bridge.project, client };
+
+  const network = networkAt(senders.named, from);
+  const isIsolated = !isHost && sharedRanges.some((range) => cidrContains(range, to));
+  if (network === undefined || isIsolated) return null;
+  return { ...attempt, network: network.id, project: container?.project ?? null, client };
+}
+
+/** Merges the records of the last week that the present options would still deny. The latest come first. */
+export function currentRecords(
+  records: readonly EgressRecord[],
+  plan: EgressPlan,
+  nowMs: number,
+): readonly EgressRecord[] {
+  const denied = records.filter(
+    (record) => nowMs - record.lastMs <= DENIAL_MS && isStillDenied(record, plan),
+  );
+  return [
+    ...groupBy(
+      denied.sort((a, b) => b.lastMs - a.lastMs),
+      keyOf,
+    ).values(),
+  ].map((same) => ({
+    ...same[0],
+    packets: same.reduce((sum, { packets }) => sum + packets, 0),
+  }));
+}
+
+/** Keeps the first records of each client, in their order. Unknown clients of a project count as one. */
+export function withinLimits(records: readonly EgressRecord[]): readonly EgressRecord[] {
+  const byClient = groupBy(records, ({ client, project }) => client ?? project);
+  const kept = new Set([...byClient.values()].flatMap((same) => same.slice(0, PER_CLIENT_MAX)));
+  return records.filter((record) => kept.has(record)).slice(0, DENIALS_MAX);
+}
+
+function isStillDenied(record: EgressRecord, { networks, around }: EgressPlan): boolean {
+  const network = networks.find(({ id }) => id === record.network);
+  if (network === undefined) return false;
+  const isLimited =
+    cidrContains(network.range, record.from) || listingNetwork(networks, record.project) === network;
+  const outbound = outboundOf(record);
+  return isLimited && !isExcepted(network, outbound) && !isToResolver(around, outbound);
+}
+
+export function describeRecords(
+  records: readonly EgressRecord[],
+  { networks, bridges }: EgressPlan,
+  nowMs: number,
+): readonly EgressDenial[] {
+  const subnets = bridges.flatMap((bridge) => bridge.subnets);
+  return records.flatMap((record) => {
+    const { client, project, from, to, protocol, port, packets, lastMs } = record;
+    const network = networks.find(({ id }) => id === record.network);
+    if (network === undefined) return [];
+    return {
+      network: network.name,
+      enforced: network.egress === 'internet',
+      client: client ?? from,
+      project,
+      from,
+      to,
+      protocol,
+      port,
+      packets,
+      ageSeconds: Math.max(0, Math.floor((nowMs - lastMs) / 1_000)),
+      ...(subnets.some((subnet) => cidrContains(subnet, from) && cidrContains(subnet, to)) && {
+        toGateway: true,
+      }),
+      missingEntry: missingException(network, outboundOf(record)),
+    };
+  });
+}
+
+function outboundOf({ project, to, protocol, port }: EgressRecord): Outbound {
+  return { project, to, port: protocol === 'sctp' ? null : port };
+}
+
+function keyOf({ network, project, client, from, to, protocol, port }: EgressRecord): string {
+  return `${network} ${project} ${client} ${from} ${to} ${protocol} ${port}`;
+}

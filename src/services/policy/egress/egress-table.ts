@@ -1,0 +1,146 @@
+/**
+ * Describes the nftables tables that confine the bridges of listed projects, and record what a limit denies or
+ * would deny. On a named network's bridge they only record, and restriction-tables.ts drops. They hold no
+ * container's address, so they are right after a boot too. Pure.
+ */
+import { bridgeOf, type NamedNetwork } from '../../../cluster/state/named-network.ts';
+import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
+import { DROP_RECORD, RECORD_AND_DROP } from '../../../dataplane/firewall/rules/drop-record.ts';
+import {
+  EGRESS_PRIORITY,
+  exceptionRules,
+  IS_QUERY,
+  leavingRules,
+  namedBridgeRules,
+  QUERY_PRIORITY,
+  surroundingSets,
+  TO_DNS_PORT,
+} from '../../../dataplane/firewall/rules/egress.ts';
+import { cidrFamily } from '../../../lib/net/cidr.ts';
+import { ipFamily } from '../../../lib/net/ip.ts';
+import { nftName } from '../../../linux/firewall/interface-names.ts';
+import {
+  type Chain,
+  filterChain,
+  regularChain,
+  type Table,
+} from '../../../linux/firewall/nft-description.ts';
+import { growingSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
+import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
+import { ATTEMPT_RECORD } from '../attempt-record.ts';
+import type { ConfinedBridge } from './project-bridges.ts';
+
+export interface EgressPlan {
+  /** Those for which `isRecorded` holds. */
+  readonly networks: readonly NamedNetwork[];
+  /** Those of them that lead out of this host. */
+  readonly named: readonly NetworkWithSlice[];
+  readonly bridges: readonly ConfinedBridge[];
+  readonly around: Surroundings;
+}
+
+/** A drop by another table would keep the client waiting. */
+const BEFORE_FIREWALLS = '-12';
+
+const AUDIT = regularChain('tsf-audit', [
+  // A late segment of an inbound connection would look like an attempt to reach its client.
+  'ip protocol tcp ct state invalid return',
+  `jump ${ATTEMPT_RECORD.chain.name}`,
+]);
+const DENY = regularChain('tsf-deny', [`jump ${AUDIT.name}`, RECORD_AND_DROP]);
+
+function closedDevices(bridges: readonly ConfinedBridge[]): readonly string[] {
+  return bridges.filter(({ network }) => isClosed(network)).map(({ device }) => nftName(device));
+}
+
+function isClosed({ egress }: NamedNetwork): boolean {
+  return egress === 'internet';
+}
+
+/** The table exists before the first bridge does, so that adding one is a small change. */
+export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): readonly Table[] {
+  if (networks.length === 0) return [];
+  const devices = [...named.map(bridgeOf), ...bridges.map(({ device }) => device)];
+  const targets = devices.map((device) => `${nftName(device)} : goto tsf-from-${device}`);
+  const sets = [
+    verdictMap('tsf-bridges', 'ifname', targets),
+    growingSet('tsf-closed', 'ifname', closedDevices(bridges)),
+    ...surroundingSets(around),
+    ...ATTEMPT_RECORD.sets,
+    ...DROP_RECORD.sets,
+  ];
+  const chains = [
+    ATTEMPT_RECORD.chain,
+    ...DROP_RECORD.chains,
+    AUDIT,
+    DENY,
+    ...networks.map(limitChain),
+    ...bridges.map(projectChain),
+    ...named.map((network) =>
+      regularChain(`tsf-from-${bridgeOf(network)}`, namedBridgeRules(network, `goto ${AUDIT.name}`)),
+    ),
+    filterChain('tsf-queries', 'prerouting', QUERY_PRIORITY.record, [
+      `${IS_QUERY} iifname vmap @tsf-bridges`,
+    ]),
+    filterChain('tsf-egress', 'prerouting', EGRESS_PRIORITY.record, [
+      'ct direction reply accept',
+      'iifname vmap @tsf-bridges',
+    ]),
+    // Broadcast and multicast may reach the neighbours, but not the host.
+    filterChain('tsf-input', 'input', 'filter', ['iifname @tsf-closed fib daddr type != local drop']),
+  ];
+  return [{ family: 'ip', sets, chains }];
+}
+
+function projectChain({ device, project, subnets, network }: ConfinedBridge): Chain {
+  const own = subnets.filter((subnet) => cidrFamily(subnet) === 4);
+  return regularChain(`tsf-from-${device}`, [
+    ...own.map((subnet) => `ip daddr ${subnet} fib daddr type != local accept`),
+    ...exceptionRules(network, project),
+    `goto tsf-limit-${network.id}`,
+  ]);
+}
+
+/** What the bridges of all projects of a network share. */
+function limitChain(network: NamedNetwork): Chain {
+  const { name } = isClosed(network) ? DENY : AUDIT;
+  return regularChain(`tsf-limit-${network.id}`, [
+    ...exceptionRules(network, null),
+    ...leavingRules(`goto ${name}`),
+  ]);
+}
+
+/** A LAN has public IPv6 addresses, so nothing may leave. A rejection makes clients turn to IPv4 at once. */
+export function ipv6Tables({ networks, bridges, around }: EgressPlan): readonly Table[] {
+  if (!networks.some((network) => isClosed(network) && network.egressProjects?.length)) return [];
+  const closed = closedDevices(bridges);
+  const resolvers = around.resolvers.filter((ip) => ipFamily(ip) === 6);
+  const loops = closed.map((device) => `${device} . ${device}`);
+  const sets = [
+    growingSet('tsf-closed', 'ifname', closed),
+    growingSet('tsf-bridged', 'ifname . ifname', loops),
+    growingSet('tsf-resolvers', 'ipv6_addr', resolvers),
+  ];
+  const chains = [
+    regularChain('tsf-leaving', [
+      'ct direction reply accept',
+      `ip6 daddr @tsf-resolvers ${TO_DNS_PORT} accept`,
+      // Rejecting a stray segment would end the inbound connection that it belongs to.
+      'ct state invalid drop',
+      'meta l4proto tcp reject with tcp reset',
+      'reject',
+    ]),
+    // The agent would pass a query on as the host.
+    filterChain('tsf-queries', 'prerouting', QUERY_PRIORITY.record, [
+      `${IS_QUERY} iifname @tsf-closed ip6 daddr != @tsf-resolvers fib daddr . iif oif missing drop`,
+    ]),
+    filterChain('tsf-input', 'input', BEFORE_FIREWALLS, [
+      'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept',
+      'iifname @tsf-closed goto tsf-leaving',
+    ]),
+    filterChain('tsf-forward', 'forward', BEFORE_FIREWALLS, [
+      'iifname @tsf-closed iifname . oifname != @tsf-bridged goto tsf-leaving',
+    ]),
+  ];
+  return [{ family: 'ip6', sets, chains }];
+}

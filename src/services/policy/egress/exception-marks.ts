@@ -1,0 +1,58 @@
+/**
+ * The part of the policy table that marks the packets which an exception of their project permits. On a named
+ * network only addresses tell the project, and that table binds each address to its container. Pure.
+ */
+import { bridgeOf } from '../../../cluster/state/named-network.ts';
+import { exceptedProjects, limitsEgress } from '../../../config/restrictions.ts';
+import {
+  EGRESS_PRIORITY,
+  EXCEPTED_MARK,
+  exceptionRules,
+  IS_QUERY,
+  QUERY_PRIORITY,
+} from '../../../dataplane/firewall/rules/egress.ts';
+import { nftName } from '../../../linux/firewall/interface-names.ts';
+import {
+  type Chain,
+  filterChain,
+  regularChain,
+  type Table,
+} from '../../../linux/firewall/nft-description.ts';
+import { anyOf, hex, verdictMap } from '../../../linux/firewall/nft-text.ts';
+import type { PolicyNetwork } from '../policy-networks.ts';
+
+const MARK = `meta mark set meta mark | ${hex(EXCEPTED_MARK)}`;
+const UNMARK = `meta mark set meta mark & ${hex(~EXCEPTED_MARK)}`;
+
+export function exceptionMarks(all: readonly PolicyNetwork[]): Omit<Table, 'family'> {
+  const networks = all.filter((network) => limitsEgress(network) && exceptedProjects(network).length > 0);
+  if (networks.length === 0) return { sets: [], chains: [] };
+  const projects = networks.flatMap(projectsOf);
+  const fromBridges = `iifname ${anyOf(networks.map(bridgeOf))}`;
+  const lookUp = 'iifname . ip saddr vmap @tsf-excepted';
+  return {
+    sets: [
+      verdictMap(
+        'tsf-excepted',
+        'ifname . ipv4_addr',
+        projects.flatMap(({ senders }) => senders),
+      ),
+    ],
+    chains: [
+      ...projects.map(({ chain }) => chain),
+      filterChain('tsf-mark-queries', 'prerouting', QUERY_PRIORITY.mark, [`${IS_QUERY} ${lookUp}`]),
+      filterChain('tsf-mark', 'prerouting', EGRESS_PRIORITY.mark, [`${fromBridges} ${UNMARK} ${lookUp}`]),
+      // To later chains, the same bit means that a policy permits the packet.
+      filterChain('tsf-unmark', 'prerouting', EGRESS_PRIORITY.unmark, [`${fromBridges} ${UNMARK}`]),
+    ],
+  };
+}
+
+function projectsOf(network: PolicyNetwork): readonly { chain: Chain; senders: readonly string[] }[] {
+  const bridge = nftName(bridgeOf(network));
+  return exceptedProjects(network).map((project, place) => {
+    const chain = regularChain(`tsf-except-${network.id}-${place}`, exceptionRules(network, project, MARK));
+    const members = network.local.filter((container) => container.project === project);
+    return { chain, senders: members.map(({ address }) => `${bridge} . ${address} : goto ${chain.name}`) };
+  });
+}

@@ -1,0 +1,69 @@
+/** The bridges of Compose projects, and which of them `--egress-projects` confines. Pure. */
+
+import { isRemoved, type NamedNetwork } from '../../../cluster/state/named-network.ts';
+import { limitsEgress, projectEntry } from '../../../config/restrictions.ts';
+import {
+  array,
+  canonical,
+  cidr,
+  object,
+  type Parsed,
+  text,
+  unlessMalformed,
+} from '../../../lib/strict-json.ts';
+import { COMPOSE_PROJECT } from '../../../runtime/containers/containers.ts';
+import { BRIDGE_NAME, type EngineNetwork } from '../../../runtime/engine/engine.ts';
+
+export const projectBridge = object({
+  device: text(/^br-[0-9a-f]{12}$/),
+  project: canonical('project', projectEntry),
+  subnets: array(cidr),
+});
+export type ProjectBridge = Parsed<typeof projectBridge>;
+
+export interface ConfinedBridge extends ProjectBridge {
+  /** The network that lists its project. */
+  readonly network: NamedNetwork;
+}
+
+type Described = Pick<EngineNetwork, 'device' | 'subnets' | 'labels' | 'options'>;
+
+/** The Compose project that has created a network. */
+export function ownerOf({ labels }: Described): string | null {
+  return projectEntry(labels[COMPOSE_PROJECT] ?? '') ?? null;
+}
+
+/**
+ * Null unless a project owns the network and Docker has named its bridge. Docker adopts an existing bridge of any
+ * other name, and confining one that leads to the LAN would lock everybody out of the host.
+ */
+export function asProjectBridge(network: Described): ProjectBridge | null {
+  const { device, subnets, options } = network;
+  const project = ownerOf(network);
+  if (project === null || options[BRIDGE_NAME]) return null;
+  return unlessMalformed(() => projectBridge({ device, project, subnets })) ?? null;
+}
+
+/** The network whose limit, or audit, extends to a project. */
+export function listingNetwork(
+  networks: readonly NamedNetwork[],
+  project: string | null,
+): NamedNetwork | undefined {
+  if (project === null) return undefined;
+  return networks.find((network) => isRecorded(network) && network.egressProjects?.includes(project));
+}
+
+export function confinedBridges(
+  bridges: readonly ProjectBridge[],
+  networks: readonly NamedNetwork[],
+): readonly ConfinedBridge[] {
+  return bridges.flatMap((bridge) => {
+    const network = listingNetwork(networks, bridge.project);
+    return network === undefined ? [] : { ...bridge, network };
+  });
+}
+
+/** Whether the egress table covers a network: from its first audit or list of projects on, while it has a limit. */
+export function isRecorded(network: NamedNetwork): boolean {
+  return limitsEgress(network) && network.egressProjects !== undefined && !isRemoved(network);
+}

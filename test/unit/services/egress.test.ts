@@ -1,0 +1,160 @@
+/** The entries, bridges and records of `--egress-projects` and its audit. */
+import { describe, expect, test } from 'vitest';
+import { suggestExceptions } from '../../../src/api/egress-suggestions.ts';
+import {
+  destinationEntry,
+  isExcepted,
+  labelEntry,
+  type Restrictions,
+  restrictionLevel,
+} from '../../../src/config/restrictions.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import { COMPOSE_PROJECT } from '../../../src/runtime/containers/containers.ts';
+import { BRIDGE_NAME } from '../../../src/runtime/engine/engine.ts';
+import { DENIAL_MS, type RecordedAttempt } from '../../../src/services/policy/denials.ts';
+import { EgressLog, NO_EGRESS_HISTORY } from '../../../src/services/policy/egress/egress-log.ts';
+import type { Senders } from '../../../src/services/policy/egress/egress-records.ts';
+import { asProjectBridge } from '../../../src/services/policy/egress/project-bridges.ts';
+
+const WEB = {
+  id: '0123456789',
+  name: 'web',
+  range: toCidr('10.6.0.0/16'),
+  slice: toCidr('10.6.1.0/24'),
+  gateway: toIp('10.6.1.1'),
+  internal: false,
+  removingOn: [],
+  policy: 'enforce',
+  egress: 'audit',
+  egressProjects: ['blog', 'wiki'],
+} as const;
+const BRIDGE = { device: 'br-0123456789ab', project: 'blog', subnets: [toCidr('172.18.0.0/16')] };
+const NAS = '192.168.1.5';
+const NOW = 2 * DENIAL_MS;
+
+describe('entries', () => {
+  test.each([
+    ['Wiki=10.0.0.1/32:445-445', 'wiki=10.0.0.1:445'],
+    ['my_app-2=0.0.0.0/0:1-65535', 'my_app-2=0.0.0.0/0:1-65535'],
+  ])('%s is spelled %s', (entry, spelled) => expect(destinationEntry(entry)).toBe(spelled));
+
+  test.each(['=', 'a/b=', 'a=b=', '*=', 'none=', '-a=', 'a"=', '\u212a='])('%s names no project', (prefix) =>
+    expect(destinationEntry(prefix + NAS)).toBeUndefined(),
+  );
+
+  test.each(['2-1', '0-1', '1-65536', '1-', '-1', '1-2-3', '01-2', ''])(
+    '"%s" is no range in any list',
+    (ports) => {
+      expect(destinationEntry(`${NAS}:${ports}`)).toBeUndefined();
+      expect(labelEntry(`api:${ports}`)).toBeUndefined();
+    },
+  );
+
+  test('an exception includes both ends of its range, for its project only', () => {
+    const permitted = (project: string | null) =>
+      [null, 9, 10, 20, 21].filter((port) =>
+        isExcepted({ allowTo: [`wiki=${NAS}:10-20`] }, { project, to: toIp(NAS), port }),
+      );
+    expect(['wiki', 'blog', null].map(permitted)).toEqual([[10, 20], [], []]);
+  });
+
+  test('a hyphen in a name needs no new feature level, but a range does', () => {
+    expect(restrictionLevel({ egress: 'internet', allowFrom: ['a-1/2-3:80'], allowTo: [NAS] })).toBe(9);
+    expect(restrictionLevel({ allowTo: [`${NAS}:1-2`] })).toBe(10);
+  });
+});
+
+test('only a bridge that Docker has named for a project can be confined', () => {
+  const own = { ...BRIDGE, labels: { [COMPOSE_PROJECT]: 'blog' }, options: {} };
+  expect(asProjectBridge(own)).toEqual(BRIDGE);
+  for (const other of [{ labels: {} }, { device: null }, { options: { [BRIDGE_NAME]: BRIDGE.device } }])
+    expect(asProjectBridge({ ...own, ...other })).toBeNull();
+});
+
+describe('records', () => {
+  /** The project has the bridge, and a container on it and on the named network. */
+  function sendersOf(project: string, options: Restrictions = {}): Senders {
+    const network = { ...WEB, ...options };
+    const app = { name: 'app', project, service: 'app' };
+    return {
+      networks: [network],
+      named: [network],
+      bridges: [{ ...BRIDGE, project, network }],
+      around: { nearby: [], resolvers: [] },
+      containers: new Map(['10.6.1.2', '172.18.0.2'].map((ip) => [toIp(ip), app])),
+      clusterNetworks: { named: [network], sharedRanges: [toCidr('10.5.0.0/16')], gateways: [WEB.gateway] },
+    };
+  }
+
+  function attempt(from: string, port: number | null, to = NAS): RecordedAttempt {
+    return {
+      from: toIp(from),
+      to: toIp(to),
+      protocol: port === null ? 'icmp' : 'tcp',
+      port,
+      packets: 1,
+      lastMs: NOW,
+    };
+  }
+
+  function logWith(senders: Senders, ...attempts: readonly RecordedAttempt[]): EgressLog {
+    const log = new EgressLog(NO_EGRESS_HISTORY);
+    log.add(attempts, senders, NOW);
+    return log;
+  }
+
+  const missing = (log: EgressLog, nowMs = NOW) =>
+    log.report([], nowMs).denials.map(({ missingEntry }) => missingEntry);
+
+  test('stay with their project when its addresses pass to another', () => {
+    const log = logWith(sendersOf('blog'));
+    log.add([attempt('10.6.1.2', 1), attempt('172.18.0.2', 2)], sendersOf('wiki'), NOW);
+    expect(missing(log)).toEqual([`blog=${NAS}:1`, `blog=${NAS}:2`]);
+  });
+
+  test('get their project when Docker responds long after the agent has started', () => {
+    const log = logWith({ ...sendersOf('blog'), containers: null }, attempt('10.6.1.2', 1));
+    log.add([], sendersOf('blog'), NOW + 60_000);
+    expect(missing(log)).toEqual([`blog=${NAS}:1`]);
+  });
+
+  test('name no project without an enforced policy', () => {
+    expect(missing(logWith(sendersOf('blog', { policy: 'audit' }), attempt('172.18.0.2', 1)))).toEqual([
+      `${NAS}:1`,
+    ]);
+  });
+
+  test('leave out other container networks, which no exception opens', () => {
+    expect(
+      missing(
+        logWith(sendersOf('blog'), attempt('172.18.0.2', 1, '10.6.2.2'), attempt('10.6.1.2', 1, '10.5.0.2')),
+      ),
+    ).toEqual([]);
+  });
+
+  test('last for a week', () => {
+    const log = logWith(sendersOf('blog'), attempt('10.6.1.2', 1));
+    expect([0, 1].map((ms) => missing(log, NOW + DENIAL_MS + ms).length)).toEqual([1, 0]);
+  });
+
+  test('of a port scan displace no others, and are marked as incomplete', () => {
+    const scan = Array.from({ length: 2_000 }, (_, port) => attempt('172.18.0.9', port + 1));
+    const log = logWith(sendersOf('blog'), ...scan, attempt('10.6.1.2', 5_000));
+    expect(missing(log)).toContain(`blog=${NAS}:5000`);
+    expect(log.report([], NOW).isComplete).toBe(false);
+  });
+
+  test('lead to a list that keeps its entries, and that neither a ping nor a link-local address widens', () => {
+    const { denials } = logWith(
+      sendersOf('blog'),
+      attempt('10.6.1.2', 445),
+      attempt('10.6.1.2', null),
+      attempt('10.6.1.2', 80, '169.254.0.9'),
+    ).report([], NOW);
+    const [suggestion] = suggestExceptions(denials, {
+      egressExceptions: [{ network: 'web', allowTo: ['10.0.0.1'] }],
+    });
+    expect(suggestion?.allowTo).toEqual(['10.0.0.1', `blog=${NAS}:445`]);
+  });
+});
