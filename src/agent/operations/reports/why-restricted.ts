@@ -56,6 +56,9 @@ export function consideringMissingList(
   const host = services && hostWithoutList(services.catalog, ip);
   if (host === null || (conclusion.kind !== 'unknown' && conclusion.code !== 'policy-denied'))
     return conclusion;
+  // The denial may rest on an outdated identity, and its label would then open the wrong container.
+  if (conclusion.code === 'policy-denied')
+    return unknown(`${conclusion.text} That may be outdated. ${withoutListText(host)}`, LIST_EXCHANGE_FIX);
   const fix = `${conclusion.fix} ${LIST_EXCHANGE_FIX}`;
   return { ...conclusion, text: `${conclusion.text} ${withoutListText(host)}`, fix };
 }
