@@ -133,14 +133,13 @@ test('the rules of Docker and of the administrator count for local networks, the
     `for name in one two; do docker run -d --name $name --network mute ${SERVE.join(' ')} $name; done`,
   );
   await says('why one:80 --from one', /^works/);
-  await shell(
-    'for chain in INPUT DOCKER-USER; do iptables -I $chain -i br-+ ! -d 172.16.0.0/12 -p tcp -j DROP; done',
-  );
+  const rule = '-i br-+ ! -d 172.16.0.0/12 -p tcp -j DROP';
+  await shell(`iptables -I INPUT ${rule} && iptables -I DOCKER-USER ${rule}`);
   for (const target of ['two', agent.host.address, ROUTER]) {
     expect(await responder('a', 'one', target)).toBe('');
     await says(`why ${target}:80 --from one`, /^cause: A firewall rule on a/);
   }
-  await shell('iptables -D INPUT 1 && iptables -D DOCKER-USER 1');
+  await shell(`iptables -D INPUT ${rule} && iptables -D DOCKER-USER ${rule}`);
 });
 
 test("a container's own route or tunnel gives no verdict", async () => {
