@@ -179,6 +179,8 @@ export default defineConfig({
           'outages',
           'patching',
           'podman',
+          'ports',
+          'ports-firewalls',
           'restarts',
           'restricted-*',
           'traefik',

@@ -107,6 +107,7 @@ need_debian_nginx() { releases=bookworm need_unpacked /var/cache/tsflannel-nginx
 
 # The servers and clients of `npm run bench -- applications`.
 need_benchmark_programs() {
+  releases=bookworm need_unpacked /var/cache/tsflannel-nginx-stream libnginx-mod-stream || return
   need_debian_nginx && releases=bookworm need_unpacked /var/cache/tsflannel-bench wrk libluajit-5.1-2 libluajit-5.1-common \
     redis-server redis-tools libjemalloc2 liblzf1 libatomic1
 }
@@ -115,6 +116,8 @@ need_benchmark_programs() {
 need_debian_ssh() {
   releases=bookworm need_unpacked /var/cache/tsflannel-ssh openssh-server openssh-client sudo libwrap0 libnsl2
 }
+
+need_ufw() { need_tools python3:python3 && releases=bookworm need_unpacked /var/cache/tsflannel-ufw ufw; }
 
 need_keepalived() {
   need_tools curl:curl && releases=bookworm need_unpacked /var/cache/tsflannel-keepalived keepalived libnl-3-200 libnl-genl-3-200 \

@@ -14,12 +14,13 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name failover.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts ! -name why.test.ts | sort | xargs)"
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name failover.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name 'ports*' ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts ! -name why.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts test/docker/examples.test.ts'
   'differential --project docker test/docker/differential.test.ts'
   'why --project docker test/docker/why.test.ts'
   'podman --project docker test/docker/podman.test.ts'
   'restarts --project docker test/docker/restarts.test.ts'
+  "ports $(echo test/docker/ports*.test.ts)"
   "restricted $(echo test/docker/restricted*.test.ts) test/lab/firewall/policy.test.ts"
   'traefik --project docker test/docker/traefik.test.ts test/docker/patching.test.ts'
   'failover --project docker test/docker/failover.test.ts'
@@ -73,6 +74,8 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = podman ] || [ "$name" = restricted ]; then (. deploy/prepare.sh && need_debian_podman) || true; fi
   if [ "$name" = restricted ]; then (. deploy/prepare.sh && need_firewalld) || true; fi
   if [ "$name" = packages ]; then (. deploy/prepare.sh && need_debian_ssh) || true; fi
+  if [ "$name" = ports ] || [ "$name" = guest ]; then (. deploy/prepare.sh && need_tools curl:curl && need_debian_nginx && need_debian_ssh) || true; fi
+  if [ "$name" = ports ]; then (. deploy/prepare.sh && need_ufw && need_firewalld) || true; fi
   if [ "$name" = restarts ]; then (. deploy/prepare.sh && need_debian_nginx) || true; fi
   if [ "$name" = docker ]; then (. deploy/prepare.sh && need_prometheus) || true; fi
   if [ "$name" = compose ]; then (. deploy/prepare.sh && need_example_root && need_traefik) || true; fi

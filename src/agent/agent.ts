@@ -212,6 +212,7 @@ export class Agent implements RunningAgent {
         this.#managedNetwork.noteEvent(event);
       },
       keepsLabels: () => dataPlane.snapshot?.networks?.list.some(sharesLabels) === true,
+      inspectsPublishers: () => dataPlane.snapshot?.ports !== undefined,
     });
     this.engine = this.#parts.add(engine);
     this.egress = this.#parts.add(startEgressKeeper(this, resources));

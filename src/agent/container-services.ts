@@ -18,11 +18,13 @@ import { IDENTITY_ANNOUNCEMENT } from '../services/announce/identity-announcemen
 import { LABEL_ANNOUNCEMENT } from '../services/announce/label-announcement.ts';
 import { listAtLevel } from '../services/announce/levels.ts';
 import { lacksAddress, NAME_ANNOUNCEMENT } from '../services/announce/name-announcement.ts';
+import { PORT_ANNOUNCEMENT } from '../services/announce/port-announcement.ts';
 import type { Catalog, Feature } from '../services/catalog/catalog.ts';
 import { CatalogKeeper } from '../services/catalog/catalog-keeper.ts';
 import { Discovery } from '../services/discovery/discovery.ts';
 import { NameService } from '../services/dns/name-service.ts';
 import { Enforcer } from '../services/policy/enforcer.ts';
+import { Forwarder } from '../services/ports/forwarder.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
 import { hostTopologyProblems } from './host-topology.ts';
 import { dataFiles } from './membership/data-directory.ts';
@@ -39,6 +41,7 @@ const PORTS_MS = 200;
 export class ContainerServices {
   readonly names: NameService;
   readonly enforcer: Enforcer;
+  readonly forwarder: Forwarder;
   readonly lastLists: LastListKeeper;
   /** Resolves when containers can look up names, and the sockets for proxies exist. */
   readonly started: Promise<unknown>;
@@ -80,6 +83,7 @@ export class ContainerServices {
       this.#nameAnnouncer,
       announcer(LABEL_ANNOUNCEMENT, onDiscoveryError),
       announcer(IDENTITY_ANNOUNCEMENT, (error) => log.warn('identities-not-stored', messageOf(error))),
+      announcer(PORT_ANNOUNCEMENT, (error) => log.warn('ports-not-stored', messageOf(error))),
     ];
     this.names = new NameService({
       catalog: this.catalog,
@@ -90,6 +94,14 @@ export class ContainerServices {
       log,
     });
     this.#discovery = new Discovery({ runDir: start.runDir, onError: onDiscoveryError });
+    this.forwarder = new Forwarder({
+      nodeId,
+      agentPort: options.port,
+      dataPlane,
+      kernel,
+      tables: urgentTables,
+      log,
+    });
     this.#balancer = new Balancer({ tables: urgentTables, log });
     this.enforcer = new Enforcer({ tables: urgentTables, denialFile: dataFiles(start.dataDir).denials, log });
     this.lastLists = new LastListKeeper({
@@ -101,7 +113,14 @@ export class ContainerServices {
         log.warn('containers-not-kept', `Cannot keep the hosts' last containers: ${messageOf(error)}`),
     });
     // Permissions come first, so that the others rarely lead a client to a container that still drops it.
-    this.#features = [this.enforcer, this.#balancer, this.names, this.#discovery, this.lastLists];
+    this.#features = [
+      this.enforcer,
+      this.#balancer,
+      this.forwarder,
+      this.names,
+      this.#discovery,
+      this.lastLists,
+    ];
 
     const parts = [this.#keeper, ...this.#announcers, ...this.#features];
     for (const part of parts) this.#parts.add(part);
@@ -123,6 +142,7 @@ export class ContainerServices {
   /** Follows a change of the leases, the paths, or the lists that other hosts have sent. */
   refresh(): void {
     this.#keeper.refreshSoon();
+    this.forwarder.followTunnel();
   }
 
   followEngine(): void {
@@ -139,8 +159,12 @@ export class ContainerServices {
   async flush(): Promise<boolean> {
     this.#keeper.refresh();
     if (!this.catalog.isCaughtUp) return false;
-    const [isWritten] = await Promise.all([this.#balancer.flush(), this.#discovery.flush()]);
-    return isWritten;
+    const [isBalanced, isForwarded] = await Promise.all([
+      this.#balancer.flush(),
+      this.forwarder.flush(),
+      this.#discovery.flush(),
+    ]);
+    return isBalanced && isForwarded;
   }
 
   /** Resolves with whether the policies of the local log were applied, and the log has this host's identities. */
@@ -162,7 +186,8 @@ export class ContainerServices {
     const hasContainers = this.catalog.local?.some(
       ({ isRunning, networks }) => isRunning && networks.length > 0,
     );
-    if (!hasContainers || !(await isShuttingDown())) return;
+    const isTarget = Boolean(this.catalog.own?.publications.length);
+    if (!(hasContainers || isTarget) || !(await isShuttingDown())) return;
     this.#keeper.withdrawLocal();
     await delay(LAST_LIST_MS);
   }

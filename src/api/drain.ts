@@ -1,5 +1,14 @@
 /** What `member drain` and `member resume` say about a host's containers. Older agents leave these fields out. */
-import { array, boolean, looseObject, nullable, optional, type Parsed, string } from '../lib/strict-json.ts';
+import {
+  array,
+  boolean,
+  looseObject,
+  nullable,
+  oneOf,
+  optional,
+  type Parsed,
+  string,
+} from '../lib/strict-json.ts';
 
 /** What stops responding with one container. */
 const missingPart = looseObject({
@@ -18,6 +27,8 @@ export const drainFields = {
   missing: optional(array(missingPart)),
   /** After `drain`: the names such as `shop-api-2` that stop resolving, although replicas take over. */
   numberedNames: optional(array(string)),
+  /** After `drain`: the forwarded ports of which the host is the last entry or the last ready target. */
+  forwardedPorts: optional(array(looseObject({ port: string, role: oneOf('entry', 'target') }))),
   /** After `resume`: the containers that ran at the drain, and do not run now; null if that is not known. */
   notRunning: optional(nullable(array(string))),
   /** Set if the host gave no complete and current list of its containers. */

@@ -4,6 +4,7 @@
  * open. A new method is added to `METHODS` here and to operations/agent-api.ts; server and client need no change.
  */
 import type { IncomingMessage } from 'node:http';
+import { PORT_HOSTS_MAX, PORT_PROTOCOLS } from '../config/ports.ts';
 import { EXIT } from '../lib/errors.ts';
 import { LOG_LEVELS } from '../lib/log-level.ts';
 import {
@@ -12,6 +13,7 @@ import {
   array,
   boolean,
   cidr,
+  list,
   looseObject,
   nullable,
   number,
@@ -23,6 +25,7 @@ import * as answers from './answers.ts';
 import { applications } from './applications.ts';
 import { reportedCheck } from './checks.ts';
 import { networkDetails, networkEntry, networkOptions, serviceEntry } from './networks.ts';
+import { portDetails, portExamination } from './ports.ts';
 import { status, WAIT_TARGETS } from './status.ts';
 import { tcpPort, whyFields } from './why.ts';
 
@@ -36,6 +39,7 @@ export const SOCKET_NAME = 'agent.sock';
 
 const { localRead } = answers;
 const none = looseObject({});
+const portHosts = list(string, PORT_HOSTS_MAX);
 const logLevel = oneOf(...LOG_LEVELS);
 
 /**
@@ -105,6 +109,21 @@ export const METHODS = {
   /** `service` is NAME or NAME.NETWORK. */
   serviceInspect: { params: looseObject({ service: string }), answer: serviceEntry },
   serviceRemove: { params: looseObject({ service: string, yes: boolean }), answer: serviceEntry },
+  /** `ports` are written as on the command line. A null `on` means all hosts. */
+  portAdd: {
+    params: looseObject({ ports: array(string), on: nullable(portHosts), to: portHosts }),
+    answer: array(portDetails),
+  },
+  portList: { params: none, answer: array(portDetails) },
+  portRemove: {
+    params: looseObject({ ports: array(string) }),
+    answer: looseObject({ removed: array(string), unconfirmed: array(string) }),
+  },
+  /** Null unless `host` is the name or address of an entry of the port. */
+  portWhy: {
+    params: looseObject({ host: string, protocol: oneOf(...PORT_PROTOCOLS), port: tcpPort }),
+    answer: nullable(portExamination),
+  },
   /** `uses` is how many hosts may join with the token; null for any number. */
   tokenCreate: {
     params: looseObject({

@@ -18,6 +18,7 @@ import {
 import { fastPathStatus } from './fast-path.ts';
 import { networkStatus } from './networks.ts';
 import { PATH_KINDS, type PathKind, TUNNEL_KINDS, type TunnelKind } from './path-kinds.ts';
+import { portStatus } from './ports.ts';
 
 /**
  * The path states that `status` shows. A kind of path names the working path in use. `unproven`: the path is unverified,
@@ -224,6 +225,8 @@ export const status = looseObject({
   peers: array(peerStatus),
   /** The named networks on this host; left out if the cluster has none. */
   networks: optional(array(networkStatus)),
+  /** The forwarded ports of which this host is an entry or a target; left out if there are none. */
+  ports: optional(array(portStatus)),
 });
 export type Status = ReturnType<typeof status>;
 export type Health = Status['health'];

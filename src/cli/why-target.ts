@@ -17,6 +17,7 @@ import {
 } from '../diagnose/why/case.ts';
 import { concludeCase } from '../diagnose/why/causes.ts';
 import { namedNetworkAt, withoutClusterAddress } from '../diagnose/why/container-causes.ts';
+import { concludePort, concludePortFrom } from '../diagnose/why/forwarded-port.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
@@ -24,6 +25,7 @@ import { hostNames, normaliseName } from '../services/catalog/name-grammar.ts';
 import { requireOneOwner } from '../services/dns/resolve/ambiguous-name.ts';
 import type { Context } from './context.ts';
 import { usageError } from './usage-errors.ts';
+import { askWhyPort } from './why-port.ts';
 
 /** `NAME`, `NAME:PORT` or `[IPv6]:PORT`. A DNS name has at most 253 characters and a final dot. */
 const TARGET = /^(?:\[([\da-f:.]{1,64})\]|([\w.-]{1,254}))(?::(\d{1,5}))?$/i;
@@ -39,6 +41,20 @@ export type WhyReport = Omit<WhyAnswer, 'facts'> & { readonly facts: WhyAnswer['
  * from. Throws TsflannelError.
  */
 export async function askWhy(
+  context: Context,
+  text: string,
+  source: string | null,
+  node?: string,
+): Promise<WhyReport> {
+  const forwarded = await askWhyPort(context, text);
+  if (forwarded === null) return await askWhyAddress(context, text, source, node);
+  const hasSender = source !== null || (node !== undefined && node !== forwarded.entry);
+  if (!hasSender) return { facts: null, conclusion: concludePort(forwarded) };
+  const ofSender = await askWhyAddress(context, text, source, node);
+  return { facts: null, conclusion: concludePortFrom(forwarded, ofSender.conclusion) };
+}
+
+async function askWhyAddress(
   context: Context,
   text: string,
   source: string | null,

@@ -26,7 +26,12 @@ import type { Log } from '../lib/log.ts';
 import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
 import { Worker } from '../lib/worker.ts';
-import { type DesiredState, NOTHING_DESIRED, type VxlanDevice } from '../linux/desired-state.ts';
+import {
+  type DesiredState,
+  NOTHING_DESIRED,
+  TRANSIT_DEVICE,
+  type VxlanDevice,
+} from '../linux/desired-state.ts';
 import type { NftTables } from '../linux/firewall/nft-tables.ts';
 import { type Kernel, KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
@@ -49,6 +54,7 @@ import { PeerPaths } from './paths/peer-paths.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
 import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
 import { SubnetFileWriter } from './subnet-file-writer.ts';
+import { TransitFilter } from './transit/transit-filter.ts';
 
 export interface DataPlaneOptions {
   readonly nodeId: NodeId;
@@ -60,7 +66,7 @@ export interface DataPlaneOptions {
   readonly fastPath?: FastPath;
   readonly macStore: MacStore;
   /** The owner of the firewall's nftables tables. */
-  readonly tables?: Pick<NftTables, 'claim'>;
+  readonly tables?: Pick<NftTables, 'claim' | 'list'>;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
@@ -100,6 +106,7 @@ export class DataPlane implements AsyncDisposable {
   readonly #options: DataPlaneOptions;
   readonly #macs: PeerMacs;
   readonly #networks: HostNetworks;
+  readonly #transit: TransitFilter | undefined;
   readonly #cpu = new CpuBudget(CPU_LIMIT);
   readonly #unsubscribes: readonly (() => void)[];
   /**
@@ -147,6 +154,7 @@ export class DataPlane implements AsyncDisposable {
     this.#macs = new PeerMacs(kernel, options.macStore);
     this.#networks = new HostNetworks(kernel, nodeId);
     this.networks = this.#networks;
+    this.#transit = options.tables && new TransitFilter(options.tables, () => this.#firewallWorker.wake());
     this.reconciler = new Reconciler({
       kernel,
       nodeId,
@@ -246,6 +254,7 @@ export class DataPlane implements AsyncDisposable {
       ...(this.#options.fastPath?.problems ?? []),
       ...this.reconciler.problems,
       ...this.#networks.problems,
+      ...(this.#transit?.problems ?? []),
       ...this.endpoints.problems,
       ...this.#subnetFile.problems,
     ];
@@ -271,9 +280,14 @@ export class DataPlane implements AsyncDisposable {
     return this.#options.fastPath?.status() ?? null;
   }
 
-  /** The VXLAN devices that this host should have. */
+  /** The VXLAN devices that this host should have for containers' traffic. */
   get devices(): readonly VxlanDevice[] {
-    return this.#desired.devices;
+    return this.#desired.devices.filter(({ name }) => name !== TRANSIT_DEVICE);
+  }
+
+  /** Whether this host should have the tunnel for forwarded ports, and has its table. */
+  get hasTransit(): boolean {
+    return this.#desired.devices.some(({ name }) => name === TRANSIT_DEVICE);
   }
 
   /** Our routes, as they are in the kernel now. */
@@ -360,6 +374,7 @@ export class DataPlane implements AsyncDisposable {
         linksWithoutMac: this.#networks.linksWithoutMac,
       },
       unfiltered: this.#unfiltered,
+      isTransitUnfiltered: !this.#transit?.isInPlace,
       options: this.#options.agent,
     };
   }
@@ -382,6 +397,7 @@ export class DataPlane implements AsyncDisposable {
       const { reach } = this.endpoints;
       await this.paths.update(leases, withKnownAddresses(host, own), reach);
       await this.#networks.inherit(leases);
+      await this.#transit?.prepare({ ...state, paths: this.paths.current });
       this.#lookedUp = {
         leases,
         own,
@@ -425,7 +441,10 @@ export class DataPlane implements AsyncDisposable {
     this.#updateRoutes();
     this.#options.onChange();
     const state = this.#renderInput;
-    if (state !== null && !isDeepStrictEqual(renderClamps(state), this.#firewallConfig?.clamps))
+    if (
+      state !== null &&
+      (this.hasTransit || !isDeepStrictEqual(renderClamps(state), this.#firewallConfig?.clamps))
+    )
       this.#firewallWorker.wake();
   }
 
@@ -434,6 +453,7 @@ export class DataPlane implements AsyncDisposable {
     await this.#placeNetworks();
     // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
     await this.reconciler.settle();
+    await this.#filterTransit();
     await this.#readMacsAndBridges();
     // Read the state again, because this host may have lost its lease during the awaits above.
     const state = this.#renderInput;
@@ -446,6 +466,13 @@ export class DataPlane implements AsyncDisposable {
     await this.#subnetFile.update(subnetFile);
     this.#isFirewallSet = true;
     await this.#macs.save();
+  }
+
+  async #filterTransit(): Promise<void> {
+    const state = this.#renderInput;
+    if (state === null || !(await this.#transit?.apply(state))) return;
+    this.#updateRoutes();
+    await this.reconciler.settle();
   }
 
   /** Keeps routes and devices away from what the firewall could not protect, and plans its next attempt. */

@@ -52,6 +52,7 @@ import { holdersOf, peerSlices } from './networks/peer-slices.ts';
 import type { PlacedNetwork } from './networks/placement.ts';
 import { type LocalAddresses, nextHop } from './paths/next-hop.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
+import { firewallTransit, type TransitLayout, transitLayout, withTransit } from './transit/layout.ts';
 import { firewallRelay } from './tunnels/relay-address.ts';
 import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
 import { tunnelOf } from './tunnels/tunnel-of.ts';
@@ -81,6 +82,8 @@ export interface HostState {
   readonly named?: NamedState;
   /** The address families in which the firewall cannot check who sends. Left out if there are none. */
   readonly unfiltered?: readonly Family[];
+  /** True while the tunnel for forwarded ports lacks its table, and so must not exist. */
+  readonly isTransitUnfiltered?: boolean;
   readonly options: Pick<
     AgentOptions,
     'ipMasq' | 'ipMasqFullyRandomDisable' | 'iptablesForwardRules' | 'fastPath'
@@ -117,7 +120,7 @@ export function render(state: HostState): Rendered {
   return {
     get kernel() {
       const routed = leases.networks?.list.filter(({ id }) => state.named?.routed.has(id)) ?? [];
-      return renderKernel(
+      const kernel = renderKernel(
         leases,
         host,
         paths,
@@ -126,6 +129,7 @@ export function render(state: HostState): Rendered {
         state.localAddresses,
         state.unfiltered,
       );
+      return withTransit(kernel, transitOf(state));
     },
     get firewall() {
       return config.Backend.Type === 'alloc' ? null : renderFirewall({ ...state, host });
@@ -138,6 +142,10 @@ export function render(state: HostState): Rendered {
       ipMasq: options.ipMasq,
     },
   };
+}
+
+function transitOf({ leases, unfiltered, isTransitUnfiltered }: HostState): TransitLayout | null {
+  return isTransitUnfiltered || unfiltered?.includes(4) ? null : transitLayout(leases);
 }
 
 /**
@@ -355,6 +363,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
   const relay = firewallRelay(leases, own, family);
+  const transit = family === 4 ? transitOf(state) : null;
   return {
     network: subnetRange(config, family)?.network ?? subnet,
     subnet,
@@ -372,6 +381,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     }),
     ...(family === 4 && named && leases.networks && { named: firewallNetworks(state, named, tunnel) }),
     ...(relay !== null && { relay }),
+    ...(transit !== null && { transit: firewallTransit(transit) }),
   };
 }
 

@@ -30,9 +30,13 @@ export function boundSockets(
   protocol: 'tcp' | 'udp',
 ): readonly BoundSocket[] | null {
   if (!isVisible({ id, pid })) return null;
+  return parseSockets(readSocketTables(pid, protocol), protocol);
+}
+
+/** The tables of both address families in the network namespace of a process. */
+export function readSocketTables(pid: number | 'thread-self', protocol: 'tcp' | 'udp'): string {
   const end = protocol === 'tcp' ? CONNECTION_ROW : null;
-  const tables = [protocol, `${protocol}6`].map((table) => readUntil(`/proc/${pid}/net/${table}`, end));
-  return parseSockets(tables.join('\n'), protocol);
+  return [protocol, `${protocol}6`].map((table) => readUntil(`/proc/${pid}/net/${table}`, end)).join('\n');
 }
 
 /** A file of the container's /proc/net; empty if the process is gone or cannot be seen. */

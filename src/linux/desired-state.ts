@@ -23,6 +23,8 @@ export interface VxlanDevice {
 
 /** The name of the WireGuard device. flannel uses the same name, so host settings for `flannel*` cover this device. */
 export const WIREGUARD_DEVICE = 'flannel-wg';
+/** The VXLAN device that carries forwarded ports. */
+export const TRANSIT_DEVICE = 'flannel-ports';
 
 export interface WireguardDevice {
   readonly name: string;
@@ -74,6 +76,8 @@ export interface Route {
   readonly src: Ip | null;
   /** The MTU of the route (RTAX_MTU); null for that of the device. */
   readonly mtu: number | null;
+  /** Set if path MTU discovery must not lower `mtu`. */
+  readonly isMtuLocked?: true;
   readonly metric: number;
 }
 
@@ -84,6 +88,8 @@ export interface Rule {
   readonly priority: number;
   /** The destination network; null for packets to anywhere. */
   readonly to: Cidr | null;
+  /** The incoming interface; left out for any. */
+  readonly iif?: string;
   readonly mark: number;
   readonly mask: number;
   readonly table: number;

@@ -32,7 +32,7 @@ export interface ActualRoute extends Omit<Route, 'type'> {
 /** A routing rule that is in the kernel. */
 export interface ActualRule extends Rule {
   readonly protocol: number;
-  /** True if the routing rule, like ours, matches on nothing but mark and destination, and only looks up a table. */
+  /** True if the routing rule, like ours, matches on nothing but mark, destination and `iif`, and only looks up a table. */
   readonly plain: boolean;
 }
 

@@ -6,7 +6,7 @@
 import { ipFamily } from '../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../lib/net/link.ts';
 import type { Mac } from '../lib/net/mac.ts';
-import type { Route } from './desired-state.ts';
+import { type Route, TRANSIT_DEVICE } from './desired-state.ts';
 import type { ActualRoute, ActualRule, ActualWireguard } from './kernel.ts';
 import { PROBE_ROUTING } from './probe-routing.ts';
 
@@ -31,6 +31,14 @@ const BUILT_IN_TABLES: readonly number[] = [LOCAL_TABLE, MAIN_TABLE, 253];
 
 /** Up to version 0.2.0, IPv4 probes used these tables too. */
 const PROBE_TABLES: readonly number[] = Object.values(PROBE_ROUTING).map(({ table }) => table);
+
+/** The tables for replies to forwarded ports, one for each entry. */
+export const TRANSIT_TABLES = { first: 0x0200_0000, count: 4_096 } as const;
+
+function isOurTable(table: number): boolean {
+  const { first, count } = TRANSIT_TABLES;
+  return PROBE_TABLES.includes(table) || (table >= first && table < first + count);
+}
 
 /**
  * The priority of our routing rule for the container network. It comes after our rules for probes, which match it too,
@@ -97,7 +105,7 @@ export function isAdoptableWireguard(link: Link, settings: ActualWireguard | und
  */
 export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
   if (protocol !== ROUTE_PROTOCOL) return false;
-  if (PROBE_TABLES.includes(table)) return true;
+  if (isOurTable(table)) return true;
   return (
     (table === MAIN_TABLE || table === LOCAL_TABLE) &&
     (metric === ROUTE_METRIC || metric === LAST_RESORT_METRIC)
@@ -105,18 +113,18 @@ export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
 }
 
 /** Whether a route carries containers' packets to a peer, as opposed to a route for probes or an unreachable route. */
-export function leadsToPeer({ type, table }: Route): boolean {
-  return type === 'unicast' && table === MAIN_TABLE;
+export function leadsToPeer({ type, table, iface }: Route): boolean {
+  return type === 'unicast' && table === MAIN_TABLE && iface !== TRANSIT_DEVICE;
 }
 
 /** Whether a rule is ours. Its priority does not count, because ours move ahead of foreign rules that divert probes. */
 export function isOurRule({ protocol, table }: ActualRule): boolean {
-  return protocol === ROUTE_PROTOCOL && (table === MAIN_TABLE || PROBE_TABLES.includes(table));
+  return protocol === ROUTE_PROTOCOL && (table === MAIN_TABLE || isOurTable(table));
 }
 
 /** Whether a rule is one that the kernel starts with, or a copy of one at another priority. */
-export function isBuiltInRule({ plain, to, mask, table }: ActualRule): boolean {
-  return plain && to === null && mask === 0 && BUILT_IN_TABLES.includes(table);
+export function isBuiltInRule({ plain, to, iif, mask, table }: ActualRule): boolean {
+  return plain && to === null && iif === undefined && mask === 0 && BUILT_IN_TABLES.includes(table);
 }
 
 /**

@@ -17,6 +17,7 @@ import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
 import { groupBy } from '../lib/group-by.ts';
 import { type Fault, findFaults } from './faults.ts';
 import { MAP_HOSTS_MAX, PATH_LETTERS } from './path-letters.ts';
+import { type PortView, portViews } from './port-view.ts';
 
 /** A list of names has at most this many. More are found by searching. */
 const NAMES_MAX = 500;
@@ -95,6 +96,7 @@ export interface NetworkView {
   /** The problems by their cause. */
   readonly faults: readonly Fault[];
   readonly networks: readonly NamedNetworkView[];
+  readonly ports: readonly PortView[];
   readonly pool: PoolView | null;
   readonly leases: readonly LeaseView[];
   readonly names: NamesView;
@@ -135,6 +137,7 @@ export function networkView(answers: NetworkAnswers): NetworkView {
       })),
     ),
     networks: namedNetworks(network),
+    ports: portViews(hosts),
     pool: poolView(config),
     leases: leases.map(({ subnet, ipv6Subnet, nodeId, nodeName, state }) => ({
       subnet,

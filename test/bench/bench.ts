@@ -17,6 +17,7 @@ import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
 import { compareBuilds, comparisonTable } from './other-build.ts';
 import { measurePackets, packetsPlan, packetTable } from './packets.ts';
+import { measurePorts } from './ports.ts';
 import { measureProfiles } from './profile.ts';
 import { measureRaft, SHORT, WHOLE } from './raft.ts';
 import { measureRestricted } from './restricted.ts';
@@ -68,6 +69,7 @@ const applications = isAsked('applications') ? await measureApplications(values,
 const names = isAsked('names') ? { names: await measureNames(progress) } : {};
 const discovery = isAsked('discovery') ? { discovery: await measureDiscovery() } : {};
 const restricted = isAsked('restricted') ? { restricted: await measureRestricted(progress) } : {};
+const ports = isAsked('ports') ? { ports: await measurePorts() } : {};
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
@@ -90,6 +92,7 @@ const figures = {
   ...names,
   ...discovery,
   ...restricted,
+  ...ports,
   ...fleet,
   ...profiles,
 };

@@ -37,6 +37,7 @@ import { ipv4Tables, ipv6Tables } from '../../src/services/policy/egress/egress-
 import type { PolicyNetwork } from '../../src/services/policy/policy-networks.ts';
 import { policyTables } from '../../src/services/policy/policy-table.ts';
 import { portTables } from '../../src/services/policy/port-table.ts';
+import { ENTRY_SAMPLE, transitSample } from './port-samples.ts';
 
 const mac = (last: number) => localMac(Uint8Array.of(0, 0, 0, 0, 0, last));
 
@@ -287,6 +288,8 @@ export const NFT_SAMPLES: Record<TableName, Record<string, readonly Table[]>> = 
       namesTables({ ...INTERCEPTION, takesAll: true })(family, 'redirect'),
     ),
   },
+  'tsflannel-ports': { ports: ENTRY_SAMPLE },
+  'tsflannel-transit': { transit: transitSample() },
   'tsflannel-services': {
     services: balancingTables([
       {

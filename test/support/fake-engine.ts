@@ -31,6 +31,7 @@ export interface FakeContainer {
   readonly mac?: string;
   readonly pid?: number;
   readonly aliases?: readonly string[];
+  readonly Ports?: readonly object[];
   readonly Labels?: Readonly<Record<string, string>>;
 }
 
@@ -167,12 +168,24 @@ export class FakeEngine implements AsyncDisposable {
     return this.containers
       .filter(({ running = true }) => all || running)
       .map(
-        ({ Id, Names, Image, State, NetworkMode, networks, address = '', Labels = {}, running = true }) => ({
+        ({
+          Id,
+          Names,
+          Image,
+          Ports,
+          State,
+          NetworkMode,
+          networks,
+          address = '',
+          Labels = {},
+          running = true,
+        }) => ({
           State: State ?? (running ? 'running' : 'exited'),
           HostConfig: { NetworkMode },
           Id,
           Names,
           Image,
+          Ports,
           Labels,
           NetworkSettings: {
             Networks: Object.fromEntries(

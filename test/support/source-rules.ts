@@ -36,7 +36,7 @@ export const LAYERS = 'lib config api linux cluster runtime dataplane services d
 );
 
 /** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
-export const SERVICE_PARTS = ['addresses', 'announce', 'catalog', 'discovery', 'dns', 'policy'];
+export const SERVICE_PARTS = ['addresses', 'announce', 'catalog', 'discovery', 'dns', 'policy', 'ports'];
 
 const FIREWALL_BASICS = [
   'dataplane/firewall/rules/',

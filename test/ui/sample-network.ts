@@ -71,6 +71,7 @@ export function sampleNetwork({
     health: isTroubled ? 'degraded' : 'healthy',
     term: 4,
     committed: 812,
+    ports: [],
     hosts,
     problems: sharedProblems(reports.map(({ name, problems }) => ({ name, problems: problems ?? [] }))),
     faults: findFaults(reports),

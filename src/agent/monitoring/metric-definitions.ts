@@ -173,6 +173,11 @@ export const METRICS = {
     'tsflannel_firewall_repairs_total',
     'Reconciliations that repaired firewall rules or settings changed by another program.',
   ),
+  portServed: gauge(
+    'tsflannel_port_served',
+    'Whether a port that this host forwards has a reachable target with a healthy container.',
+    'port',
+  ),
   conntrackEntries: gauge('tsflannel_conntrack_entries', "Entries in the host's conntrack table."),
   conntrackLimit: gauge(
     'tsflannel_conntrack_entries_limit',

@@ -159,6 +159,9 @@ function readingsOf(inputs: MetricInputs): Readonly<Record<MetricKey, Reading>> 
     repairs: [...inputs.repairs],
     firewallPasses: firewall,
     firewallRepairs: firewall.repairs,
+    portServed: agent.ports
+      ?.filter(({ state }) => state !== 'target' && state !== 'unknown')
+      .map(({ port, state }): Series => [port, Number(state === 'served')]),
     conntrackEntries: inputs.conntrack?.entries,
     conntrackLimit: inputs.conntrack?.limit,
     fastPathPackets:

@@ -27,6 +27,8 @@ import {
 } from './networks/networks.ts';
 import { byNetworkAndName, findService, removeService } from './networks/services.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
+import { forwardPorts, removeForwardedPorts } from './ports/port-changes.ts';
+import { describePorts, examinePort } from './ports/port-reports.ts';
 import { hostChecks, whyOnHost } from './queries/diagnoses.ts';
 import { hostStatus } from './queries/host-status.ts';
 import { listNames } from './reports/names.ts';
@@ -93,6 +95,10 @@ export function agentApi(agent: RunningAgent): AgentApi {
     serviceList: async () => listServices(agent).toSorted(byNetworkAndName),
     serviceInspect: async ({ service }) => findService(listServices(agent), service),
     serviceRemove: async (params, call) => removeService(asVoter(call), params),
+    portAdd: async (params, call) => forwardPorts(asVoter(call), params),
+    portList: async (_, call) => describePorts(asReader(call)),
+    portRemove: async (params, call) => removeForwardedPorts(asVoter(call), params),
+    portWhy: async (params, call) => examinePort(asReader(call), params),
     tokenCreate: async (params, call) => createToken(asVoter(call), params),
     tokenList: async () => read(listTokens),
     tokenRevoke: async ({ id }, call) => revokeToken(asVoter(call), id),

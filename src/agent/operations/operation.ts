@@ -30,6 +30,7 @@ import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
 import type { EgressKeeper } from '../../services/policy/egress/egress-keeper.ts';
 import type { Enforcer } from '../../services/policy/enforcer.ts';
+import type { Forwarder } from '../../services/ports/forwarder.ts';
 import type { LastList, ReportedList } from '../applications/last-list.ts';
 import type { ContainerResolvers } from '../container-resolvers.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
@@ -53,6 +54,7 @@ export interface RunningAgent {
   readonly services: {
     readonly catalog: Catalog;
     readonly enforcer: Enforcer;
+    readonly forwarder: Forwarder;
     readonly lastLists: {
       get(host: NodeId): LastList | undefined;
       remember(host: NodeId, reported: ReportedList): void;

@@ -20,6 +20,7 @@ import { HOST_SETTING_PROBLEMS } from './host-settings.ts';
 import { ISOLATION_PROBLEMS } from './isolation.ts';
 import { KERNEL_PROBLEMS } from './kernel.ts';
 import { PEER_PROBLEMS } from './peers.ts';
+import { PORT_PROBLEMS } from './ports.ts';
 import { PRECONDITION_PROBLEMS } from './preconditions.ts';
 import { RESTRICTION_PROBLEMS } from './restrictions.ts';
 import { ROUTE_PROBLEMS } from './routes.ts';
@@ -38,6 +39,7 @@ const DEFINITIONS = {
   ...ISOLATION_PROBLEMS,
   ...DOCKER_NETWORK_PROBLEMS,
   ...PEER_PROBLEMS,
+  ...PORT_PROBLEMS,
   ...PRECONDITION_PROBLEMS,
   ...RESTRICTION_PROBLEMS,
   ...EGRESS_PROBLEMS,

@@ -13,6 +13,8 @@ export const CAUSE_CODES = {
   'address-unconfirmed':
     'a container on an enforced network has a new address, which the host of the other end has not confirmed',
   'no-replica': 'the address belongs to a service without a running container',
+  'port-not-served':
+    'a forwarded port has no reachable target with a healthy container, or its entry keeps it',
   'link-down-here': "this host's interface to the other hosts is down",
   'wrong-address':
     'a host announces one address and is seen at another: public and private addresses are mixed, or NAT translates it',

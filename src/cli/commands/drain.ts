@@ -73,6 +73,7 @@ function effectSentences({
   remaining,
   missing = [],
   numberedNames = [],
+  forwardedPorts = [],
 }: DrainChange): readonly string[] {
   const sentences: string[] = [];
   const replaced = withdrawn.filter((name) => !remaining.includes(name));
@@ -90,6 +91,9 @@ function effectSentences({
     .map(({ container, ports }) => `${container} (${ports.join(', ')})`);
   if (published.length > 0)
     sentences.push(`Published ports that close with the host: ${published.join(', ')}`);
+  const forwarded = forwardedPorts.map(({ port, role }) => `${port} (last ${role})`);
+  if (forwarded.length > 0)
+    sentences.push(`Forwarded ports that close with the host: ${forwarded.join(', ')}`);
   return sentences;
 }
 

@@ -41,6 +41,7 @@ import {
 } from '../text/format.ts';
 import { networkStatusTexts } from '../text/network-status.ts';
 import type { Report } from '../text/output.ts';
+import { portStatusText } from '../text/port-text.ts';
 import { type WatchedReport, watchReports } from '../text/watch.ts';
 import { usageError } from '../usage-errors.ts';
 
@@ -110,6 +111,7 @@ function statusText(status: Status, paint: Paint): string {
   const parts = [overview(status, paint)];
   if (status.problems.length > 0) parts.push(problemList(shownProblems(status.problems), paint));
   if (status.networks !== undefined) parts.push(...networkStatusTexts(status.networks));
+  if (status.ports !== undefined) parts.push(portStatusText(status.ports));
   if (status.peers.length > 0) parts.push(peerTable(status.peers, paint));
   return [...parts, ...explanations(status).map((text) => wrap(text))].join('\n\n');
 }

@@ -39,6 +39,7 @@ export const why: CommandSpec = {
     'tsflannel why db:5432                       a TCP port',
     'tsflannel why db:5432 --from api            from that container',
     'tsflannel why db:5432 --host host-b         from another host',
+    'tsflannel why vps:25565                     a forwarded port',
   ],
   async run(context, [text = '']) {
     const answer = await askWhy(context, text, context.flags.get(FROM) ?? null, context.flags.get(HOST));

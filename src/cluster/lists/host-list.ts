@@ -9,8 +9,9 @@ import {
   SIDECARS_MAX,
 } from '../../config/limits.ts';
 import { cached, NONE } from '../../lib/immutable.ts';
-import { openObject, type Parsed } from '../../lib/strict-json.ts';
+import { openObject, optional, type Parsed } from '../../lib/strict-json.ts';
 import { digestOf, recordDigest, sizeOf } from '../state/digest.ts';
+import { type Publication, publications } from '../state/forwarded-ports.ts';
 import {
   allowedIdentities,
   applyIdentityChanges,
@@ -29,6 +30,7 @@ import {
   type OwnedNameKey,
 } from '../state/names.ts';
 import type { NodeId } from '../state/node-id.ts';
+import { allowedPublications } from '../state/port-commands.ts';
 import { allowedGroups, countSidecars, fitsContainer, type LabelGroup } from '../state/shared-labels.ts';
 import type { ClusterState } from '../state/state.ts';
 
@@ -43,14 +45,24 @@ export interface HostList extends HostNames {
   readonly groups: readonly LabelGroup[];
   /** The containers on networks with a policy, in the order of their addresses. */
   readonly identities: readonly ContainerIdentity[];
+  /** The ports that are forwarded to the host, and that its containers publish. */
+  readonly publications: readonly Publication[];
 }
 
-export const EMPTY_LIST: HostList = { containers: NONE, ownedNames: NONE, groups: NONE, identities: NONE };
+export const EMPTY_LIST: HostList = {
+  containers: NONE,
+  ownedNames: NONE,
+  groups: NONE,
+  identities: NONE,
+  publications: NONE,
+};
 
 export const listChanges = openObject({
   names: openObject(NAMES_DIFFERENCE),
   labels: openObject(LABEL_CHANGES),
   identities: openObject(IDENTITY_CHANGES),
+  /** All of them, if any has changed. */
+  publications: optional(publications),
 });
 export type ListChanges = Parsed<typeof listChanges>;
 
@@ -61,6 +73,7 @@ export function loggedList(state: ClusterState | null, host: NodeId): HostList {
     ownedNames: state?.services.get(host) ?? NONE,
     groups: state?.labels.get(host) ?? NONE,
     identities: state?.identities.get(host) ?? NONE,
+    publications: state?.publications.get(host) ?? NONE,
   };
 }
 
@@ -70,12 +83,20 @@ const groupsDigest = cached((groups: HostList['groups']) =>
 );
 
 /** A digest for each part of a list. The parts reach the log separately. */
-export function partDigests({ containers, ownedNames, groups, identities }: HostList): readonly string[] {
+export function partDigests({
+  containers,
+  ownedNames,
+  groups,
+  identities,
+  publications,
+}: HostList): readonly string[] {
   return [
     recordsDigest(containers),
     recordDigest(ownedNames),
     groupsDigest(groups),
     recordsDigest(identities),
+    // Agents below feature level 10 know no such part.
+    ...(publications.length > 0 ? [recordsDigest(publications)] : []),
   ];
 }
 
@@ -88,12 +109,13 @@ export function areSameLists(a: HostList, b: HostList): boolean {
     recordsDigest(a.containers) === recordsDigest(b.containers) &&
     recordDigest(a.ownedNames) === recordDigest(b.ownedNames) &&
     groupsDigest(a.groups) === groupsDigest(b.groups) &&
-    recordsDigest(a.identities) === recordsDigest(b.identities)
+    recordsDigest(a.identities) === recordsDigest(b.identities) &&
+    recordsDigest(a.publications) === recordsDigest(b.publications)
   );
 }
 
-export function hasContainers({ containers, groups, identities }: HostList): boolean {
-  return containers.length + groups.length + identities.length > 0;
+export function hasContainers({ containers, groups, identities, publications }: HostList): boolean {
+  return containers.length + groups.length + identities.length + publications.length > 0;
 }
 
 export function isEmpty(list: HostList): boolean {
@@ -115,15 +137,22 @@ export function changesBetween(before: HostList, after: HostList): ListChanges {
     names: nameChanges(before, after),
     labels: labelChanges(before.groups, after.groups),
     identities: identityChanges(before.identities, after.identities),
+    ...(recordsDigest(before.publications) !== recordsDigest(after.publications) && {
+      publications: after.publications,
+    }),
   };
 }
 
-export function applyChanges(before: HostList, { names, labels, identities }: ListChanges): HostList {
+export function applyChanges(
+  before: HostList,
+  { names, labels, identities, publications }: ListChanges,
+): HostList {
   return {
     containers: applyDifference(before.containers, names),
     ownedNames: names.services ?? before.ownedNames,
     groups: applyLabelChanges(before.groups, labels),
     identities: applyIdentityChanges(before.identities, identities),
+    publications: publications ?? before.publications,
   };
 }
 
@@ -146,5 +175,6 @@ export function allowedPart(state: ClusterState, host: NodeId, list: HostList): 
     ownedNames: list.ownedNames,
     groups: allowedGroups(state, host, list.groups),
     identities: allowedIdentities(state, host, list.identities),
+    publications: allowedPublications(state, host, list.publications),
   };
 }

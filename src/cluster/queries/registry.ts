@@ -5,9 +5,11 @@
  */
 import { whyAnswer } from '../../api/answers.ts';
 import { reportedCheck } from '../../api/checks.ts';
+import { portConnection, portStatus } from '../../api/ports.ts';
 import { WIREGUARD_OBSTACLES } from '../../api/problems/kernel.ts';
 import { status } from '../../api/status.ts';
 import { hostView, whyFields } from '../../api/why.ts';
+import { FORWARDED_PORTS_MAX } from '../../config/ports.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { withoutControls } from '../../lib/printable.ts';
 import {
@@ -28,6 +30,7 @@ import {
   text,
   type Variant,
 } from '../../lib/strict-json.ts';
+import { portRanges } from '../state/forwarded-ports.ts';
 import { port, replicaId } from '../state/member.ts';
 import { networkId } from '../state/named-network.ts';
 import { containerReport, flowReport, networkReport, rangesReport } from './reports.ts';
@@ -105,6 +108,23 @@ export const HOST_QUERIES = {
     request: { index: integer(0) },
     response: openObject({ isApplied: boolean }),
     timeoutMs: 4_000,
+    needsOpenSession: true,
+  },
+  /** What uses these ports on the host, and what keeps it from having the tunnel for forwarded ports. */
+  'port-check': {
+    allowed: 'voter',
+    request: { ports: portRanges, isTarget: boolean },
+    response: forTerminal(openObject({ uses: nullable(string), obstacle: nullable(string) })),
+    timeoutMs: 5_000,
+  },
+  /** The host's forwarded ports, once it follows the log up to `index`. An entry tests the TCP port `connectTo`. */
+  ports: {
+    allowed: 'member',
+    request: { index: integer(0), connectTo: optional(port) },
+    response: forTerminal(
+      openObject({ ports: list(portStatus, FORWARDED_PORTS_MAX), connection: portConnection }),
+    ),
+    timeoutMs: 12_000,
     needsOpenSession: true,
   },
   /** What a learner may know of the host's containers. */

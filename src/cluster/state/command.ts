@@ -34,6 +34,7 @@ import {
 } from '../../lib/strict-json.ts';
 import { CA_RECORD } from './ca.ts';
 import { flannelHost } from './flannel-host.ts';
+import { PORT_HOSTS, portMappings, portRanges, publications } from './forwarded-ports.ts';
 import { IDENTITY_CHANGES } from './identities.ts';
 import { LABEL_CHANGES } from './label-changes.ts';
 import { type ClusterTime, clusterTime, type LeaseAttributes, lease, leaseAttributes } from './lease.ts';
@@ -144,6 +145,11 @@ const COMMANDS = {
   /** Starts the removal of a named network. Its range stays reserved until every host has confirmed the removal. */
   'network-remove': { id: networkId },
   'network-confirm-removal': { nodeId, id: networkId },
+  /** Forwards these ports, in place of any with the same numbers. */
+  'port-add': { ports: portMappings, ...PORT_HOSTS },
+  'port-remove': { ports: portRanges },
+  /** Replaces what a target says of the ports that are forwarded to it. */
+  'set-publications': { nodeId, publications },
 };
 
 /** A command before the leader has stamped it with the cluster time. */
@@ -181,6 +187,7 @@ const RESULTS = {
   'network-created': { network: namedNetwork },
   'network-updated': { network: namedNetwork },
   'network-removed': {},
+  'ports-set': {},
   /** The command was refused and has changed nothing. */
   refused: {
     refusal: object({
@@ -238,6 +245,10 @@ export function commandVersion(command: Proposal): number {
     case 'member-drain':
     case 'release-address':
       return 9;
+    case 'port-add':
+    case 'port-remove':
+    case 'set-publications':
+      return 10;
     case 'set-names':
       return levelOfNames(command);
     case 'set-config':

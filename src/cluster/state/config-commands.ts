@@ -11,6 +11,7 @@ import { canonicalJson } from '../../lib/strict-json.ts';
 import type { CommandOf } from './command.ts';
 import { type Lease, leaseFits, subnetsOf } from './lease.ts';
 import { overlapWithNetworks } from './network-commands.ts';
+import { conflictWithPorts } from './port-commands.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 /** Sets the network configuration without changing any lease. A host whose lease no longer fits acquires a new one. */
@@ -19,7 +20,7 @@ export function setConfig(state: ClusterState, command: CommandOf<'set-config'>)
   if (canonicalJson(config) === canonicalJson(state.config))
     return { state, result: { kind: 'config-set', revision: state.configRevision } };
   if (expectedRevision !== state.configRevision) return configChanged(state, expectedRevision);
-  const overlap = overlapWithNetworks(state, config);
+  const overlap = overlapWithNetworks(state, config) ?? conflictWithPorts(state, config);
   if (overlap !== null) return overlap;
   const moving = movedBy(config, state);
   if (moving.length > 0 && !moveLeases) return movesLeases(state, moving);

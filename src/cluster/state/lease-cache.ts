@@ -24,6 +24,7 @@ import {
   unlessMalformed,
 } from '../../lib/strict-json.ts';
 import { clusterId, epoch } from './command.ts';
+import { portsView } from './forwarded-ports.ts';
 import { lease } from './lease.ts';
 import { hasOptions, networksView } from './named-network.ts';
 import { nodeId } from './node-id.ts';
@@ -43,6 +44,7 @@ const CACHE = {
     peers: list(lease, LEASES_MAX),
     memberIps: list(ip, LEASES_MAX),
     networks: optional(networksView),
+    ports: optional(portsView),
   }),
 };
 export type LeaseCache = ObjectOf<typeof CACHE>;
@@ -77,9 +79,10 @@ export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<
 
 /**
  * The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named
- * networks, 5 services and network options, 6 restrictions, 7 those of feature level 10.
+ * networks, 5 services and network options, 6 restrictions, 7 those of feature level 10 and forwarded ports.
  */
-function formatVersion({ config, draining, networks }: LeaseCache['snapshot']): number {
+function formatVersion({ config, draining, networks, ports }: LeaseCache['snapshot']): number {
+  if (ports !== undefined) return 7;
   if (networks?.list.some((network) => newerRestriction(network) !== null)) return 7;
   if (networks?.list.some(hasRestrictions)) return 6;
   if (networks?.withServices !== undefined || networks?.list.some(hasOptions)) return 5;

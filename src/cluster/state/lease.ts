@@ -27,6 +27,7 @@ import {
   type Parser,
   text,
 } from '../../lib/strict-json.ts';
+import type { PortsView } from './forwarded-ports.ts';
 import type { NetworksView } from './named-network.ts';
 import { nodeId } from './node-id.ts';
 
@@ -199,4 +200,6 @@ export interface LeaseSnapshot<Config> {
   readonly memberIps: readonly Ip[];
   /** The named networks; left out if there are none. */
   readonly networks?: NetworksView;
+  /** The forwarded ports; left out if there are none. */
+  readonly ports?: PortsView;
 }

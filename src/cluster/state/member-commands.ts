@@ -12,6 +12,7 @@ import { locationOf, type Member, type MemberProfile, nodeIdOf } from './member.
 import { sliceOf } from './named-network.ts';
 import { applyDifference, exceedsLimits, type NamedContainer, withHost } from './names.ts';
 import type { NodeId } from './node-id.ts';
+import { portsWithout } from './port-commands.ts';
 import {
   answerTo,
   type ClusterState,
@@ -52,6 +53,8 @@ export function bootstrap(command: CommandOf<'bootstrap'>, index: number): Outco
     serviceAddresses: [],
     labels: new Map(),
     identities: new Map(),
+    ports: [],
+    publications: new Map(),
     answers: [],
     ca: { certificates: caCertificates, holders: [first.replicaId] },
   };
@@ -108,6 +111,7 @@ export function newEpoch(
     services: withHost(new Map(), member.nodeId, state.services.get(member.nodeId) ?? []),
     labels: withHost(new Map(), member.nodeId, state.labels.get(member.nodeId) ?? []),
     identities: withHost(new Map(), member.nodeId, state.identities.get(member.nodeId) ?? []),
+    publications: withHost(new Map(), member.nodeId, state.publications.get(member.nodeId) ?? []),
     ca: { certificates: caCertificates, holders: [replicaId] },
   };
   return { state: next, member };
@@ -217,6 +221,8 @@ export function removeMember(
     services: withHost(state.services, nodeId, []),
     labels: withHost(state.labels, nodeId, []),
     identities: withHost(state.identities, nodeId, []),
+    ports: portsWithout(state, nodeId),
+    publications: withHost(state.publications, nodeId, []),
   };
   const held = leasesHeldBy(state, nodeId);
   if (keepsLease)

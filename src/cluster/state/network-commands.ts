@@ -92,7 +92,7 @@ export function creationError(state: ClusterState, name: string): UserError | nu
   return null;
 }
 
-function unsupportedBy({ EnableIPv4, Backend }: NetworkConfig): string | null {
+export function unsupportedBy({ EnableIPv4, Backend }: NetworkConfig): string | null {
   if (Backend.Type === 'alloc') return 'the alloc backend routes no traffic';
   return EnableIPv4 ? null : 'they need IPv4, and "EnableIPv4" is false';
 }
@@ -190,11 +190,14 @@ function awaitingOnly(network: NamedNetwork, isAwaited: (host: NodeId) => boolea
  * an absent host's slices stay reserved as its subnet does. A cluster without named networks has no slots.
  */
 export function updateSlots(before: ClusterState, state: ClusterState): ClusterState {
-  if (state.networks.length === 0) return state.slots.size === 0 ? state : { ...state, slots: new Map() };
-  if (state.leases === before.leases && state.networks === before.networks) return state;
+  const hasPorts = state.ports.length > 0;
+  if (state.networks.length === 0 && !hasPorts)
+    return state.slots.size === 0 ? state : { ...state, slots: new Map() };
+  if (state.leases === before.leases && state.networks === before.networks && state.ports === before.ports)
+    return state;
   const slots = slotsOfHolders(state);
   const networks = state.networks.flatMap((network) => awaitingOnly(network, (host) => slots.has(host)));
-  return { ...state, networks, slots: networks.length === 0 ? new Map() : slots };
+  return { ...state, networks, slots: networks.length === 0 && !hasPorts ? new Map() : slots };
 }
 
 /** The slots of all hosts with a lease: the slot that a host has already, or else the lowest free one. */
@@ -284,7 +287,7 @@ export function pruneLists(before: ClusterState, state: ClusterState): ClusterSt
   };
 }
 
-function pruned<T>(
+export function pruned<T>(
   lists: ReadonlyMap<NodeId, readonly T[]>,
   allowedPart: (host: NodeId, list: readonly T[]) => readonly T[],
 ): ReadonlyMap<NodeId, readonly T[]> {

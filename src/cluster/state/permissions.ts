@@ -27,6 +27,7 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'set-labels':
     case 'change-labels':
     case 'change-identities':
+    case 'set-publications':
     case 'assign-addresses':
     case 'network-confirm-removal':
     case 'member-remove':
@@ -47,6 +48,8 @@ export function authorize(command: Proposal, sender: Sender): UserError | null {
     case 'network-create':
     case 'network-update':
     case 'network-remove':
+    case 'port-add':
+    case 'port-remove':
       return userError(
         'not-a-voter',
         EXIT.refused,

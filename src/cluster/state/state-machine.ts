@@ -16,6 +16,7 @@ import { toClusterTime } from './lease.ts';
 import * as leases from './lease-commands.ts';
 import * as members from './member-commands.ts';
 import * as networks from './network-commands.ts';
+import { addPorts, removePorts, setPublications } from './port-commands.ts';
 import { assignAddresses, releaseAddress, updateServices } from './service-addresses.ts';
 import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
 
@@ -132,6 +133,12 @@ function handle(state: ClusterState, command: Command): Outcome {
       return networks.removeNetwork(state, command);
     case 'network-confirm-removal':
       return networks.confirmRemoval(state, command);
+    case 'port-add':
+      return addPorts(state, command);
+    case 'port-remove':
+      return removePorts(state, command);
+    case 'set-publications':
+      return setPublications(state, command);
   }
 }
 

@@ -37,6 +37,7 @@ import {
 } from '../../lib/strict-json.ts';
 import { caRecord } from './ca.ts';
 import { type CommandResult, clusterId, epoch, featureLevel, requestId, revision } from './command.ts';
+import { forwardedPorts, involves, type PortsView, publications } from './forwarded-ports.ts';
 import { history } from './history.ts';
 import { containerIdentities } from './identities.ts';
 import { addTime, clusterTime, type Lease, type LeaseSnapshot, lease, leaseKey, subnetsOf } from './lease.ts';
@@ -97,7 +98,7 @@ const STATE = {
   services: byHost('keys', ownedNameKeys),
   /** The named networks, the oldest first. No two ranges overlap. Empty below feature level 7. */
   networks: optional(namedNetworks),
-  /** The slot of each host that holds a lease. Empty while there are no named networks. */
+  /** The slot of each host that holds a lease. Empty while there are neither named networks nor forwarded ports. */
   slots: optional(mapOf(hostSlot, LEASES_MAX, (one) => [one.nodeId, one.slot])),
   /** The addresses of services, the oldest first. Empty below feature level 8. */
   serviceAddresses: optional(serviceAddresses),
@@ -105,6 +106,9 @@ const STATE = {
   labels: byHost('groups', labelGroups),
   /** The containers of each host on networks with a policy. Empty below feature level 9. */
   identities: byHost('containers', containerIdentities),
+  /** The forwarded ports in ascending order, and what their targets say of them. Empty below feature level 10. */
+  ports: optional(forwardedPorts),
+  publications: byHost('ports', publications),
 };
 export type ClusterState = Required<ObjectOf<typeof STATE>>;
 
@@ -183,12 +187,19 @@ export function view(state: ClusterState, nodeId: NodeId): LeaseSnapshot<Network
     peers: peers.sort((a, b) => (leaseKey(a) < leaseKey(b) ? -1 : 1)),
     memberIps: memberIps(state),
     ...(state.networks.length > 0 && { networks: networksOf(state) }),
+    ...(state.ports.length > 0 && { ports: portsOf(state) }),
   };
 }
 
 function networksOf({ networks, slots, serviceAddresses }: ClusterState): NetworksView {
   const withServices = [...new Set(serviceAddresses.map(({ network }) => network))];
   return { list: networks, slots: slotList(slots), ...(withServices.length > 0 && { withServices }) };
+}
+
+function portsOf({ ports, slots, members }: ClusterState): PortsView {
+  const isInvolved = (host: NodeId): boolean =>
+    members.has(host) && ports.some((port) => involves(port, host));
+  return { list: ports, slots: slotList(slots).filter((slot) => isInvolved(slot.nodeId)) };
 }
 
 function slotList(slots: ClusterState['slots']): readonly HostSlot[] {
@@ -310,6 +321,8 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
     serviceAddresses: stored.serviceAddresses ?? [],
     labels: stored.labels ?? new Map(),
     identities: stored.identities ?? new Map(),
+    ports: stored.ports ?? [],
+    publications: stored.publications ?? new Map(),
   };
   if (Buffer.compare(encodeState(state), bytes) !== 0) throw new DecodeError('not in canonical form');
   return state;
@@ -320,7 +333,18 @@ export function decodeState(bytes: Uint8Array): ClusterState | null {
  * that iterates over a map gives the same result on a replica that started from a snapshot.
  */
 function plain(whole: ClusterState): object {
-  const { names, services, networks, slots, serviceAddresses, labels, identities, ...state } = whole;
+  const {
+    names,
+    services,
+    networks,
+    slots,
+    serviceAddresses,
+    labels,
+    identities,
+    ports,
+    publications,
+    ...state
+  } = whole;
   return {
     ...state,
     // Empty fields of later feature levels are left out, because members that do not support them yet read this snapshot, too.
@@ -331,6 +355,10 @@ function plain(whole: ClusterState): object {
     ...(labels.size > 0 && { labels: [...labels].map(([id, groups]) => ({ nodeId: id, groups })) }),
     ...(identities.size > 0 && {
       identities: [...identities].map(([id, containers]) => ({ nodeId: id, containers })),
+    }),
+    ...(ports.length > 0 && { ports, slots: slotList(slots) }),
+    ...(publications.size > 0 && {
+      publications: [...publications].map(([id, all]) => ({ nodeId: id, ports: all })),
     }),
     members: [...state.members.values()],
     tokens: [...state.tokens.values()],

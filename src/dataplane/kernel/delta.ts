@@ -364,17 +364,19 @@ function isNeeded({ family, onlyBesideForeign }: Rule, found: readonly ActualRul
   return !onlyBesideForeign || found.some((other) => other.family === family && !isOurRule(other));
 }
 
-/** Moves a routing rule for probes ahead of any foreign rules that would send the probes to the main table. */
+/** Moves a routing rule for probes or forwarded ports ahead of any foreign rules that would send their packets to the main table. */
 function aheadOfDiversions(rule: Rule, found: readonly ActualRule[]): Rule {
-  if (rule.table === MAIN_TABLE) return rule;
+  if (rule.table === MAIN_TABLE && rule.iif === undefined) return rule;
+  // The rule for an interface is an exception to those for marks, and stays before them.
+  const lead = rule.iif === undefined ? 1 : 2;
   const diverting = found.filter((other) => other.family === rule.family && divertsProbes(other));
-  const priority = Math.min(rule.priority, ...diverting.map((other) => other.priority - 1));
+  const priority = Math.min(rule.priority, ...diverting.map((other) => other.priority - lead));
   return { ...rule, priority: Math.max(priority, RULE_PRIORITY_MIN) };
 }
 
 /** A rule's key. It has all fields, because a rule is never changed, only added and deleted. */
-function ruleKey({ family, priority, to, mark, mask, table }: Rule): string {
-  return `${family} ${priority} ${to} ${mark}/${mask} ${table}`;
+function ruleKey({ family, priority, to, iif, mark, mask, table }: Rule): string {
+  return `${family} ${priority} ${to} ${iif} ${mark}/${mask} ${table}`;
 }
 
 function sameRoute(wanted: Route, found: ActualRoute): boolean {
@@ -385,7 +387,8 @@ function sameRoute(wanted: Route, found: ActualRoute): boolean {
     wanted.iface === found.iface &&
     wanted.onlink === found.onlink &&
     wanted.src === found.src &&
-    wanted.mtu === found.mtu
+    wanted.mtu === found.mtu &&
+    wanted.isMtuLocked === found.isMtuLocked
   );
 }
 

@@ -60,6 +60,7 @@ export interface AgentState
     | 'ready'
     | 'routes'
     | 'networks'
+    | 'ports'
     | 'encryption'
     | 'relayedBytes'
     | 'fastPath'

@@ -33,6 +33,7 @@ export function buildStatus(agent: AgentState): Status {
     lease: agent.lease,
     routes: agent.routes,
     ...(agent.networks && { networks: agent.networks }),
+    ...(agent.ports && { ports: agent.ports }),
     encryption: agent.encryption ?? null,
     ...(agent.relayedBytes !== undefined && { relayedBytes: agent.relayedBytes }),
     ...(agent.fastPath && { fastPath: agent.fastPath }),

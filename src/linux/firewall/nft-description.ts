@@ -11,6 +11,8 @@ export const TABLE_NAMES = [
   'tsflannel-egress',
   'tsflannel-policy',
   'tsflannel-services',
+  'tsflannel-ports',
+  'tsflannel-transit',
   'tsflannel-relay',
   'tsflannel-fast',
   'tsflannel-fast6',
@@ -23,6 +25,7 @@ export const CONTAINER_TABLES: readonly TableName[] = [
   'tsflannel-names',
   'tsflannel-policy',
   'tsflannel-services',
+  'tsflannel-ports',
 ];
 
 /** The name that a table has for a moment while it is replaced in steps (stepwise-load.ts). */
@@ -79,6 +82,11 @@ export function filterChain(
   rules: readonly string[],
 ): Chain {
   return { name, base: { type: 'filter', hook, priority }, rules };
+}
+
+/** A base chain of type nat. */
+export function natChain(name: ObjectName, hook: string, priority: string, rules: readonly string[]): Chain {
+  return { name, base: { type: 'nat', hook, priority }, rules };
 }
 
 /** A chain that rules jump to. */

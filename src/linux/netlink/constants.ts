@@ -109,7 +109,7 @@ export const RTA = {
   encap: 22,
   nhId: 30,
 } as const;
-export const RTAX = { mtu: 2 } as const;
+export const RTAX = { lock: 1, mtu: 2 } as const;
 export const RTN = {
   unspec: 0,
   unicast: 1,

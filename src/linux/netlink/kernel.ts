@@ -338,6 +338,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       onlink: (route.flags & RTNH_F.onlink) !== 0,
       src: route.src,
       mtu: route.mtu,
+      ...(route.isMtuLocked && { isMtuLocked: true }),
       metric: route.metric,
       protocol: route.protocol,
       plain: route.plain,

@@ -8,6 +8,7 @@ import { type Cidr, cidrOf } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFromBytes, toIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, VxlanParameters } from '../../lib/net/link.ts';
 import { type Mac, macFromBytes } from '../../lib/net/mac.ts';
+import { TRANSIT_DEVICE } from '../desired-state.ts';
 import type { ActualRule } from '../kernel.ts';
 import { type Attributes, attributeEnd, attributes, attributeType, textOf } from './codec.ts';
 import {
@@ -118,6 +119,7 @@ export interface RouteMessage {
   readonly src: Ip | null;
   readonly metric: number;
   readonly mtu: number | null;
+  readonly isMtuLocked?: true;
   /** False for a route with several next hops, other metrics than the MTU, or an expiry. */
   readonly plain: boolean;
 }
@@ -134,6 +136,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
   let src: Ip | null = null;
   let index: number | null = null;
   let mtu: number | null = null;
+  let isMtuLocked = false;
   let metric = 0;
   let table = u8(data, 4);
   // A route that matches on a source prefix is unlike ours, and so not `plain`.
@@ -163,7 +166,8 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
       case RTA.metrics: {
         const metrics = attributes(data.subarray(start, end));
         mtu = number(metrics, RTAX.mtu);
-        plain &&= metrics.size === (mtu === null ? 0 : 1);
+        isMtuLocked = number(metrics, RTAX.lock) === 1 << RTAX.mtu;
+        plain &&= metrics.size === Number(mtu !== null) + Number(isMtuLocked);
         break;
       }
       case RTA.cacheInfo:
@@ -193,6 +197,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
     src,
     metric,
     mtu,
+    ...(isMtuLocked && { isMtuLocked }),
     plain,
   };
 }
@@ -206,17 +211,20 @@ export function decodeRule(data: Buffer): ActualRule | null {
   const found = attributes(data, RULE_BYTES);
   const selects = [u8(data, 2), u8(data, 3)].some((value) => value !== 0);
   const to = address(found, FRA.dst);
+  const iif = text(found, FRA.iifName);
   const suppress = number(found, FRA.suppressPrefixLength) ?? NO_PREFIX;
   return {
     family: u8(data, 0) === AF.inet ? 4 : 6,
     priority: number(found, FRA.priority) ?? 0,
     to: to && cidrOf(to, u8(data, 1)),
+    ...(iif === TRANSIT_DEVICE && { iif }),
     mark: number(found, FRA.mark) ?? 0,
     mask: number(found, FRA.mask) ?? 0,
     table: number(found, FRA.table) ?? u8(data, 4),
     protocol: byte(found, FRA.protocol) ?? 0,
     plain:
       !selects &&
+      (iif === null || iif === TRANSIT_DEVICE) &&
       u8(data, 7) === FR_ACT.toTable &&
       (u32(data, 8) & FIB_RULE_INVERT) === 0 &&
       suppress === NO_PREFIX &&
@@ -227,7 +235,6 @@ export function decodeRule(data: Buffer): ActualRule | null {
 const FIB_RULE_INVERT = 0x2;
 const NO_PREFIX = 0xffff_ffff;
 const OTHER_SELECTORS = [
-  FRA.iifName,
   FRA.goto,
   FRA.tunnel,
   FRA.suppressInterfaceGroup,

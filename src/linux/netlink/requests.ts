@@ -263,7 +263,11 @@ function setRoute(route: Route, index: number | null, flags: number): Request {
       writer.u32(route.onlink ? RTNH_F.onlink : 0);
       routeKey(writer, table, cidrBase(dst), route.metric, index, via);
       if (src !== null) attributeIp(writer, RTA.prefsrc, src);
-      if (mtu !== null) writer.nested(RTA.metrics, () => writer.attributeU32(RTAX.mtu, mtu));
+      if (mtu !== null)
+        writer.nested(RTA.metrics, () => {
+          if (route.isMtuLocked) writer.attributeU32(RTAX.lock, 1 << RTAX.mtu);
+          writer.attributeU32(RTAX.mtu, mtu);
+        });
     },
   };
 }
@@ -288,12 +292,13 @@ function deleteRoute(
 }
 
 /** Describes a tsflannel rule. The kernel compares the protocol when it deletes a rule, so no foreign one can match. */
-function ruleBody({ family, priority, to, mark, mask, table }: Rule): Request['write'] {
+function ruleBody({ family, priority, to, iif, mark, mask, table }: Rule): Request['write'] {
   return (writer) => {
     writer.u8x4(ADDRESS_FAMILY[family], to === null ? 0 : cidrLength(to), 0, 0);
     writer.u8x4(0, 0, 0, FR_ACT.toTable);
     writer.u32(0);
     if (to !== null) attributeIp(writer, FRA.dst, cidrBase(to));
+    if (iif !== undefined) writer.attributeText(FRA.iifName, iif);
     writer.attributeU32(FRA.priority, priority);
     writer.attributeU32(FRA.mark, mark);
     writer.attributeU32(FRA.mask, mask);

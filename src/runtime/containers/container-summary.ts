@@ -4,6 +4,7 @@ import { CONTAINER_HEALTHS, type Container, type PublishedPort } from '../../api
 import { PORTS_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { array, boolean, Fields, integer, type Parser, unlessMalformed } from '../../lib/strict-json.ts';
 import { optionalField, section, word } from '../engine/engine-fields.ts';
+import { type PortBinding, parseBindings } from './port-bindings.ts';
 
 export interface ContainerSummary {
   readonly image: string | null;
@@ -16,6 +17,8 @@ export interface ContainerSummary {
   readonly ports: readonly PublishedPort[];
   /** Set if one of them is published on another address than loopback. */
   readonly isExposed?: true;
+  /** All of them in IPv4, as ranges; left out if there are none. */
+  readonly bindings?: readonly PortBinding[];
 }
 
 /** Reads an entry of /containers/json, whose status reads "Up 2 hours (healthy)" or "Exited (137) 5 seconds ago". */
@@ -26,7 +29,9 @@ export function listedSummary(value: unknown): ContainerSummary {
   const published = lenient(fields, 'Ports', array(parsePort))?.flat() ?? [];
   // A port is listed once for each address family.
   const ports = new Map(published.map((port) => [`${port.hostPort}/${port.protocol}`, port]));
+  const bindings = lenient(new Fields(value), 'Ports', parseBindings) ?? [];
   return {
+    ...(bindings.length > 0 && { bindings }),
     image: lenient(fields, 'Image', word) ?? null,
     health: healthOf(/\((?:health: )?(\w+)\)$/.exec(status)?.[1]),
     exitCode: exitCode === undefined ? null : Number(exitCode),

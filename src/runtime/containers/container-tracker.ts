@@ -99,13 +99,21 @@ export class ContainerTracker {
    * Inspects the listed containers that matter to the container network. Returns those that cannot be inspected: they keep
    * what the list says, and are tried again at the next read. Throws EngineError.
    */
-  async finishRead(list: {
-    readonly containers: readonly ListedContainer[];
-    readonly networks: readonly EngineNetwork[];
-  }): Promise<readonly UnreadableObject[]> {
+  async finishRead(
+    list: {
+      readonly containers: readonly ListedContainer[];
+      readonly networks: readonly EngineNetwork[];
+    },
+    inspectsPublishers = false,
+  ): Promise<readonly UnreadableObject[]> {
     // A container that has stopped since keeps its names, and tells how it has ended.
     const known = this.containers.flatMap(({ id, details }) => (details === null ? [] : id));
-    const wanted = new Set([...worthInspecting(list.containers, list.networks), ...known]);
+    const publishers = inspectsPublishers ? list.containers.filter(({ summary }) => summary?.isExposed) : [];
+    const wanted = new Set([
+      ...publishers.map(({ id }) => id),
+      ...worthInspecting(list.containers, list.networks),
+      ...known,
+    ]);
     const results = await this.#inspector.inspect(list.containers.filter(({ id }) => wanted.has(id)));
     const containers: EngineContainer[] = [];
     const unreadable: UnreadableObject[] = [];

@@ -22,6 +22,7 @@ interface EngineSessionOptions {
   readonly client: EngineClient;
   readonly runtime: Runtime;
   readonly keepsLabels: () => boolean;
+  readonly inspectsPublishers: () => boolean;
   /** Whether the host has another runtime by now. */
   readonly isReplaced: () => boolean;
   /** Awaits a read, and reports it if it fails or is late. */
@@ -199,7 +200,7 @@ export class EngineSession implements AsyncDisposable {
     const gapMs = Math.max(READ_GAP_MS_MIN, READ_GAP_FACTOR * (performance.now() - beganMs));
     this.#readNotBeforeMs = performance.now() + Math.min(gapMs, READ_GAP_MS_MAX);
 
-    const uninspected = await this.#tracker.finishRead(listed);
+    const uninspected = await this.#tracker.finishRead(listed, this.#options.inspectsPublishers());
     const unreadable = [...listed.unreadable, ...uninspected];
     const { stuck, isCurrent } = this.#tracker;
     // No event tells when a late container begins to count as stuck.

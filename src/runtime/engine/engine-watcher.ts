@@ -31,6 +31,8 @@ interface EngineWatcherOptions {
   readonly onEvent?: (event: EngineEvent) => void;
   /** Whether the next read should keep all labels of the inspected containers. */
   readonly keepsLabels?: () => boolean;
+  /** Whether the health and stop signal of every container with a published port matter. */
+  readonly inspectsPublishers?: () => boolean;
   /** Replaces the query to systemd in tests. */
   readonly isRunning?: typeof isEngineRunning;
 }
@@ -147,6 +149,7 @@ export class EngineWatcher implements AsyncDisposable {
       client,
       runtime,
       keepsLabels: () => this.#options.keepsLabels?.() ?? false,
+      inspectsPublishers: () => this.#options.inspectsPublishers?.() ?? false,
       isReplaced: () => this.#options.socket().path !== socket.path,
       supervise: (read, closing) => this.#try(this.#awaitRead(read), closing),
       onConnect: (info) => {

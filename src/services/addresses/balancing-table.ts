@@ -6,19 +6,19 @@
  */
 import { ANY_BRIDGE } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/drop-record.ts';
+import { REFUSAL, REFUSE_CHAIN, RETRY_CHAIN, RETRY_SETS } from '../../dataplane/firewall/rules/resets.ts';
 import { cached, concat } from '../../lib/immutable.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
 import {
-  type Chain,
   filterChain,
   type NamedSet,
-  type ObjectName,
+  natChain,
   regularChain,
   type Table,
 } from '../../linux/firewall/nft-description.ts';
-import { expiringSet, growingSet, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
+import { growingSet, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 
 export const SERVICES_TABLE = 'tsflannel-services';
 
@@ -48,11 +48,6 @@ export interface BalancedService {
 const DNAT_PRIORITY = '-111';
 /** Before the isolation table, whose source NAT would decide otherwise. */
 const SNAT_PRIORITY = 'srcnat - 3';
-/** How long a replica's resets to a new connection are dropped. Linux repeats a SYN after one and after three seconds at the latest. */
-const RETRY_TIME = '2s500ms';
-const RETRIES_MAX = 65_536;
-/** A client's address and port. */
-const CLIENT = 'ipv4_addr . inet_service';
 /**
  * A replica's segment outside the TCP window is invalid to conntrack, and misses the NAT. The client, or this host
  * if it masquerades, knows no such connection and sends a reset, which the replica would accept. Dropping that
@@ -81,13 +76,11 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
     growingSet('tsf-loops', 'ipv4_addr . ipv4_addr', concat(parts.map(({ loops }) => loops))),
     growingSet('tsf-replicas', 'ipv4_addr', concat(parts.map(({ replicas }) => replicas))),
     portRecord(UNSERVED_SET).set,
-    expiringSet('tsf-refused', CLIENT, RETRIES_MAX, 'timeout 10s'),
-    expiringSet('tsf-retrying', CLIENT, RETRIES_MAX, `timeout ${RETRY_TIME}`),
+    ...RETRY_SETS,
   ];
   const chains = [
     ...parts.map(({ chain }) => chain),
-    // The kernel limits the rate of ICMP errors, but not of resets.
-    regularChain('tsf-refuse', ['meta l4proto tcp reject with tcp reset', 'reject']),
+    REFUSE_CHAIN,
     regularChain('tsf-balance', [
       'ip daddr vmap @tsf-services',
       portRecord(UNSERVED_SET).rule,
@@ -110,14 +103,9 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       `ip saddr . ip daddr @tsf-loops ${toService} masquerade`,
       `${toService} fib saddr type local masquerade`,
     ]),
-    // A replica may have stopped listening before this host has learnt of it. Its reset ends the conntrack entry. If the
-    // client does not get the reset, it repeats its SYN, and a replica is chosen again.
-    regularChain('tsf-retry', [
-      'ip daddr . tcp dport != @tsf-refused add @tsf-refused { ip daddr . tcp dport } add @tsf-retrying { ip daddr . tcp dport }',
-      'ip daddr . tcp dport @tsf-retrying drop',
-    ]),
+    RETRY_CHAIN,
     filterChain('tsf-replies', 'prerouting', 'mangle', [
-      'tcp sequence 0 tcp flags rst ct direction reply ct status dnat ct original ip daddr @tsf-pools goto tsf-retry',
+      `${REFUSAL} ct original ip daddr @tsf-pools goto tsf-retry`,
       // Packets that conntrack does not accept miss the NAT, and would circle on the pool's route.
       'iif "lo" ip daddr @tsf-pools drop',
       `iifname ${ANY_BRIDGE} ${DROP_STRAY_RESET}`,
@@ -145,8 +133,4 @@ function choice({ active }: BalancedService): string {
   if (active.length === 1) return `dnat to ${active[0]}`;
   const map = active.map((ip, index) => `${index} : ${ip}`).join(', ');
   return `dnat to jhash ip saddr . th sport mod ${active.length} seed 0x1 map { ${map} }`;
-}
-
-function natChain(name: ObjectName, hook: string, priority: string, rules: readonly string[]): Chain {
-  return { name, base: { type: 'nat', hook, priority }, rules };
 }

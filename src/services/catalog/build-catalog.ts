@@ -15,6 +15,7 @@ import { localIdentities } from './local/identities.ts';
 import type { LocalContainer } from './local/local-container.ts';
 import { ownedNamesOf } from './local/owned-names.ts';
 import { published } from './local/published.ts';
+import { localPublications } from './local/published-ports.ts';
 import { chooseShared, lacksLabels, type Sharing } from './local/shared-groups.ts';
 import { hostNames } from './name-grammar.ts';
 import { servicesOf } from './services.ts';
@@ -93,11 +94,12 @@ function ownList(
   const groups = sharing?.groups ?? before.groups;
   const roomBytes = identityRoom(state?.identities ?? new Map(), nodeId);
   const identities = localIdentities(local, settings.networks.named, roomBytes, before.identities);
-  if (!settings.hasDns) return reuseList(previous, { ...EMPTY_LIST, groups, identities });
+  const publications = localPublications(local, settings.ports?.list ?? NONE, nodeId);
+  if (!settings.hasDns) return reuseList(previous, { ...EMPTY_LIST, groups, identities, publications });
   const others = hosts.filter(({ isOwn }) => !isOwn);
   const networks = settings.networks.named.map(({ id }) => id);
   const ownedNames = ownedNamesOf(before.ownedNames, local, others, networks);
-  return reuseList(previous, { containers: published(local), ownedNames, groups, identities });
+  return reuseList(previous, { containers: published(local), ownedNames, groups, identities, publications });
 }
 
 function reuseList(before: HostList | undefined, list: HostList): HostList {
@@ -106,5 +108,6 @@ function reuseList(before: HostList | undefined, list: HostList): HostList {
     ownedNames: reuse(before?.ownedNames, list.ownedNames),
     groups: reuse(before?.groups, list.groups),
     identities: reuse(before?.identities, list.identities),
+    publications: reuse(before?.publications, list.publications),
   });
 }

@@ -53,6 +53,7 @@ const STATE_PARTS = [
   'services',
   'labels',
   'identities',
+  'publications',
   'serviceAddresses',
 ] as const;
 

@@ -5,6 +5,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Unconfirmed } from '../../cluster/lists/confirmations.ts';
 import type { HostList } from '../../cluster/lists/host-list.ts';
+import type { PortsView } from '../../cluster/state/forwarded-ports.ts';
 import type { NamedNetwork } from '../../cluster/state/named-network.ts';
 import type { NamedContainer } from '../../cluster/state/names.ts';
 import type { NodeId } from '../../cluster/state/node-id.ts';
@@ -47,6 +48,8 @@ export interface CatalogSettings {
   readonly sharingNetworks: readonly NamedNetwork[];
   readonly hasDns: boolean;
   readonly allowsCrossProject: boolean;
+  /** The forwarded ports; left out if there are none. */
+  readonly ports?: PortsView;
 }
 
 export interface CatalogHost extends HostList {

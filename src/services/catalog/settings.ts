@@ -39,5 +39,6 @@ export function catalogSettings({
     sharingNetworks: named?.list.filter(sharesLabels) ?? [],
     hasDns: isRouting && wantsDns && config?.Names !== false,
     allowsCrossProject: config?.CrossProjectNames !== false,
+    ...(snapshot?.ports && { ports: snapshot.ports }),
   };
 }

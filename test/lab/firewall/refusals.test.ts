@@ -143,6 +143,9 @@ test('each table is refused by some test', () => {
     'tsflannel-handover',
     'tsflannel-fast',
     'tsflannel-fast6',
+    // See table-contract.test.ts, and test/scenarios/ports.test.ts.
+    'tsflannel-ports',
+    'tsflannel-transit',
     // See test/docker/restricted.test.ts, and the next test.
     'tsflannel-policy',
     'tsflannel-restricted',

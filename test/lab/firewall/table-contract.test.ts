@@ -23,9 +23,11 @@ import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import type { Catalog, Feature } from '../../../src/services/catalog/catalog.ts';
 import { NameService } from '../../../src/services/dns/name-service.ts';
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
+import { Forwarder } from '../../../src/services/ports/forwarder.ts';
 import { NFT_SAMPLES } from '../../rulesets/samples.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
 import { enterNamespace } from '../../support/in-namespace.ts';
+import { node } from '../../unit/cluster/state/samples.ts';
 import { anyChange, ChangingShop } from '../../unit/services/changing-shop.ts';
 import { passes } from '../eventually.ts';
 import type { Namespace } from '../namespace.ts';
@@ -58,6 +60,8 @@ let dockerRead: Promise<void>;
 useLab(async (lab) => {
   host = await lab.namespace('a');
   directory = lab.directory;
+  // The targets of the forwarded port respond to its probes.
+  await host.ip('route add local 247.0.0.0/8 dev lo');
   host.useTools(join(directory, 'tools'));
   writeTools(host.tools, {});
 });
@@ -83,6 +87,11 @@ const replacements = (): readonly string[] => calls.flatMap((call) => call.match
 function createWriter(name: TableName, tables: NftTables): Writer {
   const log = Object({ warn: vi.fn() });
   if (name === 'tsflannel-services') return new Balancer({ tables, log });
+  if (name === 'tsflannel-ports') {
+    const dataPlane = { snapshot: shop.snapshot, hasTransit: true };
+    const kernel = { interfaces: async () => ({ links: [], addresses: [] }) };
+    return new Forwarder({ nodeId: node(1), agentPort: 6473, dataPlane, kernel, tables, log });
+  }
   if (name === 'tsflannel-policy')
     return new Enforcer({ tables, log, denialFile: join(directory, 'denials') });
   if (name === 'tsflannel-names') {
@@ -236,7 +245,7 @@ describe.each(CONTAINER_TABLES)('the table %s, which follows containers,', (name
     const hostState = agent.watch.hostState();
     calls = [];
     await agent.follow(second, first);
-    expect(calls.join()).toContain('add element');
+    expect(calls.join()).toContain(name === 'tsflannel-ports' ? 'flush chain' : 'add element');
     expect(calls.join()).not.toMatch(/(list|delete|flush) table/);
     expect(agent.watch.hostState(), 'the other rules need no check').toBe(hostState);
   });

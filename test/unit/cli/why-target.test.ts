@@ -33,6 +33,7 @@ function cluster(containers: readonly Container[], hostAccess: 'all' | readonly 
   );
   const ask = vi.fn(async (method: string, { ip, from, node }: Record<string, unknown>) => {
     if (method === 'applications') return { hosts, containers };
+    if (method === 'portWhy') return null;
     if (method === 'names') return [{ kind: 'container', addresses: ['10.6.2.2'] }];
     if (method === 'networkInspect') return { name: 'shop', hostAccess };
     const owner = { kind: node === 'b' ? 'own' : 'peer' };

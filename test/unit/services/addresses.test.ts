@@ -56,6 +56,7 @@ function host(
     liveness: 'up',
     groups: [],
     identities: [],
+    publications: [],
     containers,
     ownedNames: [],
     ...more,

@@ -3,6 +3,7 @@ import fc from 'fast-check';
 import type { HostList } from '../../../src/cluster/lists/host-list.ts';
 import type { NodeId } from '../../../src/cluster/state/node-id.ts';
 import { view } from '../../../src/cluster/state/state.ts';
+import { parseMappings } from '../../../src/config/ports.ts';
 import { reuse } from '../../../src/lib/immutable.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
 import type { Catalog, CatalogSettings } from '../../../src/services/catalog/catalog.ts';
@@ -65,7 +66,7 @@ export const anyChange: fc.Arbitrary<Change> = fc.oneof(
 );
 
 export class ChangingShop {
-  readonly #cluster = shopCluster(3, 9);
+  readonly #cluster = shopCluster(3, 10);
   readonly #containers = new Map<number, Map<number, EngineContainer>>();
   readonly #lists = new Map<NodeId, HostList>();
   readonly #liveness = new Map<NodeId, Liveness>();
@@ -73,7 +74,17 @@ export class ChangingShop {
   #catalog: Catalog | undefined;
 
   constructor() {
+    this.#cluster.apply({
+      kind: 'port-add',
+      ports: parseMappings(['80']),
+      on: 'all',
+      to: [1, 2, 3].map(node),
+    });
     this.apply({ kind: 'policy', policy: 'enforce', allowFrom: [] });
+  }
+
+  get snapshot(): ReturnType<typeof view> {
+    return view(this.#cluster.log.state, node(1));
   }
 
   apply(change: Change): Catalog {
@@ -106,7 +117,10 @@ export class ChangingShop {
         services: [{ network: SHOP, name: service }],
       });
     }
-    return container(`${host}${slot}-${project}-${role}`, `10.6.${host}.${slot}`, { labels });
+    return container(`${host}${slot}-${project}-${role}`, `10.6.${host}.${slot}`, {
+      labels,
+      published: slot === 2 ? [80] : [],
+    });
   }
 
   #replace({ host, slot }: Place, created: EngineContainer | null): void {

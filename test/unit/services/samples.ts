@@ -25,6 +25,7 @@ export function host(
     ownedNames: [],
     groups: [],
     identities: [],
+    publications: [],
   } as const;
   return { nodeId: name as NodeId, names: hostNames(name), containers, ...defaults, ...more };
 }

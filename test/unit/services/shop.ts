@@ -50,6 +50,7 @@ interface Options {
   /** The name of the container whose network namespace it shares. */
   readonly owner?: string;
   readonly ports?: readonly string[];
+  readonly published?: readonly number[];
   readonly keepsLabels?: boolean;
 }
 
@@ -57,7 +58,8 @@ export function container(name: string, address: string, options: Options = {}):
   const { labels: Labels = ROUTED, network = 'shop', owner, ports = [], keepsLabels = true } = options;
   const NetworkSettings = { Networks: owner ? {} : { [network]: { IPAddress: address } } };
   const HostConfig = { NetworkMode: owner ? `container:${idOf(owner)}` : network };
-  const listed = parseContainer({ Id: idOf(name), Names: [`/${name}`], Labels, HostConfig });
+  const Ports = options.published?.map((port) => ({ PrivatePort: port, PublicPort: port }));
+  const listed = parseContainer({ Id: idOf(name), Names: [`/${name}`], Labels, HostConfig, Ports });
   const ExposedPorts = Object.fromEntries(ports.map((port) => [port, {}]));
   return parseInspection(listed, { Config: { Labels, ExposedPorts }, NetworkSettings }, keepsLabels);
 }

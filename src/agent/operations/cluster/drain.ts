@@ -12,6 +12,7 @@ import { drainEffect } from '../../../diagnose/drain/drain-effect.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { pause } from '../../../lib/poll.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
+import { portsClosingWith } from '../../../services/ports/targets.ts';
 import { change, newestState, nodeRef, type Operation, type RunningAgent } from '../operation.ts';
 import { queryAll, queryHost } from '../queries/query-host.ts';
 import { findMember } from './members.ts';
@@ -24,7 +25,7 @@ const RESPONSE_MS = 3_000;
 
 type ContainerFindings = Pick<
   DrainChange,
-  'withdrawn' | 'remaining' | 'missing' | 'numberedNames' | 'notRunning' | 'incomplete'
+  'withdrawn' | 'remaining' | 'missing' | 'forwardedPorts' | 'numberedNames' | 'notRunning' | 'incomplete'
 >;
 const NO_EFFECT: ContainerFindings = { withdrawn: [], remaining: [] };
 
@@ -68,7 +69,8 @@ async function drainFindings(
     networks: networks.filter((each) => !isRemoved(each)),
     containers,
   };
-  return { ...drainEffect(facts), incomplete };
+  const forwardedPorts = portsClosingWith(services.catalog, member.nodeId);
+  return { ...drainEffect(facts), ...(forwardedPorts.length > 0 && { forwardedPorts }), incomplete };
 }
 
 async function resumeFindings(operation: Operation, member: Member): Promise<ContainerFindings> {

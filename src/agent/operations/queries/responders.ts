@@ -5,6 +5,7 @@ import { checkWireguard } from '../../membership/host-conflicts.ts';
 import { confirmCatalog } from '../cluster/drain.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
 import type { RunningAgent } from '../operation.ts';
+import { checkPorts, reportPorts } from '../ports/port-queries.ts';
 import { checksResponder, whyResponder } from './diagnoses.ts';
 import { answerStatus } from './host-status.ts';
 import { packetViewer } from './host-view.ts';
@@ -25,6 +26,11 @@ export function queryResponder(agent: RunningAgent, directories: Directories): R
     'catalog-applied': async (query) => {
       admitConfirmation();
       return await confirmCatalog(agent, query);
+    },
+    'port-check': (query) => checkPorts(agent, query),
+    ports: async (query) => {
+      admitConfirmation();
+      return await reportPorts(agent, query);
     },
     containers: async ({ known }) => {
       admitLearner();

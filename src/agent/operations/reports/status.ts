@@ -69,6 +69,7 @@ export function agentState(agent: RunningAgent): AgentState {
   const [node, peers] = [nodeStatus(agent), peerStates(agent)];
   const { stats } = dataPlane.reconciler;
   const { relayedBytes, fastPath } = dataPlane;
+  const ports = agent.services?.forwarder.statuses ?? [];
   return {
     version: programVersion(),
     clusterId: membership.clusterId,
@@ -79,6 +80,7 @@ export function agentState(agent: RunningAgent): AgentState {
     ready: dataPlane.ready,
     ...(fastPath !== null && { fastPath }),
     ...(dataPlane.snapshot?.networks && { networks: networkStatuses(agent) }),
+    ...(ports.length > 0 && { ports }),
     routes: {
       desired: stats.desired,
       installed: stats.installed,

@@ -23,8 +23,10 @@ import { Reconciler } from '../../../dataplane/kernel/reconciler.ts';
 import { isSpecialFile } from '../../../lib/atomic-file.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import type { Family } from '../../../lib/net/ip.ts';
+import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
 import { runningFlanneld } from '../../../linux/flanneld.ts';
 import type { OpFailure } from '../../../linux/kernel.ts';
+import { deleteConntrackEntries } from '../../../linux/netlink/conntrack-table.ts';
 import { NetlinkKernel } from '../../../linux/netlink/kernel.ts';
 import { isOurDevice, isOurRoute } from '../../../linux/ownership.ts';
 import { removeAllFilters } from '../../../linux/tc-filters.ts';
@@ -35,6 +37,7 @@ import { runtimeOf } from '../../../runtime/runtimes.ts';
 import { DockerUnit } from '../../../runtime/startup/docker-unit.ts';
 import { readSubnetFile } from '../../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
+import { usesTransit } from '../../../services/ports/stale-flows.ts';
 import type { TeardownOptions, TeardownResult } from '../../control/local-api.ts';
 import { dataFiles, foundFile, lockDirectory } from '../../membership/data-directory.ts';
 import { removeDockerNetworks } from './network-teardown.ts';
@@ -64,6 +67,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
   const transient = (await runtime.transientBridges()).filter(isNetworkBridge);
   const kernel = NetlinkKernel.open();
   try {
+    const hadTransit = (await kernel.interfaces()).links.some(({ name }) => name === TRANSIT_DEVICE);
     if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
     await removeAllFilters();
     await new WindowChecks(runDir).resume();
@@ -74,6 +78,7 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       interfaces: async () => withBridges(await kernel.interfaces(), transient),
     });
     const remains = await firewall.remove(isTrusted);
+    if (hadTransit) await deleteConntrackEntries(usesTransit, new AbortController().signal);
     if (
       (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
       !remains.openBridges.includes(NETWORK_DEVICE)

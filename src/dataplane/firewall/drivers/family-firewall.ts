@@ -217,12 +217,13 @@ export class FamilyFirewall {
   }
 
   /** The rules by which iptables accepts what our nftables tables have checked. */
-  #accepts(checked: FirewallConfig | null, needs: DockerNeeds): Pick<IptablesWanted, 'rules' | 'raw'> {
+  #accepts(checked: FirewallConfig | null, needs: DockerNeeds): Omit<IptablesWanted, 'routing'> {
     if (checked === null) return { rules: null, raw: null };
     const family = this.#partOf(checked);
     return {
       rules: checked.forwardRules ? forwardChainRules(family, formerSubnets(checked, family)) : null,
       raw: needs.raw === null ? null : rawRules(checked, family, needs.raw),
+      transit: checked.forwardRules ? family.transit : undefined,
     };
   }
 
@@ -309,7 +310,9 @@ function observe(
   const bridges = interfaces.links
     .filter(({ name, kind }) => kind === 'bridge' && ofContainers.includes(name))
     .map(({ name }) => name);
-  return { baseline: withRoles(baseline, uplinks(config, family), bridges), docker };
+  // The tunnel for forwarded ports has its own filter, and must leave no rule behind.
+  const notLans = bridges.concat(family.transit?.device ?? []);
+  return { baseline: withRoles(baseline, uplinks(config, family), notLans), docker };
 }
 
 /** A host with nothing but Docker is left as Docker alone would have left it. Any other keeps the routing filter. */

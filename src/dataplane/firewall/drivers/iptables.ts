@@ -112,6 +112,7 @@ export class Iptables {
   ): Promise<IptablesApplied> {
     const { rules, raw, routing } = wanted;
     const spelled = {
+      ...wanted,
       rules: rules && this.#spelled(FORWARD_CHAIN, rules),
       raw: raw && { ...raw, rules: this.#spelled(RAW_CHAIN, raw.rules) },
       routing: routing && {

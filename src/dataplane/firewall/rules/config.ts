@@ -31,6 +31,18 @@ export interface FirewallFamily {
   readonly named?: FirewallNetworks;
   /** Left out in a cluster that uses no relays, and in the family that relays do not use. */
   readonly relay?: FirewallRelay;
+  /** The tunnel for forwarded ports. Left out in IPv6, and on a host that has none. */
+  readonly transit?: FirewallTransit;
+}
+
+export interface FirewallTransit {
+  readonly device: string;
+  /** The addresses inside the tunnel. */
+  readonly range: Cidr;
+  /** The UDP port and the addresses of its outer packets. */
+  readonly port: number;
+  readonly local: Ip;
+  readonly peers: readonly Ip[];
 }
 
 export interface FirewallRelay {

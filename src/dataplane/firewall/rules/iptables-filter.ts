@@ -17,6 +17,7 @@ import {
 } from '../../../linux/firewall/iptables-text.ts';
 import { hex } from '../../../linux/firewall/nft-text.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './config.ts';
+import { repairTransit } from './iptables-transit.ts';
 import { SAME_NETWORK_MARK } from './isolation-tables.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
@@ -52,6 +53,7 @@ export interface FilterWanted {
   readonly rules: readonly string[] | null;
   /** The rules of the routing filter; null if there is to be none. */
   readonly routing: RoutingRules | null;
+  readonly transit?: FirewallFamily['transit'];
 }
 
 /**
@@ -153,7 +155,12 @@ export function repair(
 ): readonly string[] {
   const lines =
     wanted.rules === null ? withdraw(table, DOCKER_USER, FORWARD_CHAIN) : repairAccepts(table, wanted.rules);
-  return [...lines, ...repairRouting(table, wanted.routing), ...restorePolicy(table, found)];
+  return [
+    ...repairTransit(table, wanted.transit),
+    ...lines,
+    ...repairRouting(table, wanted.routing),
+    ...restorePolicy(table, found),
+  ];
 }
 
 /** Undoes a policy of DROP that is ours. The routing filter takes over in the same transaction. */

@@ -13,7 +13,7 @@ const MARK_PRIORITY = '110';
 /** After masquerading. */
 const MASQUERADED_PRIORITY = 'srcnat + 1';
 /** The usual names of container bridges. */
-const CONTAINER_BRIDGES = ['"docker0"', '"br-*"', '"tsfl*"', '"podman*"'];
+export const CONTAINER_BRIDGES = ['"docker0"', '"br-*"', '"tsfl*"', '"podman*"'];
 
 /** The match for the cluster's VXLAN packets. */
 export function vxlanPacket({ port, vni }: VxlanId): string {

@@ -55,6 +55,8 @@ export class HostContainers implements AsyncDisposable {
   update(settings: CatalogSettings): void {
     const { engine, hasAnnounced } = this.#options;
     if (this.#isWithdrawn) return;
+    // Forwarded ports need the details of more containers.
+    if (settings.ports !== undefined && this.#settings?.ports === undefined) void engine.refresh();
     this.#settings = settings;
     if (engine.state !== null) {
       this.#view = { state: engine.state, containers: engine.containers };

@@ -6,6 +6,7 @@ import type { Cidr } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
 import type { ContainerDetails } from '../../../runtime/containers/containers.ts';
+import type { PortBinding } from '../../../runtime/containers/port-bindings.ts';
 import type { LabelMistake } from './labels.ts';
 
 /** What DNS needs to know of a container that sends a query. */
@@ -101,6 +102,8 @@ export interface LocalContainer extends Client {
   readonly identity: Omit<ContainerIdentity, 'address'>;
   readonly allowFromFault: AllowFromFault | null;
   readonly publishesPorts: boolean;
+  /** The host's ports that it publishes while it runs; left out if there are none. */
+  readonly bindings?: readonly PortBinding[];
   readonly isHealthy: boolean;
   readonly isPublished: boolean;
   /** Its first process; 0 if that is unknown. */

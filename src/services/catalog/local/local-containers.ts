@@ -69,6 +69,7 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
     ...identityOf(container, compose, settings.allowFrom),
     sendsAs: identityOf(owner, composeOf(owner.labels), null).identity,
     publishesPorts: container.summary?.isExposed === true,
+    ...(state !== 'stopped' && container.summary?.bindings && { bindings: container.summary.bindings }),
     isHealthy: state === 'running' && details?.isHealthy !== false && !isWithdrawn,
     isPublished: settings.isPublished,
     pid: details?.pid ?? 0,

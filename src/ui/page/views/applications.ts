@@ -29,6 +29,7 @@ import {
   table,
   tag,
 } from './parts.ts';
+import { portsCard } from './ports.ts';
 import type { Screen } from './screen.ts';
 import { serviceMap } from './service-map.ts';
 
@@ -40,7 +41,8 @@ const NETWORK_LINKS_MAX = 6;
 
 export function applicationsView(screen: Screen): Content {
   const { route, cluster } = screen;
-  if (cluster.containers.length === 0) return [noContainers(), blindSpots(screen)];
+  const ports = route.app === '' && portsCard(screen.network.ports);
+  if (cluster.containers.length === 0) return [noContainers(), ports, blindSpots(screen)];
   const chosen = cluster.applications.filter(({ key }) => route.app === '' || key === route.app);
   const found = filterApplications(chosen, route.q, route.network);
   const outgoing = groupBy(cluster.flows, ({ client }) => client.key);
@@ -61,6 +63,7 @@ export function applicationsView(screen: Screen): Content {
           ),
         ]
       : found.map((application) => applicationCard(screen, application, flowsOf)),
+    ports,
     blindSpots(screen),
   ];
 }

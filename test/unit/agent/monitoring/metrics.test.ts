@@ -75,9 +75,10 @@ function sampleOf(
 describe('/metrics', () => {
   test('exposes every metric with its type, help text and labels', () => {
     const peers = [...degraded.peers, { ...relayedPeer, id: 'd'.repeat(32), drained: true }];
+    const ports = [{ port: '80/tcp', state: 'served', reason: '', fix: '', targets: [] }] as const;
     const fastPath = { fastPackets: 9, ordinaryPackets: 1, interfaces: [], skipped: [] };
     const found = readExposition(
-      metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0, fastPath } }),
+      metricsText({ ...facts, agent: { ...healthy, peers, relayedBytes: 0, fastPath, ports } }),
     );
     expect([...found.keys()].sort()).toEqual(definitions.map(({ name }) => name).sort());
     for (const { name, kind, help, labels } of definitions) {

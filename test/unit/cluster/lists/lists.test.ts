@@ -153,7 +153,7 @@ describe('a received list', () => {
     const { accept, used } = receiver();
     const containers = [named('db', '10.5.1.2'), named('db', '10.6.1.2', { network: SHOP })];
     const groups = [group('db', '10.6.1.2'), group('own', '10.6.2.2', { secret: 'x' })];
-    accept(sentWhole({ containers, groups, ownedNames: [], identities: [] }));
+    accept(sentWhole({ containers, groups, ownedNames: [], identities: [], publications: [] }));
     expect(used()).toEqual({ ...EMPTY_LIST, groups: [group('own', '10.6.2.2', {})] });
   });
 

@@ -12,6 +12,7 @@ import { type LeaseAttributes, leaseKey, toClusterTime } from '../../../../src/c
 import type { MemberProfile } from '../../../../src/cluster/state/member.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { type NetworkConfig, subnetRange } from '../../../../src/config/network-config.ts';
+import { parseMappings } from '../../../../src/config/ports.ts';
 import { rangeHolds } from '../../../../src/config/subnet-range.ts';
 import { type Cidr, cidrBase, cidrOf, toCidr } from '../../../../src/lib/net/cidr.ts';
 import { type Family, ipAdd, ipBits, toIp } from '../../../../src/lib/net/ip.ts';
@@ -192,6 +193,21 @@ function proposalOf(world: World): fc.Arbitrary<Proposal> {
     ),
     weighted(1, 'set-labels', fc.record({ nodeId, groups: fc.constant([]) })),
     weighted(1, 'release-address', fc.record({ network: id, name: label })),
+    weighted(
+      1,
+      'port-add',
+      fc.record({
+        ports: fc.subarray(['80', '70-90', '2222:80']).map(parseMappings),
+        on: fc.oneof(fc.constant('all'), fc.tuple(nodeId)),
+        to: fc.tuple(nodeId),
+      }),
+    ),
+    weighted(1, 'port-remove', fc.constant({ ports: [{ protocol: 'tcp', first: 80, last: 80 }] })),
+    weighted(
+      1,
+      'set-publications',
+      fc.record({ nodeId, publications: fc.constant([{ port: '80/tcp', state: 'ready' }]) }),
+    ),
     weighted(1, 'network-remove', fc.record({ id })),
     weighted(1, 'network-confirm-removal', fc.record({ id, nodeId })),
     weighted(1, 'update-attributes', hostAttributes),

@@ -13,6 +13,7 @@ const FOR_ITSELF = [
   'set-labels',
   'change-labels',
   'change-identities',
+  'set-publications',
   'assign-addresses',
   'network-confirm-removal',
   'member-update',

@@ -249,6 +249,7 @@ it('the state machine keeps its invariants for any command sequence, also after 
     'network-created',
     'network-removed',
     'network-updated',
+    'ports-set',
     'refused',
     'released',
     'renewed',

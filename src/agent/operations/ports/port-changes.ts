@@ -1,0 +1,146 @@
+/** `port add` and `port rm`. Both change all their ports or none, and wait for the hosts that respond. */
+import type { PortDetails } from '../../../api/ports.ts';
+import type { Answer, Params } from '../../../api/protocol.ts';
+import {
+  type ForwardedPort,
+  involves,
+  isEntry,
+  isTarget,
+  type PortHosts,
+} from '../../../cluster/state/forwarded-ports.ts';
+import type { Member } from '../../../cluster/state/member.ts';
+import { memberToChange } from '../../../cluster/state/member-match.ts';
+import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { addPorts } from '../../../cluster/state/port-commands.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
+import {
+  isRemapped,
+  isSameRange,
+  mappingText,
+  type PortMapping,
+  type PortRange,
+  parseMappings,
+  rangesOverlap,
+} from '../../../config/ports.ts';
+import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
+import { change, newestState, type Operation } from '../operation.ts';
+import { queryAll, queryHost } from '../queries/query-host.ts';
+import { describePorts, gatherReports } from './port-reports.ts';
+
+export async function forwardPorts(
+  operation: Operation,
+  params: Params<'portAdd'>,
+): Promise<readonly PortDetails[]> {
+  const ports = parseMappings(params.ports);
+  const state = await newestState(operation);
+  const hosts: PortHosts = {
+    on: params.on === null ? 'all' : findHosts(state, params.on),
+    to: findHosts(state, params.to),
+  };
+  const proposal = { kind: 'port-add', ports, ...hosts } as const;
+  const trial = addPorts(state, proposal);
+  if ('code' in trial) throw new TsflannelError(trial);
+  const involved = [...state.members.values()].filter(({ nodeId }) => involves(hosts, nodeId));
+  await queryAll(operation.agent, involved, (member) =>
+    checkHost(operation, member, hosts, portsToCheck(state, ports, hosts, member)),
+  );
+
+  await change(operation, proposal, 'ports-set');
+  await newestState(operation);
+  // The entries' verdicts depend on the targets, so those go first, with the hosts that lose a role.
+  const replaced = state.ports.filter((old) => ports.some((port) => isSameRange(port, old)));
+  await gatherReports(
+    operation,
+    ({ nodeId }) => isTarget(hosts, nodeId) || replaced.some((old) => involves(old, nodeId)),
+  );
+  return await describePorts(
+    operation,
+    ports.map((port) => ({ ...port, ...hosts })),
+  );
+}
+
+export async function removeForwardedPorts(
+  operation: Operation,
+  params: Params<'portRemove'>,
+): Promise<Answer<'portRemove'>> {
+  const state = await newestState(operation);
+  const ports = [...new Set(parseMappings(params.ports).map((mapping) => findPort(state, mapping)))];
+  await change(operation, { kind: 'port-remove', ports: ports.map(rangeOf) }, 'ports-set');
+  await newestState(operation);
+  const removed = ports.map(mappingText);
+  const reports = await gatherReports(operation, ({ nodeId }) =>
+    ports.some((port) => involves(port, nodeId)),
+  );
+  const unconfirmed = reports.filter(
+    ({ response }) => response?.ports.some(({ port }) => removed.includes(port)) ?? true,
+  );
+  return { removed, unconfirmed: unconfirmed.map(({ member }) => member.name) };
+}
+
+function findHosts(state: ClusterState, names: readonly string[]): readonly NodeId[] {
+  return [...new Set(names.map((name) => orThrow(memberToChange(state, name)).member.nodeId))].sort();
+}
+
+function findPort({ ports }: ClusterState, mapping: PortMapping): ForwardedPort {
+  const port = ports.find((each) => rangesOverlap(each, mapping));
+  if (port && isSameRange(port, mapping) && (!isRemapped(mapping) || mapping.target === port.target))
+    return port;
+  const similar = port ?? ports.find(({ first }) => first === mapping.first);
+  throw TsflannelError.of(
+    'no-such-port',
+    EXIT.failed,
+    `Forwarded port ${mappingText(mapping)} not found.`,
+    similar ? `Did you mean ${mappingText(similar)}?` : 'List the ports with "tsflannel port ls".',
+  );
+}
+
+function rangeOf({ protocol, first, last }: PortRange): PortRange {
+  return { protocol, first, last };
+}
+
+/** The ports that the host would newly take from its own programs. Under `all` it has kept those so far. */
+function portsToCheck(
+  state: ClusterState,
+  ports: readonly PortRange[],
+  hosts: PortHosts,
+  { nodeId }: Member,
+): readonly PortRange[] {
+  if (!isEntry(hosts, nodeId)) return [];
+  const unchanged = state.ports.filter(
+    (old) => isEntry(old, nodeId) && (old.on !== 'all' || hosts.on === 'all'),
+  );
+  return ports.filter((port) => !unchanged.some((old) => isSameRange(old, port))).map(rangeOf);
+}
+
+/** Throws TsflannelError. An outdated host is left to the check of the feature level. */
+async function checkHost(
+  { agent, signal }: Operation,
+  { nodeId, name }: Member,
+  hosts: PortHosts,
+  ports: readonly PortRange[],
+): Promise<void> {
+  const query = { method: 'port-check', ports, isTarget: isTarget(hosts, nodeId) } as const;
+  const { response, failure } = await queryHost(agent, nodeId, query, signal);
+  const mayLosePorts = ports.length > 0 && hosts.on !== 'all';
+  if (failure !== null && failure !== 'old' && mayLosePorts)
+    throw TsflannelError.of(
+      'port-unchecked',
+      EXIT.failed,
+      `Cannot check which ports ${name} uses, because its agent is not responding.`,
+      'Start that agent, or leave the host out of --on.',
+    );
+  if (response?.uses)
+    throw TsflannelError.of(
+      'port-in-use',
+      EXIT.conflict,
+      `Cannot forward a port that is in use on ${name}: ${response.uses}.`,
+      'Choose another port, as in 2222:22, or free it there. "ss -tulpn" names the program.',
+    );
+  if (response?.obstacle)
+    throw TsflannelError.of(
+      'transit-in-use',
+      EXIT.conflict,
+      `Cannot create the tunnel for forwarded ports on ${name}: ${response.obstacle}.`,
+      'Remove that, or choose another host.',
+    );
+}

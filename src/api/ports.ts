@@ -1,0 +1,58 @@
+/** What agents report about forwarded ports, and the words for it. */
+import { array, boolean, looseObject, nullable, oneOf, type Parsed, string } from '../lib/strict-json.ts';
+
+const targetState = oneOf(
+  'ready',
+  'partial',
+  'unhealthy',
+  'stopping',
+  'one-address',
+  'unpublished',
+  'unreachable',
+  'no-tunnel',
+  'unknown',
+);
+export type TargetState = Parsed<typeof targetState>;
+
+const VERDICT = {
+  /** `kept`: the entry uses the port itself. `target`: the host is no entry, and so cannot tell. */
+  state: oneOf('served', 'unserved', 'kept', 'unknown', 'target'),
+  /** Sentences on what is amiss, and on what to do. Empty if nothing is. */
+  reason: string,
+  fix: string,
+  /** An active target gets this host's new connections. */
+  targets: array(looseObject({ name: string, state: targetState, active: boolean })),
+};
+
+/** A port as one of its entries or targets sees it. `port` is written as for `port add`: `2222:22/tcp`. */
+export const portStatus = looseObject({ port: string, ...VERDICT });
+export type PortStatus = Parsed<typeof portStatus>;
+export type PortVerdict = Omit<PortStatus, 'port'>;
+
+/** A port with the verdict of each entry. */
+export const portDetails = looseObject({
+  port: string,
+  onAll: boolean,
+  to: array(string),
+  entries: array(looseObject({ name: string, ...VERDICT })),
+});
+export type PortDetails = Parsed<typeof portDetails>;
+
+/** The result of an entry's TCP connection to its own port; null if it has made none. */
+export const portConnection = nullable(oneOf('open', 'closed', 'filtered'));
+
+export const portExamination = looseObject({ entry: string, status: portStatus, connection: portConnection });
+export type PortExamination = Parsed<typeof portExamination>;
+
+/** `served by nas`, `not served`. */
+export function portStateText({ state, targets }: PortVerdict): string {
+  const active = targets.filter((target) => target.active).map(({ name }) => name);
+  const texts = {
+    served: `served by ${active.join(', ')}`,
+    unserved: 'not served',
+    kept: 'kept by the host',
+    unknown: 'unknown',
+    target: `target, ${targets[0]?.state}`,
+  };
+  return texts[state];
+}

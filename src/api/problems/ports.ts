@@ -1,0 +1,52 @@
+/** The problems of forwarded ports. */
+import { define, list } from './definition.ts';
+
+export const PORT_PROBLEMS = {
+  'port-not-served': define({
+    title: 'Forwarded port is not served',
+    severity: 'warning',
+    check: 'D23',
+    explainedBy: ['ports-not-forwarded'],
+    examples: [
+      {
+        port: '25565/tcp',
+        reason: 'No running container on nas publishes 25565/tcp.',
+        advice: 'Start one there with "-p 25565:PORT/tcp".',
+      },
+    ],
+    text: ({ port, reason }) => `Forwarded port ${port} is not served. ${reason}`,
+    fix: ({ advice }) => advice,
+  }),
+  'port-clash': define({
+    title: 'Forwarded port is also used on this host',
+    severity: 'warning',
+    check: 'D23',
+    examples: [false, true].map((isKept) => ({ port: '80/tcp', uses: ['80/tcp by a program'], isKept })),
+    text: ({ port, uses, isKept }) =>
+      `Forwarded port ${port} is also used on this host: ${list(uses)}. ` +
+      (isKept
+        ? 'The host keeps what it uses, and does not forward it.'
+        : 'IPv4 clients reach the target instead, except on loopback.'),
+    fix: ({ port }) =>
+      `Free the port on this host, or choose other entries with "tsflannel port add ${port} --on HOST --to HOST".`,
+  }),
+  'ports-not-forwarded': define({
+    title: 'Cannot update forwarded ports',
+    severity: 'error',
+    check: 'D23',
+    examples: [{ reason: 'nft failed: Error: Operation not supported' }],
+    text: ({ reason }) => `Cannot update the rules of forwarded ports on this host: ${reason}`,
+    fix: () =>
+      'Check that the kernel has the modules nft_nat, nft_hash, nft_fib_ipv4 and nft_reject_ipv4. The agent keeps trying.',
+  }),
+  'ports-not-stored': define({
+    title: 'State of published ports is not stored',
+    severity: 'warning',
+    check: 'D23',
+    explainedBy: ['no-quorum'],
+    examples: [{ reason: 'The request timed out.' }],
+    text: ({ reason }) => `Cannot store in the cluster which forwarded ports this host serves: ${reason}`,
+    fix: () =>
+      'Check "tsflannel status --all". The agent keeps trying, and tells the entries directly meanwhile.',
+  }),
+};

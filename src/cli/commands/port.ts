@@ -1,0 +1,94 @@
+/** `port ...`: forwards ports of some hosts to the ports that containers publish on others. */
+import { PORT_HOSTS_MAX, parseMappings } from '../../config/ports.ts';
+import { shortList } from '../../lib/errors.ts';
+import type { CommandGroup, CommandSpec } from '../command-tree.ts';
+import type { Context } from '../context.ts';
+import { DEFAULT_WAIT_MS, type OptionSpec, switchOption } from '../options.ts';
+import { portListText } from '../text/port-text.ts';
+import { usageError } from '../usage-errors.ts';
+
+type HostsOption = OptionSpec<readonly string[]>;
+
+const EXAMPLE = 'tsflannel port add 25565 19132/udp 2222:22 --on vps --to nas';
+const ON = hostsOption('on', 'the hosts that take the traffic, or "all"');
+const TO = hostsOption('to', 'the hosts on which a container publishes the port');
+const QUIET = { ...switchOption('quiet', 'print only the ports'), short: 'q' };
+
+function hostsOption(name: string, help: string): HostsOption {
+  const parse = (text: string): readonly string[] | undefined => {
+    const hosts = text.split(',').map((host) => host.trim());
+    return hosts.every((host) => /^[\w.:-]{1,64}$/.test(host)) ? hosts : undefined;
+  };
+  return { name, hint: 'HOST,...', help, expected: 'a list of hosts, separated by commas', parse };
+}
+
+/** Throws TsflannelError. */
+function hostsOf({ flags }: Context, option: HostsOption): readonly string[] {
+  const hosts = [...new Set(flags.all(option)?.flat())];
+  if (hosts.length === 0)
+    throw usageError(`--${option.name} is missing: ${option.help}.`, `Example: "${EXAMPLE}".`);
+  if (hosts.length > PORT_HOSTS_MAX)
+    throw usageError(`--${option.name} takes at most ${PORT_HOSTS_MAX} hosts.`);
+  return hosts;
+}
+
+const add: CommandSpec = {
+  usage: 'add <port...>',
+  summary: 'forward ports, or replace the hosts of forwarded ones',
+  options: [ON, TO],
+  examples: [
+    EXAMPLE,
+    'tsflannel port add 80 443 --on all --to host-a,host-b',
+    'tsflannel port add 27015-27030/udp --on vps --to nas',
+  ],
+  async run(context, ports) {
+    parseMappings(ports);
+    const on = hostsOf(context, ON);
+    const to = hostsOf(context, TO);
+    const isOnAll = on.includes('all');
+    if (to.includes('all') || (isOnAll && on.length > 1))
+      throw usageError('"all" is valid only as the whole value of --on.');
+    const added = await context.ask(
+      'portAdd',
+      { ports, on: isOnAll ? null : on, to },
+      context.timeoutMs(DEFAULT_WAIT_MS),
+    );
+    context.output.report({ document: added, text: portListText(added) });
+  },
+};
+
+const list: CommandSpec = {
+  usage: 'ls',
+  aliases: ['list'],
+  summary: 'list the forwarded ports, and whether they are served',
+  options: [QUIET],
+  async run(context) {
+    const ports = await context.ask('portList', {}, context.timeoutMs(DEFAULT_WAIT_MS));
+    const full =
+      ports.length === 0 ? 'No forwarded ports. Add one with "tsflannel port add".' : portListText(ports);
+    const text = context.flags.isOn(QUIET) ? ports.map((each) => each.port).join('\n') : full;
+    context.output.report({ document: ports, text });
+  },
+};
+
+const remove: CommandSpec = {
+  usage: 'rm <port...>',
+  aliases: ['remove'],
+  summary: 'stop forwarding ports, which also cuts their connections',
+  examples: ['tsflannel port rm 2222 19132/udp'],
+  async run(context, ports) {
+    parseMappings(ports);
+    const result = await context.ask('portRemove', { ports }, context.timeoutMs(DEFAULT_WAIT_MS));
+    context.output.report({ document: result, text: result.removed.join('\n') });
+    if (result.unconfirmed.length > 0)
+      context.output.remark(
+        `Not confirmed by ${shortList(result.unconfirmed)}. A host keeps its rules until its agent has the change.`,
+      );
+  },
+};
+
+export const port: CommandGroup = {
+  name: 'port',
+  summary: "forward ports to containers on other hosts, with the client's address",
+  commands: [add, list, remove],
+};

@@ -1,0 +1,32 @@
+/** Forwarded ports in the output of `port` and `status`. Pure. */
+import { type PortDetails, type PortStatus, portStateText } from '../../api/ports.ts';
+import { shortList } from '../../lib/errors.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { table, wrap } from './format.ts';
+
+const NAMED_MAX = 4;
+
+/** Entries with the same verdict share a row. The reasons follow the table. */
+export function portListText(ports: readonly PortDetails[]): string {
+  const notes = ports.flatMap(({ port, entries }) =>
+    entries.filter(({ reason }) => reason !== '').map(({ reason, fix }) => wrap(`${port}: ${reason} ${fix}`)),
+  );
+  return [table(['PORT', 'ON', 'TO', 'STATE'], ports.flatMap(rowsOf)), ...new Set(notes)].join('\n\n');
+}
+
+function rowsOf({ port, onAll, to, entries }: PortDetails): readonly (readonly string[])[] {
+  const targets = shortList(to, NAMED_MAX) || '-';
+  if (entries.length === 0)
+    return [[port, '-', targets, 'not served: all its entries have left the cluster']];
+  const byState = groupBy(entries, portStateText);
+  return [...byState].map(([state, same]) => {
+    const names = shortList(same.map(({ name }) => name).sort(), NAMED_MAX);
+    if (!onAll) return [port, names, targets, state];
+    return [port, byState.size === 1 ? 'all' : `all: ${names}`, targets, state];
+  });
+}
+
+export function portStatusText(ports: readonly PortStatus[]): string {
+  const rows = ports.map((status) => [status.port, portStateText(status)]);
+  return table(['FORWARDED PORT', 'STATE'], rows);
+}

@@ -1,0 +1,35 @@
+/**
+ * The addresses of the transit tunnel, which carries forwarded ports between the base addresses of entries and targets. Each
+ * host has a transit address for each peer, so the destination of a connection tells a target which entry gets the replies. Pure.
+ */
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { type Cidr, cidrBase, toCidr } from '../../lib/net/cidr.ts';
+import { type Ip, ipAdd } from '../../lib/net/ip.ts';
+import { TRANSIT_TABLES } from '../../linux/ownership.ts';
+import type { VxlanId } from '../firewall/rules/config.ts';
+import { hasVxlan } from '../tunnels/vxlan.ts';
+
+/** Reserved, and not routed on the internet. */
+export const TRANSIT_RANGE: Cidr = toCidr('247.0.0.0/8');
+/** A target's kernel resets its entries' connections to this TCP port, which shows that the tunnel works. */
+export const TRANSIT_PROBE_PORT = 9;
+
+const DEFAULT_PORT = 8472;
+const VNI = 6473;
+
+/** Both slots are below TRANSIT_TABLES.count, and so have 12 bits. */
+export function transitAddress(ownerSlot: number, peerSlot: number): Ip {
+  return ipAdd(cidrBase(TRANSIT_RANGE), ownerSlot * TRANSIT_TABLES.count + peerSlot);
+}
+
+/** Uses the port of the cluster's VXLAN, which firewalls have opened. Devices on one port share GBP, which overwrites marks. */
+export function transitVxlan({ Backend: backend }: NetworkConfig): VxlanId {
+  if (!hasVxlan(backend)) return { port: DEFAULT_PORT, vni: VNI };
+  if (backend.Type === 'vxlan' && backend.GBP)
+    return { port: otherThan(backend.Port, DEFAULT_PORT), vni: VNI };
+  return { port: backend.Port, vni: otherThan(backend.VNI, VNI) };
+}
+
+function otherThan(taken: number, wanted: number): number {
+  return wanted === taken ? wanted + 1 : wanted;
+}

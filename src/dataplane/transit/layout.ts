@@ -1,0 +1,157 @@
+/** The peers of this host's transit tunnel, and the device, routes and routing rules that lead to them. Pure. */
+import { isEntry, isTarget } from '../../cluster/state/forwarded-ports.ts';
+import type { Lease, LeaseSnapshot } from '../../cluster/state/lease.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import { type PortRange, targetRange } from '../../config/ports.ts';
+import { cached } from '../../lib/immutable.ts';
+import { type Cidr, cidrBase, hostCidr, toCidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import { localMac, MAC_BYTES, type Mac } from '../../lib/net/mac.ts';
+import {
+  type DesiredState,
+  type Route,
+  type Rule,
+  TRANSIT_DEVICE,
+  type VxlanDevice,
+} from '../../linux/desired-state.ts';
+import { MAIN_TABLE, ROUTE_METRIC, TRANSIT_TABLES } from '../../linux/ownership.ts';
+import type { FirewallTransit } from '../firewall/rules/config.ts';
+import { TRANSIT_RANGE, transitAddress, transitVxlan } from './addressing.ts';
+
+export interface TransitLayout {
+  readonly device: VxlanDevice;
+  readonly peers: readonly TransitPeer[];
+}
+
+export interface TransitPeer {
+  readonly lease: Lease;
+  readonly subnet: Cidr;
+  readonly slot: number;
+  /** This host's transit address for the peer, and the peer's for this host. */
+  readonly near: Ip;
+  readonly far: Ip;
+  /** The published ports of this host to which the peer forwards. */
+  readonly arriving: readonly PortRange[];
+  /** Whether this host forwards to the peer. */
+  readonly isTarget: boolean;
+}
+
+/** Clients may ignore ICMP, so no packet is refused for its length: TCP is clamped, and the rest crosses in fragments. */
+const MTU = 9_000;
+/** Before the rules of VPNs, and of the container network. */
+const RULE_PRIORITY = 62;
+const ANYWHERE = toCidr('0.0.0.0/0');
+
+/** Null on a host that exchanges forwarded traffic with no other. */
+export const transitLayout = cached((leases: LeaseSnapshot<NetworkConfig>): TransitLayout | null => {
+  const { own, ports, config } = leases;
+  if (ports === undefined || own?.subnet == null) return null;
+  const slots = new Map(ports.slots.map(({ nodeId, slot }) => [nodeId, slot]));
+  const ownSlot = slots.get(own.nodeId);
+  if (ownSlot === undefined) return null;
+  const entering = ports.list.filter((port) => isEntry(port, own.nodeId));
+  const served = ports.list.filter((port) => isTarget(port, own.nodeId));
+
+  const peers: TransitPeer[] = [];
+  for (const lease of leases.peers) {
+    const { nodeId, subnet, state } = lease;
+    const slot = slots.get(nodeId);
+    if (slot === undefined || subnet === null || state === 'draining') continue;
+    if (Math.max(slot, ownSlot) >= TRANSIT_TABLES.count) continue;
+    const peer = {
+      lease,
+      subnet,
+      slot,
+      near: transitAddress(ownSlot, slot),
+      far: transitAddress(slot, ownSlot),
+      arriving: served.filter((port) => isEntry(port, nodeId)).map(targetRange),
+      isTarget: entering.some((port) => isTarget(port, nodeId)),
+    };
+    if (peer.isTarget || isEntryPeer(peer)) peers.push(peer);
+  }
+  if (peers.length === 0) return null;
+  const device = {
+    name: TRANSIT_DEVICE,
+    ...transitVxlan(config),
+    local: cidrBase(own.subnet),
+    mac: transitMac(own.nodeId),
+    mtu: MTU,
+    learning: false,
+    gbp: false,
+  };
+  return { device, peers };
+});
+
+export function isEntryPeer({ arriving }: TransitPeer): boolean {
+  return arriving.length > 0;
+}
+
+/** The routing table for replies through an entry, and the packet mark that selects it. */
+export function replyTable({ slot }: TransitPeer): number {
+  return TRANSIT_TABLES.first + slot;
+}
+
+export function firewallTransit({ device: { port, local }, peers }: TransitLayout): FirewallTransit {
+  return {
+    device: TRANSIT_DEVICE,
+    range: TRANSIT_RANGE,
+    port,
+    local,
+    peers: peers.map(({ subnet }) => cidrBase(subnet)),
+  };
+}
+
+/** Adds the tunnel to the rest of the kernel's desired state. */
+export function withTransit(state: DesiredState, layout: TransitLayout | null): DesiredState {
+  if (layout === null) return state;
+  const { device, peers } = layout;
+  const iface = device.name;
+  const entries = peers.filter(isEntryPeer);
+  return {
+    ...state,
+    devices: [...state.devices, device],
+    addresses: state.addresses.concat(peers.map(({ near }) => ({ iface, address: hostCidr(near) }))),
+    neighbours: state.neighbours.concat(
+      peers.map(({ far, lease }) => ({ iface, ip: far, mac: transitMac(lease.nodeId) })),
+    ),
+    fdb: state.fdb.concat(
+      peers.map(({ subnet, lease }) => ({ iface, mac: transitMac(lease.nodeId), dst: cidrBase(subnet) })),
+    ),
+    routes: [
+      ...state.routes,
+      ...peers.map(({ near, far }) => route({ table: MAIN_TABLE, dst: hostCidr(far), via: null, src: near })),
+      ...entries.map((peer) => route({ table: replyTable(peer), dst: ANYWHERE, via: peer.far, src: null })),
+    ],
+    rules: [...state.rules, ...replyRules(entries)],
+  };
+}
+
+function route(fields: Pick<Route, 'table' | 'dst' | 'via' | 'src'>): Route {
+  const onlink = fields.via !== null;
+  return {
+    ...fields,
+    type: 'unicast',
+    iface: TRANSIT_DEVICE,
+    onlink,
+    mtu: MTU,
+    isMtuLocked: true,
+    metric: ROUTE_METRIC,
+  };
+}
+
+function replyRules(entries: readonly TransitPeer[]): readonly Rule[] {
+  if (entries.length === 0) return [];
+  const common = { family: 4, to: null } as const;
+  return [
+    // With src_valid_mark, which wg-quick sets, the reverse path check of a marked reply would use the entry's table.
+    { ...common, priority: RULE_PRIORITY, iif: TRANSIT_DEVICE, mark: 0, mask: 0, table: MAIN_TABLE },
+    ...entries
+      .map(replyTable)
+      .map((table) => ({ ...common, priority: RULE_PRIORITY + 1, mark: table, mask: 0xffff_ffff, table })),
+  ];
+}
+
+function transitMac(nodeId: NodeId): Mac {
+  return localMac(Buffer.from(nodeId, 'hex').subarray(-MAC_BYTES));
+}

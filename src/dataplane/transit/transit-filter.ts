@@ -1,0 +1,98 @@
+/** Keeps the table of the transit tunnel up to date. VXLAN accepts any sender, so the device exists only behind that table. */
+import { isDeepStrictEqual } from 'node:util';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import type { Lease } from '../../cluster/state/lease.ts';
+import { subnetRange } from '../../config/network-config.ts';
+import { messageOf } from '../../lib/errors.ts';
+import { hostCidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { NftTables, TableClaim } from '../../linux/firewall/nft-tables.ts';
+import type { HostState } from '../render.ts';
+import { type TransitLayout, type TransitPeer, transitLayout } from './layout.ts';
+import { TRANSIT_TABLE, type TransitRules, transitTable } from './transit-table.ts';
+
+/** The bridges that the table's patterns cover. */
+const USUAL_BRIDGE: RegExp = /^(docker0$|br-|tsfl|podman)/;
+
+export class TransitFilter {
+  readonly #tables: Pick<NftTables, 'list'>;
+  readonly #claim: TableClaim;
+  #isInPlace = false;
+  #isPrepared = false;
+  /** What the last accepted table admits. */
+  #admitted: unknown = null;
+
+  /** `onWrite` is also called when a table that was refused is accepted. */
+  constructor(tables: Pick<NftTables, 'claim' | 'list'>, onWrite: () => void) {
+    this.#tables = tables;
+    this.#claim = tables.claim(TRANSIT_TABLE, ['ip'], onWrite);
+  }
+
+  /** After a refused change the earlier table counts, unless it admits other senders or ports. */
+  get isInPlace(): boolean {
+    return this.#isInPlace;
+  }
+
+  get problems(): readonly Problem[] {
+    const { error } = this.#claim;
+    return error === null ? [] : [problem('ports-not-forwarded', { reason: messageOf(error) })];
+  }
+
+  /** To be called before the first routes are computed, which would otherwise remove the previous agent's device. */
+  async prepare(state: HostState): Promise<void> {
+    if (!this.#isPrepared && transitLayout(state.leases) !== null) await this.apply(state);
+    this.#isPrepared = true;
+  }
+
+  /** Resolves to whether `isInPlace` has changed. */
+  async apply(state: HostState): Promise<boolean> {
+    const layout = transitLayout(state.leases);
+    await this.#claim.set(layout === null ? [] : [transitTable(transitRules(layout, state))]);
+    const wasInPlace = this.#isInPlace;
+    const admitted = layout && [
+      layout.device,
+      layout.peers.map(({ subnet, near, arriving }) => [subnet, near, arriving]),
+    ];
+    const isAccepted = this.#claim.error === null;
+    if (isAccepted) this.#admitted = admitted;
+    this.#isInPlace =
+      layout !== null &&
+      isDeepStrictEqual(admitted, this.#admitted) &&
+      (isAccepted || (await this.#exists()));
+    return this.#isInPlace !== wasInPlace;
+  }
+
+  async #exists(): Promise<boolean> {
+    const listing = await this.#tables.list('ip', TRANSIT_TABLE).catch(() => null);
+    return listing?.includes('@tsf-senders') === true;
+  }
+}
+
+function transitRules(
+  { device, peers }: TransitLayout,
+  { leases, own, host, paths, engine }: HostState,
+): TransitRules {
+  // With the least MTU of all paths, a connection needs no fragments after its path has changed.
+  const pathMtu = ({ subnet }: TransitPeer): number =>
+    Math.min(host.mtu, ...Object.values(paths.get(subnet)?.mtus ?? {}));
+  const { publicIp } = own.attributes;
+  const bridges = engine?.networks.flatMap((network) => network.device ?? []) ?? [];
+  return {
+    vxlan: device,
+    peers: peers.map((peer) => ({ ...peer, pathMtu: pathMtu(peer) })),
+    address: publicIp === null || isPlaceholder(publicIp) ? (host.address ?? device.local) : publicIp,
+    network: subnetRange(leases.config, 4)?.network ?? hostCidr(device.local),
+    targetAddresses: [
+      ...new Set(peers.filter(({ isTarget }) => isTarget).flatMap(({ lease }) => ownAddresses(lease))),
+    ],
+    bridges: bridges.filter((name) => !USUAL_BRIDGE.test(name)).sort(),
+    uplink: host.iface,
+  };
+}
+
+/** The public address of a host behind NAT is its router's. */
+function ownAddresses({ attributes: { interfaceIp, publicIp, behindNat } }: Lease): readonly Ip[] {
+  return [interfaceIp, behindNat ? null : publicIp].filter((ip) => ip !== null);
+}

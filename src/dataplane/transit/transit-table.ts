@@ -1,0 +1,170 @@
+/**
+ * Describes the nftables table of the transit tunnel. It admits only forwarded ports from their entries, keeps the client's
+ * address, and sends replies back through the entry. docs/internals/ports.md gives the reason for each rule. Pure.
+ */
+import { numbersText } from '../../config/ports.ts';
+import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
+import { type Ip, ipv4Number } from '../../lib/net/ip.ts';
+import { TRANSIT_DEVICE, type VxlanDevice } from '../../linux/desired-state.ts';
+import { nftName } from '../../linux/firewall/interface-names.ts';
+import {
+  type Chain,
+  filterChain,
+  natChain,
+  regularChain,
+  type Table,
+} from '../../linux/firewall/nft-description.ts';
+import { growingSet, hex, verdictMap } from '../../linux/firewall/nft-text.ts';
+import { TRANSIT_TABLES } from '../../linux/ownership.ts';
+import { SAME_NETWORK_MARK } from '../firewall/rules/isolation-tables.ts';
+import { REFUSE_CHAIN } from '../firewall/rules/resets.ts';
+import { CONTAINER_BRIDGES, vxlanPacket } from '../firewall/rules/tunnel-filter.ts';
+import { TRANSIT_PROBE_PORT, TRANSIT_RANGE } from './addressing.ts';
+import { isEntryPeer, replyTable, type TransitPeer } from './layout.ts';
+
+export const TRANSIT_TABLE = 'tsflannel-transit';
+
+export interface TransitRules {
+  readonly vxlan: VxlanDevice;
+  readonly peers: readonly (TransitPeer & { readonly pathMtu: number })[];
+  /** This host's address. It stands in for clients whose own would mean something else on a target. */
+  readonly address: Ip;
+  /** Those clients: the container network, the targets themselves, and whatever is behind a bridge of containers. */
+  readonly network: Cidr;
+  readonly targetAddresses: readonly Ip[];
+  readonly bridges: readonly string[];
+  /** The interface that leads to the other hosts. It may be named like a bridge of containers. */
+  readonly uplink: string;
+}
+
+const DEVICE = nftName(TRANSIT_DEVICE);
+/** Only the kernel's tunnel packets have this mark, because they inherit it from their inner packet. */
+const TUNNEL_MARK = hex(SAME_NETWORK_MARK);
+/** An inner packet inherits this mark from an outer one that was checked. No host has the slot 0, so it selects no table. */
+const CHECKED_MARK = hex(TRANSIT_TABLES.first);
+/** The fields of the inner frame, by their bits from the start of the outer UDP header. */
+const INNER = { etherType: '@th,224,16', source: '@th,336,32', destination: '@th,368,32' } as const;
+/** VXLAN, and the headers of IP and TCP. */
+const SEGMENT_OVERHEAD = 50 + 40;
+/** After NAT, and after other programs have set their marks. */
+const LATE = '200';
+
+export function transitTable(rules: TransitRules): Table {
+  const { peers, targetAddresses } = rules;
+  const entries = peers.filter(isEntryPeer);
+  return {
+    family: 'ip',
+    sets: [
+      verdictMap(
+        'tsf-senders',
+        'ipv4_addr',
+        peers.map(({ subnet, slot }) => `${cidrBase(subnet)} : jump tsf-sender-${slot}`),
+      ),
+      verdictMap(
+        'tsf-entries',
+        'ipv4_addr',
+        entries.map(({ near, slot }) => `${near} : jump tsf-ports-${slot}`),
+      ),
+      growingSet(
+        'tsf-reply-marks',
+        'ipv4_addr : mark',
+        entries.map((peer) => `${peer.near} : ${hex(replyTable(peer))}`),
+      ),
+      growingSet(
+        'tsf-peers',
+        'ipv4_addr',
+        peers.map(({ subnet }) => cidrBase(subnet)),
+      ),
+      growingSet('tsf-targets', 'ipv4_addr', targetAddresses),
+    ],
+    chains: [...outerChains(rules), ...arrivalChains(entries), sourceChain(rules), ...departureChains(rules)],
+  };
+}
+
+/**
+ * Only the kernel of a peer may send tunnel packets, and only for its own pair of transit addresses. With UDP segmentation
+ * offload, rules see only the first of several packets, so no drop depends on the VNI.
+ */
+function outerChains({ vxlan, peers }: TransitRules): readonly Chain[] {
+  const fromPeer = `ip daddr ${vxlan.local} ${vxlanPacket(vxlan)} ${INNER.etherType} 0x800`;
+  const toPeer = `udp dport ${vxlan.port} ip daddr @tsf-peers`;
+  const admit = `meta mark set ${CHECKED_MARK} accept`;
+  const senderChain = ({ slot, near, far }: TransitPeer): Chain =>
+    regularChain(`tsf-sender-${slot}`, [
+      `${INNER.destination} ${hex(ipv4Number(near))} ${admit}`,
+      `${INNER.source} ${hex(ipv4Number(far))} ${admit}`,
+    ]);
+  return [
+    ...peers.map(senderChain),
+    filterChain('tsf-outer-input', 'input', LATE, [`${fromPeer} ip saddr vmap @tsf-senders`]),
+    filterChain('tsf-unwrapped', 'prerouting', 'raw - 10', [
+      `iifname != ${DEVICE} accept`,
+      `meta mark != ${CHECKED_MARK} drop`,
+      `meta mark set ${hex(0)}`,
+    ]),
+    filterChain('tsf-outer-forward', 'forward', '-11', [`${toPeer} drop`]),
+    // Before the table of named networks gives the packets of users the same mark.
+    filterChain('tsf-outer-output', 'output', 'raw - 10', [`${toPeer} meta mark != ${TUNNEL_MARK} drop`]),
+  ];
+}
+
+function arrivalChains(entries: readonly TransitPeer[]): readonly Chain[] {
+  const portsChain = ({ slot, far, arriving }: TransitPeer): Chain =>
+    regularChain(`tsf-ports-${slot}`, [
+      `ip saddr ${far} tcp dport ${TRANSIT_PROBE_PORT} goto tsf-refuse`,
+      ...arriving.map((range) => `${range.protocol} dport ${numbersText(range)} accept`),
+    ]);
+  return [
+    REFUSE_CHAIN,
+    ...entries.map(portsChain),
+    regularChain('tsf-arrivals', [
+      'ct direction reply accept',
+      'ct state established,new ip daddr vmap @tsf-entries',
+      'ct state related ip protocol icmp accept',
+      'drop',
+    ]),
+    filterChain('tsf-prerouting', 'prerouting', 'mangle + 10', [
+      `iifname ${DEVICE} goto tsf-arrivals`,
+      `ip daddr ${TRANSIT_RANGE} iif != "lo" drop`,
+    ]),
+    // What Docker's NAT has not taken would reach a program of this host.
+    filterChain('tsf-input', 'input', '-12', [`iifname ${DEVICE} ct direction original goto tsf-refuse`]),
+  ];
+}
+
+function sourceChain({ address, network, bridges, uplink }: TransitRules): Chain {
+  const fromContainers = [...CONTAINER_BRIDGES, ...bridges.map(nftName)].map(
+    (name) => `iifname ${name} iifname != ${nftName(uplink)}`,
+  );
+  const ambiguous = [
+    'fib saddr type local',
+    `ip saddr ${network}`,
+    'ip saddr @tsf-targets',
+    ...fromContainers,
+  ];
+  return natChain('tsf-sources', 'postrouting', 'srcnat - 4', [
+    `oifname != ${DEVICE} accept`,
+    ...ambiguous.map((match) => `ct status dnat ${match} snat to ${address}`),
+    // Only the first NAT counts, so this one keeps another program from masquerading.
+    'snat to ip saddr',
+  ]);
+}
+
+function departureChains({ peers }: TransitRules): readonly Chain[] {
+  const markReply = 'ct direction reply meta mark set ct original ip daddr map @tsf-reply-marks';
+  const clamps = peers.flatMap(({ near, far, pathMtu }) => {
+    const clamp = `tcp option maxseg size set ${pathMtu - SEGMENT_OVERHEAD}`;
+    return [`ip saddr ${near} ${clamp}`, `ip daddr ${far} ${clamp}`];
+  });
+  return [
+    filterChain('tsf-replies', 'prerouting', LATE, [markReply]),
+    { name: 'tsf-own-replies', base: { type: 'route', hook: 'output', priority: LATE }, rules: [markReply] },
+    regularChain('tsf-clamp', clamps),
+    regularChain('tsf-departures', ['tcp flags syn jump tsf-clamp', `meta mark set ${TUNNEL_MARK}`]),
+    filterChain('tsf-postrouting', 'postrouting', LATE, [
+      `oifname ${DEVICE} goto tsf-departures`,
+      `ip saddr ${TRANSIT_RANGE} oif != "lo" drop`,
+      `ip daddr ${TRANSIT_RANGE} oif != "lo" drop`,
+    ]),
+  ];
+}

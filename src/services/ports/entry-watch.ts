@@ -1,0 +1,101 @@
+/** Polls what an entry gets no events for: the ports on which its programs listen, and whether the tunnel to each target works. */
+import { isDeepStrictEqual } from 'node:util';
+import type { ForwardedPort } from '../../cluster/state/forwarded-ports.ts';
+import { type PortRange, rangesOverlap, rangeText } from '../../config/ports.ts';
+import { TRANSIT_PROBE_PORT } from '../../dataplane/transit/addressing.ts';
+import { deadline } from '../../lib/deadline.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import { Worker } from '../../lib/worker.ts';
+import { listeningPorts } from '../../linux/host-sockets.ts';
+import { probePort } from '../../linux/tcp-probe.ts';
+
+const POLL_MS = 5_000;
+/** The pause while a target does not respond, or a socket is new. */
+const RECHECK_MS = 1_000;
+/** Long enough for a SYN to be repeated. */
+const PROBE_MS = 2_500;
+
+/** How long a program keeps its port without listening, so that its restart sends no client to another host. */
+const KEPT_MS = 30_000;
+
+interface Sighting {
+  readonly socket: PortRange;
+  /** From when it counts. */
+  readonly fromMs: number;
+  readonly lastSeenMs: number;
+}
+
+export interface Watched {
+  readonly ports: readonly ForwardedPort[];
+  /** The ports of containers, on which docker-proxy listens. */
+  readonly published: readonly PortRange[];
+  /** The transit addresses of the targets. */
+  readonly addresses: readonly Ip[];
+}
+
+export class EntryWatch implements AsyncDisposable {
+  /** The watched ports on which a program listens. */
+  sockets: readonly PortRange[] = [];
+  unresponsive: ReadonlySet<Ip> = new Set();
+  readonly #worker: Worker;
+  readonly #onChange: () => void;
+  #watched: Watched = { ports: [], published: [], addresses: [] };
+  readonly #sightings = new Map<string, Sighting>();
+
+  constructor(onChange: () => void, onError: (error: unknown) => void) {
+    this.#onChange = onChange;
+    this.#worker = new Worker({ run: (signal) => this.#poll(signal), onError });
+  }
+
+  /** Reads the sockets of new ports at once, so that a host that joins does not lose its own for a moment. */
+  watch(watched: Watched): void {
+    const before = this.#watched;
+    this.#watched = watched;
+    if (!isDeepStrictEqual(watched.ports, before.ports)) this.#readSockets(0);
+    if (watched.ports.length > 0 && !isDeepStrictEqual(watched, before)) this.#worker.wake();
+  }
+
+  /** Resolves after a poll that has begun after this call. */
+  refresh(): Promise<void> {
+    return this.#worker.finish();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#worker.close();
+  }
+
+  async #poll(signal: AbortSignal): Promise<void> {
+    const { ports, addresses } = this.#watched;
+    const states = await Promise.all(
+      addresses.map((to) => probePort({ to, port: TRANSIT_PROBE_PORT }, deadline(PROBE_MS, signal))),
+    );
+    if (signal.aborted) return;
+    const before = [this.sockets, this.unresponsive];
+    this.unresponsive = new Set(addresses.filter((_, index) => states[index] === 'filtered'));
+    // docker-proxy listens before Docker reports its container, and a UDP client's socket looks like a server's.
+    this.#readSockets(POLL_MS);
+    if (!isDeepStrictEqual([this.sockets, this.unresponsive], before)) this.#onChange();
+    const isSettled = this.unresponsive.size === 0 && this.sockets.length === this.#sightings.size;
+    if (ports.length > 0) this.#worker.wake(isSettled ? POLL_MS : RECHECK_MS);
+  }
+
+  /** A new socket counts once it has lasted for `delayMs`. */
+  #readSockets(delayMs: number): void {
+    const { ports, published } = this.#watched;
+    const nowMs = performance.now();
+    for (const socket of ports.length === 0 ? [] : listeningPorts()) {
+      const fromMs = this.#sightings.get(rangeText(socket))?.fromMs ?? nowMs + delayMs;
+      this.#sightings.set(rangeText(socket), { socket, fromMs, lastSeenMs: nowMs });
+    }
+    const sockets: PortRange[] = [];
+    for (const [key, { socket, fromMs, lastSeenMs }] of this.#sightings) {
+      const port = ports.find((range) => rangesOverlap(range, socket));
+      const isPublished = published.some((range) => rangesOverlap(range, socket));
+      const hasLasted = lastSeenMs >= fromMs;
+      const keptMs = hasLasted && port?.on === 'all' ? KEPT_MS : 0;
+      if (port === undefined || isPublished || nowMs > lastSeenMs + keptMs) this.#sightings.delete(key);
+      else if (hasLasted) sockets.push(socket);
+    }
+    this.sockets = sockets;
+  }
+}

@@ -1,0 +1,160 @@
+/**
+ * Keeps an entry's table and the conntrack entries of forwarded ports up to date. Both stay in the kernel when the agent stops.
+ * The tunnel between entries and targets depends on no container, and is part of the data plane.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import type { PortStatus } from '../../api/ports.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { isEntry } from '../../cluster/state/forwarded-ports.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import { mappingText } from '../../config/ports.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { transitVxlan } from '../../dataplane/transit/addressing.ts';
+import { transitLayout } from '../../dataplane/transit/layout.ts';
+import { CpuBudget } from '../../lib/cpu-budget.ts';
+import { messageOf } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
+import { Worker } from '../../lib/worker.ts';
+import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
+import { deleteConntrackEntries } from '../../linux/netlink/conntrack-table.ts';
+import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import type { Catalog, Feature } from '../catalog/catalog.ts';
+import { entryTables, PORTS_TABLE } from './entry-table.ts';
+import { EntryWatch } from './entry-watch.ts';
+import { type PortPlan, planPorts } from './plan.ts';
+import { clusterPorts, containerPorts, portUses } from './port-uses.ts';
+import { type FlowRules, flowRules, isStale } from './stale-flows.ts';
+import { targetsOf } from './targets.ts';
+import { entryStatus, planProblems, targetStatus, unknownVerdict } from './verdicts.ts';
+
+export interface ForwarderOptions {
+  readonly nodeId: NodeId;
+  readonly agentPort: number;
+  readonly dataPlane: Pick<DataPlane, 'snapshot' | 'hasTransit'>;
+  readonly kernel: Pick<NetlinkKernel, 'interfaces'>;
+  readonly tables: Pick<NftTables, 'claim'>;
+  readonly log: Log;
+}
+
+export class Forwarder implements Feature {
+  readonly #options: ForwarderOptions;
+  readonly #claim: TableClaim;
+  readonly #watch: EntryWatch;
+  readonly #writer: Worker;
+  readonly #cleaner: Worker;
+  /** A read of the conntrack table takes long on a busy host. */
+  readonly #cleaning = new CpuBudget({ share: 0.1, burstMs: 200 });
+  #catalog: Catalog | null = null;
+  #plans: readonly PortPlan[] = [];
+  #flowRules: FlowRules = flowRules([], []);
+  #tunnelPort = 0;
+
+  constructor(options: ForwarderOptions) {
+    const onError = (error: unknown): void => options.log.warn('ports-not-forwarded', messageOf(error));
+    this.#options = options;
+    // Flows that began while the table was missing have conntrack entries without NAT.
+    this.#claim = options.tables.claim(PORTS_TABLE, ['ip'], () => this.#clean());
+    this.#writer = new Worker({ run: () => this.#write(), onError });
+    this.#cleaner = new Worker({
+      run: (signal) => this.#cleaning.charge(() => this.#deleteStale(signal)),
+      onError,
+    });
+    this.#watch = new EntryWatch(() => this.#writer.wake(), onError);
+  }
+
+  /** The ports of which this host is an entry, and then those of which it is only a target. */
+  get statuses(): readonly PortStatus[] {
+    const isRefused = this.#claim.error !== null;
+    const ofEntry = this.#plans.map((plan) =>
+      isRefused
+        ? { port: mappingText(plan.port), ...unknownVerdict('The entry cannot update its rules.') }
+        : entryStatus(plan, this.#tunnelPort),
+    );
+    const ownHost = this.#catalog?.hosts.filter(({ isOwn }) => isOwn) ?? [];
+    const others =
+      this.#catalog?.settings.ports?.list.filter((port) => !isEntry(port, this.#options.nodeId)) ?? [];
+    const ofTarget = others.flatMap((port) =>
+      targetsOf(port, ownHost, new Set()).map((own) => targetStatus(port, own, this.#tunnelPort)),
+    );
+    return [...ofEntry, ...ofTarget];
+  }
+
+  get problems(): readonly Problem[] {
+    const error = this.#claim.error ?? this.#writer.error ?? this.#cleaner.error;
+    if (error !== null) return [problem('ports-not-forwarded', { reason: messageOf(error) })];
+    return this.#plans.flatMap((plan) => planProblems(plan, this.#tunnelPort));
+  }
+
+  update(catalog: Catalog): void {
+    // The table of the previous agent is more recent than what this one knows before it has caught up.
+    if (!catalog.knowsCluster || !catalog.isCaughtUp) return;
+    const wasIdle = this.#catalog !== null && this.#catalog.settings.ports === undefined;
+    this.#catalog = catalog;
+    if (!wasIdle || catalog.settings.ports !== undefined) this.#writer.wake();
+  }
+
+  /** Follows a change of the transit tunnel, which the catalog does not show. */
+  followTunnel(): void {
+    if (this.#catalog?.settings.ports !== undefined) this.#writer.wake();
+  }
+
+  /** Resolves with whether the kernel has the table for the last catalog. */
+  async flush(): Promise<boolean> {
+    await this.#writer.finish();
+    return this.#writer.error === null;
+  }
+
+  /** Probes the targets now, so that `statuses` are current. */
+  async verify(): Promise<void> {
+    await this.flush();
+    await this.#watch.refresh();
+    await this.flush();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([this.#watch[Symbol.asyncDispose](), this.#writer.close(), this.#cleaner.close()]);
+  }
+
+  get #bases(): readonly Ip[] {
+    return this.#catalog?.settings.subnets.map(cidrBase).filter((ip) => ipFamily(ip) === 4) ?? [];
+  }
+
+  async #write(): Promise<void> {
+    const { nodeId, agentPort, dataPlane } = this.#options;
+    const { snapshot, hasTransit } = dataPlane;
+    const catalog = this.#catalog;
+    if (catalog === null || snapshot === null) return;
+    const peers = transitLayout(snapshot)?.peers ?? [];
+    const targets = hasTransit ? peers.filter(({ isTarget }) => isTarget) : [];
+    const addresses = new Map(targets.map(({ lease, far }) => [lease.nodeId, far]));
+    const ports = catalog.settings.ports?.list.filter((port) => isEntry(port, nodeId)) ?? [];
+    const published = containerPorts(catalog.local);
+    this.#watch.watch({ ports, published, addresses: [...addresses.values()] });
+
+    const { sockets, unresponsive } = this.#watch;
+    const uses = portUses(clusterPorts(snapshot.config, agentPort), published, sockets);
+    const plans = planPorts({ nodeId, catalog, uses, addresses, unresponsive });
+    const before = this.#flowRules;
+    this.#flowRules = flowRules(plans, peers);
+    this.#tunnelPort = transitVxlan(snapshot.config).port;
+    await setOrThrow(this.#claim, entryTables(this.#flowRules.forwards, this.#bases)).finally(() => {
+      this.#plans = plans;
+    });
+    if (!isDeepStrictEqual(before, this.#flowRules)) this.#clean();
+  }
+
+  #clean(): void {
+    this.#cleaner.wake(this.#cleaning.waitMs);
+  }
+
+  async #deleteStale(signal: AbortSignal): Promise<void> {
+    const { addresses } = await this.#options.kernel.interfaces();
+    const forwardsAt = (ip: Ip): boolean =>
+      ipFamily(ip) === 4 && !isLoopback(ip) && !this.#bases.includes(ip);
+    const entryAddresses = new Set(addresses.map(({ ip }) => ip).filter(forwardsAt));
+    await deleteConntrackEntries((flow) => isStale(flow, this.#flowRules, entryAddresses), signal);
+  }
+}

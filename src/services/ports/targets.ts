@@ -1,0 +1,74 @@
+/** The targets of a forwarded port, and which of them get new connections. Pure. */
+import type { TargetState } from '../../api/ports.ts';
+import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/forwarded-ports.ts';
+import type { NodeId } from '../../cluster/state/node-id.ts';
+import { mappingText, rangeText, targetRange } from '../../config/ports.ts';
+import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
+
+export interface Target {
+  readonly host: CatalogHost;
+  readonly state: TargetState;
+}
+
+/** `cutOff` are the hosts that do not respond through the transit tunnel. */
+export function targetsOf(
+  port: ForwardedPort,
+  hosts: readonly CatalogHost[],
+  cutOff: ReadonlySet<NodeId>,
+): readonly Target[] {
+  const published = rangeText(targetRange(port));
+  const stateOf = ({ nodeId, liveness, publications }: CatalogHost): TargetState => {
+    if (cutOff.has(nodeId)) return liveness === 'lost' ? 'unreachable' : 'no-tunnel';
+    if (liveness === 'lost' || liveness === 'agent-gone') return 'unknown';
+    return publications.find((each) => each.port === published)?.state ?? 'unpublished';
+  };
+  return hosts.filter(({ nodeId }) => isTarget(port, nodeId)).map((host) => ({ host, state: stateOf(host) }));
+}
+
+export function isServing({ state }: Pick<Target, 'state'>): boolean {
+  return state === 'ready' || state === 'partial';
+}
+
+function isSubstitute({ host, state }: Target): boolean {
+  return state === 'ready' && !host.isDrained;
+}
+
+/**
+ * The first of these groups that has a target gets the connections. The last ones are tried because what is known of them may be
+ * outdated, and a target without a container refuses by itself. An unhealthy or stopping container is in no group.
+ */
+const PREFERENCES: readonly ((target: Target) => boolean)[] = [
+  (target) => isSubstitute(target) && target.host.liveness === 'up',
+  isSubstitute,
+  (target) => isServing(target) && !target.host.isDrained,
+  isServing,
+  ({ state, host }) => state === 'unknown' && host.liveness !== 'lost' && host.publications.some(isServing),
+  ({ state }) => state === 'unknown',
+  ({ state }) => state === 'no-tunnel',
+  ({ state }) => state === 'unpublished' || state === 'one-address',
+  ({ state }) => state === 'unreachable',
+];
+
+/** An entry that is among the best targets serves the port alone. */
+export function activeTargets(targets: readonly Target[]): readonly Target[] {
+  const best =
+    PREFERENCES.map((isPreferred) => targets.filter(isPreferred)).find(({ length }) => length > 0) ?? [];
+  const own = best.find(({ host }) => host.isOwn);
+  return own === undefined ? best : [own];
+}
+
+/** The forwarded ports that close when a host goes down, because no other host in service has its role. */
+export function portsClosingWith(
+  { settings, hosts }: Catalog,
+  leaving: NodeId,
+): readonly { readonly port: string; readonly role: 'entry' | 'target' }[] {
+  const staying = hosts.filter(
+    (host) => host.nodeId !== leaving && !host.isDrained && host.liveness !== 'lost',
+  );
+  return (settings.ports?.list ?? []).flatMap((port) => {
+    const isLastEntry = isEntry(port, leaving) && !staying.some(({ nodeId }) => isEntry(port, nodeId));
+    const isLastTarget = isTarget(port, leaving) && !targetsOf(port, staying, new Set()).some(isServing);
+    if (!isLastEntry && !isLastTarget) return [];
+    return { port: mappingText(port), role: isLastTarget ? 'target' : 'entry' };
+  });
+}

@@ -1,0 +1,116 @@
+/** Says whether a port is served, and if not, why. Pure. */
+import type { PortStatus, PortVerdict, TargetState } from '../../api/ports.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import { list } from '../../api/problems/definition.ts';
+import type { Problem } from '../../api/status.ts';
+import type { ForwardedPort } from '../../cluster/state/forwarded-ports.ts';
+import { mappingText, numbersText, rangeText, targetRange } from '../../config/ports.ts';
+import type { PortPlan } from './plan.ts';
+import { useText } from './port-uses.ts';
+import { isServing, type Target } from './targets.ts';
+
+type Explanation = Pick<PortVerdict, 'reason' | 'fix'>;
+
+const EXPLAINED_MAX = 4;
+const SEE_STATUS = 'See "tsflannel status --all".';
+
+/** `tunnelPort` is the UDP port of the transit tunnel. */
+export function entryStatus(plan: PortPlan, tunnelPort: number): PortStatus {
+  const { port, targets, active, kept, forwards } = plan;
+  const ofTargets = forwards.length === 0 ? [] : explainTargets(port, targets, tunnelPort);
+  const ofHost = {
+    reason: `The entry itself uses ${list(kept.map(useText))}.`,
+    fix: 'Free the port there to have it forwarded.',
+  };
+  return {
+    port: mappingText(port),
+    state: stateOf(plan),
+    ...joined(kept.length === 0 ? ofTargets : [ofHost, ...ofTargets]),
+    targets: targets.map((target) => ({
+      name: target.host.memberName,
+      state: target.state,
+      active: forwards.length > 0 && active.includes(target),
+    })),
+  };
+}
+
+/** For a host that is only a target. */
+export function targetStatus(port: ForwardedPort, own: Target, tunnelPort: number): PortStatus {
+  return {
+    port: mappingText(port),
+    state: 'target',
+    ...joined(explainTargets(port, [own], tunnelPort)),
+    targets: [{ name: own.host.memberName, state: own.state, active: false }],
+  };
+}
+
+export function unknownVerdict(reason: string): PortVerdict {
+  return { state: 'unknown', reason, fix: SEE_STATUS, targets: [] };
+}
+
+export function planProblems(plan: PortPlan, tunnelPort: number): readonly Problem[] {
+  const { port, state, reason, fix } = entryStatus(plan, tunnelPort);
+  const problems = state === 'unserved' ? [problem('port-not-served', { port, reason, advice: fix })] : [];
+  for (const uses of [plan.kept, plan.overridden])
+    if (uses.length > 0)
+      problems.push(problem('port-clash', { port, uses: uses.map(useText), isKept: uses === plan.kept }));
+  return problems;
+}
+
+function stateOf({ forwards, active }: PortPlan): PortVerdict['state'] {
+  if (forwards.length === 0) return 'kept';
+  if (active.some(isServing)) return 'served';
+  return active.some(({ state }) => state === 'unknown') ? 'unknown' : 'unserved';
+}
+
+function joined(explanations: readonly Explanation[]): Explanation {
+  const shown = explanations.slice(0, EXPLAINED_MAX);
+  return {
+    reason: shown.map(({ reason }) => reason).join(' '),
+    fix: [...new Set(shown.map(({ fix }) => fix))].join(' '),
+  };
+}
+
+function explainTargets(
+  port: ForwardedPort,
+  targets: readonly Target[],
+  tunnelPort: number,
+): readonly Explanation[] {
+  if (targets.length > 0) return targets.flatMap((target) => explainTarget(port, target, tunnelPort) ?? []);
+  const fix = `Name others with "tsflannel port add", or run "tsflannel port rm ${rangeText(port)}".`;
+  return [{ reason: 'All its targets have left the cluster.', fix }];
+}
+
+function explainTarget(port: ForwardedPort, { host, state }: Target, tunnelPort: number): Explanation | null {
+  const name = host.memberName;
+  const range = targetRange(port);
+  const container = `The container that publishes ${rangeText(range)} on ${name}`;
+  const option = `"-p ${numbersText(range)}:PORT/${range.protocol}"`;
+  const explanations: Record<TargetState, Explanation | null> = {
+    ready: null,
+    partial: {
+      reason: `Healthy containers on ${name} publish only a part of ${rangeText(range)}.`,
+      fix: 'Publish the other ports too, if clients need them.',
+    },
+    unhealthy: { reason: `${container} has not passed its health check.`, fix: 'See "tsflannel ps".' },
+    stopping: { reason: `${container} is stopping or paused.`, fix: 'See "tsflannel ps".' },
+    'one-address': {
+      reason: `${container} does so on one address only.`,
+      fix: `Publish it without an address: ${option}.`,
+    },
+    unpublished: {
+      reason: `No running container on ${name} publishes ${rangeText(range)}.`,
+      fix: `Start one there with ${option}.`,
+    },
+    unreachable: { reason: `Host ${name} is unreachable.`, fix: `Run "tsflannel why ${name}" on the entry.` },
+    'no-tunnel': {
+      reason: `Host ${name} does not respond through the tunnel for forwarded ports.`,
+      fix: `Open UDP port ${tunnelPort} in the firewalls of both hosts. ${SEE_STATUS}`,
+    },
+    unknown: {
+      reason: `The agent on ${name} is not responding, so its containers are not known.`,
+      fix: 'Start that agent. Forwarding goes on without it.',
+    },
+  };
+  return explanations[state];
+}
