@@ -1,0 +1,50 @@
+/**
+ * Forwarded ports through WireGuard, to a host behind NAT whose link has an MTU of 1,200. The guest has no Docker.
+ *
+ *     client ── router ─┬─ vps 10.99.1.11
+ *                       └─ home 10.99.1.20 ── nas 192.168.1.50
+ */
+import { expect, test } from 'vitest';
+import { Agent } from '../lab/agent.ts';
+import { configFile, routed } from '../lab/cluster.ts';
+import { Home } from '../lab/home.ts';
+import type { Lab } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import { Publisher, RealServers, serveUdp, siteWithClient } from '../support/forwarded-ports.ts';
+import { checkRealServers } from '../support/port-checks.ts';
+
+let lab: Lab;
+
+useLab(async (created) => {
+  lab = created;
+});
+
+test('sshd and nginx behind NAT log the client, and nothing leaves the home beside the tunnel', {
+  timeout: 500_000,
+}, async () => {
+  const site = await siteWithClient(lab);
+  const home = await Home.create(lab, 'home', {
+    wan: site.lan,
+    gateway: '10.99.1.1',
+    publicIp: '10.99.1.20',
+  });
+  const vps = new Agent(await site.host('vps', 11));
+  await using nas = await Publisher.on(await home.host('nas', 50));
+  await nas.host.ip('link set eth0 mtu 1200');
+  const config = configFile(vps.host, { Network: '10.5.0.0/16', Encryption: 'wireguard' });
+  const { token } = await vps.init(['--config', config]);
+  await nas.join(token, [vps.host.address]);
+  await routed([vps, nas]);
+
+  const container = await nas.publish(lab, [22, 80, 7000]);
+  const servers = await RealServers.create(nas.host);
+  container.start(['sh', '-c', `mount --bind ${servers.directory}/passwd /etc/passwd; ${servers.script}`]);
+  await serveUdp(container, 7000);
+  const leaks = `table ip leaks { chain out { type filter hook forward priority 0; ip daddr != { ${vps.host.address}, ${nas.host.address} } counter; }; }`;
+  await home.router.run(['nft', leaks]);
+
+  await vps.json('port add 80 2222:22 7000/udp --on vps --to nas --timeout 120s'.split(' '));
+  await checkRealServers(site.client, vps.host, nas.host, servers);
+  expect(await vps.json(['why', 'vps:2222'])).toMatchObject({ conclusion: { kind: 'works' } });
+  expect(await home.router.run(['nft', 'list table ip leaks'])).toContain('packets 0 ');
+});

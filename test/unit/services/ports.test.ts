@@ -1,0 +1,204 @@
+import fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import {
+  applyChanges,
+  changesBetween,
+  EMPTY_LIST,
+  partDigests,
+} from '../../../src/cluster/lists/host-list.ts';
+import { commandVersion } from '../../../src/cluster/state/command.ts';
+import type { Publication } from '../../../src/cluster/state/forwarded-ports.ts';
+import { authorize } from '../../../src/cluster/state/permissions.ts';
+import { decodeState, encodeState, view } from '../../../src/cluster/state/state.ts';
+import {
+  mappingText,
+  parseMapping,
+  parseMappings,
+  rangesOverlap,
+  singlePort,
+  subtractRanges,
+} from '../../../src/config/ports.ts';
+import { transitAddress } from '../../../src/dataplane/transit/addressing.ts';
+import { transitLayout } from '../../../src/dataplane/transit/layout.ts';
+import { parseContainer } from '../../../src/runtime/containers/containers.ts';
+import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
+import { planPorts } from '../../../src/services/ports/plan.ts';
+import { portsClosingWith } from '../../../src/services/ports/targets.ts';
+import { entryStatus } from '../../../src/services/ports/verdicts.ts';
+import { node } from '../cluster/state/samples.ts';
+import { catalogOf, shopCluster } from './shop.ts';
+
+function adding(ports: string, on: 'all' | readonly number[], to: readonly number[]) {
+  return {
+    kind: 'port-add',
+    ports: parseMappings(ports.split(' ')),
+    on: on === 'all' ? on : on.map(node),
+    to: to.map(node),
+  } as const;
+}
+
+function clusterWith(...args: Parameters<typeof adding>): ReturnType<typeof shopCluster> {
+  const cluster = shopCluster(3, 10);
+  expect(cluster.apply(adding(...args))).toEqual({ kind: 'ports-set' });
+  return cluster;
+}
+
+const published = (state: Publication['state']): Pick<CatalogHost, 'publications'> => ({
+  publications: [{ port: '80/tcp', state }],
+});
+const READY = published('ready');
+
+describe('the arguments of the port commands', () => {
+  test('are normalised, and count once', () => {
+    const texts = ['80', '80:80/TCP', '2222:22', '1-65535/udp', '10-12:10-12'];
+    expect(parseMappings(texts).map(mappingText)).toEqual([
+      '80/tcp',
+      '2222:22/tcp',
+      '1-65535/udp',
+      '10-12/tcp',
+    ]);
+  });
+
+  test.each([
+    '',
+    '0',
+    '080',
+    '65536',
+    '9-8',
+    '80:',
+    '80:0',
+    '80/sctp',
+    '1-3:4-6',
+    '1-3:1',
+    '1:1-3',
+    '0.0.0.0:80:80',
+    '80\n',
+    '８０',
+  ])('reject %j', (text) => {
+    expect(parseMapping(text)).toBeUndefined();
+  });
+
+  test('subtracting ranges leaves each uncovered port once', () => {
+    const range = fc
+      .tuple(fc.constantFrom('tcp', 'udp'), fc.nat(20), fc.nat(9))
+      .map(([protocol, first, more]) => ({ protocol, first, last: first + more }));
+    const property = fc.property(range, fc.array(range), fc.nat(30), (whole, others, number) => {
+      const has = (each: typeof whole): boolean => rangesOverlap(each, singlePort(whole.protocol, number));
+      expect(subtractRanges(whole, others).filter(has).length).toBe(Number(has(whole) && !others.some(has)));
+    });
+    fc.assert(property, { seed: 1, numRuns: 2_000 });
+  });
+});
+
+describe('the replicated state of forwarded ports', () => {
+  test('needs level 10 and a voter, and a learner speaks only for itself', () => {
+    const learner = { nodeId: node(2), role: 'learner' } as const;
+    expect(commandVersion(adding('80', [1], [2]))).toBe(10);
+    expect(authorize(adding('80', [2], [2]), learner)?.code).toBe('not-a-voter');
+    expect(authorize({ kind: 'set-publications', nodeId: node(3), ...READY }, learner)?.code).toBe(
+      'not-yours',
+    );
+  });
+
+  test('is unchanged by a repeated add, and survives a snapshot', () => {
+    const { log, apply } = clusterWith('80 53/udp', 'all', [2]);
+    apply({ kind: 'set-publications', nodeId: node(2), ...READY });
+    const before = log.state;
+    apply(adding('53/udp 80', 'all', [2]));
+    expect(before.publications.size).toBe(1);
+    expect(decodeState(encodeState(log.state))).toEqual({ ...before, index: log.state.index });
+  });
+
+  test.each([
+    ['port-overlap', adding('443 70-90', [1], [2])],
+    ['port-overlap', adding('443:1 443:2', [1], [2])],
+    ['port-remapped-on-target', adding('2222:22', 'all', [2])],
+    ['not-a-member', adding('443', [1], [7])],
+    ['too-many-ports', adding(Array.from({ length: 256 }, (_, index) => 100 + index).join(' '), [1], [2])],
+  ])('refuses an add with %s', (code, proposal) => {
+    expect(clusterWith('80', [1], [2]).apply(proposal)).toMatchObject({ refusal: { code } });
+  });
+
+  test('keeps only what targets say, and forgets a removed host', () => {
+    const { log, apply } = clusterWith('80', [1], [2]);
+    for (const host of [2, 3]) apply({ kind: 'set-publications', nodeId: node(host), ...READY });
+    expect([...log.state.publications.keys()]).toEqual([node(2)]);
+    apply({ kind: 'member-remove', nodeId: node(2), keepsLease: true });
+    expect([log.state.publications.size, log.state.ports[0]?.to]).toEqual([0, []]);
+  });
+
+  test('gives a tunnel only to entries and targets', () => {
+    const { state } = clusterWith('80', [1], [2]).log;
+    expect([1, 2, 3].map((host) => transitLayout(view(state, node(host)))?.peers.length)).toEqual([
+      1,
+      1,
+      undefined,
+    ]);
+  });
+
+  test('travels in lists, whose digest older agents still know without it', () => {
+    const list = { ...EMPTY_LIST, ...READY };
+    expect(applyChanges(EMPTY_LIST, changesBetween(EMPTY_LIST, list))).toEqual(list);
+    expect(applyChanges(list, changesBetween(list, EMPTY_LIST))).toEqual(EMPTY_LIST);
+    expect([EMPTY_LIST, list].map((each) => partDigests(each).length)).toEqual([4, 5]);
+  });
+});
+
+test.each([
+  ['0.0.0.0', 100, 'running', 'ready'],
+  ['', 100, 'running', 'ready'],
+  ['0.0.0.0', 99, 'running', 'partial'],
+  ['127.0.0.1', 100, 'running', 'one-address'],
+  ['0.0.0.0', 100, 'paused', 'stopping'],
+  ['::', 100, 'running', undefined],
+  ['0.0.0.0', 100, 'exited', undefined],
+])('a container on %j with %i of 100 ports that is %s counts as %s', (IP, length, State, state) => {
+  const Ports = Array.from({ length }, (_, index) => ({
+    IP,
+    Type: 'udp',
+    PrivatePort: 1,
+    PublicPort: 100 - index,
+  }));
+  const container = { ...parseContainer({ Id: 'game', State, Ports }), details: null };
+  const { own } = catalogOf(clusterWith('1-100/udp', [2], [1]).log.state, [container]);
+  expect(own?.publications[0]?.state).toBe(state);
+});
+
+describe('an entry that is one of three targets', () => {
+  function catalogWith(changes: readonly Partial<CatalogHost>[]) {
+    const catalog = catalogOf(clusterWith('80', [1], [1, 2, 3]).log.state, []);
+    return { ...catalog, hosts: catalog.hosts.map((host, index) => ({ ...host, ...changes[index] })) };
+  }
+  const DRAINED = { ...READY, isDrained: true };
+  const SICK = published('unhealthy');
+
+  test.each<[string, readonly Partial<CatalogHost>[], readonly number[], string]>([
+    ['serves the port itself', [READY, READY, READY], [1], 'served'],
+    ['uses the others while it is drained', [DRAINED, READY, READY], [2, 3], 'served'],
+    ['uses a drained host if no other is ready', [{}, DRAINED, SICK], [2], 'served'],
+    ['avoids a lost host', [{}, { ...READY, liveness: 'lost' }, DRAINED], [3], 'served'],
+    ['avoids a host without an agent', [{}, { ...READY, liveness: 'agent-gone' }, READY], [3], 'served'],
+    ['uses that host if no other is ready', [{}, { ...READY, liveness: 'agent-gone' }, SICK], [2], 'unknown'],
+    ['refuses if none is healthy', [SICK, published('stopping'), SICK], [], 'unserved'],
+  ])('%s', (_, changes, active, state) => {
+    const addresses = new Map([2, 3].map((host) => [node(host), transitAddress(host, 1)]));
+    const [plan = expect.unreachable()] = planPorts({
+      nodeId: node(1),
+      catalog: catalogWith(changes),
+      uses: [],
+      addresses,
+      unresponsive: new Set(),
+    });
+    expect(plan.active.map(({ host }) => host.nodeId)).toEqual(active.map(node));
+    expect(entryStatus(plan, 8472).state).toBe(state);
+  });
+
+  test('is named by a drain as the last entry, and the only ready host as the last target', () => {
+    const catalog = catalogWith([{}, READY, SICK]);
+    expect([1, 2, 3].map((host) => portsClosingWith(catalog, node(host))[0]?.role)).toEqual([
+      'entry',
+      'target',
+      undefined,
+    ]);
+  });
+});
