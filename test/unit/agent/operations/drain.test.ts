@@ -4,6 +4,7 @@ import type { Operation } from '../../../../src/agent/operations/operation.ts';
 import type { Proposal } from '../../../../src/cluster/state/command.ts';
 import { node } from '../../cluster/state/samples.ts';
 import { catalogOf, shopCluster } from '../../services/shop.ts';
+import { reported } from '../applications/samples.ts';
 
 /** An operation on host 1 of three voters and a learner. */
 function cluster(off: readonly number[] = []) {
@@ -26,16 +27,23 @@ function cluster(off: readonly number[] = []) {
       method === 'forward' ? undefined : { kind: 'host-view', view: { isApplied: confirms(host) } },
   };
   const liveness = new Map(off.map((host) => [node(host), 'lost'] as const));
-  const services = { catalog: catalogOf(log.state, [], { liveness }), flush };
+  const lastLists = new Map([[node(1), { ranAtDrain: ['db', 'removed', 'web'] }]]);
+  const services = { catalog: catalogOf(log.state, [], { liveness }), flush, lastLists };
+  const containers = [reported('db'), reported('web', '10.6.1.2')].map((each) => ({
+    ...each,
+    node: { id: node(1) },
+  }));
+  const listed = { hosts: [{ id: node(1), state: 'ok', warnings: [] }], containers, truncated: false };
   const agent = {
     nodeId: node(1),
     replica,
     connectedReplica: replica,
     services,
+    survey: { get: async () => ({ applications: async () => listed }) },
     respond: async () => ({ isApplied: true }),
   };
   const operation = { agent, replica, signal: new AbortController().signal } as unknown as Operation;
-  return { operation, replica, confirms, flush };
+  return { operation, replica, confirms, flush, lastLists };
 }
 
 test('drain queries a host again until it has applied the change', async () => {
@@ -63,6 +71,18 @@ test('resuming a host that is not drained proposes nothing', async () => {
   const { operation, replica } = cluster();
   await setDrained(operation, null, false);
   expect(replica.propose).not.toHaveBeenCalled();
+});
+
+test('resume names what ran at the drain and does not run now, or says that it does not know', async () => {
+  const { operation, lastLists } = cluster();
+  await setDrained(operation, null, true);
+  expect(await setDrained(operation, null, false)).toMatchObject({
+    notRunning: ['db', 'removed'],
+    incomplete: false,
+  });
+  await setDrained(operation, null, true);
+  lastLists.clear();
+  expect((await setDrained(operation, null, false)).notRunning).toBeNull();
 });
 
 test('a host confirms only with the log entry applied and its table written', async () => {
