@@ -65,8 +65,8 @@ function append(replica: ReplicaState, leader: LeaderRole, entry: Entry): void {
 /** Keeps one Progress for each other member of the latest configuration, whether that is committed yet or not. */
 function trackPeers(replica: ReplicaState, leader: LeaderRole): void {
   const { log, options, now } = replica;
-  const ids = members(log.configuration).filter((id) => id !== replica.id);
-  for (const id of leader.peers.keys()) if (!ids.includes(id)) leader.peers.delete(id);
+  const ids = new Set(members(log.configuration).filter((id) => id !== replica.id));
+  for (const id of leader.peers.keys()) if (!ids.has(id)) leader.peers.delete(id);
   for (const id of ids) {
     const peer = leader.peers.get(id) ?? new Progress(toLogIndex(log.lastIndex + 1), options, now);
     leader.peers.set(id, peer);

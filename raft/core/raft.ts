@@ -342,7 +342,9 @@ export class RaftCore {
   #stepResponse(message: ResponseMessage): void {
     const replica = this.#replica;
     // We send requests only to members. Ignore responses from a replica that was removed since, even with a higher term.
-    if (!isMember(replica.log.configuration, message.from)) return;
+    // A leader knows its peers without searching the list of learners for each response.
+    const isPeer = replica.role.kind === 'leader' && replica.role.peers.has(message.from);
+    if (!isPeer && !isMember(replica.log.configuration, message.from)) return;
     if (message.term > replica.term) {
       replica.becomeFollower(message.term, null);
       return;
