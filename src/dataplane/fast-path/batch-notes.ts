@@ -2,9 +2,10 @@
  * The notes about inbound packets. Pure.
  *
  * A busy network card delivers packets in batches, and all of a batch pass the ingress program before the first is routed. So
- * the note in the workspace is saved in a small table, by the packet's ports, and the egress program fetches it from there.
+ * the note in the workspace is saved in a small table, by a hash of its headers, and the egress program fetches it from there.
  * Of the packets that share a place, the last one is learned. Here r8 is that place.
  */
+import { IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
 import {
   type Address,
   type Code,
@@ -22,6 +23,14 @@ import { ARRIVAL, NOTE, NOTE_INDEX_BITS, NOTE_MS, NS_PER_MS, WORKSPACE } from '.
 
 /** An odd number near 2^32 divided by the square of the golden ratio, for multiplicative hashing. */
 const HASH_FACTOR = 0x61c8_8647;
+/**
+ * Many UDP protocols use the same ports on all hosts. These words tell their senders apart, and NAT leaves them alone: IPv4's
+ * packet id, and IPv6's source address.
+ */
+const SENDER_WORDS = {
+  4: [FRAME[4].id],
+  6: [0, 2, 4, 6, 8, 10, 12, 14].map((offset) => FRAME[6].source + offset),
+};
 const CONTENT_BYTES = NOTE.bytes - NOTE.content;
 
 const note = (field: keyof typeof NOTE, offset = 0): Address => ['r8', NOTE[field] + offset];
@@ -33,7 +42,7 @@ const note = (field: keyof typeof NOTE, offset = 0): Address => ['r8', NOTE[fiel
 export function saveNote(variant: Variant): Code {
   const notedMacs = note('content', WORKSPACE.arrival - WORKSPACE.key + ARRIVAL.macs);
   return [
-    findPlace(variant, 'received'),
+    findPlace(variant, 'received', 'save'),
     call('ktime_get_coarse_ns'),
     when(note('expiresAt'), 'u64', '<', 'r0', 'place is free'),
     whenDifferent(notedMacs, workspace('arrival', ARRIVAL.macs), MACS_BYTES, 'other sender'),
@@ -50,13 +59,13 @@ export function saveNote(variant: Variant): Code {
 
 /** Keeps the earlier packets of a batch from reviving a connection that the received packet closes. */
 export function voidNote(variant: Variant): Code {
-  return [findPlace(variant, 'received'), store(note('isVoid'), 'u8', 1)];
+  return [findPlace(variant, 'received', 'void'), store(note('isVoid'), 'u8', 1)];
 }
 
-/** Puts the note for the sent packet's ports into the workspace. Passes if there is none. */
+/** Puts the note for the sent packet into the workspace. Passes if there is none. */
 export function fetchNote(variant: Variant): Code {
   return [
-    findPlace(variant, 'sent'),
+    findPlace(variant, 'sent', 'fetch'),
     [call('ktime_get_coarse_ns'), when(note('expiresAt'), 'u64', '<', 'r0', 'pass')],
     when(note('isVoid'), 'u8', '==', 0, 'note is valid'),
     [discardNote(), jump('pass')],
@@ -70,9 +79,18 @@ export function discardNote(): Code {
   return store(note('expiresAt'), 'u64', 0);
 }
 
-function findPlace({ maps, family }: Variant, headers: 'received' | 'sent'): Code {
+/** `use` keeps labels unique. */
+function findPlace({ maps, family }: Variant, headers: 'received' | 'sent', use: string): Code {
+  const { ports, protocol } = FRAME[family];
   return [
-    [load('r1', 'u32', workspace(headers, FRAME[family].ports)), compute('r1', '*=', HASH_FACTOR)],
+    load('r3', 'u32', workspace(headers, ports)),
+    when(workspace(headers, protocol), 'u8', '!=', IP_PROTOCOL.udp, `hash to ${use}`),
+    SENDER_WORDS[family].map((offset) => [
+      load('r1', 'u16', workspace(headers, offset)),
+      compute('r3', '+=', 'r1'),
+    ]),
+    label(`hash to ${use}`),
+    [set('r1', 'r3'), compute('r1', '*=', HASH_FACTOR)],
     [compute('r1', '>>=', 32 - NOTE_INDEX_BITS), compute('r1', '&=', 2 ** NOTE_INDEX_BITS - 1)],
     [store(workspace('index'), 'u32', 'r1'), lookUp(maps.notes, workspace('index'))],
     [jumpIf('r0', '==', 0, 'pass'), set('r8', 'r0')],

@@ -61,7 +61,7 @@ export const IP_HEADER_AT = 14;
 export const CHECKSUM_AT = { tcp: 16, udp: 6 } as const;
 /** The offsets of header fields in an Ethernet frame without IP options or extension headers. */
 export const FRAME = {
-  4: { fragment: 20, ttl: 22, protocol: 23, checksum: 24, source: 26, destination: 30, ports: 34 },
+  4: { id: 18, fragment: 20, ttl: 22, protocol: 23, checksum: 24, source: 26, destination: 30, ports: 34 },
   6: { protocol: 20, ttl: 21, source: 22, destination: 38, ports: 54 },
 } as const;
 /** The ports, then TCP's sequence number, or UDP's length and checksum. */
