@@ -28,6 +28,8 @@ const AFTERMATH_MS = 3_000;
 /** The figures of the cluster at one size. */
 export interface Fleet {
   readonly hosts: number;
+  /** An election during the measurement, as on an overloaded machine, spoils the leader's figures. */
+  readonly hadElection: boolean;
   readonly leader: Cost;
   readonly learner: Cost;
 }
@@ -91,6 +93,7 @@ export async function measureFleet(
     }
     await delay(SETTLE_MS);
     progress(`${joins} single joins`);
+    const termBefore = (await learner.status()).raft.term;
     const samples: Samples = { idle: [], admission: [], lease: [] };
     for (let turn = 0; turn < joins; turn++) {
       const agents = { leader: await leaderOf(cluster.agents), learner };
@@ -107,6 +110,7 @@ export async function measureFleet(
     }
     figures.push({
       hosts: size,
+      hadElection: (await learner.status()).raft.term !== termBefore,
       leader: costOf(await leaderOf(cluster.agents), 'leader', samples),
       learner: costOf(learner, 'learner', samples),
     });
