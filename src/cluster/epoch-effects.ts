@@ -24,10 +24,12 @@ export function epochEffects(
 ): EpochEffects {
   const others = [...state.members.values()].filter(({ nodeId }) => nodeId !== self);
   const enforced = state.networks.filter((network) => network.policy === 'enforce' && !isRemoved(network));
+  // Hosts that have yet to join after an earlier recovery have only their leases.
+  const isAlone = others.length === 0 && [...state.leases.values()].every(({ nodeId }) => nodeId === self);
   const former = formerMembersOf(state, pending);
   return {
     rejoining: namesOf(others),
-    cutNetworks: namesOf(enforced),
+    cutNetworks: isAlone ? [] : namesOf(enforced),
     drained: namesOf(former.filter(({ drained }) => drained)),
     learners: namesOf(former.filter(({ nodeId, learner }) => learner && nodeId !== self)),
   };

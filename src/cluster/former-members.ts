@@ -25,7 +25,10 @@ export function formerMembersOf(
   return [...members, ...stillAway].filter(({ drained, learner }) => drained || learner);
 }
 
-/** The commands that give a returned member its former settings. `join --voter` overrides the role; `--peers` does not. Pure. */
+/**
+ * The commands that give a returned member its former settings. A learner asks for its role itself, unless it has an older
+ * version or has lost its database. `join --voter` stands, except where it cannot be told from the effect of `--peers`. Pure.
+ */
 export function restoringProposals(
   { peers }: ClusterState,
   member: Member,
@@ -41,6 +44,7 @@ export function restoringProposals(
 
 interface ProposingReplica {
   readonly state: ClusterState | null;
+  isVoter(): boolean;
   propose(proposal: Proposal, signal: AbortSignal): Promise<unknown>;
   onChange(listener: () => void): void;
 }
@@ -56,7 +60,9 @@ export function restoreFormerMembers(replica: ProposingReplica, dataDir: string,
       const member = state?.members.get(former.nodeId);
       if (state === null || member === undefined) continue;
       const proposals = restoringProposals(state, member, former);
-      await Promise.all(proposals.map((proposal) => replica.propose(proposal, signal)));
+      if (replica.isVoter())
+        await Promise.all(proposals.map((proposal) => replica.propose(proposal, signal)));
+      else if (proposals.length > 0) log.error('member-not-restored', notAVoter(member));
       const rest: readonly FormerMember[] = pending.filter((one) => one !== former);
       pending = rest;
       await changeMembership(dataDir, (membership) => ({ ...membership, formerMembers: rest }));
@@ -70,6 +76,13 @@ export function restoreFormerMembers(replica: ProposingReplica, dataDir: string,
   });
   worker.wake();
   return worker;
+}
+
+function notAVoter({ name }: Member): string {
+  return (
+    `Cannot restore the drain or role of ${name}, because this host is no longer a voter. ` +
+    'Run "tsflannel member drain" or "tsflannel member demote" on a voter.'
+  );
 }
 
 async function loadFormerMembers(dataDir: string): Promise<readonly FormerMember[]> {

@@ -67,13 +67,21 @@ test('token create names the older hosts that may become the leader', async () =
   const { code, stdout, stderr } = await a.cli(CREATE);
   expect(code).toBe(0);
   expect(stderr).toContain('Upgrade c first.');
-  expect(stdout).toContain(' --learner\n');
+  expect(stdout).toContain(' --learner ');
 });
 
 test('after a downgrade of the leader, a newer host binds itself', async () => {
   const { token } = await a.json<CreatedToken>(CREATE);
   await exchange(a, released.executable);
   await commits([a, b, c]);
+  await d.join(token, [a.host.address]);
+  expect(await recordOf(d)).toMatchObject({ wantsVoter: false });
+});
+
+test('a bound host asks to stay a learner in an epoch that has forgotten its role', async () => {
+  await Promise.all([a, b, c, d].map((agent) => agent.stop()));
+  const { token } = await a.json<NewEpoch>(['recover', '--force-new-cluster', '--yes']);
+  await a.agent();
   await d.join(token, [a.host.address]);
   expect(await recordOf(d)).toMatchObject({ wantsVoter: false });
 });

@@ -41,6 +41,7 @@ import type { HostResources } from './host-resources.ts';
 import { explainByMtu } from './join-mtu.ts';
 import { afterFailedJoin, inAnotherCluster, joinStep, type StoredMember } from './life.ts';
 import { takeFirstLease } from './own-lease.ts';
+import { wasFixedLearner } from './recovery.ts';
 import {
   createDatabase,
   openDatabase,
@@ -135,7 +136,8 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
   const elsewhere = inAnotherCluster(clusterId, join.options.dataDir);
   requireOtherHost(join);
   const requestId = randomUUID();
-  const answer = await askToJoin(join, identity, requestId, (probe) => {
+  const options = await withFormerRole(join.options);
+  const answer = await askToJoin({ ...join, options }, identity, requestId, (probe) => {
     if (probe.clusterId !== clusterId) return elsewhere;
     return probe.epoch > epoch ? null : notNewer(probe.epoch, epoch);
   }).catch((error: unknown) => {
@@ -143,6 +145,16 @@ async function joinNewerEpoch(join: Join, { identity, membership }: StoredMember
     throw isOfOther ? new TsflannelError(elsewhere) : error;
   });
   return await becomeMember(join, identity, requestId, answer, (_, replica) => replica.close());
+}
+
+/** Keeps a fixed learner one. The new epoch may come from a snapshot that is older than this host's role. */
+async function withFormerRole(options: JoinOptions): Promise<JoinOptions> {
+  if (options.role !== null || !(await wasFixedLearner(options.dataDir))) return options;
+  const text =
+    'This host stays a learner, as before. To let it vote, run "tsflannel member promote" on a voter.';
+  options.log.info('learner-kept', text);
+  options.showWarning?.(text);
+  return { ...options, role: 'learner' };
 }
 
 /**

@@ -114,7 +114,7 @@ async function recover(options: RecoverOptions): Promise<NewEpoch> {
 async function readSurvivingMember({
   dataDir,
   discardUncommitted,
-}: RecoverOptions): Promise<SurvivingMember> {
+}: Omit<RecoverOptions, 'runDir'>): Promise<SurvivingMember> {
   const { membership, identity } = requireMember(await loadLife(dataDir));
   const survivor = await readSurvivor(dataDir, membership, discardUncommitted);
   const machine = new ClusterStateMachine();
@@ -124,6 +124,12 @@ async function readSurvivingMember({
   const member = state.members.get(identity.nodeId);
   if (member === undefined) throw new TsflannelError(removed(membership));
   return { membership, survivor, state, member };
+}
+
+/** Whether this host's database says that it stays a learner until promoted. An unreadable one must not prevent a join. */
+export async function wasFixedLearner(dataDir: string): Promise<boolean> {
+  const found = await readSurvivingMember({ dataDir, discardUncommitted: false }).catch(() => null);
+  return found?.member.wantsVoter === false;
 }
 
 async function readSurvivor(

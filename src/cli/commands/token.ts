@@ -16,8 +16,8 @@ import { usageError } from '../usage-errors.ts';
 const ROLE = wordOption(
   'role',
   ['voter', 'learner'],
-  'learner: hosts stay learners until "member promote"; voter: they may join with --voter; ' +
-    'without this option, the cluster promotes them when it needs voters (default learner)',
+  'learner: hosts stay learners until "member promote"; voter: they may join with --voter ' +
+    '(default: learner at first, but promoted whenever the cluster needs a voter)',
 );
 const DAY_MS = 86_400_000;
 const TTL = durationOption(
@@ -41,9 +41,12 @@ const create: CommandSpec = {
     const terms = readTerms(context.flags);
     const created = await context.ask('tokenCreate', terms);
     const warning = terms.binding ? bindingWarning(created) : null;
-    const plainLine = await joinLineLikeThisHost(context, created.joinCommand);
-    const line = warning === null ? plainLine : `${plainLine} --learner`;
-    context.output.report({ document: created, text: pastable(createdText(created, line), context) });
+    const joinCommand = warning === null ? created.joinCommand : `${created.joinCommand} --learner`;
+    const line = await joinLineLikeThisHost(context, joinCommand);
+    context.output.report({
+      document: { ...created, joinCommand },
+      text: pastable(createdText(created, line), context),
+    });
     if (warning !== null) context.output.remark(warning);
   },
 };

@@ -21,5 +21,7 @@ export function effectSentences({
     sentences.push(`These hosts stay drained until "tsflannel member resume": ${shortList(drained)}.`);
   if (learners.length > 0)
     sentences.push(`These hosts stay learners until "tsflannel member promote": ${shortList(learners)}.`);
+  if (drained.length + learners.length > 0)
+    sentences.push('For that, keep this host running as a voter until they have joined.');
   return sentences;
 }

@@ -78,7 +78,7 @@ async function answerJoin(
   }
 }
 
-/** Whether a joining host is to vote; null leaves that to the cluster. A member cannot lift its binding by joining again. */
+/** Whether a joining host is to vote; null leaves that to the cluster. A bound member that joins again stays bound, unless it may and does use `--voter`. */
 function requestedVote(state: ClusterState, { tokenId, publicKey, role }: RequestOf<'join'>): boolean | null {
   const token = state.tokens.get(tokenId);
   if (token !== undefined && isBinding(token)) return false;

@@ -262,7 +262,7 @@ describe('token', () => {
     const { asked } = await agent();
     const { stdout, stderr } = await run('token create --role learner');
     expect(asked('tokenCreate')).toMatchObject([{ role: 'learner', binding: true }]);
-    expect(stdout).toContain('--detach --learner\n');
+    expect(stdout).toContain('--learner --detach\n');
     expect(stderr).toContain('too old to enforce --role learner');
   });
 
