@@ -6,8 +6,8 @@
 
 import type { Launcher, Ready, Running, StartOptions } from '../../agent/control/local-api.ts';
 import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
-import { limitHeapGrowth } from '../../lib/heap-growth.ts';
 import type { Log } from '../../lib/log.ts';
+import { limitV8Memory } from '../../lib/v8-memory.ts';
 import type { Context } from '../context.ts';
 import type { Report } from '../text/output.ts';
 import { isDetached, tellParent, warnParent } from './detach.ts';
@@ -68,7 +68,7 @@ async function supervise<R extends Ready>(
     startWatchdog(process.env, (err) =>
       log.warn('sd-notify-failed', "Cannot use systemd's watchdog", { err }),
     );
-    limitHeapGrowth();
+    limitV8Memory();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();
