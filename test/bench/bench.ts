@@ -9,6 +9,7 @@ import { parseArgs } from 'node:util';
 import { measureAgents } from './agents.ts';
 import { applicationTable, measureApplications } from './applications.ts';
 import { budgetTable } from './budgets.ts';
+import { changesTable, measureChanges } from './changes.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
 import { measureDiscovery } from './discovery.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
@@ -70,6 +71,7 @@ const names = isAsked('names') ? { names: await measureNames(progress) } : {};
 const discovery = isAsked('discovery') ? { discovery: await measureDiscovery() } : {};
 const restricted = isAsked('restricted') ? { restricted: await measureRestricted(progress) } : {};
 const ports = isAsked('ports') ? { ports: await measurePorts() } : {};
+const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
@@ -93,11 +95,16 @@ const figures = {
   ...discovery,
   ...restricted,
   ...ports,
+  ...(changes.length > 0 && { changes }),
   ...fleet,
   ...profiles,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
 if (swarm) process.stderr.write(swarmTables(swarm));
 process.stderr.write(
-  comparisonTable(comparisons) + packetTable(packets) + applicationTable(applications) + budgetTable(figures),
+  comparisonTable(comparisons) +
+    packetTable(packets) +
+    applicationTable(applications) +
+    changesTable(changes) +
+    budgetTable(figures),
 );

@@ -9,7 +9,7 @@ import { type Ip, ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { type Cluster, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
-import { until } from '../lab/eventually.ts';
+import { eventually, until } from '../lab/eventually.ts';
 import { type Host, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
 import { type Usage, usageMeter } from './agent-usage.ts';
 import { PATIENT } from './agents.ts';
@@ -93,10 +93,10 @@ export async function measureFleet(
     }
     await delay(SETTLE_MS);
     progress(`${joins} single joins`);
-    const termBefore = (await learner.status()).raft.term;
+    const termBefore = (await learner.ask('snapshotSave', {})).data.term;
     const samples: Samples = { idle: [], admission: [], lease: [] };
     for (let turn = 0; turn < joins; turn++) {
-      const agents = { leader: await leaderOf(cluster.agents), learner };
+      const agents = { leader: await leaderKnownTo(learner, cluster), learner };
       samples.idle.push(await sample(agents, async () => undefined));
       const joiner = startLearners(crowd, cluster, hosts, 1, ['--hold-lease']);
       programs.push(joiner);
@@ -110,8 +110,8 @@ export async function measureFleet(
     }
     figures.push({
       hosts: size,
-      hadElection: (await learner.status()).raft.term !== termBefore,
-      leader: costOf(await leaderOf(cluster.agents), 'leader', samples),
+      hadElection: (await learner.ask('snapshotSave', {})).data.term !== termBefore,
+      leader: costOf(await leaderKnownTo(learner, cluster), 'leader', samples),
       learner: costOf(learner, 'learner', samples),
     });
     progress(JSON.stringify(figures.at(-1)));
@@ -168,6 +168,14 @@ async function replaceLeader({ agents }: Cluster, members: number): Promise<void
   await leader.kill();
   await leaderOf(agents.filter((agent) => agent !== leader));
   await leader.agent();
+}
+
+/** Avoids `status`, which would make the measured agents diagnose hundreds of hosts that respond to no probe. */
+function leaderKnownTo(learner: Agent, { agents }: Cluster): Promise<Agent> {
+  return eventually('a leader', async () => {
+    const leader = (await learner.members()).find((member) => member.leader);
+    return agents.find(({ host }) => host.name === leader?.name);
+  });
 }
 
 async function sample(agents: Readonly<Record<Role, Agent>>, step: () => Promise<void>): Promise<Sample> {
