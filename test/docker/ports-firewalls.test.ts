@@ -67,8 +67,8 @@ describe.each(VARIANTS)(
       const b = await site.host('b', 12);
       const servers = await RealServers.create(b);
       const [entry, target] = await Promise.all([boot(a, servers), boot(b, servers)]);
-      const { token } = JSON.parse(await entry.shell('tsflannel init --json --timeout 90s'));
-      await target.shell(`tsflannel join ${token} ${a.address} --timeout 90s`);
+      const token = /tsf1\.\S+/.exec(await entry.shell('tsflannel init --docker --timeout 90s'))?.[0];
+      await target.shell(`tsflannel join ${token} ${a.address} --docker --timeout 90s`);
       const script = `python3 -c '${UDP_SERVER}' & ${servers.script}`;
       await target.run([
         'docker',

@@ -167,10 +167,10 @@ describe('forwarded ports under systemd', { timeout: 500_000 }, () => {
     );
 
   test('draining and rebooting each target fails no connection', async () => {
-    const { token } = JSON.parse(await a.shell('tsflannel init --json --timeout 60s'));
+    const token = /tsf1\.\S+/.exec(await a.shell('tsflannel init --docker --timeout 60s'))?.[0];
     for (const [name, root] of Object.entries(targets))
       await root.shell(`
-        tsflannel join ${token} ${ENTRY}
+        tsflannel join ${token} ${ENTRY} --docker
         docker run -d --restart=always --stop-signal=KILL -p 80:80 ${MOUNTS.join(' ')} tools sh -c 'printf ${name} >index.html; exec busybox httpd -f'`);
     await a.shell('tsflannel port add 80 --on a --to b,c');
     await bothServe();
