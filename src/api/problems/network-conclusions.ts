@@ -3,6 +3,7 @@ import type { Conclusion } from '../why.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
 import { KEEP_DEFAULT_ROUTE } from './network-advice.ts';
+import { LIST_EXCHANGE_FIX, unconfirmedText } from './unconfirmed.ts';
 
 /** A network in words; null stands for the default network. */
 function inWords(network: string | null): string {
@@ -91,6 +92,8 @@ export const NETWORK_CAUSES = {
       `The policy of network ${network} lets no container of this host make that connection to ${server}.`,
       `Name a client with --from, or see who may connect with "tsflannel network inspect ${network}".`,
     ),
+  unconfirmed: (network: string, from: string, ip: string, host: string): Conclusion =>
+    cause('address-unconfirmed', unconfirmedText(network, from, ip, host), LIST_EXCHANGE_FIX),
   noSlice: (ip: string, network: string): Conclusion =>
     cause(
       'no-lease',

@@ -1,7 +1,8 @@
 /** Asks a network's policy and its egress rules about the connection that `why` examines. */
 import { egressCause } from '../../../api/denials.ts';
 import { cause, unknown } from '../../../api/problems/conclusions.ts';
-import { LIST_EXCHANGE_FIX, unconfirmedText, withoutListText } from '../../../api/problems/unconfirmed.ts';
+import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
+import { LIST_EXCHANGE_FIX, withoutListText } from '../../../api/problems/unconfirmed.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion } from '../../../api/why.ts';
 import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
@@ -40,11 +41,7 @@ function unconfirmedAddress({ services }: RunningAgent, { ip, from }: Params<'wh
   if (network === undefined || isGateway(network, ip)) return null;
   const closure = closureBetween(closuresOn(services.catalog, network), from, ip);
   if (closure === undefined) return null;
-  return cause(
-    'address-unconfirmed',
-    unconfirmedText(network.name, from, ip, closure.hostName),
-    LIST_EXCHANGE_FIX,
-  );
+  return NETWORK_CAUSES.unconfirmed(network.name, from, ip, closure.hostName);
 }
 
 /** While the list of the receiver's host does not arrive, a denial or silence may have that cause instead. */

@@ -7,6 +7,7 @@ import { NETWORK_CAUSES } from '../../../../src/api/problems/network-conclusions
 import type { PeerFault } from '../../../../src/api/problems/peer-fault.ts';
 import { type HostView, hostView, type PacketTrace, type WhyObservations } from '../../../../src/api/why.ts';
 import { conclude } from '../../../../src/diagnose/why/conclusion.ts';
+import { concludePort } from '../../../../src/diagnose/why/forwarded-port.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { coming, dead, direct, doubt, down, drops, refusedBy, towards, view } from './samples.ts';
@@ -256,7 +257,9 @@ test('the catalogue lists every cause, and no other', () => {
     NETWORK_CAUSES.unavailable('a', 'shop'),
     NETWORK_CAUSES.noPermittedClient('web', 'shop/db'),
     egressCause({ name: 'web' }, { project: null, to: toIp('192.168.1.5'), port: 25 }),
+    NETWORK_CAUSES.unconfirmed('web', '10.6.1.2', '10.6.2.2', 'b'),
     NETWORK_CAUSES.noReplica('backend'),
+    concludePort(Object({ entry: 'a', status: { port: '443/tcp', state: 'unserved', targets: [] } })),
     NETWORK_CAUSES.outdated('db', '10.6.2.2', 'admin', 'b'),
     NETWORK_CAUSES.unresolved('api', 'db', '10.6.2.2'),
     ...['stopped', 'restarting', 'removed', 'paused', 'unhealthy'].map((state) => ({
