@@ -28,8 +28,11 @@ export function parseListing(text: string, table: Table): Listing {
   return { frame: frame.replace(/\s*# count \d+$/gm, ''), elements };
 }
 
-/** Whether a listing has as many rules in each chain, and as many elements in each set, as the description. */
-export function hasShapeOf({ frame, elements }: Listing, { sets, chains }: Table): boolean {
+/** Like `hasObjectsOf`, and each chain has as many rules, and each set as many elements, as described. */
+export function hasShapeOf(listing: Listing, table: Table): boolean {
+  if (!hasObjectsOf(listing, table)) return false;
+  const { frame, elements } = listing;
+  const { sets, chains } = table;
   const listed = parseNftRuleset(frame);
   const counts = (all: readonly Pick<NftChain, 'name' | 'rules'>[]): unknown =>
     new Map(all.map(({ name, rules }) => [name, rules.length]));
@@ -44,7 +47,7 @@ export function hasObjectsOf({ frame }: Listing, { sets, chains }: Table): boole
     ...sets.map((set) => `\t${setKeyword(set)} ${set.name} {`),
     ...chains.map(({ name }) => `\tchain ${name} {`),
   ];
-  return isDeepStrictEqual(frame.match(/^\t\w.*/gm)?.sort(), described.sort());
+  return isDeepStrictEqual(frame.match(/^\t\w.*/gm)?.sort() ?? [], described.sort());
 }
 
 /** Whether a listing reads like the description. False says nothing: nft may spell the same table differently. */

@@ -23,7 +23,7 @@ import { retryPauseMs } from './retry-pause.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import { type TableWatch, TableWriter } from './table-writer.ts';
 
-type Watch = TableWatch & Pick<RulesetWatch, 'onChange'>;
+type Watch = TableWatch & Pick<RulesetWatch, 'generation' | 'onChange'>;
 
 /** How often the tables are read back although no event casts doubt on them, provided that any rule has changed. */
 const CHECK_MS = 5 * 60_000;

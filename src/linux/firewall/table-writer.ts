@@ -6,7 +6,7 @@
  * to be intact. Each write takes effect at once, so there is no moment without rules.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { type Exec, isTooLong, runNft } from './exec.ts';
+import { type Exec, isRefusal, isTooLong, runNft } from './exec.ts';
 import { tableChanges, tableRefill } from './nft-changes.ts';
 import { hasObjectsOf, hasShapeOf, type Listing, parseListing, spelledAlike } from './nft-compare.ts';
 import { spareName, type Table, type TableFamily, type TableName } from './nft-description.ts';
@@ -14,7 +14,7 @@ import { dropTable, tableText } from './nft-text.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
 import { loadStepwise } from './stepwise-load.ts';
 
-export type TableWatch = Pick<RulesetWatch, 'generation' | 'versionOf' | 'lacksTable'>;
+export type TableWatch = Pick<RulesetWatch, 'versionOf' | 'lacksTable'>;
 
 export interface TableWriterOptions {
   readonly name: TableName;
@@ -85,7 +85,6 @@ export class TableWriter {
 
   /** Resolves to false if another program may have touched a table while it was changed in place. */
   async #writeOnce(wanted: readonly Table[]): Promise<boolean> {
-    const { watch, onWrite } = this.#options;
     const planned: Write[] = [];
     for (const table of wanted) {
       const write = await this.#plan(table);
@@ -94,16 +93,16 @@ export class TableWriter {
     const removals = await this.#removals(wanted);
     if (planned.length === 0 && removals === '') return true;
 
-    const generation = watch?.generation() ?? NO_VERSION;
+    const versionsBefore = new Map(wanted.map((table) => [table, this.#versionOf(table.family)]));
     const done = await this.#run(planned, removals, wanted);
-    onWrite();
+    this.#options.onWrite();
     let wasUndisturbed = true;
     for (const write of done) {
       const { table } = write;
       if (write.kind === 'change') {
         this.#known.set(table.family, { table, version: write.version, listing: null });
         wasUndisturbed &&= this.#versionOf(table.family) === write.version;
-      } else await this.#learnListing(table, generation + 1);
+      } else await this.#learnListing(table, versionsBefore.get(table));
     }
     return wasUndisturbed;
   }
@@ -171,19 +170,28 @@ export class TableWriter {
 
   async #runStepwise(tables: readonly Table[]): Promise<readonly Write[]> {
     const { name, families, exec, list } = this.#options;
-    const texts = await Promise.all(families.map(list));
-    const isInUse = texts.some((text) => text === '' || text?.includes(' hook '));
-    await loadStepwise(exec, { name, families, tables, isInUse });
+    const load = async (): Promise<void> => {
+      const texts = await Promise.all(families.map(list));
+      const isInUse = texts.some((text) => text === '' || text?.includes(' hook '));
+      await loadStepwise(exec, { name, families, tables, isInUse });
+    };
+    try {
+      await load();
+    } catch (error) {
+      if (!isRefusal(error)) throw error;
+      // Another program may have flushed the rules between two steps.
+      await load();
+    }
     return replacements(tables);
   }
 
   /** Each nft has its own spelling, so a table that was written whole is listed to recognise it later. */
-  async #learnListing(table: Table, ownGeneration: number): Promise<void> {
+  async #learnListing(table: Table, versionBefore: number | undefined): Promise<void> {
     const version = this.#versionOf(table.family);
     this.#known.delete(table.family);
     const listing = await this.#list(table);
     // Somebody else may have damaged the table between the write and the listing.
-    const wasAlone = this.#options.watch?.generation() === ownGeneration;
+    const wasAlone = this.#versionOf(table.family) - 1 === versionBefore;
     if (wasAlone || hasShapeOf(listing, table)) this.#known.set(table.family, { table, version, listing });
   }
 

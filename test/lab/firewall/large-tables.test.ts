@@ -74,8 +74,11 @@ async function openPorts(): Promise<string> {
   return (await inside(['bash', '-c', script])).stdout.trim();
 }
 
-/** Has a new agent write a table. It dies after the transaction that `isFatal`. Resolves to what was open on the way. */
-async function restartWith(table: Table, isFatal = (_script: string) => false): Promise<readonly string[]> {
+/** Has a new agent write a table. `afterEach` follows each transaction. Resolves to what was open on the way. */
+async function restartWith(
+  table: Table,
+  afterEach?: (script: string) => Promise<void>,
+): Promise<readonly string[]> {
   const leave = enterNamespace(`/proc/${pid}/ns/net`);
   const watch = RulesetWatch.open();
   leave();
@@ -86,7 +89,7 @@ async function restartWith(table: Table, isFatal = (_script: string) => false): 
     if (input === undefined || result.code !== 0) return result;
     const open = await openPorts();
     if (open !== states.at(-1)) states.push(open);
-    if (isFatal(input)) throw new Error('killed');
+    await afterEach?.(input);
     return result;
   };
   await new NftTables(run, watch).claim(NAME, ['ip']).set([table]);
@@ -102,10 +105,20 @@ test('a restarted agent replaces a large table, and packets meet either the old 
 
 test('an agent that dies halfway leaves a complete table, which the next one replaces', async () => {
   await restartWith(permitting(1));
-  await restartWith(permitting(2), (script) => script.includes(`${NAME} {`));
+  await restartWith(permitting(2), async (script) => {
+    if (script.includes(`${NAME} {`)) throw new Error('killed');
+  });
   expect(await tableNames()).toContain(`${NAME}-spare`);
   expect(await restartWith(permitting(99))).toEqual(['40 41', '99']);
   expect(await tableNames()).toBe(`table ip ${NAME}\n`);
+});
+
+test('a flush between two steps makes the load start again', async () => {
+  let steps = 0;
+  const states = await restartWith(permitting(1), async () => {
+    if (++steps === 2) await runNft(oldNft, 'flush ruleset');
+  });
+  expect(states.at(-1)).toBe('1 40');
 });
 
 test.each(IS_LONG ? DEBIAN_RELEASES : DEBIAN_RELEASES.slice(0, 1))(

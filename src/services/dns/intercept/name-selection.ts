@@ -32,7 +32,7 @@ const SHARDS = 64;
 type Source = ReadonlyMap<number, readonly Fact[]>;
 
 export interface NameSelection {
-  /** No name is in two of them. */
+  /** If one holds a name that another releases, the kernel holds it. */
   readonly shards: readonly ReadonlyMap<string, Grace>[];
   readonly coverage: Coverage;
   readonly audience: Audience;
@@ -83,12 +83,13 @@ const hostSource = cached((coverage: Coverage) =>
 );
 
 function byShard(facts: readonly Fact[]): Source {
-  return groupBy(facts, ({ name }) => shardOf(name));
+  return groupBy(facts, shardOf);
 }
 
-function shardOf(name: string): number {
-  // All `tasks.NAME` would otherwise crowd one shard.
-  const [label] = splitName(nameAfterTasks(name) ?? name);
+function shardOf({ kind, name }: Fact): number {
+  // All `tasks.NAME` would crowd one shard. They depend on no other fact, so any will do.
+  const afterTasks = kind === 'shared' ? nameAfterTasks(name) : null;
+  const [label] = splitName(afterTasks ?? name);
   let hash = 0;
   for (let at = 0; at < label.length; at++) hash = (hash * 37 + label.charCodeAt(at)) % 65_521;
   return hash % SHARDS;
