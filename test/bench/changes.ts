@@ -1,18 +1,17 @@
 /**
  * Measures what one change costs a host that has nothing to do with it: the CPU time of its agent and of the agent's tools,
  * beyond idling. Also measures how soon a new name resolves there while a replica keeps crashing. Each build has a cluster
- * of its own, and their changes take turns.
+ * of its own, and both are measured at the same time, half a turn apart.
  */
 import { randomBytes } from 'node:crypto';
-import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Cleanup } from '../../src/lib/cleanup.ts';
 import { executable } from '../lab/agent.ts';
 import { type Container, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
-import { processMicroseconds } from './cpu-time.ts';
 import { CrowdedCluster } from './crowded-cluster.ts';
 import { choose } from './packets.ts';
+import { measureWork } from './process-work.ts';
 import { ratio, round, type Summary, sum, summary } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
@@ -24,10 +23,13 @@ const SIZES = [200, 1_800, 10_000];
 /** The size with the crash loop, and the largest at which the other build is measured. */
 const MIDDLE_SIZE = 1_800;
 /** Each round makes each change, and undoes it. */
-const ROUNDS = 4;
+const ROUNDS = 3;
 /** An agent may put work off for two seconds. */
-const TURN_MS = 3_000;
-const SETTLE_MS = 15_000;
+const TURN_MS = 2_500;
+/** After a foreign change, an agent examines all rules at its next periodic pass. */
+const FOREIGN_TURN_MS = 6_500;
+const FOREIGN = 'foreign nft change';
+const SETTLE_MS = 10_000;
 const CRASH_MS = 1_000;
 const NEW_NAMES = 5;
 const QUERY_EVERY_MS = 25;
@@ -35,11 +37,10 @@ const QUERIES = 160;
 
 /** Each resolves to a function that makes the change at its first call, and undoes it at its second. */
 const CHANGES: Readonly<Record<string, (cluster: CrowdedCluster) => Promise<() => unknown>>> = {
-  nothing: async () => () => undefined,
   'plain container': (cluster) => toggler(cluster, 'jobs', 'x'),
   replica: (cluster) => toggler(cluster, 'web', 'x'),
   'compose run': (cluster) => toggler(cluster, 'api', `run-${randomBytes(6).toString('hex')}`),
-  'foreign nft change': async ({ observed }) => {
+  [FOREIGN]: async ({ observed }) => {
     const verbs = ['add', 'delete'];
     return () => observed.agent.host.run(['nft', `${verbs.shift()} table inet foreign`]);
   },
@@ -98,6 +99,7 @@ export async function measureChanges(
           containers > MIDDLE_SIZE ? subjects.slice(0, 1) : subjects,
         );
         if (thisBuild !== undefined) rows.push({ networks, containers, thisBuild, otherBuild });
+        progress(JSON.stringify(rows.at(-1)));
       }
     } finally {
       await cleanup.run();
@@ -110,7 +112,10 @@ async function measureAt(containers: number, subjects: readonly Subject[]): Prom
   await Promise.all(subjects.map(({ cluster }) => cluster.growTo(containers)));
   const costs = await Promise.all(
     subjects.map(async (subject, place) => {
-      await delay(SETTLE_MS + (place * TURN_MS) / subjects.length);
+      await measureWork(
+        subject.cluster.observed.agent.program.pid,
+        SETTLE_MS + (place * TURN_MS) / subjects.length,
+      );
       return { subject, cpuMs: await measureCosts(subject.cluster) };
     }),
   );
@@ -122,39 +127,36 @@ async function measureAt(containers: number, subjects: readonly Subject[]): Prom
 
 async function measureCosts(cluster: CrowdedCluster): Promise<Figures['cpuMs']> {
   const { pid } = cluster.observed.agent.program;
-  const samples = new Map<string, readonly number[]>();
-  const measureTurn = async (change: () => unknown): Promise<number> => {
-    const before = treeMicroseconds(pid);
-    await Promise.all([change(), delay(TURN_MS)]);
-    return (treeMicroseconds(pid) - before) / 1_000;
-  };
-  for (let done = 0; done < ROUNDS; done++) {
-    for (const [name, prepare] of Object.entries(CHANGES)) {
-      const change = await prepare(cluster);
-      samples.set(name, [...(samples.get(name) ?? []), await measureTurn(change), await measureTurn(change)]);
-    }
+  const idleShares: number[] = [];
+  for (let done = 0; done < 2 * ROUNDS; done++) {
+    const { cpuMs, elapsedMs } = await measureWork(pid, TURN_MS);
+    idleShares.push(cpuMs / elapsedMs);
   }
-  const idleMs = middleMean(samples.get('nothing') ?? []);
-  samples.delete('nothing');
-  return Object.fromEntries([...samples].map(([name, all]) => [name, round(middleMean(all) - idleMs)]));
+  const idleShare = middleMean(idleShares);
+  const costs: Record<string, number> = {};
+  for (const [name, prepare] of Object.entries(CHANGES)) {
+    const samples: number[] = [];
+    for (let done = 0; done < ROUNDS; done++) {
+      const change = await prepare(cluster);
+      for (const step of [change, change]) {
+        const { cpuMs, elapsedMs } = await measureWork(
+          pid,
+          name === FOREIGN ? FOREIGN_TURN_MS : TURN_MS,
+          step,
+        );
+        samples.push(cpuMs - idleShare * elapsedMs);
+      }
+    }
+    costs[name] = round(middleMean(samples));
+  }
+  return costs;
 }
 
-/** The mean of the middle half, so that a rare garbage collection does not decide, and both starts and stops count. */
+/** The mean without the extremes, so that a rare garbage collection does not decide, and both starts and stops count. */
 function middleMean(values: readonly number[]): number {
   const quarter = values.length >> 2;
   const middle = values.toSorted((a, b) => a - b).slice(quarter, values.length - quarter);
   return sum(middle) / middle.length;
-}
-
-/** The CPU time of a process and of all its children, running or ended. */
-function treeMicroseconds(pid: number): number {
-  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean);
-  try {
-    return sum([pid, ...children.map(Number)].map(processMicroseconds));
-  } catch {
-    // A child has just ended, and now counts for its parent.
-    return treeMicroseconds(pid);
-  }
 }
 
 async function toggler(cluster: CrowdedCluster, role: string, suffix: string): Promise<() => void> {

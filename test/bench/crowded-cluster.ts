@@ -13,7 +13,8 @@ import { PATIENT } from './agents.ts';
 const NETWORKS = 4;
 /** The containers of each project. Those of `web` are the replicas of a service with an address. */
 const ROLES = ['web', 'web', 'web', 'api', 'api', 'jobs', 'jobs', 'queue', 'search', 'db'];
-const PROJECTS_PER_FURTHER_HOST = 20;
+/** As many as a host's slices hold, because each join takes long. */
+const PROJECTS_PER_FURTHER_HOST = 100;
 const ANNOUNCE_MS = 120_000;
 
 export interface ClusterPlan {
@@ -100,8 +101,9 @@ export class CrowdedCluster implements AsyncDisposable {
     const containers: FakeContainer[] = [];
     for (let done = 0; done < projects; done++) {
       const project = this.#projects++;
+      const taken = Math.floor(done / NETWORKS) * ROLES.length;
       for (const [place, role] of ROLES.entries())
-        containers.push(await describe(host, project, role, `${place}`));
+        containers.push(await describe(host, project, role, `${place}`, taken + place));
     }
     host.start(...containers);
     const last = `shop${this.#projects - 1}`;
@@ -124,11 +126,17 @@ async function describe(
   number: number,
   role: string,
   suffix: string,
+  placeInSlice?: number,
 ): Promise<FakeContainer> {
   const project = `shop${number}`;
   const labels = composeLabels(project, role, suffix.startsWith('run-'));
   if (role === 'web') labels['io.tsflannel.service'] = project;
   if (role === 'db') labels[ALLOW_FROM] = 'api:5432';
-  const { entry } = await host.describe(`${project}-${role}-${suffix}`, `net${number % NETWORKS}`, labels);
-  return entry;
+  const { entry, link } = await host.describe(
+    `${project}-${role}-${suffix}`,
+    `net${number % NETWORKS}`,
+    labels,
+  );
+  if (placeInSlice === undefined) return entry;
+  return { ...entry, address: link.gateway.replace(/\d+\/\d+$/, `${placeInSlice + 2}`) };
 }
