@@ -26,7 +26,7 @@ const MIDDLE_SIZE = 1_800;
 const ROUNDS = 3;
 /** An agent may put work off for two seconds. */
 const TURN_MS = 2_500;
-/** After a foreign change, an agent examines all rules at its next periodic pass. */
+/** After a foreign change, an agent examines the rules at its next periodic pass. */
 const FOREIGN_TURN_MS = 6_500;
 const FOREIGN = 'foreign nft change';
 const SETTLE_MS = 10_000;

@@ -26,11 +26,11 @@ import type { NetworksBootFilter } from './drivers/boot-filter.ts';
 import { Failures } from './drivers/failures.ts';
 import { type FamilyApplied, FamilyFirewall, type FamilyRemoved } from './drivers/family-firewall.ts';
 import { removeFlannelRules } from './drivers/flannel-leftovers.ts';
+import { ForeignTables } from './drivers/foreign-tables.ts';
 import type { Found } from './drivers/found-file.ts';
 import { Isolation } from './drivers/isolation.ts';
 import { KernelSettings } from './drivers/kernel-settings.ts';
 import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
-import { readRuleset } from './drivers/read-ruleset.ts';
 import { Records } from './drivers/records.ts';
 import { surroundingsOf } from './drivers/restrictions.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
@@ -91,6 +91,7 @@ export class HostFirewall implements Firewall {
   /** A second owner, for tables whose changes must not wait for those of the others. */
   readonly urgentTables: NftTables;
   readonly #exec: Exec;
+  readonly #foreignTables: ForeignTables;
   readonly #records: Records;
   readonly #settings: KernelSettings;
   readonly #sysctls: Sysctls;
@@ -128,6 +129,7 @@ export class HostFirewall implements Firewall {
     this.tables = tables;
     this.urgentTables = new NftTables(run, watch);
     this.#exec = run;
+    this.#foreignTables = new ForeignTables(run, watch);
     this.#sysctls = options.sysctls ?? procSysctls;
     this.#records = new Records(options.foundFile, this.#sysctls);
     this.#settings = new KernelSettings(this.#sysctls, this.#records);
@@ -235,7 +237,7 @@ export class HostFirewall implements Firewall {
     const failures = new Failures();
     const found = await Promise.all(
       config.families.map((family) =>
-        readRuleset(this.#exec, familyOf(family)).then(
+        this.#foreignTables.read(familyOf(family)).then(
           (rules) => foreignDrops(rules, config, family),
           (error: unknown) => void failures.add('Cannot check the firewall rules of other programs', error),
         ),

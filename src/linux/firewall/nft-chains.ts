@@ -30,7 +30,7 @@ interface Block {
 }
 
 /** The names of iptables' tables and built-in chains. */
-const IPTABLES_TABLES = ['raw', 'mangle', 'nat', 'filter', 'security'];
+export const IPTABLES_TABLES: readonly string[] = ['raw', 'mangle', 'nat', 'filter', 'security'];
 const IPTABLES_CHAINS = ['INPUT', 'FORWARD', 'OUTPUT', 'PREROUTING', 'POSTROUTING'];
 /** What a table holds besides chains. None of it acts on a packet unless a rule refers to it. */
 const OTHER_CONTENT = /^(flags|comment|set|map|flowtable|counter|quota|limit|ct|secmark|synproxy|tunnel) /;

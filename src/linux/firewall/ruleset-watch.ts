@@ -11,6 +11,7 @@ import { LegacyTables } from '../netlink/legacy-tables.ts';
 import { NftablesGeneration } from '../netlink/nftables.ts';
 import { NftablesEvents, tableKey } from '../netlink/nftables-events.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
+import { IPTABLES_TABLES } from './nft-chains.ts';
 import {
   CONTAINER_TABLES,
   TABLE_FAMILIES,
@@ -30,9 +31,8 @@ const SETTLE_MS = 10;
 /** The least time between two calls of the listeners. Docker makes the rules of one container in a dozen transactions. */
 const PAUSE_MS = 500;
 
-const CONTAINER_KEYS: ReadonlySet<string> = new Set(
-  CONTAINER_TABLES.flatMap((name) => TABLE_FAMILIES.map((family) => tableKey(family, name))),
-);
+const CONTAINER_KEYS = keysOf(CONTAINER_TABLES);
+const IPTABLES_KEYS = keysOf(IPTABLES_TABLES);
 
 export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
@@ -55,8 +55,7 @@ export class RulesetWatch {
 
   private constructor() {
     this.#events = new NftablesEvents({
-      names: TABLE_NAMES,
-      prefix: 'tsflannel',
+      names: [...TABLE_NAMES, ...IPTABLES_TABLES],
       onTransaction: (tables) => this.#count(tables),
       onLoss: () => {
         this.#losses += 1;
@@ -96,6 +95,13 @@ export class RulesetWatch {
     this.#events.deliver();
     this.#legacyDigests = this.#readLegacy('digest');
     return `${this.#hostTransactions + this.#losses}\n${this.#legacyDigests}`;
+  }
+
+  /** Like `state`, but only for iptables-legacy and the tables, in any family, that have a name of iptables'. */
+  iptablesState(): string {
+    this.#events.deliver();
+    const counts = [...IPTABLES_KEYS].map((key) => this.#transactions.get(key) ?? 0);
+    return `${this.#losses} ${counts}\n${this.#readLegacy('digest')}`;
   }
 
   /** Rises by one with each transaction that touches this table, and by more when events were lost. */
@@ -176,6 +182,10 @@ export class RulesetWatch {
     this.#notifiedAtMs = performance.now();
     for (const listener of [...this.#listeners]) listener();
   }
+}
+
+function keysOf(names: readonly string[]): ReadonlySet<string> {
+  return new Set(names.flatMap((name) => TABLE_FAMILIES.map((family) => tableKey(family, name))));
 }
 
 function rethrow(error: unknown): never {

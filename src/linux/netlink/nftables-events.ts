@@ -17,8 +17,6 @@ const OTHER_TABLE = 'other';
 export interface NftablesListener {
   /** The names of the tables to tell apart. */
   readonly names: readonly string[];
-  /** What all these names begin with. */
-  readonly prefix: string;
   /** Gets the `tableKey` of each touched table, and one further key for all other tables. */
   readonly onTransaction: (tables: ReadonlySet<string>) => void;
   /** Called when events were lost, so that any table may have changed. */
@@ -31,6 +29,7 @@ export function tableKey(family: keyof typeof NFPROTO, name: string): string {
 
 export class NftablesEvents {
   readonly #listener: NftablesListener;
+  readonly #encodedNames: readonly Buffer[];
   readonly #socket: NetlinkSocket;
   /** The tables of the transaction whose end has not arrived yet. */
   #touched = new Set<string>();
@@ -38,6 +37,7 @@ export class NftablesEvents {
   /** Watches the network namespace of the calling thread. Throws a NetlinkError. */
   constructor(listener: NftablesListener) {
     this.#listener = listener;
+    this.#encodedNames = listener.names.map((name) => Buffer.from(`${name}\0`));
     this.#socket = new NetlinkSocket(NETLINK_NETFILTER, (socket) =>
       socket.listen([NFNLGRP_NFTABLES], () => this.deliver()),
     );
@@ -65,12 +65,12 @@ export class NftablesEvents {
   }
 
   #read(datagram: Buffer): void {
-    const { names, prefix, onTransaction } = this.#listener;
+    const { names, onTransaction } = this.#listener;
     // The end of a transaction has a datagram of its own.
     if (readU16.call(datagram, TYPE_AT) === NFT_MSG.newGen) {
       onTransaction(this.#touched);
       this.#touched = new Set();
-    } else if (datagram.includes(prefix)) {
+    } else if (this.#encodedNames.some((name) => datagram.includes(name))) {
       for (const event of parseMessages(datagram)) this.#touched.add(tableOf(event, names));
     } else {
       // A foreign block list may have a million elements, which are not worth parsing.

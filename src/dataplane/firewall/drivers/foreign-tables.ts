@@ -1,0 +1,61 @@
+/**
+ * Reads the rules of other programs again and again. The whole ruleset takes four tools, and includes our own tables, which
+ * grow with the cluster. So while iptables' tables are untouched, only the other foreign tables are listed.
+ */
+import type { Family } from '../../../lib/net/ip.ts';
+import { type Exec, output } from '../../../linux/firewall/exec.ts';
+import { IPTABLES_TABLES, type NftChain, parseNftListing } from '../../../linux/firewall/nft-chains.ts';
+import { TABLE_NAMES } from '../../../linux/firewall/nft-description.ts';
+import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
+import type { Ruleset } from '../inspection/evaluator.ts';
+import { readRuleset } from './read-ruleset.ts';
+
+/** Each takes a process. With more, reading everything is cheaper. */
+const LISTED_TABLES_MAX = 4;
+const NOT_LISTED: readonly string[] = [...IPTABLES_TABLES, ...TABLE_NAMES];
+/** Other names might be more than a name to nft. */
+const PLAIN_TABLE = /^table (\w+) ([\w-]+)$/;
+
+export class ForeignTables {
+  readonly #exec: Exec;
+  readonly #watch: RulesetWatch | null;
+  /** The rules in iptables' tables, as of this `iptablesState`. */
+  readonly #known = new Map<Family, { readonly state: string; readonly rules: Ruleset }>();
+
+  constructor(exec: Exec, watch: RulesetWatch | null) {
+    this.#exec = exec;
+    this.#watch = watch;
+  }
+
+  /** Like `readRuleset`, but tsflannel's nftables tables may be missing. */
+  async read(family: Family): Promise<Ruleset> {
+    const state = this.#watch?.iptablesState();
+    const known = this.#known.get(family);
+    if (known !== undefined && known.state === state) {
+      const chains = await this.#listOthers();
+      if (chains !== null) return { ...known.rules, nftables: [...known.rules.nftables, ...chains] };
+    }
+    const rules = await readRuleset(this.#exec, family);
+    if (state !== undefined && rules.unreadable === undefined) {
+      const nftables = rules.nftables.filter(({ table }) => IPTABLES_TABLES.includes(table));
+      this.#known.set(family, { state, rules: { ...rules, nftables } });
+    }
+    return rules;
+  }
+
+  /** The chains of the tables that are neither iptables' nor ours. Null if they cannot be read one by one. */
+  async #listOthers(): Promise<readonly NftChain[] | null> {
+    const commands: (readonly string[])[] = [];
+    const lines = (await output(this.#exec, ['nft', 'list', 'tables'])).split('\n');
+    for (const line of lines.filter((each) => each !== '')) {
+      const [, family, name] = PLAIN_TABLE.exec(line) ?? [];
+      if (family === undefined || name === undefined) return null;
+      if (!NOT_LISTED.includes(name)) commands.push(['nft', '--terse', 'list', 'table', family, name]);
+    }
+    if (commands.length > LISTED_TABLES_MAX) return null;
+    const results = await Promise.all(commands.map((command) => this.#exec(command)));
+    if (results.some(({ code }) => code !== 0)) return null;
+    const { chains, unreadable } = parseNftListing(results.map(({ stdout }) => stdout).join(''));
+    return unreadable.length === 0 ? chains : null;
+  }
+}
