@@ -112,7 +112,7 @@ export const NETWORK_DOUBTS = {
     ),
   pastHost: (ip: string, network: string, driver: string): Conclusion =>
     unknown(
-      `Packets to ${ip} leave through the ${driver} network ${network}, where the host neither filters nor tests them.`,
+      `Packets to ${ip} leave through the ${driver} network ${network}, where the agent cannot follow them.`,
       TEST_INSIDE,
     ),
   noProbe: (ip: string, network: string): Conclusion =>

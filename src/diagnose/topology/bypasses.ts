@@ -44,9 +44,9 @@ function waysOut(
 }
 
 /** Even the bridge of an internal network has one, unless an option says otherwise. */
-function hasHostAddress({ device, options }: EngineNetwork): boolean {
+function hasHostAddress({ driver, options }: EngineNetwork): boolean {
   const isIsolated = options['com.docker.network.bridge.gateway_mode_ipv4'] === 'isolated';
-  return device !== null && !isIsolated && options['com.docker.network.bridge.inhibit_ipv4'] !== 'true';
+  return driver === 'bridge' && !isIsolated && options['com.docker.network.bridge.inhibit_ipv4'] !== 'true';
 }
 
 function waysIn(
@@ -68,7 +68,7 @@ function waysIn(
 /** Whether an endpoint on another network accepts connections that the policy of `network` would drop. */
 function admitsForbidden(topology: Topology, server: Endpoint, network: NetworkWithSlice): boolean {
   if (server.named !== null) return server.named.id !== network.id && server.named.policy !== 'enforce';
-  if (server.kind === 'shared' || server.network.device === null) return true;
+  if (server.kind === 'shared' || server.network.driver !== 'bridge') return true;
   const grants = grantsOf(network, identify(server)).filter(({ port }) => port === null);
   const isTrusted = (client: Endpoint): boolean =>
     client === server || grants.some(({ selector }) => selectorsOf(identify(client)).includes(selector));
