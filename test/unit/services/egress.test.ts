@@ -116,7 +116,7 @@ describe('records', () => {
   test('get their project when Docker responds long after the agent has started', () => {
     const log = logWith({ ...sendersOf('blog'), containers: null }, attempt('10.6.1.2', 1));
     log.add([], sendersOf('blog'), NOW + 60_000);
-    expect(missing(log)).toEqual([`blog=${NAS}:1`]);
+    expect(missing(log, NOW + 60_000)).toEqual([`blog=${NAS}:1`]);
   });
 
   test('name no project without an enforced policy', () => {
