@@ -26,6 +26,7 @@ import {
 } from '../support/confined-stacks.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES } from '../support/docker-engine.ts';
+import type { DebianRelease } from '../support/firewall-tools.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { installPodman } from '../support/podman.ts';
 
@@ -53,7 +54,7 @@ let voter: Agent;
 let nas: Host;
 let members: readonly Member[];
 
-async function buildLan(lab: Lab): Promise<string> {
+async function buildLan(lab: Lab, tools: DebianRelease = 'sid'): Promise<string> {
   const l2 = await lab.l2('lan');
   const router = await lab.host('router', { l2, address: `${ROUTER}/24` });
   await router.ip(`address add ${INTERNET}/32 dev lo`);
@@ -61,7 +62,7 @@ async function buildLan(lab: Lab): Promise<string> {
     .start([process.execPath, join(import.meta.dirname, '../../dist/test/support/dns-server.js')])
     .line(/listening/);
   nas = await lab.host('nas', { l2, address: `${NAS}/24` });
-  const host = await lab.host('a', { l2, address: `${HOST}/24`, gateway: ROUTER });
+  const host = await lab.host('a', { l2, address: `${HOST}/24`, gateway: ROUTER, tools });
   await nas.ip(`address add ${NAS_IPV6}/64 dev eth0 nodad`);
   await host.ip('address add 2001:db8:1::11/64 dev eth0 nodad');
   for (const each of [router, nas, host]) await serve(each);
@@ -178,7 +179,8 @@ async function expectConfined({ hasAgent } = { hasAgent: true }): Promise<void> 
 
 describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firewall, engine) => {
   useLab(async (lab) => {
-    const joinLine = await buildLan(lab);
+    // Debian 12's firewalld dies beside the rules of a newer nft.
+    const joinLine = await buildLan(lab, firewall === 'firewalld' ? 'bookworm' : 'sid');
     if (firewall === 'firewalld') await installFirewalld(root);
     await installDocker(root, engine);
     await root.shell(joinLine);
@@ -188,6 +190,7 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
     expect(await root.shell('docker version --format {{.Server.Version}}')).toContain(version);
     await command('network create web --policy enforce --allow-from edge/proxy:79-81');
     for (const [project, stack] of Object.entries(STACKS)) await startStack(root, project, stack);
+    if (firewall === 'firewalld' && version.startsWith('20.')) await addToDockerZone('wiki_back');
     members = await serveStacks(root);
     await passes('all is open', async () =>
       expect(await surprises([...needed(), ...forbidden(true)])).toEqual([]),
@@ -346,6 +349,13 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
     expect(await leftovers()).not.toContain('egress');
   });
 });
+
+/** Docker before 25.0.3 leaves out internal networks, whose traffic firewalld then rejects. */
+async function addToDockerZone(network: string): Promise<void> {
+  const id = await root.shell(`docker network inspect --format {{.Id}} ${network}`);
+  const add = `firewall-cmd --zone=docker --add-interface=br-${id.slice(0, 12)}`;
+  await root.shell(`${add}; ${add} --permanent`);
+}
 
 function leftovers(): Promise<string> {
   return root.shell('nft list tables; ls /etc/systemd/system/*.d /var/lib/tsflannel || true');
