@@ -25,7 +25,7 @@ export function denialCause(denial: Omit<Denial, 'packets' | 'ageSeconds' | 'fro
   const { network, enforced, client, server, entries, missingEntry, formerServer, unconfirmedBy } = denial;
   if (unconfirmedBy !== undefined)
     return cause(
-      'address-unconfirmed',
+      'container-unconfirmed',
       unconfirmedText(network, client, server, unconfirmedBy),
       LIST_EXCHANGE_FIX,
     );

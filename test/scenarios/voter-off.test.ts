@@ -70,7 +70,7 @@ test('status, why and connections explain the drops, and suggest no label', asyn
   expect(await why()).toContain('a new address that host d has not confirmed');
   const { connections, denials = [] } = await b.json<Applications>(['connections']);
   const dropped = connections.filter(
-    ({ client, cause }) => client.name === 'blog-b' && cause?.code === 'address-unconfirmed',
+    ({ client, cause }) => client.name === 'blog-b' && cause?.code === 'container-unconfirmed',
   );
   expect(dropped).not.toEqual([]);
   expect(denials.filter(({ client, server }) => client === server)).toEqual([]);

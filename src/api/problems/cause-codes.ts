@@ -10,7 +10,7 @@ export const CAUSE_CODES = {
   'policy-denied': "the network's policy does not permit the connection; the missing entry is shown",
   'egress-denied':
     '`--from` sends through a network with `--egress internet`, and the address is private or nearby',
-  'address-unconfirmed':
+  'container-unconfirmed':
     'a container on an enforced network has a new address, which the host of the other end has not confirmed',
   'no-replica': 'the address belongs to a service without a running container',
   'port-not-served':

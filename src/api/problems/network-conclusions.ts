@@ -93,7 +93,7 @@ export const NETWORK_CAUSES = {
       `Name a client with --from, or see who may connect with "tsflannel network inspect ${network}".`,
     ),
   unconfirmed: (network: string, from: string, ip: string, host: string): Conclusion =>
-    cause('address-unconfirmed', unconfirmedText(network, from, ip, host), LIST_EXCHANGE_FIX),
+    cause('container-unconfirmed', unconfirmedText(network, from, ip, host), LIST_EXCHANGE_FIX),
   noSlice: (ip: string, network: string): Conclusion =>
     cause(
       'no-lease',
