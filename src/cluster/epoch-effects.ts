@@ -1,4 +1,5 @@
 /** What `recover` and `snapshot restore` interrupt, and what they keep. Pure. */
+import { rangeText } from '../config/ports.ts';
 import type { FormerMember } from './cluster-file.ts';
 import { formerMembersOf } from './former-members.ts';
 import { isRemoved } from './state/named-network.ts';
@@ -11,6 +12,8 @@ export interface EpochEffects {
   readonly rejoining: readonly string[];
   /** The enforced networks, which drop the traffic of unknown containers. */
   readonly cutNetworks: readonly string[];
+  /** The forwarded ports, whose tunnel connects only members. */
+  readonly cutPorts: readonly string[];
   readonly drained: readonly string[];
   /** The hosts that are not promoted automatically. */
   readonly learners: readonly string[];
@@ -30,6 +33,7 @@ export function epochEffects(
   return {
     rejoining: namesOf(others),
     cutNetworks: isAlone ? [] : namesOf(enforced),
+    cutPorts: isAlone ? [] : state.ports.map(rangeText),
     drained: namesOf(former.filter(({ drained }) => drained)),
     learners: namesOf(former.filter(({ nodeId, learner }) => learner && nodeId !== self)),
   };

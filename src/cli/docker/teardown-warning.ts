@@ -1,6 +1,8 @@
 /** Finds out what `down` and `leave` will cut: from this host's files, and from its agent if that responds. */
 import { join } from 'node:path';
+import { involves } from '../../cluster/state/forwarded-ports.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { rangeText } from '../../config/ports.ts';
 import { type TeardownFacts, teardownEffects } from '../../diagnose/drain/teardown-effects.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { Context } from '../context.ts';
@@ -34,6 +36,8 @@ export async function readTeardownEffects(
     masqueradesContainers: usesSubnet && /^FLANNEL_IPMASQ=true$/m.test(text),
     networks,
     withServices,
+    forwardedPorts:
+      cache.snapshot.ports?.list.filter((port) => involves(port, cache.nodeId)).map(rangeText) ?? [],
   });
 }
 

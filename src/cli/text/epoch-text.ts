@@ -5,6 +5,7 @@ import { shortList } from '../../lib/errors.ts';
 export function effectSentences({
   rejoining,
   cutNetworks,
+  cutPorts,
   drained,
   learners,
 }: EpochEffects): readonly string[] {
@@ -16,6 +17,10 @@ export function effectSentences({
   if (cutNetworks.length > 0)
     sentences.push(
       `On enforced networks, traffic to and from each other host is cut until it joins again: ${cutNetworks.join(', ')}.`,
+    );
+  if (cutPorts.length > 0)
+    sentences.push(
+      `These ports are not forwarded from or to another host until it joins again: ${shortList(cutPorts)}.`,
     );
   if (drained.length > 0)
     sentences.push(`These hosts stay drained until "tsflannel member resume": ${shortList(drained)}.`);

@@ -22,6 +22,8 @@ export interface TeardownFacts {
   readonly networks: readonly NamedNetwork[];
   /** The ids of the networks that have services. */
   readonly withServices: readonly string[];
+  /** The ports of which this host is an entry or a target. */
+  readonly forwardedPorts: readonly string[];
 }
 
 /** One sentence for each effect. They hold both before and after the command. */
@@ -56,6 +58,11 @@ export function teardownEffects(facts: TeardownFacts): readonly string[] {
     networks.filter(sharesLabels),
     (names) => `Proxies on this host lose the discovery socket of ${names}.`,
   );
+  if (facts.forwardedPorts.length > 0) {
+    const ports = shortList(facts.forwardedPorts, NAMED_MAX);
+    const afterwards = command === 'leave' ? ' If it joins again, repeat "tsflannel port add".' : '';
+    sentences.push(`These ports are no longer forwarded from or to this host: ${ports}.${afterwards}`);
+  }
   if (status?.relayedBytes !== undefined) sentences.push('Hosts behind NAT lose this host as a relay.');
   if (command === 'down' && holdsQuorum(facts))
     sentences.push('The cluster has no quorum without this voter, so changes to it fail on all hosts.');

@@ -12,7 +12,7 @@ import { acquireCommand, cluster, node } from '../cluster/state/samples.ts';
 import { cli, useFakeHost } from './harness.ts';
 import { noServices } from './samples.ts';
 
-const effects = { rejoining: [], cutNetworks: [], drained: [], learners: [] };
+const effects = { rejoining: [], cutNetworks: [], cutPorts: [], drained: [], learners: [] };
 
 const survey: Survey = {
   effects,
@@ -268,7 +268,13 @@ describe('snapshot restore', () => {
 });
 
 test('both commands name what is cut and what is kept, before and after they act', async () => {
-  const some = { rejoining: ['a', 'b'], cutNetworks: ['shop'], drained: ['a'], learners: ['b'] };
+  const some = {
+    rejoining: ['a', 'b'],
+    cutNetworks: ['shop'],
+    cutPorts: ['443/tcp'],
+    drained: ['a'],
+    learners: ['b'],
+  };
   writeSnapshot();
   recovery.clusterOf.mockResolvedValue('c1');
   recovery.survey.mockResolvedValue({ ...survey, effects: some });
@@ -285,7 +291,7 @@ test('both commands name what is cut and what is kept, before and after they act
   ]) {
     const { stdout, stderr } = await run(command);
     expect(stdout + stderr).toMatch(
-      /missing .*: a, b\.\s.* cut .*: shop\.\s.* drained .*: a\.\s.* learners .*: b\./,
+      /missing .*: a, b\.\s.* cut .*: shop\.\s.* forwarded .*: 443.tcp\.\s.* drained .*: a\.\s.* learners .*: b\./,
     );
   }
 });

@@ -13,9 +13,11 @@ test('a new epoch cuts only enforced networks, and keeps drains and learner role
     replica.expect('network-created', { kind: 'network-create', ...network, policy });
   }
   const pending = [3, 4].map((n) => ({ nodeId: node(n), name: `host-${n}`, drained: true, learner: false }));
-  expect(epochEffects(replica.state, node(1), pending)).toEqual({
+  const ports = [{ protocol: 'tcp', first: 443, last: 443, target: 443, on: 'all', to: [node(2)] }] as const;
+  expect(epochEffects({ ...replica.state, ports }, node(1), pending)).toEqual({
     rejoining: ['host-2', 'host-3'],
     cutNetworks: ['enforce'],
+    cutPorts: ['443/tcp'],
     drained: ['host-2', 'host-4'],
     learners: ['host-3'],
   });

@@ -13,6 +13,7 @@ const HARMLESS: TeardownFacts = {
   masqueradesContainers: false,
   networks,
   withServices: [],
+  forwardedPorts: [],
 };
 
 test.each<[string, Partial<TeardownFacts>]>([
@@ -21,6 +22,7 @@ test.each<[string, Partial<TeardownFacts>]>([
   ['policy closes shop', { networks: networks.map((network) => ({ ...network, policy: 'enforce' })) }],
   ['service addresses of shop', { withServices: [SHOP] }],
   ['discovery socket of shop', { networks: sharing }],
+  ['to this host: 443/tcp.', { forwardedPorts: ['443/tcp'] }],
   ['no quorum', { status: { raft } }],
   ['as a relay', { command: 'leave', status: { raft, relayedBytes: 0 } }],
 ])('down and leave say "%s" only where that applies', (words, facts) => {
