@@ -19,7 +19,14 @@ function hostsOption(name: string, help: string): HostsOption {
     const hosts = text.split(',').map((host) => host.trim());
     return hosts.every((host) => /^[\w.:-]{1,64}$/.test(host)) ? hosts : undefined;
   };
-  return { name, hint: 'HOST,...', help, expected: 'a list of hosts, separated by commas', parse };
+  return {
+    name,
+    hint: 'HOST,...',
+    help,
+    repeatable: true,
+    expected: 'a list of hosts, separated by commas',
+    parse,
+  };
 }
 
 /** Throws TsflannelError. */
