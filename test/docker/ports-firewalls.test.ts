@@ -63,12 +63,13 @@ describe.each(VARIANTS)(
 
     test('the servers log the client and bans work, also after a reload of the firewall', async () => {
       const site = await siteWithClient(lab);
-      const a = await site.host('a', 11);
-      const b = await site.host('b', 12);
+      // firewalld has the libnftables of Debian 12, and crashes beside a newer nft.
+      const a = await site.host('a', 11, 'bookworm');
+      const b = await site.host('b', 12, 'bookworm');
       const servers = await RealServers.create(b);
       const [entry, target] = await Promise.all([boot(a, servers), boot(b, servers)]);
-      const token = /tsf1\.\S+/.exec(await entry.shell('tsflannel init --docker --timeout 90s'))?.[0];
-      await target.shell(`tsflannel join ${token} ${a.address} --docker --timeout 90s`);
+      const token = /tsf1\.\S+/.exec(await entry.shell('tsflannel init --detach --timeout 90s'))?.[0];
+      await target.shell(`tsflannel join ${token} ${a.address} --detach --timeout 90s`);
       const script = `python3 -c '${UDP_SERVER}' & ${servers.script}`;
       await target.run([
         'docker',

@@ -10,6 +10,7 @@ import { bind } from '../lab/firewall/sockets.ts';
 import type { Container, Host, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { FakeEngine } from './fake-engine.ts';
+import type { DebianRelease } from './firewall-tools.ts';
 import { NGINX } from './shop.ts';
 
 export const CLIENT = '198.51.100.7';
@@ -25,7 +26,7 @@ export interface Site {
   readonly router: Namespace;
   readonly client: Host;
   /** Creates the host 10.99.1.NUMBER. */
-  host(name: string, number: number): Promise<Host>;
+  host(name: string, number: number, tools?: DebianRelease): Promise<Host>;
 }
 
 /** A LAN for the cluster, and a client behind its router. */
@@ -37,8 +38,13 @@ export async function siteWithClient(lab: Lab): Promise<Site> {
     { l2: wan, address: '198.51.100.1/24' },
   ]);
   const client = await lab.host('client', { l2: wan, address: `${CLIENT}/24`, gateway: '198.51.100.1' });
-  const host: Site['host'] = (name, number) =>
-    lab.host(name, { l2: lan, address: `10.99.1.${number}/24`, gateway: '10.99.1.1' });
+  const host: Site['host'] = (name, number, tools) =>
+    lab.host(name, {
+      l2: lan,
+      address: `10.99.1.${number}/24`,
+      gateway: '10.99.1.1',
+      ...(tools && { tools }),
+    });
   return { lan, router, client, host };
 }
 
