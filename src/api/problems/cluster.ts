@@ -32,7 +32,7 @@ export const CLUSTER_PROBLEMS = {
     text: ({ voters, missing }) =>
       `No leader among ${plural(voters, 'voter')}${missing.length === 0 ? '' : `; missing: ${missing.join(', ')}`}.`,
     fix: () =>
-      'Containers stay connected, and DNS names follow them on the hosts that reach a voter. Start the missing voters again, so that the cluster can be changed. If one has a new address, run "tsflannel agent --contact NEW-ADDRESS" here. If they are permanently lost, see "tsflannel recover --help".',
+      'Running containers stay connected. DNS names and policies follow new ones on the hosts that reach a voter or each other. Start the missing voters again, so that the cluster can be changed. If one has a new address, run "tsflannel agent --contact NEW-ADDRESS" here. If they are permanently lost, see "tsflannel recover --help".',
   }),
   'voter-missing': define({
     title: 'Voter is unreachable',
