@@ -53,6 +53,18 @@ vi.mock('../../../src/services/policy/enforcer.ts', () => ({
     async [Symbol.asyncDispose](): Promise<void> {}
   },
 }));
+vi.mock('../../../src/services/ports/forwarder.ts', () => ({
+  Forwarder: class {
+    problems = [];
+    update(): void {}
+    followTunnel(): void {}
+    async flush(): Promise<void> {}
+    async [Symbol.asyncDispose](): Promise<void> {}
+  },
+}));
+vi.mock('../../../src/agent/host-egress.ts', () => ({
+  startEgressKeeper: () => ({ wake: () => undefined, close: () => undefined }),
+}));
 vi.stubEnv('DOCKER_HOST', 'unix:///nonexistent/docker.sock');
 
 const log = Object.assign(
@@ -85,6 +97,7 @@ async function fakeHostResources(start: StartOptions): Promise<HostResources> {
       ...{ apply: async () => false, carried: () => null, remove: async () => undefined },
       protection: FULL_PROTECTION,
     },
+    resolvers: { follow: () => undefined, wake: () => undefined },
     previous: { of: () => [] },
     lastLease: null,
     saveOptions: async () => undefined,
