@@ -84,7 +84,8 @@ describe('leave and down', () => {
 
   test('a host that has left can join again', async () => {
     const again = await joinCluster(cluster, hosts.d);
-    expect((await again.cli(['leave', '--yes'])).code).toBe(0);
+    const { code, stderr } = await again.cli(['leave', '--yes']);
+    expect(code, stderr).toBe(0);
   });
 
   test('down --purge empties a data directory that is a mount point', async () => {

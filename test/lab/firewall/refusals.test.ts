@@ -144,6 +144,7 @@ test('each table is refused by some test', () => {
     'tsflannel-fast',
     'tsflannel-fast6',
     // See table-contract.test.ts, and test/scenarios/ports.test.ts.
+    'tsflannel-egress',
     'tsflannel-ports',
     'tsflannel-transit',
     // See test/docker/restricted.test.ts, and the next test.

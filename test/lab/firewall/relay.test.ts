@@ -12,6 +12,7 @@ import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall
 import type { FirewallConfig } from '../../../src/dataplane/firewall/rules/config.ts';
 import { cidrBase, toCidr } from '../../../src/lib/net/cidr.ts';
 import { type Family, toIp } from '../../../src/lib/net/ip.ts';
+import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { firewallConfig } from '../../unit/dataplane/firewall/config.ts';
@@ -77,6 +78,8 @@ describe.each<Family>([4, 6])('IPv%i', (family) => {
     });
   }
 
+  let watch: RulesetWatch;
+
   useLab(async (lab) => {
     const l2 = await lab.l2('x');
     const create = async (name: string, own: number, peers: readonly number[]): Promise<Host> => {
@@ -95,7 +98,9 @@ describe.each<Family>([4, 6])('IPv%i', (family) => {
     const [address, gateway] = [`${inSubnet(A, 2)}/${length}`, `${inSubnet(A, 1)}/${length}`];
     container = await lab.container('c', a, { address, gateway });
     counters = inNamespace(r.netns, () => NftablesCounters.open());
-    relay = firewallOn(r, 'nft', null, counters).firewall;
+    // As in an agent. Without the kernel's events, a table is only replaced whole.
+    watch = inNamespace(r.netns, () => RulesetWatch.open());
+    relay = firewallOn(r, 'nft', watch, counters).firewall;
     // Docker's policy, and a forward chain like firewalld's.
     await runTool(r, `${tool} -P FORWARD DROP`);
     const forward =
@@ -109,7 +114,7 @@ describe.each<Family>([4, 6])('IPv%i', (family) => {
     [socketA, socketB] = await Promise.all([bind(a, any, WIREGUARD), bind(b, any, WIREGUARD)]);
   });
   afterAll(() => {
-    for (const each of [socketA, socketB, counters]) each?.close();
+    for (const each of [socketA, socketB, counters, watch]) each?.close();
   });
 
   function send(from: Socket, target: number, payload: string): Promise<unknown> {

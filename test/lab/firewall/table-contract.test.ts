@@ -22,11 +22,13 @@ import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import type { Catalog, Feature } from '../../../src/services/catalog/catalog.ts';
 import { NameService } from '../../../src/services/dns/name-service.ts';
+import { EgressKeeper } from '../../../src/services/policy/egress/egress-keeper.ts';
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
 import { Forwarder } from '../../../src/services/ports/forwarder.ts';
 import { NFT_SAMPLES } from '../../rulesets/samples.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
 import { enterNamespace } from '../../support/in-namespace.ts';
+import { composeLabels } from '../../support/restricted.ts';
 import { node } from '../../unit/cluster/state/samples.ts';
 import { anyChange, ChangingShop } from '../../unit/services/changing-shop.ts';
 import { passes } from '../eventually.ts';
@@ -84,9 +86,44 @@ const holds = (wanted: readonly string[]): Promise<void> =>
   passes('the tables are right', async () => expect(await content()).toEqual(wanted), 10_000);
 const replacements = (): readonly string[] => calls.flatMap((call) => call.match(/^delete table .*/gm) ?? []);
 
+/** It follows Docker's networks, and not the catalog. Here a listed project has one for each container of the cluster. */
+function createEgressWriter(tables: NftTables): Writer {
+  const engine = Object({ state: null, client: null, containers: [] });
+  const { networks, ...leases } = shop.snapshot;
+  const list = networks?.list.map((each) => ({ ...each, egress: 'internet', egressProjects: ['shop'] }));
+  const keeper = new EgressKeeper({
+    engine,
+    snapshot: () => Object({ ...leases, networks: { ...networks, list } }),
+    surroundings: async () => ({ nearby: [], resolvers: [] }),
+    tables,
+    bootFilter: null,
+    path: join(directory, 'egress.json'),
+    log: Object({ warn: vi.fn() }),
+  });
+  const bridge = (_: unknown, place: number) => ({
+    device: `br-${`${place}`.padStart(12, '0')}`,
+    subnets: [`172.18.${place}.0/24`],
+    labels: composeLabels('shop', 'api'),
+    options: {},
+  });
+  return {
+    update({ isCaughtUp, hosts }) {
+      const containers = hosts.flatMap((each) => each.containers);
+      if (isCaughtUp) engine.state = { networks: containers.map(bridge), unreadable: [] };
+      keeper.wake();
+    },
+    flush: () => keeper.flush(),
+    get problems() {
+      return keeper.problems;
+    },
+    [Symbol.asyncDispose]: () => keeper.close(),
+  };
+}
+
 function createWriter(name: TableName, tables: NftTables): Writer {
   const log = Object({ warn: vi.fn() });
   if (name === 'tsflannel-services') return new Balancer({ tables, log });
+  if (name === 'tsflannel-egress') return createEgressWriter(tables);
   if (name === 'tsflannel-ports') {
     const dataPlane = { snapshot: shop.snapshot, hasTransit: true };
     const kernel = { interfaces: async () => ({ links: [], addresses: [] }) };
