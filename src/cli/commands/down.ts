@@ -129,7 +129,16 @@ async function requestStop(context: Context, pid: number): Promise<void> {
     await context.ask('shutdown', {});
   } catch (error) {
     if (!(error instanceof TsflannelError)) throw error;
-    if (await isAgent(pid)) process.kill(pid, 'SIGTERM');
+    if (await isAgent(pid)) terminate(pid);
+  }
+}
+
+/** After `leave` the agent is ending by itself, and may be gone by now. */
+function terminate(pid: number): void {
+  try {
+    process.kill(pid, 'SIGTERM');
+  } catch (error) {
+    if (!(error instanceof Error && 'code' in error && error.code === 'ESRCH')) throw error;
   }
 }
 
