@@ -23,6 +23,7 @@ import {
   STACKS,
   serveStacks,
   startStack,
+  unplug,
 } from '../support/confined-stacks.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES } from '../support/docker-engine.ts';
@@ -301,6 +302,7 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
     await root.shell('systemctl stop tsflannel');
     if (firewall === 'firewalld') await root.shell('firewall-cmd --reload');
     expect(await surprises(forbidden())).toEqual([]);
+    await unplug(root, members);
     await root.shell(
       'systemctl stop docker; mv /var/lib/tsflannel/egress.json /root; systemctl start tsflannel',
     );

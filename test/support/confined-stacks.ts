@@ -67,6 +67,17 @@ export async function serveStacks(root: DebianRoot): Promise<readonly Member[]> 
   return members;
 }
 
+/**
+ * To be called before the containers stop. The sockets of `serveStacks` keep their namespaces alive, and with Docker 28
+ * those would stay on the bridge and claim the addresses of their successors.
+ */
+export async function unplug(root: DebianRoot, members: readonly Member[]): Promise<void> {
+  await root.shell(`
+    for pid in $(docker inspect --format {{.State.Pid}} ${members.map(({ name }) => `${name}-1`).join(' ')}); do
+      nsenter --target $pid --net ip link set group default down
+    done`);
+}
+
 export async function installDocker(root: DebianRoot, engine: DebianEngine): Promise<void> {
   await root.shell(`
     cat >/etc/systemd/system/docker.service <<END
