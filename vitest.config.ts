@@ -63,12 +63,16 @@ const RARE_SCENARIOS = [
   'learner-tokens',
   'lost-server',
   'members',
+  'migrating',
+  'mixed-mtu',
   'nat-sites',
+  'network-commands',
   'refused-rules',
   'renumbering',
   'two-interfaces',
   'udp-blocked',
   'dropped-pings',
+  'why',
   'wide-network',
 ];
 
