@@ -77,7 +77,7 @@ export class TableWriter {
     }
   }
 
-  /** Takes note of one transaction of ours that has changed only what packets record. */
+  /** Takes note of one of our transactions that has changed only what packets record. */
   noteRecordChange(family: TableFamily): void {
     const known = this.#known.get(family);
     if (known !== undefined) this.#known.set(family, { ...known, version: known.version + 1 });

@@ -110,7 +110,8 @@ async function examinePath(
   const snapshot = leasesFor(agent, params);
   const own = snapshot.own && subnetOf(snapshot.own, ipFamily(ip));
   const networks = agent.dataPlane.networks.list;
-  const [source, target] = [networkAt(networks, from), networkAt(networks, ip)];
+  const source = networkAt(networks, from);
+  const target = networkAt(networks, ip);
   const local = source === undefined ? own : source.slice;
   if (from !== null && (local === null || !cidrContains(local, from)))
     throw new TsflannelError(sourceNotLocal(from, local));

@@ -114,7 +114,7 @@ describe('a received list', () => {
     },
   );
 
-  test('wins for good against a log that has only one of its parts', () => {
+  test('always wins against a log that has only one of its parts', () => {
     const { accept, commit, used, lists } = receiver();
     const list = { ...listOf('db'), groups: [group('db', '10.6.2.2')] };
     accept(sentWhole(list));
