@@ -15,8 +15,7 @@ import type {
 } from '../core/types.ts';
 
 export type CommandOutcome<Result> =
-  | { readonly kind: 'applied'; readonly index: LogIndex; readonly result: Result }
-  | { readonly kind: 'lost' };
+  { readonly kind: 'applied'; readonly index: LogIndex; readonly result: Result } | { readonly kind: 'lost' };
 
 /** The outcome of one configuration change. `applied`: the second entry, which ends the joint phase, is applied as well. */
 export type ChangeOutcome =

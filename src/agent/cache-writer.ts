@@ -3,9 +3,9 @@
  * again after a failed write.
  */
 import type { Membership } from '../cluster/cluster-file.ts';
-import type { LeaseSnapshot } from '../cluster/state/lease.ts';
-import { readLeaseCache, writeLeaseCache } from '../cluster/state/lease-cache.ts';
-import type { NodeId } from '../cluster/state/node-id.ts';
+import type { LeaseSnapshot } from '../cluster/state/leases/lease.ts';
+import { readLeaseCache, writeLeaseCache } from '../cluster/state/leases/lease-cache.ts';
+import type { NodeId } from '../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../lib/cpu-budget.ts';
 import { type Log, reportTo } from '../lib/log.ts';

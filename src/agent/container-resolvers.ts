@@ -4,7 +4,7 @@
  */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { NamedNetwork } from '../cluster/state/named-network.ts';
+import type { NamedNetwork } from '../cluster/state/networks/named-network.ts';
 import { limitsEgress } from '../config/restrictions.ts';
 import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
 import { messageOf } from '../lib/errors.ts';

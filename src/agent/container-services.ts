@@ -7,7 +7,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
 import type { ListExchange } from '../cluster/lists/list-exchange.ts';
-import type { NodeId } from '../cluster/state/node-id.ts';
+import type { NodeId } from '../cluster/state/members/node-id.ts';
 import { messageOf } from '../lib/errors.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Kernel } from '../linux/kernel.ts';

@@ -4,7 +4,7 @@
  */
 
 import type { Problem } from '../api/status.ts';
-import { subnetOf } from '../cluster/state/lease.ts';
+import { subnetOf } from '../cluster/state/leases/lease.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import { answersSyn, ChecksumWatch, type TunnelPath } from '../dataplane/tunnels/checksum-offload.ts';
 import { type HostNeeds, hostNeeds } from '../diagnose/host/host-settings.ts';

@@ -1,6 +1,6 @@
 /** Builds the topology of this host's containers when a report needs it. */
 import type { Problem } from '../api/status.ts';
-import { subnetsOf } from '../cluster/state/lease.ts';
+import { subnetsOf } from '../cluster/state/leases/lease.ts';
 import { topologyProblems } from '../diagnose/topology/problems.ts';
 import { Topology } from '../diagnose/topology/topology.ts';
 import { cached } from '../lib/immutable.ts';

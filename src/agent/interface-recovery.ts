@@ -5,7 +5,7 @@
  */
 import type { ReplicaId } from '../../raft/index.ts';
 import type { Replica } from '../cluster/replica.ts';
-import { subnetsOf } from '../cluster/state/lease.ts';
+import { subnetsOf } from '../cluster/state/leases/lease.ts';
 import { memberByReplica, ownLease } from '../cluster/state/state.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';

@@ -6,8 +6,8 @@
 import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../cluster/dns-names.ts';
-import { shownAddress } from '../cluster/state/address-claims.ts';
-import { subnetsOf } from '../cluster/state/lease.ts';
+import { subnetsOf } from '../cluster/state/leases/lease.ts';
+import { shownAddress } from '../cluster/state/members/address-claims.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
 import { readFirewallSteps } from '../diagnose/host/firewall-steps.ts';

@@ -7,7 +7,7 @@
 import { existsSync } from 'node:fs';
 import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
-import { subnetsOf } from '../cluster/state/lease.ts';
+import { subnetsOf } from '../cluster/state/leases/lease.ts';
 import type { DataPlane } from '../dataplane/data-plane.ts';
 import { BootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
 import { containerMtu } from '../dataplane/mtu.ts';

@@ -3,7 +3,7 @@
  * A Docker that starts without an agent gets its subnet as src/runtime/startup/drop-in.ts describes.
  */
 
-import { DISPLACED } from '../cluster/state/lease-commands.ts';
+import { DISPLACED } from '../cluster/state/leases/lease-commands.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 
 export class Readiness {

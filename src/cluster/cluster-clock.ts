@@ -18,7 +18,7 @@ import {
   observeStamp,
   type TimeAnchor,
   toClusterTime,
-} from './state/lease.ts';
+} from './state/leases/lease.ts';
 import { type ClusterState, memberByReplica, ownLease } from './state/state.ts';
 
 /** The part of a replica that its clock uses. */

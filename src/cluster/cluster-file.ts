@@ -29,8 +29,8 @@ import {
   unlessMalformed,
   type Variant,
 } from '../lib/strict-json.ts';
-import { dnsName, port, replicaId } from './state/member.ts';
-import { nodeId } from './state/node-id.ts';
+import { dnsName, port, replicaId } from './state/members/member.ts';
+import { nodeId } from './state/members/node-id.ts';
 
 /** The maximum length of the `known` list in cluster.json or in a join answer. No cluster has that many members. */
 const KNOWN_MEMBERS_MAX = 10_000;

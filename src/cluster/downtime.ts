@@ -5,7 +5,7 @@
  */
 import { DOWNTIME_MS_MAX } from '../config/limits.ts';
 import { integer, nullable, type ObjectOf, object, oneOf, text } from '../lib/strict-json.ts';
-import { addTime, type ClusterTime, clusterTime, toClusterTime } from './state/lease.ts';
+import { addTime, type ClusterTime, clusterTime, toClusterTime } from './state/leases/lease.ts';
 import type { SnapshotFile } from './state/snapshot-file.ts';
 import type { ClusterState } from './state/state.ts';
 

@@ -2,8 +2,8 @@
 import { rangeText } from '../config/ports.ts';
 import type { FormerMember } from './cluster-file.ts';
 import { formerMembersOf } from './former-members.ts';
-import { isRemoved } from './state/named-network.ts';
-import type { NodeId } from './state/node-id.ts';
+import type { NodeId } from './state/members/node-id.ts';
+import { isRemoved } from './state/networks/named-network.ts';
 import type { ClusterState } from './state/state.ts';
 
 /** Hosts and networks, by name. */

@@ -14,8 +14,8 @@ import type { Membership } from './cluster-file.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 import { probe } from './probe.ts';
 import type { Replica } from './replica.ts';
-import type { Member } from './state/member.ts';
-import type { NodeId } from './state/node-id.ts';
+import type { Member } from './state/members/member.ts';
+import type { NodeId } from './state/members/node-id.ts';
 import { memberByReplica } from './state/state.ts';
 
 const INTERVAL_MS = 2_000;

@@ -7,7 +7,7 @@ import { type Log, reportTo } from '../lib/log.ts';
 import { Worker } from '../lib/worker.ts';
 import { changeMembership, type FormerMember, loadClusterFile } from './cluster-file.ts';
 import type { Proposal } from './state/command.ts';
-import type { Member } from './state/member.ts';
+import type { Member } from './state/members/member.ts';
 import type { ClusterState } from './state/state.ts';
 
 /** The hosts that have a setting to keep. `pending` is left from the epoch before. Pure. */

@@ -16,7 +16,7 @@ import type { KnownMember } from './cluster-file.ts';
 import { hasAddress, namedEndpoints, resolveEndpoints } from './dns-names.ts';
 import { endpointsFrom } from './member-endpoints.ts';
 import { isProvenLeader, probe } from './probe.ts';
-import { leaseKey } from './state/lease.ts';
+import { leaseKey } from './state/leases/lease.ts';
 import { type ClusterState, memberByReplica, ownLease } from './state/state.ts';
 
 /** The pause before the first attempt, which is longer than an election. It doubles each time all hosts were asked. */

@@ -24,10 +24,10 @@ import {
   type Proposal,
   UnknownCommandError,
 } from './state/command.ts';
-import { type ClusterTime, expiredLeases, leaseKey } from './state/lease.ts';
-import type { NodeId } from './state/node-id.ts';
+import { type ClusterTime, expiredLeases, leaseKey } from './state/leases/lease.ts';
+import type { NodeId } from './state/members/node-id.ts';
+import { checkToken } from './state/members/token.ts';
 import { type ClusterState, memberByReplica } from './state/state.ts';
-import { checkToken } from './state/token.ts';
 import { attemptConnections, type Witness } from './voting/connect-attempts.ts';
 import type { Blocked } from './voting/connectivity.ts';
 import { isMajority, quorumError } from './voting/quorum-guard.ts';

@@ -3,7 +3,7 @@ import type { Endpoint, ReplicaId } from '../../raft/index.ts';
 import { cidrBase } from '../lib/net/cidr.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { endpointsFrom } from './member-endpoints.ts';
-import { leaseKey } from './state/lease.ts';
+import { leaseKey } from './state/leases/lease.ts';
 import { type ClusterState, memberByReplica, ownLease } from './state/state.ts';
 
 /** The base address of a member's subnet, which is reachable wherever its containers are. */

@@ -13,7 +13,7 @@ import { type Cidr, cidrFamily } from '../lib/net/cidr.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Replica } from './replica.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
-import { type Acquire, type FormerPlace, withFormerPlace } from './state/former-place.ts';
+import { type Acquire, type FormerPlace, withFormerPlace } from './state/leases/former-place.ts';
 import {
   type ClusterTime,
   type Lease,
@@ -21,10 +21,10 @@ import {
   leaseFits,
   leaseKey,
   subnetsOf,
-} from './state/lease.ts';
-import { displacement } from './state/lease-commands.ts';
-import { type Location, locationOf, type Member } from './state/member.ts';
-import type { NodeId } from './state/node-id.ts';
+} from './state/leases/lease.ts';
+import { displacement } from './state/leases/lease-commands.ts';
+import { type Location, locationOf, type Member } from './state/members/member.ts';
+import type { NodeId } from './state/members/node-id.ts';
 import { type ClusterState, drainingLeases, ownLease } from './state/state.ts';
 
 /** The profile and lease attributes that this host announces, under the network configuration in force. */

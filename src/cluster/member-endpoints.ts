@@ -6,8 +6,8 @@ import type { Endpoint } from '../../raft/index.ts';
 import { cidrContains, cidrOf, toCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../lib/net/ip.ts';
 import { inSamePrivateRange } from '../lib/net/private-ranges.ts';
-import { isPlaceholder } from './state/address-claims.ts';
-import type { Location } from './state/member.ts';
+import { isPlaceholder } from './state/members/address-claims.ts';
+import type { Location } from './state/members/member.ts';
 
 /** Nearly every home uses this range, so similar addresses in it say nothing. */
 const HOME_RANGE = toCidr('192.168.0.0/16');

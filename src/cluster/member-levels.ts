@@ -13,7 +13,7 @@ import { Worker } from '../lib/worker.ts';
 import { changeMembership, type LevelRecord } from './cluster-file.ts';
 import type { LevelObstacle } from './level-error.ts';
 import type { RpcAnswer, RpcRequest } from './rpc.ts';
-import type { Member } from './state/member.ts';
+import type { Member } from './state/members/member.ts';
 import { type ClusterState, isRetired } from './state/state.ts';
 
 /** The timeout of a request while a command waits. The leader must respond to that command within two seconds. */

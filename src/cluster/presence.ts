@@ -29,9 +29,9 @@ import {
   type RpcAnswer,
   type RpcRequest,
 } from './rpc.ts';
-import { leaseKey, subnetOf } from './state/lease.ts';
-import { type Member, nodeIdOf } from './state/member.ts';
-import type { NodeId } from './state/node-id.ts';
+import { leaseKey, subnetOf } from './state/leases/lease.ts';
+import { type Member, nodeIdOf } from './state/members/member.ts';
+import type { NodeId } from './state/members/node-id.ts';
 import { type ClusterState, ownLease } from './state/state.ts';
 
 /** How long the original has to respond. Every host that has really moved waits this long. */

@@ -7,8 +7,8 @@
 import { groupBy } from '../lib/group-by.ts';
 import { compareIp, type Ip } from '../lib/net/ip.ts';
 import { inSamePrivateRange, isPrivate } from '../lib/net/private-ranges.ts';
-import type { Location } from './state/member.ts';
-import type { NodeId } from './state/node-id.ts';
+import type { Location } from './state/members/member.ts';
+import type { NodeId } from './state/members/node-id.ts';
 import type { ClusterState } from './state/state.ts';
 
 /** The address at which a connected member sees this host. */

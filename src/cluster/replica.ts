@@ -38,9 +38,9 @@ import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcReque
 import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
-import type { ClusterTime } from './state/lease.ts';
-import type { Location } from './state/member.ts';
-import type { NodeId } from './state/node-id.ts';
+import type { ClusterTime } from './state/leases/lease.ts';
+import type { Location } from './state/members/member.ts';
+import type { NodeId } from './state/members/node-id.ts';
 import { type ClusterState, isRetired, memberByReplica } from './state/state.ts';
 import { ClusterStateMachine } from './state/state-machine.ts';
 

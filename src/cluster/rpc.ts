@@ -40,8 +40,8 @@ import {
   type Proposal,
   UnknownCommandError,
 } from './state/command.ts';
-import { toClusterTime } from './state/lease.ts';
-import { port, replicaId } from './state/member.ts';
+import { toClusterTime } from './state/leases/lease.ts';
+import { port, replicaId } from './state/members/member.ts';
 
 /** The maximum number of replicas in one `whereabouts` request. */
 export const ADDRESS_LOOKUPS_MAX = 64;

@@ -7,9 +7,7 @@ import { type BackendConfig, flatSettings, type NetworkConfig } from './network-
 
 type KeysOfAny<T> = T extends unknown ? keyof T & string : never;
 type Setting =
-  | keyof NetworkConfig
-  | `Backend.${KeysOfAny<BackendConfig>}`
-  | `WireGuard.${keyof WireguardConfig}`;
+  keyof NetworkConfig | `Backend.${KeysOfAny<BackendConfig>}` | `WireGuard.${keyof WireguardConfig}`;
 
 // biome-ignore format: the settings are grouped by level
 const SETTING_LEVELS: Readonly<Record<Setting, number>> = {

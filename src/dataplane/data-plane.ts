@@ -16,8 +16,8 @@ import {
   leaseSide,
   subnetsOf,
   type WireguardData,
-} from '../cluster/state/lease.ts';
-import type { NodeId } from '../cluster/state/node-id.ts';
+} from '../cluster/state/leases/lease.ts';
+import type { NodeId } from '../cluster/state/members/node-id.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../lib/cpu-budget.ts';

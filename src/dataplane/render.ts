@@ -5,16 +5,16 @@
  */
 
 import { PATH_KINDS, type PathKind } from '../api/path-kinds.ts';
-import { isPlaceholder } from '../cluster/state/address-claims.ts';
 import {
   type Lease,
   type LeaseSide,
   type LeaseSnapshot,
   leaseSide,
   subnetOf,
-} from '../cluster/state/lease.ts';
-import { bridgeOf, hasHostAccess } from '../cluster/state/named-network.ts';
-import { servicePool } from '../cluster/state/service-addresses.ts';
+} from '../cluster/state/leases/lease.ts';
+import { isPlaceholder } from '../cluster/state/members/address-claims.ts';
+import { bridgeOf, hasHostAccess } from '../cluster/state/networks/named-network.ts';
+import { servicePool } from '../cluster/state/networks/service-addresses.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import { dnsAddressOf } from '../config/domain.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';

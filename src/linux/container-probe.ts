@@ -22,8 +22,7 @@ export interface ContainerProbe {
 
 /** `reset`: the port is closed. `unable`: the probe could not be sent, or conntrack cannot be read. */
 export type ContainerProbeResult =
-  | { readonly kind: 'replied'; readonly rttMs: number }
-  | { readonly kind: 'reset' | 'silent' | 'unable' };
+  { readonly kind: 'replied'; readonly rttMs: number } | { readonly kind: 'reset' | 'silent' | 'unable' };
 
 const RESEND_MS = 1_000;
 const POLL_MS_MAX = 50;

@@ -5,8 +5,8 @@
  */
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Lease } from '../../src/cluster/state/lease.ts';
-import { readLeaseCache, writeLeaseCache } from '../../src/cluster/state/lease-cache.ts';
+import type { Lease } from '../../src/cluster/state/leases/lease.ts';
+import { readLeaseCache, writeLeaseCache } from '../../src/cluster/state/leases/lease-cache.ts';
 import { cidrOf } from '../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';

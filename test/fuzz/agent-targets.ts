@@ -13,8 +13,8 @@ import {
   encodeResult,
   UnknownCommandError,
 } from '../../src/cluster/state/command.ts';
-import { parseFlannelDump } from '../../src/cluster/state/flannel-dump.ts';
-import { decodeLeaseCache, encodeLeaseCache } from '../../src/cluster/state/lease-cache.ts';
+import { parseFlannelDump } from '../../src/cluster/state/leases/flannel-dump.ts';
+import { decodeLeaseCache, encodeLeaseCache } from '../../src/cluster/state/leases/lease-cache.ts';
 import {
   decodeSnapshotFile,
   encodeSnapshotFile,

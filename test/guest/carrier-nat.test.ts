@@ -5,7 +5,7 @@
  *                                                          └── home 100.64.0.3 ── e 192.168.1.50
  */
 import { afterAll, expect, test } from 'vitest';
-import { bridgeOf } from '../../src/cluster/state/named-network.ts';
+import { bridgeOf } from '../../src/cluster/state/networks/named-network.ts';
 import { Agent } from '../lab/agent.ts';
 import { configFile, healthy } from '../lab/cluster.ts';
 import { eventually, passes } from '../lab/eventually.ts';

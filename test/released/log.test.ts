@@ -13,7 +13,7 @@ import {
   encodeCommand,
   FEATURE_LEVEL,
 } from '../../src/cluster/state/command.ts';
-import { toClusterTime } from '../../src/cluster/state/lease.ts';
+import { toClusterTime } from '../../src/cluster/state/leases/lease.ts';
 import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { toIp } from '../../src/lib/net/ip.ts';

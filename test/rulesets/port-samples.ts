@@ -1,5 +1,5 @@
 /** The tables of forwarded ports, with all their optional parts. */
-import type { ForwardedPort } from '../../src/cluster/state/forwarded-ports.ts';
+import type { ForwardedPort } from '../../src/cluster/state/ports/forwarded-ports.ts';
 import { parseMappings, singlePort } from '../../src/config/ports.ts';
 import { transitLayout } from '../../src/dataplane/transit/layout.ts';
 import { transitTable } from '../../src/dataplane/transit/transit-table.ts';

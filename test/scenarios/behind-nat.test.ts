@@ -7,7 +7,7 @@
 import { cpSync, rmSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { expect, test } from 'vitest';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../../src/cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../src/cluster/state/leases/lease-cache.ts';
 import { Agent } from '../lab/agent.ts';
 import { passes, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';

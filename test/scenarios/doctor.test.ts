@@ -7,7 +7,11 @@ import { chmodSync, cpSync, existsSync, readFileSync, rmSync, statSync, writeFil
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
-import { LEASE_CACHE_FILE, readLeaseCache, writeLeaseCache } from '../../src/cluster/state/lease-cache.ts';
+import {
+  LEASE_CACHE_FILE,
+  readLeaseCache,
+  writeLeaseCache,
+} from '../../src/cluster/state/leases/lease-cache.ts';
 import { Agent } from '../lab/agent.ts';
 import { areWell, directPaths, fourHosts, type Hosts, healthy, startVoters } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';

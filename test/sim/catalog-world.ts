@@ -15,7 +15,7 @@ import {
 } from '../../src/cluster/rpc.ts';
 import type { ListServer } from '../../src/cluster/rpc-server.ts';
 import type { Proposal } from '../../src/cluster/state/command.ts';
-import { leaseKey } from '../../src/cluster/state/lease.ts';
+import { leaseKey } from '../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, view } from '../../src/cluster/state/state.ts';
 import { untilAborted } from '../../src/lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../src/lib/errors.ts';

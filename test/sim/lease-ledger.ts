@@ -9,7 +9,7 @@ import { crc32 } from 'node:zlib';
 import type { CommandEntry } from '../../raft/core/types.ts';
 import { check } from '../../raft/sim/index.ts';
 import { type Command, decodeCommand } from '../../src/cluster/state/command.ts';
-import { type Lease, leaseKey, subnetsOf } from '../../src/cluster/state/lease.ts';
+import { type Lease, leaseKey, subnetsOf } from '../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, encodeState } from '../../src/cluster/state/state.ts';
 import type { Cidr } from '../../src/lib/net/cidr.ts';
 

@@ -20,8 +20,8 @@ import {
   observeStamp,
   type TimeAnchor,
   toClusterTime,
-} from '../../src/cluster/state/lease.ts';
-import type { MemberProfile } from '../../src/cluster/state/member.ts';
+} from '../../src/cluster/state/leases/lease.ts';
+import type { MemberProfile } from '../../src/cluster/state/members/member.ts';
 import type { ClusterState } from '../../src/cluster/state/state.ts';
 import { ClusterStateMachine } from '../../src/cluster/state/state-machine.ts';
 import type { NetworkConfig } from '../../src/config/network-config.ts';

@@ -7,7 +7,7 @@ import type { CommandEntry } from '../../raft/core/types.ts';
 import type { Workload } from '../../raft/sim/index.ts';
 import type { CommandResult } from '../../src/cluster/state/command.ts';
 import { type Command, decodeCommand } from '../../src/cluster/state/command.ts';
-import { addTime, type Lease, leaseKey } from '../../src/cluster/state/lease.ts';
+import { addTime, type Lease, leaseKey } from '../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, decodeState, encodeState } from '../../src/cluster/state/state.ts';
 import { toCidr } from '../../src/lib/net/cidr.ts';
 import { compiled } from './compiled.ts';

@@ -1,6 +1,6 @@
 /** The configuration and the leases of an encrypted cluster whose hosts may be behind NAT. */
 import { generateKeyPairSync } from 'node:crypto';
-import type { Lease } from '../../src/cluster/state/lease.ts';
+import type { Lease } from '../../src/cluster/state/leases/lease.ts';
 import type { WireguardConfig } from '../../src/config/encryption.ts';
 import type { NetworkConfig } from '../../src/config/network-config.ts';
 import { toIp } from '../../src/lib/net/ip.ts';

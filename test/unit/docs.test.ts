@@ -39,7 +39,7 @@ function anchorsOf(document: string): readonly string[] {
   );
 }
 
-/** `src/cluster/state/lease.ts`, or `lease.ts` alone. */
+/** `src/cluster/state/leases/lease.ts`, or `lease.ts` alone. */
 const SOURCE = /`((?:(?:src|raft|test|deploy)\/[\w./-]*)|[\w-]+\.ts)`/g;
 
 const names = new Set(

@@ -6,8 +6,8 @@ import {
 } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
 import { type HostContainer, REMOVED_MAX } from '../../cluster/queries/reports.ts';
-import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
-import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
+import { isShortId, type NamedContainer } from '../../cluster/state/containers/names.ts';
+import { bridgeOf, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';

@@ -7,7 +7,7 @@ import {
   type HostContainer,
   withinBytes,
 } from '../../cluster/queries/reports.ts';
-import { subnetsOf } from '../../cluster/state/lease.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { containerNetworks } from '../../services/catalog/container-networks.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { describeContainers, forLearners, withHistory } from './container-list.ts';

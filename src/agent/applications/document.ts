@@ -4,8 +4,8 @@ import type { ApplicationHost, Applications, Connection, Container, Denial } fro
 import { addressesOf, isFailing } from '../../api/connections.ts';
 import { type Flow, mostImportant } from '../../api/flow.ts';
 import { type FlowReport, type HostContainer, withinBytes } from '../../cluster/queries/reports.ts';
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { withAbsentHost } from '../../diagnose/connections/absent-hosts.ts';
 import { ContainerIndex } from '../../diagnose/connections/container-index.ts';
 import { deniedConnections, mergeDenials } from '../../diagnose/connections/denials.ts';

@@ -9,7 +9,7 @@ import { TokenBuckets } from '../../../raft/token-bucket.ts';
 import type { Problem } from '../../api/status.ts';
 import type { QueryOf } from '../../cluster/queries/registry.ts';
 import { CONTAINER_BYTES_MAX, type ContainerReport, withinBytes } from '../../cluster/queries/reports.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import { NONE } from '../../lib/immutable.ts';
 import { Worker } from '../../lib/worker.ts';

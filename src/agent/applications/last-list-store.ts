@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
-import { type NodeId, nodeId } from '../../cluster/state/node-id.ts';
+import { type NodeId, nodeId } from '../../cluster/state/members/node-id.ts';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import { accepts, parseJsonBytes, unlessMalformed } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';

@@ -9,8 +9,8 @@ import {
   withinBytes,
 } from '../../cluster/queries/reports.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import type { Member } from '../../cluster/state/member.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { Member } from '../../cluster/state/members/member.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { AddressBook } from '../../diagnose/connections/address-book.ts';
 import { localState, nodeRef, type RunningAgent } from '../operations/operation.ts';
 import { queryAll, queryHost } from '../operations/queries/query-host.ts';

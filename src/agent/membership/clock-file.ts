@@ -14,7 +14,7 @@ import {
   NO_READING,
   readingSince,
 } from '../../cluster/downtime.ts';
-import { type ClusterTime, clusterTime } from '../../cluster/state/lease.ts';
+import { type ClusterTime, clusterTime } from '../../cluster/state/leases/lease.ts';
 import { decodeSnapshotFile, SNAPSHOT_FILE_BYTES_MAX } from '../../cluster/state/snapshot-file.ts';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import { oneOf, openObject, parseJsonBytes, string, unlessMalformed } from '../../lib/strict-json.ts';

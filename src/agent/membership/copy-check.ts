@@ -17,8 +17,8 @@ import { hasAddress, namedEndpoints, resolveEndpoints } from '../../cluster/dns-
 import { knownEndpoints } from '../../cluster/member-endpoints.ts';
 import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/presence.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { formatAddress } from '../../config/user-input.ts';

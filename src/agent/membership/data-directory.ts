@@ -12,7 +12,7 @@ import {
   removeClusterFile,
   removeOtherEpochs,
 } from '../../cluster/cluster-file.ts';
-import { LEASE_CACHE_FILE } from '../../cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
 import { AGENT_OPTIONS_FILE } from '../../config/agent-options.ts';
 import { SETUP_FILE } from '../../config/setup-record.ts';
 import { INTERFACE_FILE } from '../../dataplane/interface/last-interface.ts';

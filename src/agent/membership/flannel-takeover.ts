@@ -5,8 +5,8 @@
  */
 
 import { publicKeyOf, readKeyFile } from '../../cluster/certificates/wireguard-keys.ts';
-import { awaitedAddress, type FormerHost } from '../../cluster/state/flannel-host.ts';
-import type { Lease } from '../../cluster/state/lease.ts';
+import { awaitedAddress, type FormerHost } from '../../cluster/state/leases/flannel-host.ts';
+import type { Lease } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { isFlannelDevice } from '../../dataplane/kernel/flannel.ts';
 import { hasVxlan, vxlanDeviceName } from '../../dataplane/tunnels/vxlan.ts';

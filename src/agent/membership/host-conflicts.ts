@@ -6,9 +6,9 @@
 import { createSocket } from 'node:dgram';
 import type { TunnelKind } from '../../api/path-kinds.ts';
 import type { PortUse, WireguardObstacle } from '../../api/problems/kernel.ts';
-import { keptForAnother } from '../../cluster/state/flannel-host.ts';
-import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import { keptForAnother } from '../../cluster/state/leases/flannel-host.ts';
+import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { WIREGUARD_PORT } from '../../config/limits.ts';
 import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
 import { type BackendConfig, type NetworkConfig, subnetRange } from '../../config/network-config.ts';

@@ -5,8 +5,8 @@
  */
 
 import { hostname } from 'node:os';
-import type { FormerPlace } from '../../cluster/state/former-place.ts';
-import { readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import type { FormerPlace } from '../../cluster/state/leases/former-place.ts';
+import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import {
   type AgentOptions,
   readAgentOptions,

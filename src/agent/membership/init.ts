@@ -21,9 +21,9 @@ import {
 import { FIRST_EPOCH, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { levelFor } from '../../cluster/state/command.ts';
-import { leasesOf } from '../../cluster/state/flannel-host.ts';
-import { toClusterTime } from '../../cluster/state/lease.ts';
-import type { TokenGrant } from '../../cluster/state/token.ts';
+import { leasesOf } from '../../cluster/state/leases/flannel-host.ts';
+import { toClusterTime } from '../../cluster/state/leases/lease.ts';
+import type { TokenGrant } from '../../cluster/state/members/token.ts';
 import { narrowedKeys, narrowNetwork } from '../../config/narrow-network.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import { type Address, endpointOf } from '../../config/user-input.ts';

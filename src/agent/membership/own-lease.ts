@@ -8,8 +8,8 @@ import {
   type LeaseRequest,
 } from '../../cluster/lease-holder.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { withRestoringHost } from '../../cluster/state/former-place.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import { withRestoringHost } from '../../cluster/state/leases/former-place.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type ClusterState, notAMember, ownLease } from '../../cluster/state/state.ts';
 import { networkFamilies } from '../../config/network-config.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';

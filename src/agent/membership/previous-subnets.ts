@@ -4,7 +4,7 @@
  * agent writes anything.
  */
 
-import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
+import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { PREVIOUS_SUBNETS_MAX } from '../../config/limits.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrCovers, cidrOf } from '../../lib/net/cidr.ts';

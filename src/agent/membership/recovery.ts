@@ -29,8 +29,8 @@ import {
 import { afterDowntime, type Checkpoint, checkpointOf } from '../../cluster/downtime.ts';
 import { type EpochEffects, epochEffects } from '../../cluster/epoch-effects.ts';
 import { formerMembersOf } from '../../cluster/former-members.ts';
-import { locationOf, type Member, type MemberProfile } from '../../cluster/state/member.ts';
-import { newEpoch } from '../../cluster/state/member-commands.ts';
+import { locationOf, type Member, type MemberProfile } from '../../cluster/state/members/member.ts';
+import { newEpoch } from '../../cluster/state/members/member-commands.ts';
 import { leaseOverview, memberOverview } from '../../cluster/state/overview.ts';
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';

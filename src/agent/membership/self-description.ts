@@ -11,10 +11,10 @@ import {
   natAddress,
   type Sighting,
 } from '../../cluster/public-address.ts';
-import type { Lease, LeaseAttributes, WireguardData } from '../../cluster/state/lease.ts';
-import { leftAt } from '../../cluster/state/lease-commands.ts';
-import { type Location, locationOf } from '../../cluster/state/member.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { Lease, LeaseAttributes, WireguardData } from '../../cluster/state/leases/lease.ts';
+import { leftAt } from '../../cluster/state/leases/lease-commands.ts';
+import { type Location, locationOf } from '../../cluster/state/members/member.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type ClusterState, drainingLeases, ownLease } from '../../cluster/state/state.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { networkFamilies } from '../../config/network-config.ts';

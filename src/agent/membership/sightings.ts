@@ -10,7 +10,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Sighting } from '../../cluster/public-address.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';

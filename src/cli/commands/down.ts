@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import type { TeardownResult } from '../../agent/control/local-api.ts';
 import type { Left } from '../../api/answers.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { pollUntil } from '../../lib/poll.ts';

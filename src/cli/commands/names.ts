@@ -1,7 +1,7 @@
 /** `names`: lists the DNS names of the cluster, or the containers and hosts that have one name. */
 
 import type { NameEntry } from '../../api/answers.ts';
-import { isShortId } from '../../cluster/state/names.ts';
+import { isShortId } from '../../cluster/state/containers/names.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { EXIT } from '../../lib/errors.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';

@@ -1,7 +1,7 @@
 /** `network ...`: creates, updates, lists, inspects and removes named networks. Arguments and aliases follow `docker network`. */
 
 import type { NetworkDetails, NetworkEntry, NetworkHost } from '../../api/networks.ts';
-import { labelPrefixes, networkNameError } from '../../cluster/state/named-network.ts';
+import { labelPrefixes, networkNameError } from '../../cluster/state/networks/named-network.ts';
 import { LABEL_PREFIXES_MAX, NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN } from '../../config/limits.ts';
 import { containerRangeText, parseContainerRange } from '../../config/network-pool.ts';
 import { hasRestrictions, type Restrictions } from '../../config/restrictions.ts';

@@ -1,7 +1,7 @@
 /** `paths` and `routes`: the paths to each peer as probes see them, and the routes that follow. */
 
 import { listPaths, type PathStatus, type PeerStatus } from '../../api/status.ts';
-import { type MatchedMember, matchMember } from '../../cluster/state/member-match.ts';
+import { type MatchedMember, matchMember } from '../../cluster/state/members/member-match.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import {

@@ -1,8 +1,8 @@
 /** `snapshot ...`: saves the state of the cluster to a file, shows such a file, and begins a cluster from it. */
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import type { LocalRead, SavedState } from '../../api/answers.ts';
-import { isRemoved } from '../../cluster/state/named-network.ts';
-import { toNodeId } from '../../cluster/state/node-id.ts';
+import { toNodeId } from '../../cluster/state/members/node-id.ts';
+import { isRemoved } from '../../cluster/state/networks/named-network.ts';
 import { leaseOverview, memberOverview } from '../../cluster/state/overview.ts';
 import {
   decodeSnapshotFile,

@@ -3,7 +3,7 @@
 import type { CreatedToken, TokenEntry } from '../../api/answers.ts';
 import type { TokenCreateParams } from '../../api/protocol.ts';
 import { parseToken } from '../../cluster/admission/token.ts';
-import { tokenId } from '../../cluster/state/token.ts';
+import { tokenId } from '../../cluster/state/members/token.ts';
 import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../config/limits.ts';
 import { shortList } from '../../lib/errors.ts';
 import { accepts } from '../../lib/strict-json.ts';

@@ -1,7 +1,7 @@
 /** Finds out what `down` and `leave` will cut: from this host's files, and from its agent if that responds. */
 import { join } from 'node:path';
-import { involves } from '../../cluster/state/forwarded-ports.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
+import { involves } from '../../cluster/state/ports/forwarded-ports.ts';
 import { rangeText } from '../../config/ports.ts';
 import { type TeardownFacts, teardownEffects } from '../../diagnose/drain/teardown-effects.ts';
 import { TsflannelError } from '../../lib/errors.ts';

@@ -1,13 +1,13 @@
 /** `init --import-flannel FILE`: reads the dump of flannel's keys, and with `--dry-run` shows what the import would do. */
 
 import type { InitCheck, InitOptions } from '../../agent/control/local-api.ts';
-import { parseFlannelDump } from '../../cluster/state/flannel-dump.ts';
+import { parseFlannelDump } from '../../cluster/state/leases/flannel-dump.ts';
 import {
   type FlannelHost,
   flannelHostsError,
   networkWithoutHosts,
-} from '../../cluster/state/flannel-host.ts';
-import { subnetsOf } from '../../cluster/state/lease.ts';
+} from '../../cluster/state/leases/flannel-host.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { isKubernetesDocument } from '../../config/config-map.ts';
 import { CONFIG_BYTES_MAX, FLANNEL_DUMP_BYTES_MAX } from '../../config/limits.ts';
 import { type NetworkOptions, networkConfigFromOptions } from '../../config/network-config.ts';

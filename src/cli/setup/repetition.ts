@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { caDigests } from '../../cluster/admission/token.ts';
 import { loadClusterFile, type Membership } from '../../cluster/cluster-file.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import {
   AGENT_OPTION_NAMES,
   AGENT_OPTIONS_FILE,

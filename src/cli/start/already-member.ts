@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import type { Directories } from '../../agent/control/local-api.ts';
 import { caDigests, findToken } from '../../cluster/admission/token.ts';
 import { loadClusterFile } from '../../cluster/cluster-file.ts';
-import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import type { UserError } from '../../lib/errors.ts';
 import { agentPid } from './run-directory.ts';
 

@@ -8,10 +8,10 @@ import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import { probe } from '../probe.ts';
-import { type Claim, claimsOf, withdrawal } from '../state/address-claims.ts';
 import type { Proposal } from '../state/command.ts';
-import { nodeIdOf } from '../state/member.ts';
-import type { NodeId } from '../state/node-id.ts';
+import { type Claim, claimsOf, withdrawal } from '../state/members/address-claims.ts';
+import { nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import type { ClusterState } from '../state/state.ts';
 
 const CONNECT_MS = 1_000;

@@ -33,9 +33,9 @@ import {
   type SignedRequest,
 } from '../rpc.ts';
 import { FEATURE_LEVEL } from '../state/command.ts';
-import { type Location, nodeIdOf } from '../state/member.ts';
-import type { NodeId } from '../state/node-id.ts';
-import { hashSecret, isBinding } from '../state/token.ts';
+import { type Location, nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { hashSecret, isBinding } from '../state/members/token.ts';
 import { announcePublicAddress } from './join-address.ts';
 import { proveIdentity, provesLeadership } from './join-proofs.ts';
 import { certificateDigest, type JoinToken } from './token.ts';
@@ -208,9 +208,7 @@ interface Done<K extends RpcAnswer['kind']> {
  * which names the leader if it knows one.
  */
 type Attempt<K extends RpcAnswer['kind']> =
-  | Done<K>
-  | { readonly kind: 'again'; readonly refusal: UserError }
-  | AnswerOf<'probe'>;
+  Done<K> | { readonly kind: 'again'; readonly refusal: UserError } | AnswerOf<'probe'>;
 
 /**
  * Tries the contacts in turn, repeatedly, until the leader answers. When the signal aborts, throws the refusal that

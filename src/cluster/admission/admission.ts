@@ -12,11 +12,11 @@ import type { Leadership } from '../leader.ts';
 import type { MemberLevels } from '../member-levels.ts';
 import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from '../rpc.ts';
 import type { Proposal } from '../state/command.ts';
-import { leaseKey, subnetsOf } from '../state/lease.ts';
-import { type Member, nodeIdOf } from '../state/member.ts';
-import type { NodeId } from '../state/node-id.ts';
+import { leaseKey, subnetsOf } from '../state/leases/lease.ts';
+import { type Member, nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { checkToken, isBinding, secretMatches } from '../state/members/token.ts';
 import { type ClusterState, leasesHeldBy } from '../state/state.ts';
-import { checkToken, isBinding, secretMatches } from '../state/token.ts';
 import { addressError, joinLocation, natNeedsUpgrade } from './join-address.ts';
 import { provesIdentity } from './join-proofs.ts';
 

@@ -10,7 +10,7 @@ import { randomBytes, X509Certificate } from 'node:crypto';
 import { object, type Parsed, parseJsonBytes, string, text, unlessMalformed } from '../../lib/strict-json.ts';
 import { isKeyOf, makeCa } from '../certificates/certificate-authority.ts';
 import { FIRST_EPOCH } from '../cluster-file.ts';
-import { hashSecret, tokenGrant } from '../state/token.ts';
+import { hashSecret, tokenGrant } from '../state/members/token.ts';
 import {
   certificateDigest,
   formatToken,

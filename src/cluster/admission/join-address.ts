@@ -5,7 +5,7 @@ import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import { isNeededAtLocalAddress } from '../public-address.ts';
 import type { RequestOf } from '../rpc.ts';
-import { type Location, locationOf, type Member } from '../state/member.ts';
+import { type Location, locationOf, type Member } from '../state/members/member.ts';
 import { type ClusterState, ownLease } from '../state/state.ts';
 
 type Join = RequestOf<'join'>;

@@ -1,13 +1,13 @@
 /**
  * The text of a join token: `tsf1.<id>.<CA digest>.<secret>`. A joiner recognises the cluster by the digest before it
- * sends anything, and presents the secret to be admitted. The replicated record (src/cluster/state/token.ts) has only a hash of
+ * sends anything, and presents the secret to be admitted. The replicated record (src/cluster/state/members/token.ts) has only a hash of
  * the secret.
  */
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { DEFAULT_PORT } from '../../config/limits.ts';
 import { type Contact, formatAddress, parseAddress, parseContact } from '../../config/user-input.ts';
 import { certificatesOf } from '../certificates/certificate-authority.ts';
-import { bindingId, hashSecret, type TokenGrant } from '../state/token.ts';
+import { bindingId, hashSecret, type TokenGrant } from '../state/members/token.ts';
 
 export interface JoinToken {
   readonly id: string;

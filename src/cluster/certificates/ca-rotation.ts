@@ -1,6 +1,6 @@
 /**
  * Distributes and replaces the CA key. A voter fetches the key from the other voters, a host that stops voting deletes
- * it, and the leader replaces the CA if such a host has had its key (src/cluster/state/ca.ts), or if the CA is getting old.
+ * it, and the leader replaces the CA if such a host has had its key (src/cluster/state/members/ca.ts), or if the CA is getting old.
  *
  * A new CA becomes the current one when its log entry is committed. Until then only the leader that made the CA has its
  * key, in memory; right afterwards that leader stores the key and the other voters fetch it. If the key is lost in
@@ -15,7 +15,7 @@ import { Worker } from '../../lib/worker.ts';
 import { saveCaKey } from '../cluster-file.ts';
 import type { Leadership } from '../leader.ts';
 import type { Replica } from '../replica.ts';
-import { caDuty } from '../state/ca.ts';
+import { caDuty } from '../state/members/ca.ts';
 import { type Authority, certificatesOf, isKeyOf, succeedCa } from './certificate-authority.ts';
 
 const INTERVAL_MS = 1_000;

@@ -21,7 +21,7 @@ import {
 } from 'node:crypto';
 import { type ReplicaId, toReplicaId } from '../../../raft/core/types.ts';
 import { CA_CERTIFICATES_MAX } from '../../config/limits.ts';
-import { type NodeId, toNodeId } from '../state/node-id.ts';
+import { type NodeId, toNodeId } from '../state/members/node-id.ts';
 import {
   bitString,
   booleanTrue,

@@ -7,7 +7,7 @@
 import { X509Certificate } from 'node:crypto';
 import { issuersOf, type ReplicaId, type TlsIdentity } from '../../../raft/index.ts';
 import type { Membership } from '../cluster-file.ts';
-import { type Member, nodeIdOf } from '../state/member.ts';
+import { type Member, nodeIdOf } from '../state/members/member.ts';
 import { type ClusterState, isRetired, memberByReplica } from '../state/state.ts';
 import { type Authority, certificateNames, isKeyOf, issue, renewalMs } from './certificate-authority.ts';
 import { type Identity, tlsIdentity } from './identity.ts';

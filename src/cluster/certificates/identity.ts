@@ -10,8 +10,8 @@ import type { TlsIdentity } from '../../../raft/index.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { oneOf, openObject, string } from '../../lib/strict-json.ts';
-import { nodeIdOf } from '../state/member.ts';
-import type { NodeId } from '../state/node-id.ts';
+import { nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 
 export interface Identity {
   readonly nodeId: NodeId;

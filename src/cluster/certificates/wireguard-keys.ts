@@ -6,7 +6,7 @@
 import { createPrivateKey, createPublicKey, hkdfSync, randomBytes } from 'node:crypto';
 import { readFileBounded } from '../../lib/atomic-file.ts';
 import { isWireguardKey, WIREGUARD_KEY_BYTES } from '../../lib/net/wireguard-key.ts';
-import type { WireguardData } from '../state/lease.ts';
+import type { WireguardData } from '../state/leases/lease.ts';
 import type { Identity } from './identity.ts';
 
 const SALT_BYTES = 16;

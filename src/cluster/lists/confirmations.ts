@@ -6,9 +6,9 @@
  * hosts that change at once, the one that is confirmed later then has the other's list.
  */
 import type { Ip } from '../../lib/net/ip.ts';
-import { recordDigest } from '../state/digest.ts';
-import type { ContainerIdentity } from '../state/identities.ts';
-import type { NodeId } from '../state/node-id.ts';
+import { recordDigest } from '../state/containers/digest.ts';
+import type { ContainerIdentity } from '../state/containers/identities.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 
 type Identities = readonly ContainerIdentity[];
 

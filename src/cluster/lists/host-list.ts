@@ -10,17 +10,20 @@ import {
 } from '../../config/limits.ts';
 import { cached, NONE } from '../../lib/immutable.ts';
 import { openObject, optional, type Parsed } from '../../lib/strict-json.ts';
-import { digestOf, recordDigest, sizeOf } from '../state/digest.ts';
-import { type Publication, publications } from '../state/forwarded-ports.ts';
+import { digestOf, recordDigest, sizeOf } from '../state/containers/digest.ts';
 import {
   allowedIdentities,
   applyIdentityChanges,
   type ContainerIdentity,
   IDENTITY_CHANGES,
   identityChanges,
-} from '../state/identities.ts';
-import { applyLabelChanges, containerDigests, LABEL_CHANGES, labelChanges } from '../state/label-changes.ts';
-import { holdsAddresses } from '../state/member-commands.ts';
+} from '../state/containers/identities.ts';
+import {
+  applyLabelChanges,
+  containerDigests,
+  LABEL_CHANGES,
+  labelChanges,
+} from '../state/containers/label-changes.ts';
 import {
   applyDifference,
   differenceBetween,
@@ -28,10 +31,17 @@ import {
   type NamedContainer,
   type NamesDifference,
   type OwnedNameKey,
-} from '../state/names.ts';
-import type { NodeId } from '../state/node-id.ts';
-import { allowedPublications } from '../state/port-commands.ts';
-import { allowedGroups, countSidecars, fitsContainer, type LabelGroup } from '../state/shared-labels.ts';
+} from '../state/containers/names.ts';
+import {
+  allowedGroups,
+  countSidecars,
+  fitsContainer,
+  type LabelGroup,
+} from '../state/containers/shared-labels.ts';
+import { holdsAddresses } from '../state/members/member-commands.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { type Publication, publications } from '../state/ports/forwarded-ports.ts';
+import { allowedPublications } from '../state/ports/port-commands.ts';
 import type { ClusterState } from '../state/state.ts';
 
 export interface HostNames {

@@ -4,8 +4,8 @@
  */
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import { cached } from '../../lib/immutable.ts';
-import { sizeOf } from '../state/digest.ts';
-import type { NodeId } from '../state/node-id.ts';
+import { sizeOf } from '../state/containers/digest.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import { changesBetween, EMPTY_LIST, type HostList, listDigest } from './host-list.ts';
 import type { ListsPage, ListsRequest, Offer, SentOffer, Update } from './protocol.ts';
 

@@ -2,7 +2,7 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica.ts';
-import type { NodeId } from '../state/node-id.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import type { ListVersion, Update } from './protocol.ts';
 
 /** The pause between two requests, in which changes gather. */

@@ -5,7 +5,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica.ts';
-import type { NodeId } from '../state/node-id.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import { areSameLists, type HostList, loggedList } from './host-list.ts';
 import type { ListVersion, Offer } from './protocol.ts';
 

@@ -11,7 +11,7 @@ import {
   type Parsed,
   text,
 } from '../../lib/strict-json.ts';
-import { nodeId } from '../state/node-id.ts';
+import { nodeId } from '../state/members/node-id.ts';
 import { type HostList, listChanges } from './host-list.ts';
 
 /** Identifies one run of an agent. Its counters start again with each run. */

@@ -5,7 +5,7 @@
 
 import type { ReplicaId } from '../../../raft/index.ts';
 import { IDENTITIES_BYTES_MAX, LABELS_BYTES_MAX, MEMBERS_MAX, NAMES_BYTES_MAX } from '../../config/limits.ts';
-import type { NodeId } from '../state/node-id.ts';
+import type { NodeId } from '../state/members/node-id.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 import {
   allowedPart,

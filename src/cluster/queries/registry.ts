@@ -30,9 +30,9 @@ import {
   text,
   type Variant,
 } from '../../lib/strict-json.ts';
-import { portRanges } from '../state/forwarded-ports.ts';
-import { port, replicaId } from '../state/member.ts';
-import { networkId } from '../state/named-network.ts';
+import { port, replicaId } from '../state/members/member.ts';
+import { networkId } from '../state/networks/named-network.ts';
+import { portRanges } from '../state/ports/forwarded-ports.ts';
 import { containerReport, flowReport, networkReport, rangesReport } from './reports.ts';
 
 export interface QueryDefinition {

@@ -20,8 +20,8 @@ import {
   string,
   text,
 } from '../../lib/strict-json.ts';
-import { replicaId } from '../state/member.ts';
-import { LABEL } from '../state/names.ts';
+import { LABEL } from '../state/containers/names.ts';
+import { replicaId } from '../state/members/member.ts';
 
 /** The most containers and flows of one host. */
 export const CONTAINERS_MAX = 2_000;

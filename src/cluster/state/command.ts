@@ -32,19 +32,31 @@ import {
   text,
   type Variant,
 } from '../../lib/strict-json.ts';
-import { CA_RECORD } from './ca.ts';
-import { flannelHost } from './flannel-host.ts';
-import { PORT_HOSTS, portMappings, portRanges, publications } from './forwarded-ports.ts';
-import { IDENTITY_CHANGES } from './identities.ts';
-import { LABEL_CHANGES } from './label-changes.ts';
-import { type ClusterTime, clusterTime, type LeaseAttributes, lease, leaseAttributes } from './lease.ts';
-import { LOCATION, type Location, member, memberProfile, PROFILE, replicaId } from './member.ts';
-import { hasOptions, NETWORK_OPTIONS, NETWORK_SPEC, namedNetwork, networkId } from './named-network.ts';
-import { levelOfNames, NAMES_DIFFERENCE } from './names.ts';
-import { nodeId } from './node-id.ts';
-import { SERVICE_ID, serviceIds } from './service-addresses.ts';
-import { labelGroups } from './shared-labels.ts';
-import { token, tokenGrant, tokenId } from './token.ts';
+import { IDENTITY_CHANGES } from './containers/identities.ts';
+import { LABEL_CHANGES } from './containers/label-changes.ts';
+import { levelOfNames, NAMES_DIFFERENCE } from './containers/names.ts';
+import { labelGroups } from './containers/shared-labels.ts';
+import { flannelHost } from './leases/flannel-host.ts';
+import {
+  type ClusterTime,
+  clusterTime,
+  type LeaseAttributes,
+  lease,
+  leaseAttributes,
+} from './leases/lease.ts';
+import { CA_RECORD } from './members/ca.ts';
+import { LOCATION, type Location, member, memberProfile, PROFILE, replicaId } from './members/member.ts';
+import { nodeId } from './members/node-id.ts';
+import { token, tokenGrant, tokenId } from './members/token.ts';
+import {
+  hasOptions,
+  NETWORK_OPTIONS,
+  NETWORK_SPEC,
+  namedNetwork,
+  networkId,
+} from './networks/named-network.ts';
+import { SERVICE_ID, serviceIds } from './networks/service-addresses.ts';
+import { PORT_HOSTS, portMappings, portRanges, publications } from './ports/forwarded-ports.ts';
 
 /**
  * The highest feature level that this program knows. The level of a cluster is the highest command version that all its

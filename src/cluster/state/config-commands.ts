@@ -9,9 +9,9 @@ import { cidrContains } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
 import type { CommandOf } from './command.ts';
-import { type Lease, leaseFits, subnetsOf } from './lease.ts';
-import { overlapWithNetworks } from './network-commands.ts';
-import { conflictWithPorts } from './port-commands.ts';
+import { type Lease, leaseFits, subnetsOf } from './leases/lease.ts';
+import { overlapWithNetworks } from './networks/network-commands.ts';
+import { conflictWithPorts } from './ports/port-commands.ts';
 import type { ClusterState, Outcome } from './state.ts';
 
 /** Sets the network configuration without changing any lease. A host whose lease no longer fits acquires a new one. */

@@ -9,9 +9,9 @@ import { type NetworkConfig, networkConfig } from '../../config/network-config.t
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { cidr, list, nullable, object, type Parsed } from '../../lib/strict-json.ts';
 import { revision } from './command.ts';
-import { type ClusterTime, clusterTime, type Lease, subnetsOf } from './lease.ts';
-import { PROFILE } from './member.ts';
-import { type NodeId, nodeId } from './node-id.ts';
+import { type ClusterTime, clusterTime, type Lease, subnetsOf } from './leases/lease.ts';
+import { PROFILE } from './members/member.ts';
+import { type NodeId, nodeId } from './members/node-id.ts';
 
 const configChange = object({
   revision,

@@ -1,7 +1,7 @@
 /** The summaries of members and leases that `recover` and the `snapshot` commands print. Pure. */
 import type { ReplicaId } from '../../../raft/index.ts';
-import { shownAddress } from './address-claims.ts';
-import type { Lease } from './lease.ts';
+import type { Lease } from './leases/lease.ts';
+import { shownAddress } from './members/address-claims.ts';
 import type { ClusterState } from './state.ts';
 
 export interface MemberOverview {

@@ -4,7 +4,7 @@
  */
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import type { Proposal } from './command.ts';
-import type { NodeId } from './node-id.ts';
+import type { NodeId } from './members/node-id.ts';
 
 export interface Sender {
   readonly nodeId: NodeId;

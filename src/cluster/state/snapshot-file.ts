@@ -20,8 +20,8 @@ import {
   parseJsonBytes,
   text,
 } from '../../lib/strict-json.ts';
-import { replicaId } from './member.ts';
-import { nodeId } from './node-id.ts';
+import { replicaId } from './members/member.ts';
+import { nodeId } from './members/node-id.ts';
 import { type ClusterState, decodeState, encodeState } from './state.ts';
 
 const snapshotHeader = object({

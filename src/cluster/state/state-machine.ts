@@ -12,12 +12,12 @@ import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Command, type CommandResult, decodeCommand } from './command.ts';
 import * as configs from './config-commands.ts';
 import { recordHistory } from './history.ts';
-import { toClusterTime } from './lease.ts';
-import * as leases from './lease-commands.ts';
-import * as members from './member-commands.ts';
-import * as networks from './network-commands.ts';
-import { addPorts, removePorts, setPublications } from './port-commands.ts';
-import { assignAddresses, releaseAddress, updateServices } from './service-addresses.ts';
+import { toClusterTime } from './leases/lease.ts';
+import * as leases from './leases/lease-commands.ts';
+import * as members from './members/member-commands.ts';
+import * as networks from './networks/network-commands.ts';
+import { assignAddresses, releaseAddress, updateServices } from './networks/service-addresses.ts';
+import { addPorts, removePorts, setPublications } from './ports/port-commands.ts';
 import { type ClusterState, decodeState, encodeStateInPieces, type Outcome } from './state.ts';
 
 export class ClusterStateMachine implements StateMachine<CommandResult> {

@@ -35,19 +35,27 @@ import {
   parseJsonBytes,
   record,
 } from '../../lib/strict-json.ts';
-import { caRecord } from './ca.ts';
 import { type CommandResult, clusterId, epoch, featureLevel, requestId, revision } from './command.ts';
-import { forwardedPorts, involves, type PortsView, publications } from './forwarded-ports.ts';
+import { containerIdentities } from './containers/identities.ts';
+import { namedContainers, ownedNameKeys } from './containers/names.ts';
+import { labelGroups } from './containers/shared-labels.ts';
 import { history } from './history.ts';
-import { containerIdentities } from './identities.ts';
-import { addTime, clusterTime, type Lease, type LeaseSnapshot, lease, leaseKey, subnetsOf } from './lease.ts';
-import { type Member, member, replicaId } from './member.ts';
-import { type HostSlot, hostSlot, type NetworksView, namedNetworks } from './named-network.ts';
-import { namedContainers, ownedNameKeys } from './names.ts';
-import { type NodeId, nodeId } from './node-id.ts';
-import { serviceAddresses } from './service-addresses.ts';
-import { labelGroups } from './shared-labels.ts';
-import { token } from './token.ts';
+import {
+  addTime,
+  clusterTime,
+  type Lease,
+  type LeaseSnapshot,
+  lease,
+  leaseKey,
+  subnetsOf,
+} from './leases/lease.ts';
+import { caRecord } from './members/ca.ts';
+import { type Member, member, replicaId } from './members/member.ts';
+import { type NodeId, nodeId } from './members/node-id.ts';
+import { token } from './members/token.ts';
+import { type HostSlot, hostSlot, type NetworksView, namedNetworks } from './networks/named-network.ts';
+import { serviceAddresses } from './networks/service-addresses.ts';
+import { forwardedPorts, involves, type PortsView, publications } from './ports/forwarded-ports.ts';
 
 /** The result of a `join`, `rejoin` or `acquire`, remembered in case the request is repeated. */
 const answer = object({

@@ -1,7 +1,7 @@
 /** Decides whether the cluster keeps its quorum without a member. Pure. */
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
-import type { Member } from '../state/member.ts';
+import type { Member } from '../state/members/member.ts';
 
 interface CountingReplica {
   readonly id: ReplicaId;

@@ -8,10 +8,10 @@ import {
 } from '../../../raft/index.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import type { Member } from '../state/member.ts';
-import type { NodeId } from '../state/node-id.ts';
+import type { Member } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { candidatesOf, desiredConfiguration } from '../state/members/voters.ts';
 import type { ClusterState } from '../state/state.ts';
-import { candidatesOf, desiredConfiguration } from '../state/voters.ts';
 import type { Blocked } from './connectivity.ts';
 import { isMajority } from './quorum-guard.ts';
 import { VoterChecks, type VoterChecksOptions } from './voter-checks.ts';

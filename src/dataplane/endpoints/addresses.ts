@@ -1,6 +1,6 @@
 /** The endpoints that follow from the leases alone, and the kind of any endpoint. Pure. */
 import { ENDPOINT_KINDS, type EndpointKind } from '../../api/status.ts';
-import type { Lease } from '../../cluster/state/lease.ts';
+import type { Lease } from '../../cluster/state/leases/lease.ts';
 import type { WireguardConfig } from '../../config/encryption.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { inSamePrivateRange } from '../../lib/net/private-ranges.ts';

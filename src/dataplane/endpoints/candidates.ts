@@ -1,6 +1,6 @@
 /** The endpoints of one peer that are worth a probe or a trial, and what their replies have shown. Pure. */
 import type { EndpointKind } from '../../api/status.ts';
-import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import { type DirectEndpoints, distinct, isSameEndpoint } from './addresses.ts';

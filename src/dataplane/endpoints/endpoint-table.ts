@@ -6,7 +6,7 @@
  */
 import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { EndpointKind } from '../../api/status.ts';
-import type { Lease, LeaseSnapshot } from '../../cluster/state/lease.ts';
+import type { Lease, LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { UdpEndpoint } from '../../linux/desired-state.ts';

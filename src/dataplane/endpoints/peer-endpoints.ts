@@ -5,7 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
-import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
+import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { formatAddress } from '../../config/user-input.ts';
 import type { Log } from '../../lib/log.ts';

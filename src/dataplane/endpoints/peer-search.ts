@@ -4,7 +4,7 @@
  * come from. Pure.
  */
 import type { EndpointKind } from '../../api/status.ts';
-import type { Lease } from '../../cluster/state/lease.ts';
+import type { Lease } from '../../cluster/state/leases/lease.ts';
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import { compareKinds, type DirectEndpoints, distinct, isSameEndpoint } from './addresses.ts';
 import { BlindSearch } from './blind-search.ts';

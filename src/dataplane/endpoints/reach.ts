@@ -1,6 +1,6 @@
 /** What the peers' endpoints mean for their paths: a relay lowers the MTU, and a proved local address is a next hop. Pure. */
-import type { Lease } from '../../cluster/state/lease.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { Lease } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Reach } from '../paths/path-setup.ts';

@@ -1,5 +1,5 @@
 /** Which peers can relay for this host now, and in which order to try them. Pure. */
-import type { Lease } from '../../cluster/state/lease.ts';
+import type { Lease } from '../../cluster/state/leases/lease.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { UdpEndpoint } from '../../linux/desired-state.ts';
 import { offersRelay, type RelayAddresses, relayBase } from '../tunnels/relay-address.ts';

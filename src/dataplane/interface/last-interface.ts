@@ -3,7 +3,7 @@
  * because only they are given an address of the cluster. The host's earlier addresses come from its own lease.
  */
 import { join } from 'node:path';
-import type { LeaseSnapshot } from '../../cluster/state/lease.ts';
+import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import type { LastInterface } from './interface-selection.ts';

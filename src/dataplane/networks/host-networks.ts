@@ -5,15 +5,15 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import type { LeaseSnapshot } from '../../cluster/state/lease.ts';
+import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import {
   bridgeOf,
   hostCapacity,
   isRemoved,
   type NamedNetwork,
   type NetworksView,
-} from '../../cluster/state/named-network.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+} from '../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';

@@ -1,12 +1,12 @@
 /** Decides which named networks a host takes part in, and with which slice. Pure. */
 
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import {
   bridgeOf,
   type NamedNetwork,
   type NetworksView,
   sliceOf,
-} from '../../cluster/state/named-network.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+} from '../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrLength, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 

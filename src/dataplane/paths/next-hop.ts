@@ -1,5 +1,5 @@
 /** The address of a peer that its direct path leads to. Pure. */
-import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
+import type { Lease, LeaseSide } from '../../cluster/state/leases/lease.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';

@@ -5,8 +5,8 @@
  */
 
 import { type ByKind, type PathKind, TUNNEL_KINDS, type TunnelKind } from '../../api/path-kinds.ts';
-import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { Lease, LeaseSide } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { IPV6_MTU_MIN } from '../../config/limits.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';

@@ -8,7 +8,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.ts';
 import type { PathState, PathStatus } from '../../api/status.ts';
-import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../../cluster/state/lease.ts';
+import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { Log } from '../../lib/log.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';

@@ -7,7 +7,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
-import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { RouteAnswer } from '../../lib/net/link.ts';

@@ -1,7 +1,8 @@
 /** The peers of this host's transit tunnel, and the device, routes and routing rules that lead to them. Pure. */
-import { isEntry, isTarget } from '../../cluster/state/forwarded-ports.ts';
-import type { Lease, LeaseSnapshot } from '../../cluster/state/lease.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+
+import type { Lease, LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type PortRange, targetRange } from '../../config/ports.ts';
 import { cached } from '../../lib/immutable.ts';

@@ -2,8 +2,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { isPlaceholder } from '../../cluster/state/address-claims.ts';
-import type { Lease } from '../../cluster/state/lease.ts';
+import type { Lease } from '../../cluster/state/leases/lease.ts';
+import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { subnetRange } from '../../config/network-config.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';

@@ -2,7 +2,7 @@
  * The addresses of relays. Each host has a relay port, and a member forwards the WireGuard packets that arrive at that
  * port of its base address to that host. So "B through R" is the endpoint `R.base:port(B)`. Pure.
  */
-import { type Lease, type LeaseSnapshot, leaseKey } from '../../cluster/state/lease.ts';
+import { type Lease, type LeaseSnapshot, leaseKey } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrBase, cidrSize } from '../../lib/net/cidr.ts';
 import { compareIp, type Family, type Ip, ipFamily, ipToBigInt } from '../../lib/net/ip.ts';

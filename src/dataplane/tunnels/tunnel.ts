@@ -4,7 +4,7 @@
  */
 import type { TunnelKind } from '../../api/path-kinds.ts';
 import type { PathStatus, PeerStatus } from '../../api/status.ts';
-import type { Lease, LeaseSide } from '../../cluster/state/lease.ts';
+import type { Lease, LeaseSide } from '../../cluster/state/leases/lease.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { DesiredState, Route, WireguardDevice } from '../../linux/desired-state.ts';

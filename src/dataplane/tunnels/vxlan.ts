@@ -3,8 +3,8 @@
  * for the peer's device and an FDB entry for its MAC. Used by the VXLAN backend, and by host-gw as its fallback. Pure.
  */
 
-import { type Lease, subnetOf } from '../../cluster/state/lease.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import { type Lease, subnetOf } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type {
   BackendConfig,
   HostGwBackend,

@@ -1,7 +1,7 @@
 /** The WireGuard tunnel of an encrypted network: one device for both address families, with an entry for each peer. Pure. */
 
 import type { PathStatus, PeerStatus } from '../../api/status.ts';
-import { type Lease, subnetsOf } from '../../cluster/state/lease.ts';
+import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { WireguardConfig } from '../../config/encryption.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { formatAddress } from '../../config/user-input.ts';

@@ -1,7 +1,7 @@
 /** Tells from the leases whether an address belongs to a host of the cluster or to its containers, and to which host. Pure. */
-import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
-import { gatewayOf, sliceLength } from '../../cluster/state/named-network.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { gatewayOf, sliceLength } from '../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLength } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, ipv4Number, maskIp } from '../../lib/net/ip.ts';

@@ -10,7 +10,7 @@ import { endName } from '../../api/connections.ts';
 import { type Flow, type LocalKind, youngest } from '../../api/flow.ts';
 import type { ServiceEntry } from '../../api/networks.ts';
 import type { NodeRef } from '../../api/status.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { AddressBook } from './address-book.ts';
 

@@ -3,7 +3,7 @@ import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { cause } from '../../api/problems/conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
 import type { Conclusion } from '../../api/why.ts';
-import { isShortId } from '../../cluster/state/names.ts';
+import { isShortId } from '../../cluster/state/containers/names.ts';
 import { DNS_LABEL } from '../../config/domain.ts';
 import { closestWord } from '../../config/user-input.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';

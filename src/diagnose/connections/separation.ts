@@ -8,7 +8,7 @@ import {
   serviceNetworkLines,
 } from '../../api/problems/network-advice.ts';
 import type { Conclusion } from '../../api/why.ts';
-import { NETWORK_NAME_PATTERN } from '../../cluster/state/named-network.ts';
+import { NETWORK_NAME_PATTERN } from '../../cluster/state/networks/named-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 
 type Network = Pick<ContainerNetwork, 'name' | 'kind' | 'internal'>;

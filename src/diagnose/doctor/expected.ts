@@ -4,8 +4,8 @@
  * existing route are taken as right. Pure.
  */
 
-import { leaseSide } from '../../cluster/state/lease.ts';
-import { bridgeOf } from '../../cluster/state/named-network.ts';
+import { leaseSide } from '../../cluster/state/leases/lease.ts';
+import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import type { HostInterface } from '../../dataplane/interface/interface-selection.ts';
 import { type ListedRoute, routeList } from '../../dataplane/kernel/route-list.ts';
 import { RouteOverrides } from '../../dataplane/kernel/route-overrides.ts';

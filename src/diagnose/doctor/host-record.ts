@@ -7,8 +7,8 @@
 
 import type { LeaseEntry, Member, RouteEntry } from '../../api/answers.ts';
 import type { Status } from '../../api/status.ts';
-import type { LeaseSnapshot } from '../../cluster/state/lease.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { InterfaceSelection } from '../../dataplane/interface/interface-selection.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';

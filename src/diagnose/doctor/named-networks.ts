@@ -1,5 +1,5 @@
 /** The named networks that the checks of `doctor` cover. Pure. */
-import { bridgeOf, sliceOf } from '../../cluster/state/named-network.ts';
+import { bridgeOf, sliceOf } from '../../cluster/state/networks/named-network.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { type HostRecord, isUnknown } from './host-record.ts';
 

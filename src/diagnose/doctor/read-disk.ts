@@ -8,7 +8,7 @@ import { access, stat, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { loadIdentity } from '../../cluster/certificates/identity.ts';
 import { type KnownMember, loadClusterFile } from '../../cluster/cluster-file.ts';
-import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../../cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, type LeaseCache, readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { parseEnvFile, readSubnetFile, SUBNET_FILE_COPY } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';

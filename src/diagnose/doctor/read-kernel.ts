@@ -4,7 +4,7 @@
  */
 import { readdir, readFile } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
-import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';

@@ -5,9 +5,9 @@
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
 import type { MissingPart } from '../../api/drain.ts';
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
-import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
-import type { LabelGroup, SharedContainer } from '../../cluster/state/shared-labels.ts';
+import { isShortId, type NamedContainer } from '../../cluster/state/containers/names.ts';
+import type { LabelGroup, SharedContainer } from '../../cluster/state/containers/shared-labels.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { grantText } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { CatalogHost } from '../../services/catalog/catalog.ts';

@@ -2,7 +2,7 @@
 import type { Container } from '../../api/applications.ts';
 import { addressesOf } from '../../api/connections.ts';
 import type { RaftStatus } from '../../api/status.ts';
-import { type NamedNetwork, sharesLabels } from '../../cluster/state/named-network.ts';
+import { type NamedNetwork, sharesLabels } from '../../cluster/state/networks/named-network.ts';
 import { shortList } from '../../lib/errors.ts';
 
 const NAMED_MAX = 40;

@@ -6,7 +6,7 @@
  *
  * Those programs manage the network namespace of the host. If this process runs in another one they are left out.
  */
-import type { LeaseSnapshot } from '../../cluster/state/lease.ts';
+import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import type { Family } from '../../lib/net/ip.ts';

@@ -1,8 +1,8 @@
 /** Finds what a host uses or reaches within the cluster's ranges, where tsflannel's routes hide it. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
-import { isRemoved } from '../../cluster/state/named-network.ts';
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { isRemoved } from '../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import type { OccupiedRange } from '../../dataplane/networks/placement.ts';

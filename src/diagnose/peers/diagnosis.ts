@@ -6,7 +6,7 @@ import type { RelayCandidate } from '../../api/problems/nat-fault.ts';
 import type { NatHost, PeerFault, TunnelPort } from '../../api/problems/peer-fault.ts';
 import { listPaths, tunnelStatus } from '../../api/status.ts';
 import type { HostView, PathsToPeer } from '../../api/why.ts';
-import { isPlaceholder } from '../../cluster/state/address-claims.ts';
+import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { conntrackFault } from '../host/conntrack.ts';
 

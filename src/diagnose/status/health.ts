@@ -13,8 +13,8 @@ import {
   type Status,
   type WAIT_TARGETS,
 } from '../../api/status.ts';
-import { shownAddress } from '../../cluster/state/address-claims.ts';
-import { DISPLACED } from '../../cluster/state/lease-commands.ts';
+import { DISPLACED } from '../../cluster/state/leases/lease-commands.ts';
+import { shownAddress } from '../../cluster/state/members/address-claims.ts';
 import { peerProblems } from '../peers/problems.ts';
 import type { AgentPeerState, AgentRaftState, AgentState, VotingState } from './agent-state.ts';
 

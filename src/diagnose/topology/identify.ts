@@ -1,5 +1,5 @@
 /** What a container is to a policy, on any of its networks. Pure. */
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { cached } from '../../lib/immutable.ts';
 import { composeOf } from '../../services/catalog/local/compose.ts';
 import { identityOf } from '../../services/catalog/local/identities.ts';

@@ -3,7 +3,7 @@
  * neither projects nor policies, and takes the first network on which a local container has the name. Pure.
  */
 import type { NameClash } from '../../api/networks.ts';
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';

@@ -2,7 +2,7 @@
 import { FINDINGS_MAX, type NetworkHost } from '../../api/networks.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { isRemoved, type NamedNetwork } from '../../cluster/state/named-network.ts';
+import { isRemoved, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { exceptedProjects, limitsEgress, type Restrictions } from '../../config/restrictions.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';

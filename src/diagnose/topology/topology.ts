@@ -2,7 +2,7 @@
  * All networks of this host's running containers, the cluster's and the runtime's own, and so which one an
  * address or a name goes through. Every report about that starts here. Pure.
  */
-import { bridgeOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
+import { bridgeOf, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';

@@ -3,7 +3,7 @@ import { denialCause } from '../../api/denials.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Conclusion } from '../../api/why.ts';
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import {

@@ -21,8 +21,7 @@ export interface PingOptions {
  * allows. `unable`: no raw socket could be opened.
  */
 export type PingResult =
-  | { readonly kind: 'answered'; readonly rttMs: number }
-  | { readonly kind: 'silent' | 'unsent' | 'unable' };
+  { readonly kind: 'answered'; readonly rttMs: number } | { readonly kind: 'silent' | 'unsent' | 'unable' };
 
 export async function pingOnce({ source, to, length, waitMs, signal }: PingOptions): Promise<PingResult> {
   const identifier = randomInt(1, 0x1_0000);

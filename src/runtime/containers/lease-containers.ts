@@ -1,7 +1,7 @@
 /** Counts this host's containers in the cluster's networks by the ports of Docker's bridges. Needs no engine or agent. */
 import { readdir } from 'node:fs/promises';
 import { networkInterfaces } from 'node:os';
-import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
+import { BRIDGE_PREFIX } from '../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrCovers, parseCidr } from '../../lib/net/cidr.ts';
 import { LEASE_BRIDGES } from '../names.ts';
 

@@ -1,5 +1,5 @@
 /** Chooses the containers whose details matter to the container network. Pure. */
-import { BRIDGE_PREFIX } from '../../cluster/state/named-network.ts';
+import { BRIDGE_PREFIX } from '../../cluster/state/networks/named-network.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../names.ts';
 import { COMPOSE_PROJECT, type ListedContainer } from './containers.ts';

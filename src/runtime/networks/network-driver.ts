@@ -1,6 +1,6 @@
 /** Creates and removes the bridge network that stands for a named network on this host. */
 
-import { bridgeOf, gatewayOf, type NamedNetwork } from '../../cluster/state/named-network.ts';
+import { bridgeOf, gatewayOf, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import type { EngineInfo, EngineNetwork } from '../engine/engine.ts';
 import type { EngineClient } from '../engine/engine-client.ts';

@@ -6,7 +6,7 @@
 import type { NetworkContainer } from '../../api/networks.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { isRemoved, type NamedNetwork } from '../../cluster/state/named-network.ts';
+import { isRemoved, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrContains, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import type { ListedContainer } from '../containers/containers.ts';

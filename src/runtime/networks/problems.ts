@@ -5,7 +5,7 @@
 import { inTermsOf, problem } from '../../api/problems/catalogue.ts';
 import type { NetworkChoice } from '../../api/problems/docker.ts';
 import type { Problem } from '../../api/status.ts';
-import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type Cidr, cidrCovers, cidrsOverlap } from '../../lib/net/cidr.ts';

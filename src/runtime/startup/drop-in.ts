@@ -5,7 +5,7 @@
  */
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
-import { LEASE_CACHE_FILE } from '../../cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE } from '../../cluster/state/leases/lease-cache.ts';
 import { SUBNET_FILE_COPY } from './subnet-file.ts';
 
 /** The texts of a unit and its drop-ins, in the order in which systemd applies them. */

@@ -7,8 +7,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/named-network.ts';
-import { servicePool } from '../../cluster/state/service-addresses.ts';
+import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/networks/named-network.ts';
+import { servicePool } from '../../cluster/state/networks/service-addresses.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { concat, haveSameItems } from '../../lib/immutable.ts';

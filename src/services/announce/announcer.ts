@@ -8,7 +8,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';

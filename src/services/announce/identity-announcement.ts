@@ -8,8 +8,8 @@ import {
   type ContainerIdentity,
   hasIdentityChanges,
   identityChanges,
-} from '../../cluster/state/identities.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+} from '../../cluster/state/containers/identities.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { messageOf } from '../../lib/errors.ts';
 import type { Catalog } from '../catalog/catalog.ts';

@@ -1,8 +1,8 @@
 /** The part of this host's list that hosts of a feature level understand. Pure. */
 import { EMPTY_LIST, type HostList, type HostNames } from '../../cluster/lists/host-list.ts';
-import { withContainers } from '../../cluster/state/label-changes.ts';
-import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/names.ts';
-import type { LabelGroup } from '../../cluster/state/shared-labels.ts';
+import { withContainers } from '../../cluster/state/containers/label-changes.ts';
+import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/containers/names.ts';
+import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
 import { CONTAINER_NAMES_MAX } from '../../config/limits.ts';
 import { cached, NONE } from '../../lib/immutable.ts';
 import type { Catalog } from '../catalog/catalog.ts';

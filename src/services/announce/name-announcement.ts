@@ -4,14 +4,14 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { type HostNames, loggedList, nameChanges } from '../../cluster/lists/host-list.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
-import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/names.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/containers/names.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import {
   addressesByKey,
   assignAddresses,
   type ServiceId,
   serviceKey,
-} from '../../cluster/state/service-addresses.ts';
+} from '../../cluster/state/networks/service-addresses.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
 import { errorFacts } from '../../lib/errors.ts';

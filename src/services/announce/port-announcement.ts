@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
 import { loggedList } from '../../cluster/lists/host-list.ts';
-import { allowedPublications } from '../../cluster/state/port-commands.ts';
+import { allowedPublications } from '../../cluster/state/ports/port-commands.ts';
 import { messageOf } from '../../lib/errors.ts';
 import type { Announcement } from './announcer.ts';
 

@@ -1,8 +1,8 @@
 /** Finds the labels `io.tsflannel.service` on this host that cannot work, for `status`. Pure. */
 import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { isShortId, LABEL } from '../../cluster/state/names.ts';
-import { serviceCapacity } from '../../cluster/state/service-addresses.ts';
+import { isShortId, LABEL } from '../../cluster/state/containers/names.ts';
+import { serviceCapacity } from '../../cluster/state/networks/service-addresses.ts';
 import { SERVICES_MAX } from '../../config/limits.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Service } from '../catalog/catalog.ts';

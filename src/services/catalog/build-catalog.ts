@@ -1,10 +1,10 @@
 /** Builds the catalog from what is known. An input that is missing holds up nothing else. Pure. */
 
 import { EMPTY_LIST, type HostList, loggedList } from '../../cluster/lists/host-list.ts';
-import { identityRoom } from '../../cluster/state/identities.ts';
-import type { Member } from '../../cluster/state/member.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
-import { roomFor } from '../../cluster/state/shared-labels.ts';
+import { identityRoom } from '../../cluster/state/containers/identities.ts';
+import { roomFor } from '../../cluster/state/containers/shared-labels.ts';
+import type { Member } from '../../cluster/state/members/member.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { HOST_LABELS_BYTES_MAX } from '../../config/limits.ts';
 import { NONE, reuse } from '../../lib/immutable.ts';

@@ -6,7 +6,7 @@ import type { Problem } from '../../api/status.ts';
 import { type HostList, hasContainers, isEmpty, loggedList } from '../../cluster/lists/host-list.ts';
 import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
 import type { Replica } from '../../cluster/replica.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { deadline } from '../../lib/deadline.ts';

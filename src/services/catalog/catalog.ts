@@ -5,11 +5,11 @@
 import type { Problem } from '../../api/status.ts';
 import type { Unconfirmed } from '../../cluster/lists/confirmations.ts';
 import type { HostList } from '../../cluster/lists/host-list.ts';
-import type { PortsView } from '../../cluster/state/forwarded-ports.ts';
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
-import type { NamedContainer } from '../../cluster/state/names.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
-import type { ServiceId } from '../../cluster/state/service-addresses.ts';
+import type { NamedContainer } from '../../cluster/state/containers/names.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
+import type { ServiceId } from '../../cluster/state/networks/service-addresses.ts';
+import type { PortsView } from '../../cluster/state/ports/forwarded-ports.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { ContainerNetworks } from './container-networks.ts';

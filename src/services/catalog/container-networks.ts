@@ -3,8 +3,13 @@
  * it. Pure.
  */
 
-import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
-import { gatewayOf, hasHostAccess, type NamedNetwork, sliceOf } from '../../cluster/state/named-network.ts';
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import {
+  gatewayOf,
+  hasHostAccess,
+  type NamedNetwork,
+  sliceOf,
+} from '../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Restrictions, restrictionsOf } from '../../config/restrictions.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';

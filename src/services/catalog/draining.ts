@@ -2,8 +2,8 @@
  * What draining a host means for its containers: each is left out while a usable replica runs elsewhere, so
  * draining never takes an application offline. Pure.
  */
-import { groupKey } from '../../cluster/state/label-changes.ts';
-import type { SharedContainer } from '../../cluster/state/shared-labels.ts';
+import { groupKey } from '../../cluster/state/containers/label-changes.ts';
+import type { SharedContainer } from '../../cluster/state/containers/shared-labels.ts';
 import type { CatalogHost, HostedContainer } from './catalog.ts';
 import { COMPOSE_SERVICE } from './local/compose.ts';
 

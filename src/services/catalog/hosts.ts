@@ -1,9 +1,9 @@
 /** The names and addresses of hosts, and the parts of a host's list. Pure. */
 import type { HostNames } from '../../cluster/lists/host-list.ts';
-import { isPlaceholder } from '../../cluster/state/address-claims.ts';
-import { subnetsOf } from '../../cluster/state/lease.ts';
-import type { Member } from '../../cluster/state/member.ts';
-import { networkOfKey } from '../../cluster/state/names.ts';
+import { networkOfKey } from '../../cluster/state/containers/names.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
+import type { Member } from '../../cluster/state/members/member.ts';
 import { type ClusterState, ownLease } from '../../cluster/state/state.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { cached, NONE } from '../../lib/immutable.ts';

@@ -1,5 +1,5 @@
 /** The forms of a container's name, which DNS, `names`, `ping` and `why` all accept. Pure. */
-import { isShortId, type NamedContainer } from '../../cluster/state/names.ts';
+import { isShortId, type NamedContainer } from '../../cluster/state/containers/names.ts';
 import { DOMAIN } from '../../config/domain.ts';
 
 export const DOMAIN_SUFFIX: string = `.${DOMAIN}`;

@@ -3,7 +3,7 @@
  * from these grants and selectors. Pure.
  */
 import type { Protocol } from '../../api/applications.ts';
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import {
   DEFAULT_ENTRIES,
   EVERYBODY,

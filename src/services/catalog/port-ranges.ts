@@ -1,6 +1,6 @@
 /** Keeps the port ranges of labels from hosts whose feature level lacks them. Pure. */
 
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { hasPortRange, PROJECTS_LEVEL } from '../../config/restrictions.ts';
 import { cached, NONE } from '../../lib/immutable.ts';
 

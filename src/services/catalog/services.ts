@@ -1,6 +1,11 @@
 /** The services of the cluster, and which of their replicas get new connections. Pure. */
-import { type NamedContainer, nameOfKey, networkOfKey, projectOfKey } from '../../cluster/state/names.ts';
-import type { ServiceAddress } from '../../cluster/state/service-addresses.ts';
+import {
+  type NamedContainer,
+  nameOfKey,
+  networkOfKey,
+  projectOfKey,
+} from '../../cluster/state/containers/names.ts';
+import type { ServiceAddress } from '../../cluster/state/networks/service-addresses.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { cached, haveSameItems, NONE } from '../../lib/immutable.ts';
 import { missingFrom } from '../../lib/set-union.ts';

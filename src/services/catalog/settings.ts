@@ -1,7 +1,7 @@
 /** Derives the catalog's settings from the leases that the data plane uses. Pure. */
 
-import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/lease.ts';
-import { sharesLabels } from '../../cluster/state/named-network.ts';
+import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { sharesLabels } from '../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
 import type { CatalogSettings } from './catalog.ts';

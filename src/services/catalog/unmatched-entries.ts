@@ -1,8 +1,8 @@
 /** Finds the entries of `--allow-from` that match no container, and what each was probably meant to be. Pure. */
 import type { UnmatchedEntry } from '../../api/problems/allow-from.ts';
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
-import { ownedNameKey } from '../../cluster/state/names.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
+import { ownedNameKey } from '../../cluster/state/containers/names.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { grantText, parseGrant } from '../../config/restrictions.ts';
 import { closestWord } from '../../config/user-input.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';

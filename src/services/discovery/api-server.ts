@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { pipeline } from 'node:stream/promises';
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { DecodeError } from '../../lib/strict-json.ts';
 import { type ApiRequest, parseRequest } from './api-request.ts';

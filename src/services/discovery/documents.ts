@@ -1,6 +1,7 @@
 /** The documents of the Docker Engine API for one named network, built from what the hosts share. Pure. */
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
-import type { LabelGroup } from '../../cluster/state/shared-labels.ts';
+
+import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { cidrLength } from '../../lib/net/cidr.ts';
 import * as empty from './empty-fields.ts';
 

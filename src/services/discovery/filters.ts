@@ -1,5 +1,5 @@
 /** The `filters` parameter of the Docker Engine API. Pure. */
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { DecodeError, fieldsOf, list, parseJsonBytes, string } from '../../lib/strict-json.ts';
 import { type Container, dockerNetworkId } from './documents.ts';
 

@@ -1,6 +1,6 @@
 /** The containers that one discovery socket lists, and the events between two such lists. Pure. */
 import { isDeepStrictEqual } from 'node:util';
-import type { NamedNetwork } from '../../cluster/state/named-network.ts';
+import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import type { Container } from './documents.ts';
 
 export interface Listing {

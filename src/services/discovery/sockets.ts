@@ -1,6 +1,6 @@
 /** Keeps a discovery socket open for each network that shares labels, and restores one that is deleted. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { type NamedNetwork, sharesLabels } from '../../cluster/state/named-network.ts';
+import { type NamedNetwork, sharesLabels } from '../../cluster/state/networks/named-network.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';

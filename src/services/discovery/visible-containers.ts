@@ -1,7 +1,7 @@
 /** Chooses the containers of the catalog that proxies see, each with an id of its own. Pure. */
 import { createHash } from 'node:crypto';
-import type { NodeId } from '../../cluster/state/node-id.ts';
-import type { LabelGroup, SharedContainer } from '../../cluster/state/shared-labels.ts';
+import type { LabelGroup, SharedContainer } from '../../cluster/state/containers/shared-labels.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { CatalogHost } from '../catalog/catalog.ts';
 import { hiddenFromProxies } from '../catalog/draining.ts';
 import { isRunning } from '../catalog/liveness/liveness.ts';

@@ -1,5 +1,5 @@
 /** The names of which each project has a container on this host, or had one a moment ago. Reads no clock. */
-import { type OwnedNameKey, ownedNameKey } from '../../cluster/state/names.ts';
+import { type OwnedNameKey, ownedNameKey } from '../../cluster/state/containers/names.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 
 /** How long a removed container keeps its names on this host: long enough for Compose to recreate it. */

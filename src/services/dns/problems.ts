@@ -2,7 +2,7 @@
 
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { nameOfKey, projectOfKey } from '../../cluster/state/names.ts';
+import { nameOfKey, projectOfKey } from '../../cluster/state/containers/names.ts';
 import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { errorFacts, shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';

@@ -1,5 +1,5 @@
 /** Finds the bridge port of each local container on a network with a policy. */
-import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/named-network.ts';
+import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { findBridgePorts } from '../../linux/netlink/bridge-ports.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';

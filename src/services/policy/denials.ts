@@ -4,8 +4,8 @@
  */
 
 import { type Denial, PROTOCOLS } from '../../api/applications.ts';
-import { type ContainerIdentity, containerIdentity } from '../../cluster/state/identities.ts';
-import { networkId } from '../../cluster/state/named-network.ts';
+import { type ContainerIdentity, containerIdentity } from '../../cluster/state/containers/identities.ts';
+import { networkId } from '../../cluster/state/networks/named-network.ts';
 import { DENIAL_DAYS, DENIALS_MAX } from '../../config/limits.ts';
 import { type Restrictions, restrictionsOf } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';

@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type FactsOf, problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { bridgeOf } from '../../cluster/state/named-network.ts';
+import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { FrameTables } from '../../dataplane/firewall/drivers/frame-tables.ts';
 import { isEnforced } from '../../dataplane/firewall/rules/restriction-tables.ts';
 import { messageOf } from '../../lib/errors.ts';

@@ -1,6 +1,6 @@
 /** The networks that have a policy, each with its containers. Pure. */
 
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { cached, concat, NONE } from '../../lib/immutable.ts';

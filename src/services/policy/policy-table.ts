@@ -7,8 +7,8 @@
  * of its chains follow from their content.
  */
 import { createHash } from 'node:crypto';
-import type { ContainerIdentity } from '../../cluster/state/identities.ts';
-import { bridgeOf } from '../../cluster/state/named-network.ts';
+import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
+import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { type Grant, grantText, portsText } from '../../config/restrictions.ts';
 import { isGateway } from '../../dataplane/firewall/rules/egress.ts';
 import { SAME_NETWORK_MARK } from '../../dataplane/firewall/rules/isolation-tables.ts';

@@ -5,7 +5,7 @@
  * nor the address's next owner has that container's permissions. With `audit`, neighbours are still bridged,
  * and it records their traffic.
  */
-import { bridgeOf } from '../../cluster/state/named-network.ts';
+import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
 import {
   AFTER_IP_PRIORITY,

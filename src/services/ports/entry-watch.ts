@@ -1,6 +1,6 @@
 /** Polls what an entry gets no events for: the ports on which its programs listen, and whether the tunnel to each target works. */
 import { isDeepStrictEqual } from 'node:util';
-import type { ForwardedPort } from '../../cluster/state/forwarded-ports.ts';
+import type { ForwardedPort } from '../../cluster/state/ports/forwarded-ports.ts';
 import { type PortRange, rangesOverlap, rangeText } from '../../config/ports.ts';
 import { TRANSIT_PROBE_PORT } from '../../dataplane/transit/addressing.ts';
 import { deadline } from '../../lib/deadline.ts';

@@ -1,6 +1,7 @@
 /** Decides what an entry does with each of its ports. Pure. */
-import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/forwarded-ports.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
 import { isRemapped, subtractRanges } from '../../config/ports.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Catalog } from '../catalog/catalog.ts';

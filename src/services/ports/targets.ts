@@ -1,7 +1,7 @@
 /** The targets of a forwarded port, and which of them get new connections. Pure. */
 import type { TargetState } from '../../api/ports.ts';
-import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/forwarded-ports.ts';
-import type { NodeId } from '../../cluster/state/node-id.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
 import { mappingText, rangeText, targetRange } from '../../config/ports.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 

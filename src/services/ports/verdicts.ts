@@ -3,7 +3,7 @@ import type { PortStatus, PortVerdict, TargetState } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { list } from '../../api/problems/definition.ts';
 import type { Problem } from '../../api/status.ts';
-import type { ForwardedPort } from '../../cluster/state/forwarded-ports.ts';
+import type { ForwardedPort } from '../../cluster/state/ports/forwarded-ports.ts';
 import { mappingText, numbersText, rangeText, targetRange } from '../../config/ports.ts';
 import type { PortPlan } from './plan.ts';
 import { useText } from './port-uses.ts';

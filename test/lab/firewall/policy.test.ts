@@ -1,7 +1,7 @@
 /** Compares the kernel's verdicts with `isPermitted` on random policies. One host has the rules, and its peer none. */
 import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
-import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
+import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { NftTables, setOrThrow } from '../../../src/linux/firewall/nft-tables.ts';

@@ -3,7 +3,7 @@
  * lookup alone selects the paths.
  */
 import { expect } from 'vitest';
-import { leaseSide } from '../../../src/cluster/state/lease.ts';
+import { leaseSide } from '../../../src/cluster/state/leases/lease.ts';
 import { pathTarget, type SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
 import { directLookup } from '../../../src/dataplane/paths/route-lookup.ts';
 import { renderKernel } from '../../../src/dataplane/render.ts';

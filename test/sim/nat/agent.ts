@@ -1,7 +1,7 @@
 /** The agent of a simulated host: the real path table and endpoint table, wired as the data plane wires them. */
 import type { Random } from '../../../raft/sim/random.ts';
 import type { Timeline } from '../../../raft/sim/timeline.ts';
-import { type LeaseSnapshot, leaseKey, leaseSide } from '../../../src/cluster/state/lease.ts';
+import { type LeaseSnapshot, leaseKey, leaseSide } from '../../../src/cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../../src/config/network-config.ts';
 import { EndpointTable, type Outgoing } from '../../../src/dataplane/endpoints/endpoint-table.ts';
 import type { Move } from '../../../src/dataplane/endpoints/peer-search.ts';

@@ -3,7 +3,7 @@
  * handover table. It works without an agent.
  */
 import type { Timeline } from '../../../raft/sim/timeline.ts';
-import type { Lease } from '../../../src/cluster/state/lease.ts';
+import type { Lease } from '../../../src/cluster/state/leases/lease.ts';
 import { isSameEndpoint } from '../../../src/dataplane/endpoints/addresses.ts';
 import { HANDOVER_MS } from '../../../src/dataplane/endpoints/handover-table.ts';
 import type { Move } from '../../../src/dataplane/endpoints/peer-search.ts';

@@ -2,7 +2,7 @@
 import type { Random } from '../../../raft/sim/random.ts';
 import { Timeline } from '../../../raft/sim/timeline.ts';
 import type { EndpointKind } from '../../../src/api/status.ts';
-import type { LeaseSnapshot } from '../../../src/cluster/state/lease.ts';
+import type { LeaseSnapshot } from '../../../src/cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../../src/config/network-config.ts';
 import { relayAddresses } from '../../../src/dataplane/tunnels/relay-address.ts';
 import { wireguardDevice } from '../../../src/dataplane/tunnels/wireguard.ts';

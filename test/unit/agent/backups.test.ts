@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { toReplicaId, toTerm } from '../../../raft/core/types.ts';
 import { type BackupSource, Backups } from '../../../src/agent/backups.ts';
-import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import { decodeSnapshotFile } from '../../../src/cluster/state/snapshot-file.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { acquireCommand, cluster, joinCommand, node, type Replica } from '../cluster/state/samples.ts';

@@ -11,7 +11,7 @@ import { adviseMember } from '../../../src/cli/start/already-member.ts';
 import { certificateDigest, formatToken } from '../../../src/cluster/admission/token.ts';
 import { makeCa } from '../../../src/cluster/certificates/certificate-authority.ts';
 import { saveClusterFile } from '../../../src/cluster/cluster-file.ts';
-import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/cluster/state/lease-cache.ts';
+import { LEASE_CACHE_FILE, writeLeaseCache } from '../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../src/cluster/state/state.ts';
 import { EXIT, userError } from '../../../src/lib/errors.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';

@@ -3,7 +3,7 @@ import { toReplicaId } from '../../../raft/index.ts';
 import { ClusterClock } from '../../../src/cluster/cluster-clock.ts';
 import type { ClockReading } from '../../../src/cluster/downtime.ts';
 import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
-import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import { EXIT, userError } from '../../../src/lib/errors.ts';
 import { recordingLog } from '../agent/control/fake-agent.ts';
 import { useFakeTime } from './fixtures.ts';

@@ -5,7 +5,7 @@ import {
   type ClockReading,
   readingSince,
 } from '../../../src/cluster/downtime.ts';
-import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import { acquireCommand, cluster, DAY_MS, HOUR_MS } from './state/samples.ts';
 
 const YEAR_MS = 365 * DAY_MS;

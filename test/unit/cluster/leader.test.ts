@@ -19,7 +19,7 @@ import {
 import { Replica } from '../../../src/cluster/replica.ts';
 import { type RpcAnswer, refused } from '../../../src/cluster/rpc.ts';
 import { type Command, type CommandResult, decodeCommand } from '../../../src/cluster/state/command.ts';
-import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { EXIT, userError } from '../../../src/lib/errors.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';

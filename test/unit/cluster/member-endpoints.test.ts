@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { endpointsFrom } from '../../../src/cluster/member-endpoints.ts';
-import type { Location } from '../../../src/cluster/state/member.ts';
+import type { Location } from '../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 
 /** `PUBLIC` or `PUBLIC LOCAL`. */

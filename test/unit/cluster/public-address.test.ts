@@ -1,7 +1,7 @@
 /** The public address that a host announces, for what its witnesses see. */
 import { expect, it } from 'vitest';
 import { type Evidence, natAddress, type Sighting } from '../../../src/cluster/public-address.ts';
-import type { Location } from '../../../src/cluster/state/member.ts';
+import type { Location } from '../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 
 const [LOCAL, ROUTER, NEW_ROUTER, PUBLIC] = ['192.168.1.50', '192.0.2.10', '192.0.2.77', '198.51.100.5'];

@@ -10,7 +10,7 @@ import {
   type RpcAnswer,
   type RpcRequest,
 } from '../../../src/cluster/rpc.ts';
-import { toClusterTime } from '../../../src/cluster/state/lease.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { bytesUpTo } from '../../support/random-bytes.ts';

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 import { expect, onTestFinished, test } from 'vitest';
-import type { NamedNetwork } from '../../../src/cluster/state/named-network.ts';
+import type { NamedNetwork } from '../../../src/cluster/state/networks/named-network.ts';
 import { resolveAgentOptions } from '../../../src/config/agent-options.ts';
 import { DataPlane } from '../../../src/dataplane/data-plane.ts';
 import { type Firewall, FULL_PROTECTION } from '../../../src/dataplane/firewall/firewall.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { PathKind } from '../../../src/api/path-kinds.ts';
-import type { Lease } from '../../../src/cluster/state/lease.ts';
+import type { Lease } from '../../../src/cluster/state/leases/lease.ts';
 import { type NetworkConfig, parseNetworkConfig } from '../../../src/config/network-config.ts';
 import type { HostInterface } from '../../../src/dataplane/interface/interface-selection.ts';
 import { containerMtu } from '../../../src/dataplane/mtu.ts';

@@ -1,8 +1,8 @@
 /** Services: which containers are replicas, which replicas get connections, and what the names mean. */
 import { describe, expect, test } from 'vitest';
-import { toClusterTime } from '../../../src/cluster/state/lease.ts';
-import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
-import type { NamedContainer } from '../../../src/cluster/state/names.ts';
+import type { NamedContainer } from '../../../src/cluster/state/containers/names.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
+import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';

@@ -1,6 +1,6 @@
 /** Init containers and Podman's pods, from the runtime's descriptions to what the host announces. */
 import { describe, expect, test } from 'vitest';
-import { isShortId } from '../../../src/cluster/state/names.ts';
+import { isShortId } from '../../../src/cluster/state/containers/names.ts';
 import {
   type EngineContainer,
   parseContainer,

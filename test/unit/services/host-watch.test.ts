@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest';
-import { leaseKey } from '../../../src/cluster/state/lease.ts';
+import { leaseKey } from '../../../src/cluster/state/leases/lease.ts';
 import { HostWatch } from '../../../src/services/catalog/liveness/host-watch.ts';
 import { node } from '../cluster/state/samples.ts';
 import { shopCluster } from './shop.ts';

@@ -1,7 +1,7 @@
 /** What the catalog of learner 1 says of learner 2, as paths, its agent and its list change. */
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import type { PathState } from '../../../src/api/status.ts';
-import { leaseKey } from '../../../src/cluster/state/lease.ts';
+import { leaseKey } from '../../../src/cluster/state/leases/lease.ts';
 import { view } from '../../../src/cluster/state/state.ts';
 import { CatalogKeeper } from '../../../src/services/catalog/catalog-keeper.ts';
 import { node } from '../cluster/state/samples.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { LABEL, namedContainers, ownedNameKeys } from '../../../src/cluster/state/names.ts';
+import { LABEL, namedContainers, ownedNameKeys } from '../../../src/cluster/state/containers/names.ts';
 import { NAMES_PER_CONTAINER_MAX, OWNED_NAMES_MAX } from '../../../src/config/limits.ts';
 import { ownedNamesOf } from '../../../src/services/catalog/local/owned-names.ts';
 import { published } from '../../../src/services/catalog/local/published.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { NamedContainer } from '../../../src/cluster/state/names.ts';
+import type { NamedContainer } from '../../../src/cluster/state/containers/names.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
 import {

@@ -1,7 +1,11 @@
 /** DNS on named networks, from what Docker says about the containers of two hosts to the response that a query gets. */
 import { describe, expect, test, vi } from 'vitest';
-import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
-import { namedContainers, type OwnedNameKey, ownedNameKeys } from '../../../src/cluster/state/names.ts';
+import {
+  namedContainers,
+  type OwnedNameKey,
+  ownedNameKeys,
+} from '../../../src/cluster/state/containers/names.ts';
+import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';

@@ -7,8 +7,8 @@ import {
   partDigests,
 } from '../../../src/cluster/lists/host-list.ts';
 import { commandVersion } from '../../../src/cluster/state/command.ts';
-import type { Publication } from '../../../src/cluster/state/forwarded-ports.ts';
 import { authorize } from '../../../src/cluster/state/permissions.ts';
+import type { Publication } from '../../../src/cluster/state/ports/forwarded-ports.ts';
 import { decodeState, encodeState, view } from '../../../src/cluster/state/state.ts';
 import {
   mappingText,

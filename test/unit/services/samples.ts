@@ -1,7 +1,7 @@
 /** Hosts and containers for the tests of DNS. */
 
-import type { NamedContainer } from '../../../src/cluster/state/names.ts';
-import type { NodeId } from '../../../src/cluster/state/node-id.ts';
+import type { NamedContainer } from '../../../src/cluster/state/containers/names.ts';
+import type { NodeId } from '../../../src/cluster/state/members/node-id.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';

@@ -1,8 +1,8 @@
 /** A cluster with the named network `shop`, and Docker's containers on it, for the tests of the catalog. */
 import type { Proposal } from '../../../src/cluster/state/command.ts';
-import { toClusterTime } from '../../../src/cluster/state/lease.ts';
-import { bridgeOf } from '../../../src/cluster/state/named-network.ts';
-import type { LabelGroup } from '../../../src/cluster/state/shared-labels.ts';
+import type { LabelGroup } from '../../../src/cluster/state/containers/shared-labels.ts';
+import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
+import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
 import { type ClusterState, view } from '../../../src/cluster/state/state.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';

@@ -13,7 +13,7 @@ import {
   movesLeases,
 } from '../../../cluster/state/config-commands.ts';
 import type { History } from '../../../cluster/state/history.ts';
-import { subnetsOf } from '../../../cluster/state/lease.ts';
+import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { narrowNetwork } from '../../../config/narrow-network.ts';
 import {

@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { WIREGUARD_OBSTACLES } from '../../../api/problems/kernel.ts';
 import { ENCRYPT } from '../../../api/problems/peer-fault.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';

@@ -5,11 +5,11 @@
 
 import type { LeaseEntry, LeasePeriodEntry, ReleasedLease, ReservedLease } from '../../../api/answers.ts';
 import type { Replica } from '../../../cluster/replica.ts';
-import { shownAddress } from '../../../cluster/state/address-claims.ts';
-import { awaitedAddress } from '../../../cluster/state/flannel-host.ts';
 import { periodsAt, periodsOver } from '../../../cluster/state/history.ts';
-import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
+import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';

@@ -14,12 +14,12 @@ import type {
 } from '../../../api/answers.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import type { Replica } from '../../../cluster/replica.ts';
-import { shownAddress } from '../../../cluster/state/address-claims.ts';
-import { leaseKey } from '../../../cluster/state/lease.ts';
-import type { Member } from '../../../cluster/state/member.ts';
-import { memberToChange } from '../../../cluster/state/member-match.ts';
+import { leaseKey } from '../../../cluster/state/leases/lease.ts';
+import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
+import { memberToChange } from '../../../cluster/state/members/member-match.ts';
+import { roleProspect } from '../../../cluster/state/members/voters.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
-import { roleProspect } from '../../../cluster/state/voters.ts';
 import { quorumError } from '../../../cluster/voting/quorum-guard.ts';
 import { formatAddress, parseContact } from '../../../config/user-input.ts';
 import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';

@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { ReplicaId } from '../../../../raft/index.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import { CONNECT_TARGETS_MAX } from '../../../cluster/rpc.ts';
-import type { Member } from '../../../cluster/state/member.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
 import { attemptConnections } from '../../../cluster/voting/connect-attempts.ts';
 import {

@@ -1,5 +1,5 @@
 /** What `network create` and `update` check, add and say about `--egress`. Pure. */
-import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
+import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { exceptedProjects, type Restrictions } from '../../../config/restrictions.ts';
 import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
 

@@ -13,7 +13,8 @@ import {
 } from '../../../api/networks.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Replica } from '../../../cluster/replica.ts';
-import { memberToChange } from '../../../cluster/state/member-match.ts';
+import { memberToChange } from '../../../cluster/state/members/member-match.ts';
+import { toNodeId } from '../../../cluster/state/members/node-id.ts';
 import {
   hasOptions,
   isNetworkRange,
@@ -21,15 +22,14 @@ import {
   type NamedNetwork,
   type NamedNetworkOptions,
   networkNameError,
-} from '../../../cluster/state/named-network.ts';
+} from '../../../cluster/state/networks/named-network.ts';
 import {
   creationError,
   noSuchNetwork,
   rangeError,
   rangeInUse,
-} from '../../../cluster/state/network-commands.ts';
-import { freeRange, poolOf } from '../../../cluster/state/network-pool.ts';
-import { toNodeId } from '../../../cluster/state/node-id.ts';
+} from '../../../cluster/state/networks/network-commands.ts';
+import { freeRange, poolOf } from '../../../cluster/state/networks/network-pool.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { HOST_ACCESS_HOSTS_MAX } from '../../../config/limits.ts';
 import { hasRestrictions, NO_RESTRICTIONS, restrictionsOf } from '../../../config/restrictions.ts';

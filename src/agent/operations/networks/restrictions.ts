@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { NetworkHost, NetworkPermission } from '../../../api/networks.ts';
 import { unmatchedText } from '../../../api/problems/allow-from.ts';
-import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
+import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import {
   grantText,
   hasPolicy,

@@ -2,8 +2,8 @@
 import type { Applications, Container } from '../../../api/applications.ts';
 import type { ServiceEntry } from '../../../api/networks.ts';
 import type { Params } from '../../../api/protocol.ts';
-import { isRemoved } from '../../../cluster/state/named-network.ts';
-import { serviceInUse } from '../../../cluster/state/service-addresses.ts';
+import { isRemoved } from '../../../cluster/state/networks/named-network.ts';
+import { serviceInUse } from '../../../cluster/state/networks/service-addresses.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
 import { change, newestState, type Operation } from '../operation.ts';
 import { listServices } from '../reports/services.ts';

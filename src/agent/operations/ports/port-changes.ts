@@ -1,17 +1,17 @@
 /** `port add` and `port rm`. Both change all their ports or none, and wait for the hosts that respond. */
 import type { PortDetails } from '../../../api/ports.ts';
 import type { Answer, Params } from '../../../api/protocol.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
+import { memberToChange } from '../../../cluster/state/members/member-match.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import {
   type ForwardedPort,
   involves,
   isEntry,
   isTarget,
   type PortHosts,
-} from '../../../cluster/state/forwarded-ports.ts';
-import type { Member } from '../../../cluster/state/member.ts';
-import { memberToChange } from '../../../cluster/state/member-match.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
-import { addPorts } from '../../../cluster/state/port-commands.ts';
+} from '../../../cluster/state/ports/forwarded-ports.ts';
+import { addPorts } from '../../../cluster/state/ports/port-commands.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import {
   isRemapped,

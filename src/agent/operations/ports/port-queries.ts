@@ -1,6 +1,6 @@
 /** This host's responses to the queries about forwarded ports. */
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
-import { isEntry, isTarget } from '../../../cluster/state/forwarded-ports.ts';
+import { isEntry, isTarget } from '../../../cluster/state/ports/forwarded-ports.ts';
 import { isSameRange, rangesOverlap, singlePort } from '../../../config/ports.ts';
 import { TRANSIT_RANGE, transitVxlan } from '../../../dataplane/transit/addressing.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';

@@ -2,8 +2,8 @@
 import type { PortDetails, PortExamination, PortVerdict } from '../../../api/ports.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { ResponseTo } from '../../../cluster/queries/registry.ts';
-import { type ForwardedPort, isEntry } from '../../../cluster/state/forwarded-ports.ts';
-import type { Member } from '../../../cluster/state/member.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
+import { type ForwardedPort, isEntry } from '../../../cluster/state/ports/forwarded-ports.ts';
 import { DOMAIN } from '../../../config/domain.ts';
 import { mappingText, rangesOverlap, singlePort } from '../../../config/ports.ts';
 import { hostNames } from '../../../services/catalog/name-grammar.ts';

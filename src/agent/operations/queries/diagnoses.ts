@@ -4,7 +4,7 @@ import type { ReportedCheck } from '../../../api/checks.ts';
 import type { Params } from '../../../api/protocol.ts';
 import { notResponding } from '../../../cluster/forwarding.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
-import { matchMember } from '../../../cluster/state/member-match.ts';
+import { matchMember } from '../../../cluster/state/members/member-match.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
 import type { Directories } from '../../control/local-api.ts';

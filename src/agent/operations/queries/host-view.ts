@@ -5,7 +5,6 @@
 
 import type { HostView, PacketQuery, PeerAnswer } from '../../../api/why.ts';
 import { HOST_QUERIES, type QueryOf } from '../../../cluster/queries/registry.ts';
-import { shownAddress } from '../../../cluster/state/address-claims.ts';
 import {
   type Lease,
   type LeaseSnapshot,
@@ -13,7 +12,8 @@ import {
   leaseSide,
   subnetOf,
   subnetsOf,
-} from '../../../cluster/state/lease.ts';
+} from '../../../cluster/state/leases/lease.ts';
+import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import { SAME_NETWORK_MARK } from '../../../dataplane/firewall/rules/isolation-tables.ts';
 import { hostAddress } from '../../../dataplane/interface/interface-selection.ts';

@@ -3,8 +3,13 @@
 import { FINDINGS_MAX, type NetworkHost, type NetworkStatus } from '../../../api/networks.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import { NETWORK_CONTAINERS_MAX } from '../../../cluster/queries/reports.ts';
-import { gatewayOf, isRemoved, type NamedNetwork, sliceOf } from '../../../cluster/state/named-network.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import {
+  gatewayOf,
+  isRemoved,
+  type NamedNetwork,
+  sliceOf,
+} from '../../../cluster/state/networks/named-network.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { hasPolicy, limitsEgress } from '../../../config/restrictions.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';

@@ -5,7 +5,7 @@ import {
   type QueryDefinition,
   type ResponseTo,
 } from '../../../cluster/queries/registry.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import type { UserError } from '../../../lib/errors.ts';
 import { mapLimited } from '../../../lib/map-limited.ts';

@@ -5,7 +5,7 @@
  */
 import { readdir } from 'node:fs/promises';
 import type { Replica } from '../../../cluster/replica.ts';
-import { subnetOf } from '../../../cluster/state/lease.ts';
+import { subnetOf } from '../../../cluster/state/leases/lease.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
 import { subnetRange } from '../../../config/network-config.ts';
 import { subnetCount } from '../../../config/subnet-range.ts';

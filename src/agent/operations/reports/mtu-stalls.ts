@@ -4,7 +4,7 @@
  */
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { subnetsOf } from '../../../cluster/state/lease.ts';
+import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { connectTo } from '../../../diagnose/doctor/probe-agents.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';

@@ -9,9 +9,9 @@ import { inTermsOf, problem, problemFromError } from '../../../api/problems/cata
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import type { PathsToPeer } from '../../../api/why.ts';
 import type { Replica } from '../../../cluster/replica.ts';
-import { awaitedAddress } from '../../../cluster/state/flannel-host.ts';
-import { type Lease, subnetsOf } from '../../../cluster/state/lease.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
+import { type Lease, subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
 import { formatAddress } from '../../../config/user-input.ts';
 import type { InterfaceWatcher } from '../../../dataplane/interface/interface-watcher.ts';

@@ -15,10 +15,10 @@ import type {
   WhyObservations,
 } from '../../../api/why.ts';
 import type { Replica } from '../../../cluster/replica.ts';
-import { shownAddress } from '../../../cluster/state/address-claims.ts';
-import { awaitedAddress } from '../../../cluster/state/flannel-host.ts';
-import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/lease.ts';
-import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
+import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
+import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
+import { gatewayOf, sliceLength } from '../../../cluster/state/networks/named-network.ts';
 import { networkFamilies, subnetRange } from '../../../config/network-config.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';

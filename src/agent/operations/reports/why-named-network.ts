@@ -7,7 +7,7 @@ import { CAUSES, works } from '../../../api/problems/conclusions.ts';
 import { NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion, WhyObservations } from '../../../api/why.ts';
-import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/named-network.ts';
+import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import type { Ip } from '../../../lib/net/ip.ts';

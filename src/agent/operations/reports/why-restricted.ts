@@ -5,7 +5,7 @@ import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import { LIST_EXCHANGE_FIX, withoutListText } from '../../../api/problems/unconfirmed.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion } from '../../../api/why.ts';
-import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
+import { gatewayOf, sliceLength } from '../../../cluster/state/networks/named-network.ts';
 import { isEgressDenied } from '../../../dataplane/firewall/rules/egress.ts';
 import type { EgressLimit } from '../../../diagnose/topology/projects.ts';
 import { type PolicyVerdict, policyVerdict } from '../../../diagnose/why/policy.ts';

@@ -6,7 +6,7 @@
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { sliceOf } from '../../../cluster/state/named-network.ts';
+import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';

@@ -4,7 +4,7 @@
  * the bridges are gone. Outbound traffic and published ports pass, because their inbound packets are addressed to the
  * host. Pure.
  */
-import { BRIDGE_PREFIX } from '../../../cluster/state/named-network.ts';
+import { BRIDGE_PREFIX } from '../../../cluster/state/networks/named-network.ts';
 import { type Chain, filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import type { VxlanId } from './config.ts';
 import { departuresChain } from './tunnel-filter.ts';

@@ -1,5 +1,5 @@
 /** The rules of `--egress internet`, which keep containers from the hosts and the networks around them. Pure. */
-import { gatewayOf, sliceLength } from '../../../cluster/state/named-network.ts';
+import { gatewayOf, sliceLength } from '../../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../../config/domain.ts';
 import {
   type Destination,

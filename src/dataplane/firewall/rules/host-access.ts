@@ -2,7 +2,7 @@
  * The rules that let this host's programs reach a named network on other hosts. Source NAT gives their connections the
  * address of this host's gateway, which peers accept as they accept any container, so no other host changes. Pure.
  */
-import { gatewayOf } from '../../../cluster/state/named-network.ts';
+import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
 import { type Chain, filterChain } from '../../../linux/firewall/nft-description.ts';
 import type { FirewallNetwork } from './config.ts';
 

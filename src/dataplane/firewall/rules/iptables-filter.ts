@@ -3,7 +3,7 @@
  * chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add
  * DOCKER-USER itself and the jump to it from FORWARD. routing-filter.ts has the rules at the end of FORWARD. Pure.
  */
-import { BRIDGE_PREFIX } from '../../../cluster/state/named-network.ts';
+import { BRIDGE_PREFIX } from '../../../cluster/state/networks/named-network.ts';
 import { type Cidr, hostCidr } from '../../../lib/net/cidr.ts';
 import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import {

@@ -6,7 +6,7 @@
  * with networks times hosts.
  */
 
-import { hostCapacity, sliceLength } from '../../../cluster/state/named-network.ts';
+import { hostCapacity, sliceLength } from '../../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrBase, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { type Ip, ipFromBigInt } from '../../../lib/net/ip.ts';

@@ -5,7 +5,7 @@ import type { PathKind } from '../../../api/path-kinds.ts';
 import { problem } from '../../../api/problems/catalogue.ts';
 import { relayInUse } from '../../../api/relayed.ts';
 import type { PeerStatus, Problem } from '../../../api/status.ts';
-import { subnetsOf } from '../../../cluster/state/lease.ts';
+import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { delta } from '../../../dataplane/kernel/delta.ts';
 import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';

@@ -5,7 +5,7 @@
 
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { subnetOf } from '../../../cluster/state/lease.ts';
+import { subnetOf } from '../../../cluster/state/leases/lease.ts';
 import { ISOLATION_TABLE } from '../../../dataplane/firewall/rules/bridge-filter.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { FORWARD_CHAIN, repairAccepts } from '../../../dataplane/firewall/rules/iptables-filter.ts';

@@ -4,7 +4,7 @@
  */
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { sliceOf } from '../../../cluster/state/named-network.ts';
+import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
 import {
   findDrops,

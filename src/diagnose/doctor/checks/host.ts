@@ -3,8 +3,8 @@
 import { join } from 'node:path';
 import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import { subnetsOf } from '../../../cluster/state/lease.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';

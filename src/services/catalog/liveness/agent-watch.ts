@@ -5,7 +5,7 @@
 
 import type { Replica } from '../../../cluster/replica.ts';
 import { ADDRESS_LOOKUPS_MAX, agentsIn } from '../../../cluster/rpc.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { Worker } from '../../../lib/worker.ts';
 

@@ -1,7 +1,7 @@
 /** Gathers the evidence for each host's liveness: paths, sessions, the leader's view, and a direct query. */
 import type { ListExchange } from '../../../cluster/lists/list-exchange.ts';
-import { type Lease, subnetsOf } from '../../../cluster/state/lease.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import { type Lease, subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
 import type { PeerPath } from '../../../dataplane/paths/peer-paths.ts';
 import { reuse } from '../../../lib/immutable.ts';

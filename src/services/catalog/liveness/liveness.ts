@@ -1,5 +1,5 @@
 /** The one rule for whether a host's containers are usable from here. Reads no clock, and does no I/O. */
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 
 /**
  * - `up`: a path to the host works.

@@ -1,6 +1,6 @@
 /** What the labels and names from Docker Compose say about a container. Pure. */
 import { createHash } from 'node:crypto';
-import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/names.ts';
+import { isShortId, LABEL, type NamedContainer } from '../../../cluster/state/containers/names.ts';
 import { COMPOSE_PROJECT, type EngineContainer } from '../../../runtime/containers/containers.ts';
 import { COMPOSE_ONE_OFF, isInitContainer } from '../../../runtime/containers/init-containers.ts';
 

@@ -1,5 +1,5 @@
 /** The DNS names of a local container on each network of the cluster, as Docker would resolve them. Pure. */
-import { DOTTED, LABEL } from '../../../cluster/state/names.ts';
+import { DOTTED, LABEL } from '../../../cluster/state/containers/names.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { compareIp } from '../../../lib/net/ip.ts';
 import type { EngineContainer, EngineEndpoint } from '../../../runtime/containers/containers.ts';

@@ -1,5 +1,5 @@
 /** Tells on which network of the cluster, if any, an endpoint of a local container is. Pure. */
-import { bridgeOf } from '../../../cluster/state/named-network.ts';
+import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { EngineEndpoint } from '../../../runtime/containers/containers.ts';

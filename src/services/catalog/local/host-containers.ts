@@ -1,7 +1,7 @@
 /** Keeps the list of this host's containers, also while Docker does not respond. */
 
 import { isDeepStrictEqual } from 'node:util';
-import { bridgeOf } from '../../../cluster/state/named-network.ts';
+import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { NONE, reuse } from '../../../lib/immutable.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';

@@ -1,7 +1,7 @@
 /** The identities of this host's containers on networks with a policy. Pure. */
 
-import { sizeOf } from '../../../cluster/state/digest.ts';
-import { type ContainerIdentity, inAddressOrder } from '../../../cluster/state/identities.ts';
+import { sizeOf } from '../../../cluster/state/containers/digest.ts';
+import { type ContainerIdentity, inAddressOrder } from '../../../cluster/state/containers/identities.ts';
 import { ALLOW_ENTRIES_MAX } from '../../../config/limits.ts';
 import {
   hasPolicy,

@@ -1,7 +1,7 @@
 /** What the catalog knows of a container of this host. */
 
-import type { ContainerIdentity } from '../../../cluster/state/identities.ts';
-import type { SharedContainer } from '../../../cluster/state/shared-labels.ts';
+import type { ContainerIdentity } from '../../../cluster/state/containers/identities.ts';
+import type { SharedContainer } from '../../../cluster/state/containers/shared-labels.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';

@@ -1,6 +1,6 @@
 /** Turns what Docker reports about this host's containers into the catalog's local containers. Pure. */
 
-import { isShortId, LABEL } from '../../../cluster/state/names.ts';
+import { isShortId, LABEL } from '../../../cluster/state/containers/names.ts';
 import { cached } from '../../../lib/immutable.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';

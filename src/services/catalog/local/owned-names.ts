@@ -11,7 +11,7 @@ import {
   type OwnedNameKey,
   ownedNameKey,
   projectOfKey,
-} from '../../../cluster/state/names.ts';
+} from '../../../cluster/state/containers/names.ts';
 import { OWNED_NAMES_MAX } from '../../../config/limits.ts';
 import { cached } from '../../../lib/immutable.ts';
 import { namesOn } from '../hosts.ts';

@@ -1,6 +1,11 @@
 /** What this host tells the entries about the ports that are forwarded to it. Pure. */
-import { type ForwardedPort, isTarget, type Publication } from '../../../cluster/state/forwarded-ports.ts';
-import type { NodeId } from '../../../cluster/state/node-id.ts';
+
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import {
+  type ForwardedPort,
+  isTarget,
+  type Publication,
+} from '../../../cluster/state/ports/forwarded-ports.ts';
 import {
   type PortRange,
   rangesOverlap,

@@ -1,6 +1,10 @@
 /** What this host tells the cluster about the names and services of its containers. Pure. */
-import { ADDRESSES_MAX, compareContainers, type NamedContainer } from '../../../cluster/state/names.ts';
-import type { ServiceId } from '../../../cluster/state/service-addresses.ts';
+import {
+  ADDRESSES_MAX,
+  compareContainers,
+  type NamedContainer,
+} from '../../../cluster/state/containers/names.ts';
+import type { ServiceId } from '../../../cluster/state/networks/service-addresses.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../../config/limits.ts';
 import { cached } from '../../../lib/immutable.ts';
 import type { Attachment, LocalContainer } from './local-container.ts';

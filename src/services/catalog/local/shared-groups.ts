@@ -1,8 +1,7 @@
 /** Chooses what proxies see of this host's containers. Nothing about one container harms another. Pure. */
 import type { FactsOf } from '../../../api/problems/catalogue.ts';
-import { sizeOf } from '../../../cluster/state/digest.ts';
-import { groupKey } from '../../../cluster/state/label-changes.ts';
-import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
+import { sizeOf } from '../../../cluster/state/containers/digest.ts';
+import { groupKey } from '../../../cluster/state/containers/label-changes.ts';
 import {
   fitsContainer,
   hasPrefix,
@@ -10,7 +9,8 @@ import {
   type SharedContainer,
   selectLabels,
   sharedContainer,
-} from '../../../cluster/state/shared-labels.ts';
+} from '../../../cluster/state/containers/shared-labels.ts';
+import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { SHARED_PORTS_MAX, SIDECARS_MAX } from '../../../config/limits.ts';
 import { cached, reuse } from '../../../lib/immutable.ts';
 import { accepts } from '../../../lib/strict-json.ts';

@@ -5,7 +5,7 @@ import {
   networkOfKey,
   type OwnedNameKey,
   projectOfKey,
-} from '../../../cluster/state/names.ts';
+} from '../../../cluster/state/containers/names.ts';
 import type { CatalogHost, Service } from '../../catalog/catalog.ts';
 import type { LocalContainer } from '../../catalog/local/local-container.ts';
 import { tasksNamesOf } from '../../catalog/name-grammar.ts';

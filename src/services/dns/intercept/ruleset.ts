@@ -8,7 +8,7 @@
  * discarded for a while: clients retry a lost query, but they cache the denial that their resolver would send.
  */
 
-import { BRIDGE_PREFIX, bridgeOf } from '../../../cluster/state/named-network.ts';
+import { BRIDGE_PREFIX, bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../../config/domain.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { cached } from '../../../lib/immutable.ts';

@@ -1,12 +1,13 @@
 /** An index of the catalog by DNS name, address and network. Immutable, and without I/O. */
-import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
+
 import {
   type NamedContainer,
   nameOfKey,
   type OwnedNameKey,
   ownedNameKey,
   projectOfKey,
-} from '../../../cluster/state/names.ts';
+} from '../../../cluster/state/containers/names.ts';
+import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { cached, NONE } from '../../../lib/immutable.ts';
 import type { Ip } from '../../../lib/net/ip.ts';

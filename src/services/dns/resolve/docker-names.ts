@@ -3,7 +3,7 @@
  * They may be public too, so they count only for containers on that network, and only while their container runs. Pure.
  */
 
-import { isShortId } from '../../../cluster/state/names.ts';
+import { isShortId } from '../../../cluster/state/containers/names.ts';
 import { NETWORK_NAME } from '../../../runtime/names.ts';
 import type { Client } from '../../catalog/local/local-container.ts';
 import type { Directory } from './directory.ts';

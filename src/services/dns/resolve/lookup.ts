@@ -3,7 +3,7 @@
  * depends on who sent the query, so that it stays within the sender's Compose project. Pure.
  */
 
-import { type OwnedNameKey, ownedNameKey } from '../../../cluster/state/names.ts';
+import { type OwnedNameKey, ownedNameKey } from '../../../cluster/state/containers/names.ts';
 import { isSubstitute } from '../../catalog/draining.ts';
 import { hasAgent } from '../../catalog/liveness/liveness.ts';
 import type { Client } from '../../catalog/local/local-container.ts';

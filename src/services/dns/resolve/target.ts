@@ -1,5 +1,5 @@
 /** What a DNS name leads to. Pure. */
-import type { NamedContainer } from '../../../cluster/state/names.ts';
+import type { NamedContainer } from '../../../cluster/state/containers/names.ts';
 import { DOMAIN } from '../../../config/domain.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import type { CatalogHost, HostedContainer, Service } from '../../catalog/catalog.ts';

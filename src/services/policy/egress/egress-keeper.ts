@@ -5,8 +5,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
-import type { LeaseSnapshot } from '../../../cluster/state/lease.ts';
-import type { NamedNetwork } from '../../../cluster/state/named-network.ts';
+import type { LeaseSnapshot } from '../../../cluster/state/leases/lease.ts';
+import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import { readRecord } from '../../../dataplane/firewall/drivers/read-drops.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';

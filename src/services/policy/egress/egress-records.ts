@@ -1,7 +1,7 @@
 /** Attributes the attempts that the kernel has recorded by address to projects and containers. Pure. */
 import { type EgressDenial, PROTOCOLS } from '../../../api/applications.ts';
-import type { ContainerIdentity } from '../../../cluster/state/identities.ts';
-import { networkId } from '../../../cluster/state/named-network.ts';
+import type { ContainerIdentity } from '../../../cluster/state/containers/identities.ts';
+import { networkId } from '../../../cluster/state/networks/named-network.ts';
 import { DENIALS_MAX } from '../../../config/limits.ts';
 import { isExcepted, missingException, type Outbound } from '../../../config/restrictions.ts';
 import { isToResolver } from '../../../dataplane/firewall/rules/egress.ts';

@@ -3,7 +3,7 @@
  * would deny. On a named network's bridge they only record, and restriction-tables.ts drops. They hold no
  * container's address, so they are right after a boot too. Pure.
  */
-import { bridgeOf, type NamedNetwork } from '../../../cluster/state/named-network.ts';
+import { bridgeOf, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../../../dataplane/firewall/rules/drop-record.ts';
 import {

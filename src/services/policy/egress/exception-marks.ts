@@ -2,7 +2,7 @@
  * The part of the policy table that marks the packets which an exception of their project permits. On a named
  * network only addresses tell the project, and that table binds each address to its container. Pure.
  */
-import { bridgeOf } from '../../../cluster/state/named-network.ts';
+import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { exceptedProjects, limitsEgress } from '../../../config/restrictions.ts';
 import {
   EGRESS_PRIORITY,

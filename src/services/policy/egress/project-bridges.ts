@@ -1,6 +1,6 @@
 /** The bridges of Compose projects, and which of them `--egress-projects` confines. Pure. */
 
-import { isRemoved, type NamedNetwork } from '../../../cluster/state/named-network.ts';
+import { isRemoved, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { limitsEgress, projectEntry } from '../../../config/restrictions.ts';
 import {
   array,

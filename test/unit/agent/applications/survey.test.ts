@@ -9,7 +9,7 @@ import type { HostQuery } from '../../../../src/cluster/queries/registry.ts';
 import type { ContainerReport, HostContainer } from '../../../../src/cluster/queries/reports.ts';
 import type { Replica } from '../../../../src/cluster/replica.ts';
 import { type RpcAnswer, refused } from '../../../../src/cluster/rpc.ts';
-import { replicaId } from '../../../../src/cluster/state/member.ts';
+import { replicaId } from '../../../../src/cluster/state/members/member.ts';
 import { EXIT, userError } from '../../../../src/lib/errors.ts';
 import { OnDemand } from '../../../../src/lib/on-demand.ts';
 import { nodeIdOf } from '../../../support/leases.ts';

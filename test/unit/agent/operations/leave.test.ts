@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import type { Replica } from '../../../../src/cluster/replica.ts';
-import type { Member } from '../../../../src/cluster/state/member.ts';
+import type { Member } from '../../../../src/cluster/state/members/member.ts';
 import { quorumError } from '../../../../src/cluster/voting/quorum-guard.ts';
 
 test.each<[string, number, number[], number[], string | null]>([

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/index.ts';
 import { handOverAddresses } from '../../../../src/cluster/admission/address-handover.ts';
-import { isPlaceholder } from '../../../../src/cluster/state/address-claims.ts';
 import { commandVersion, FEATURE_LEVEL_MIN, type Proposal } from '../../../../src/cluster/state/command.ts';
-import type { NodeId } from '../../../../src/cluster/state/node-id.ts';
+import { isPlaceholder } from '../../../../src/cluster/state/members/address-claims.ts';
+import type { NodeId } from '../../../../src/cluster/state/members/node-id.ts';
 import { ownLease } from '../../../../src/cluster/state/state.ts';
 import type { Log } from '../../../../src/lib/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';

@@ -9,9 +9,9 @@ import { createIdentity } from '../../../../src/cluster/certificates/identity.ts
 import { checkedBytes } from '../../../../src/cluster/leader.ts';
 import type { AnswerOf, RequestOf, SignedRequest } from '../../../../src/cluster/rpc.ts';
 import type { Proposal } from '../../../../src/cluster/state/command.ts';
-import { leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
+import { leaseKey, toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
+import { bindingId } from '../../../../src/cluster/state/members/token.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
-import { bindingId } from '../../../../src/cluster/state/token.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { acquireCommand, cluster, grant, joinCommand } from '../state/samples.ts';
 

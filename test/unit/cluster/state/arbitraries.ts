@@ -7,9 +7,9 @@ import {
   FEATURE_LEVEL_MIN,
   type Proposal,
 } from '../../../../src/cluster/state/command.ts';
-import type { FlannelHost } from '../../../../src/cluster/state/flannel-host.ts';
-import { type LeaseAttributes, leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
-import type { MemberProfile } from '../../../../src/cluster/state/member.ts';
+import type { FlannelHost } from '../../../../src/cluster/state/leases/flannel-host.ts';
+import { type LeaseAttributes, leaseKey, toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
+import type { MemberProfile } from '../../../../src/cluster/state/members/member.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { type NetworkConfig, subnetRange } from '../../../../src/config/network-config.ts';
 import { parseMappings } from '../../../../src/config/ports.ts';

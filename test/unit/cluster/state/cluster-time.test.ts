@@ -8,7 +8,7 @@ import {
   leaseKey,
   observeStamp,
   toClusterTime,
-} from '../../../../src/cluster/state/lease.ts';
+} from '../../../../src/cluster/state/leases/lease.ts';
 import { acquireCommand, cluster, DAY_MS } from './samples.ts';
 
 const at = toClusterTime;

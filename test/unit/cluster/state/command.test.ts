@@ -7,7 +7,7 @@ import {
   encodeCommand,
   UnknownCommandError,
 } from '../../../../src/cluster/state/command.ts';
-import { toClusterTime } from '../../../../src/cluster/state/lease.ts';
+import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { command } from './arbitraries.ts';
 import { acquireCommand, bootstrapCommand, joinCommand, node } from './samples.ts';

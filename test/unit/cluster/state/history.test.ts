@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { periodsAt, periodsOver } from '../../../../src/cluster/state/history.ts';
-import { leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
+import { leaseKey, toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { acquireCommand, cluster, configOf, HOUR_MS, node, type Replica } from './samples.ts';
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import { leaseKey } from '../../../../src/cluster/state/lease.ts';
-import { newEpoch } from '../../../../src/cluster/state/member-commands.ts';
+import { leaseKey } from '../../../../src/cluster/state/leases/lease.ts';
+import { newEpoch } from '../../../../src/cluster/state/members/member-commands.ts';
 import { decodeState, encodeState, isRetired } from '../../../../src/cluster/state/state.ts';
 import { transition } from '../../../../src/cluster/state/state-machine.ts';
 import {

@@ -10,12 +10,12 @@ import {
   FEATURE_LEVEL_MIN,
   type Proposal,
 } from '../../../../src/cluster/state/command.ts';
-import { type LeaseAttributes, toClusterTime } from '../../../../src/cluster/state/lease.ts';
-import { type Member, type MemberProfile, nodeIdOf } from '../../../../src/cluster/state/member.ts';
-import type { NodeId } from '../../../../src/cluster/state/node-id.ts';
+import { type LeaseAttributes, toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
+import { type Member, type MemberProfile, nodeIdOf } from '../../../../src/cluster/state/members/member.ts';
+import type { NodeId } from '../../../../src/cluster/state/members/node-id.ts';
+import { hashSecret, type TokenGrant } from '../../../../src/cluster/state/members/token.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { ClusterStateMachine } from '../../../../src/cluster/state/state-machine.ts';
-import { hashSecret, type TokenGrant } from '../../../../src/cluster/state/token.ts';
 import { type NetworkConfig, parseNetworkConfig } from '../../../../src/config/network-config.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
 import { localMac } from '../../../../src/lib/net/mac.ts';

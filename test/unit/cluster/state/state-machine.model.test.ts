@@ -12,8 +12,8 @@ import {
   FEATURE_LEVEL,
   UnknownCommandError,
 } from '../../../../src/cluster/state/command.ts';
-import { awaitedAddress } from '../../../../src/cluster/state/flannel-host.ts';
-import { type Lease, leaseFits, leaseKey, subnetsOf } from '../../../../src/cluster/state/lease.ts';
+import { awaitedAddress } from '../../../../src/cluster/state/leases/flannel-host.ts';
+import { type Lease, leaseFits, leaseKey, subnetsOf } from '../../../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, decodeState } from '../../../../src/cluster/state/state.ts';
 import { ClusterStateMachine, transition } from '../../../../src/cluster/state/state-machine.ts';
 import type { Cidr } from '../../../../src/lib/net/cidr.ts';

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { commandVersion } from '../../../../src/cluster/state/command.ts';
-import { type Lease, leaseKey, toClusterTime } from '../../../../src/cluster/state/lease.ts';
-import type { NamesDifference } from '../../../../src/cluster/state/names.ts';
+import type { NamesDifference } from '../../../../src/cluster/state/containers/names.ts';
+import { type Lease, leaseKey, toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
+import { secretMatches } from '../../../../src/cluster/state/members/token.ts';
 import { encodeState, isRetired, memberByReplica, view } from '../../../../src/cluster/state/state.ts';
-import { secretMatches } from '../../../../src/cluster/state/token.ts';
 import { cidrBase, toCidr } from '../../../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../../../src/lib/net/ip.ts';
 import {

@@ -1,7 +1,7 @@
 /** The endpoint table of one host with scripted peers. test/sim/endpoints.test.ts runs whole clusters. */
 import { describe, expect, test } from 'vitest';
 import { Random } from '../../../../raft/sim/random.ts';
-import type { Lease } from '../../../../src/cluster/state/lease.ts';
+import type { Lease } from '../../../../src/cluster/state/leases/lease.ts';
 import { EndpointTable, type Outgoing } from '../../../../src/dataplane/endpoints/endpoint-table.ts';
 import type { Move } from '../../../../src/dataplane/endpoints/peer-search.ts';
 import type { Observation } from '../../../../src/dataplane/endpoints/tunnel-health.ts';

@@ -1,7 +1,7 @@
 /** What a relay and a proved local address do to the paths, the routes and the firewall. */
 import { expect, test } from 'vitest';
-import type { Lease } from '../../../../src/cluster/state/lease.ts';
-import { leaseSide } from '../../../../src/cluster/state/lease.ts';
+import type { Lease } from '../../../../src/cluster/state/leases/lease.ts';
+import { leaseSide } from '../../../../src/cluster/state/leases/lease.ts';
 import { routedLocalAddresses } from '../../../../src/dataplane/paths/next-hop.ts';
 import {
   type PathSetup,

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { leaseSide } from '../../../../src/cluster/state/lease.ts';
+import { leaseSide } from '../../../../src/cluster/state/leases/lease.ts';
 import { type DirectLookup, type PathSetup, pathTarget } from '../../../../src/dataplane/paths/path-setup.ts';
 import { tunnelOf } from '../../../../src/dataplane/tunnels/tunnel-of.ts';
 import { lease, networkConfig } from '../../../support/leases.ts';

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import type { Lease } from '../../../../src/cluster/state/lease.ts';
+import type { Lease } from '../../../../src/cluster/state/leases/lease.ts';
 import { RELAY_PORTS, relayAddresses, usesRelays } from '../../../../src/dataplane/tunnels/relay-address.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';

@@ -4,7 +4,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
 import { createIdentity, saveIdentity } from '../../../../src/cluster/certificates/identity.ts';
-import { writeLeaseCache } from '../../../../src/cluster/state/lease-cache.ts';
+import { writeLeaseCache } from '../../../../src/cluster/state/leases/lease-cache.ts';
 import {
   readDisk,
   readMembership,

@@ -2,8 +2,8 @@
 
 import type { PathStatus, Status } from '../../../../src/api/status.ts';
 import { FEATURE_LEVEL } from '../../../../src/cluster/state/command.ts';
-import type { LeaseSnapshot } from '../../../../src/cluster/state/lease.ts';
-import type { NodeId } from '../../../../src/cluster/state/node-id.ts';
+import type { LeaseSnapshot } from '../../../../src/cluster/state/leases/lease.ts';
+import type { NodeId } from '../../../../src/cluster/state/members/node-id.ts';
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
 import type { HostInterface } from '../../../../src/dataplane/interface/interface-selection.ts';
 import { renderKernel } from '../../../../src/dataplane/render.ts';

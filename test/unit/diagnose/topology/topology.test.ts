@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { bridgeOf } from '../../../../src/cluster/state/named-network.ts';
+import { bridgeOf } from '../../../../src/cluster/state/networks/named-network.ts';
 import type { Restrictions } from '../../../../src/config/restrictions.ts';
 import { bypassesOf } from '../../../../src/diagnose/topology/bypasses.ts';
 import { topologyProblems } from '../../../../src/diagnose/topology/problems.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import type { NamedNetwork } from '../../../../src/cluster/state/named-network.ts';
-import { toNodeId } from '../../../../src/cluster/state/node-id.ts';
+import { toNodeId } from '../../../../src/cluster/state/members/node-id.ts';
+import type { NamedNetwork } from '../../../../src/cluster/state/networks/named-network.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { type ListedContainer, parseContainer } from '../../../../src/runtime/containers/containers.ts';

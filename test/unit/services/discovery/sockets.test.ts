@@ -17,7 +17,7 @@ import { dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import type { NamedNetwork } from '../../../../src/cluster/state/named-network.ts';
+import type { NamedNetwork } from '../../../../src/cluster/state/networks/named-network.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Container } from '../../../../src/services/discovery/documents.ts';

@@ -1,0 +1,63 @@
+/**
+ * Keeps the addresses of hosts that joined after the snapshot from which the cluster was restored. The state does not know
+ * them, so each asks for its subnet and slot by itself, and a new machine that restores stays out of their way. Pure.
+ */
+import { subnetRange } from '../../../config/network-config.ts';
+import { exactSubnetCount, subnetSize } from '../../../config/subnet-range.ts';
+import { cidrOf } from '../../../lib/net/cidr.ts';
+import { FAMILIES, ipAdd } from '../../../lib/net/ip.ts';
+import type { Proposal } from '../command.ts';
+import { slotsAvailable } from '../networks/network-commands.ts';
+import { type ClusterState, ownLease } from '../state.ts';
+import { transition } from '../state-machine.ts';
+import { type Lease, leaseKey } from './lease.ts';
+
+export type Acquire = Extract<Proposal, { readonly kind: 'acquire' }>;
+
+/** This host's lease and slot from the cache on disk; null for what it did not have. */
+export interface FormerPlace {
+  readonly lastLease: Lease | null;
+  readonly lastSlot: number | null;
+}
+
+/** How many slots a restoring machine leaves for later hosts, and the last slot that even the smallest network has. */
+const SLOTS_LEFT = 8;
+const SMALL_NETWORK_SLOTS = 15;
+
+/** Adds requests for the former subnet and slot to the command, but only those that it needs: a slot takes feature level 8. */
+export function withFormerPlace(state: ClusterState, plain: Acquire, former: FormerPlace): Acquire {
+  const { nodeId } = plain;
+  const { lastLease, lastSlot } = former;
+  if (lastLease === null || ownLease(state, nodeId) !== undefined) return plain;
+  const { subnet: wanted, ipv6Subnet: wantedIpv6 } = lastLease;
+  const exact = { ...plain, wanted, ...(wantedIpv6 && { wantedIpv6 }) };
+  const keepsSubnet = (one: Acquire): boolean =>
+    after(state, one).leases.get(leaseKey(lastLease))?.nodeId === nodeId;
+  const isChosen = plain.wanted !== null || plain.wantedIpv6 !== undefined;
+  const command = isChosen || keepsSubnet(plain) || !keepsSubnet(exact) ? plain : exact;
+  if (lastSlot === null) return command;
+  const slotted = { ...command, slot: lastSlot };
+  return after(state, slotted).slots.get(nodeId) === after(state, command).slots.get(nodeId)
+    ? command
+    : slotted;
+}
+
+/**
+ * The state in which the host that restores has a lease. Later hosts have taken the lowest free subnets and slots, so
+ * without any of its own it gets high ones.
+ */
+export function withRestoringHost(state: ClusterState, plain: Acquire, former: FormerPlace): ClusterState {
+  const highest = FAMILIES.flatMap((family) => subnetRange(state.config, family) ?? []).flatMap((range) =>
+    [0n, 1n, 2n]
+      .filter((n) => n < exactSubnetCount(range))
+      .map((n) => cidrOf(ipAdd(range.max, -n * subnetSize(range)), range.length)),
+  );
+  let slot = Math.min(slotsAvailable(state), Math.max(SMALL_NETWORK_SLOTS, state.slots.size + SLOTS_LEFT));
+  while (slot > 1 && [...state.slots.values()].includes(slot)) slot -= 1;
+  const command = withFormerPlace(state, { ...plain, previous: [...plain.previous, ...highest] }, former);
+  return after(state, { ...command, slot: former.lastSlot ?? slot });
+}
+
+function after(state: ClusterState, command: Acquire): ClusterState {
+  return transition(state, { ...command, time: state.time }, state.index).state ?? state;
+}

@@ -1,0 +1,96 @@
+/**
+ * dataplane.json: this host's ids and the last leases that it saw. The file is independent of the Raft database, so
+ * that the data plane starts without a quorum and with a damaged database. Raft never reads it. It has a checksum, and
+ * a damaged file counts as missing.
+ */
+
+import { createHash } from 'node:crypto';
+import { LEASES_MAX, STATE_BYTES_MAX } from '../../../config/limits.ts';
+import { networkConfig } from '../../../config/network-config.ts';
+import { hasRestrictions, newerRestriction } from '../../../config/restrictions.ts';
+import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
+import {
+  canonicalJson,
+  integer,
+  ip,
+  list,
+  nullable,
+  type ObjectOf,
+  object,
+  oneOf,
+  optional,
+  parseJsonBytes,
+  string,
+  unlessMalformed,
+} from '../../../lib/strict-json.ts';
+import { clusterId, epoch } from '../command.ts';
+import { nodeId } from '../members/node-id.ts';
+import { hasOptions, networksView } from '../networks/named-network.ts';
+import { portsView } from '../ports/forwarded-ports.ts';
+import { lease } from './lease.ts';
+
+/** The name of the file in the data directory. */
+export const LEASE_CACHE_FILE = 'dataplane.json';
+
+const CACHE = {
+  clusterId,
+  epoch,
+  nodeId,
+  snapshot: object({
+    index: integer(0),
+    config: networkConfig,
+    own: nullable(lease),
+    draining: optional(list(lease, LEASES_MAX)),
+    peers: list(lease, LEASES_MAX),
+    memberIps: list(ip, LEASES_MAX),
+    networks: optional(networksView),
+    ports: optional(portsView),
+  }),
+};
+export type LeaseCache = ObjectOf<typeof CACHE>;
+
+const cacheFile = object({
+  body: object({ formatVersion: oneOf(1, 2, 3, 4, 5, 6, 7), ...CACHE }),
+  sha256: string,
+});
+
+export function encodeLeaseCache(cache: LeaseCache): string {
+  const body = canonicalJson({ formatVersion: formatVersion(cache.snapshot), ...cache });
+  return `{"body":${body},"sha256":"${digest(body)}"}\n`;
+}
+
+/** Decodes the cache file; undefined for anything that encodeLeaseCache did not write. */
+export function decodeLeaseCache(bytes: Uint8Array): LeaseCache | undefined {
+  const file = unlessMalformed(() => cacheFile(parseJsonBytes(bytes, STATE_BYTES_MAX)));
+  if (file === undefined || file.sha256 !== digest(canonicalJson(file.body))) return undefined;
+  const { formatVersion: version, ...cache } = file.body;
+  return version === formatVersion(cache.snapshot) ? cache : undefined;
+}
+
+/** Reads the file. Undefined if it does not exist or is damaged. */
+export async function readLeaseCache(path: string): Promise<LeaseCache | undefined> {
+  const bytes = await readFileBounded(path, STATE_BYTES_MAX);
+  return bytes === undefined ? undefined : decodeLeaseCache(bytes);
+}
+
+export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<void> {
+  await writeFileAtomic(path, encodeLeaseCache(cache), { mode: 0o600 });
+}
+
+/**
+ * The lowest file format version that can hold the snapshot: 2 adds IPv6, 3 draining leases, 4 named
+ * networks, 5 services and network options, 6 restrictions, 7 those of feature level 10 and forwarded ports.
+ */
+function formatVersion({ config, draining, networks, ports }: LeaseCache['snapshot']): number {
+  if (ports !== undefined) return 7;
+  if (networks?.list.some((network) => newerRestriction(network) !== null)) return 7;
+  if (networks?.list.some(hasRestrictions)) return 6;
+  if (networks?.withServices !== undefined || networks?.list.some(hasOptions)) return 5;
+  if (networks !== undefined) return 4;
+  if (draining !== undefined) return 3;
+  return config.EnableIPv6 ? 2 : 1;
+}
+
+function digest(text: string): string {
+  return createHash('sha256').update(text).digest('hex');
+}

@@ -1,0 +1,65 @@
+/**
+ * Finds the member that a user means by the argument HOST: a name, id or address, or a prefix of a name or id that only
+ * one member has. Pure.
+ */
+import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
+import type { ClusterState } from '../state.ts';
+import type { Member } from './member.ts';
+
+/** The properties by which a user can refer to a member. */
+interface Named {
+  readonly name: string;
+  readonly nodeId: string;
+  /** The member's host address, as opposed to an address in the container network. */
+  readonly address?: string | null;
+}
+
+export type MatchedMember<M> =
+  { readonly ok: true; readonly member: M } | { readonly ok: false; readonly refusal: UserError };
+
+export function matchMember<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
+  const exact = members.find(({ name, nodeId }) => name === text || nodeId === text);
+  if (exact !== undefined) return { ok: true, member: exact };
+  // Hosts behind NAT may share an address.
+  const atAddress = members.filter(({ address }) => address === text);
+  const matches =
+    atAddress.length > 0
+      ? atAddress
+      : members.filter(({ name, nodeId }) => name.startsWith(text) || nodeId.startsWith(text));
+  const [first, ...others] = text === '' ? [] : matches;
+  if (first === undefined) return { ok: false, refusal: unknown(text) };
+  if (others.length > 0) return { ok: false, refusal: ambiguous(text, matches) };
+  return { ok: true, member: first };
+}
+
+/**
+ * Finds the member that a command is to change. The name of a former member is not taken as a prefix, so that removing
+ * `node1` twice does not remove `node10`.
+ */
+export function memberToChange({ members, history }: ClusterState, text: string): MatchedMember<Member> {
+  const found = matchMember([...members.values()], text);
+  const hasGone = history.tenures.some(({ name, nodeId }) => name === text && !members.has(nodeId));
+  const isExact = found.ok && [found.member.name, found.member.address].includes(text);
+  if (!hasGone || isExact) return found;
+  return { ok: false, refusal: { ...unknown(text), text: `Host ${text} is no longer a member.` } };
+}
+
+function unknown(text: string): UserError {
+  return userError(
+    'no-such-member',
+    EXIT.failed,
+    `No member matches "${text}" by name, id or address.`,
+    'List the members with "tsflannel member ls".',
+  );
+}
+
+function ambiguous(text: string, matches: readonly Named[]): UserError {
+  const names = matches.map(({ name }) => name).sort();
+  const shown = names.length > 5 ? [...names.slice(0, 5), '...'] : names;
+  return userError(
+    'ambiguous-member',
+    EXIT.usage,
+    `"${text}" is ambiguous: it matches ${shown.join(', ')}.`,
+    'Use the name, or a longer prefix of the name or id.',
+  );
+}

@@ -1,0 +1,83 @@
+/**
+ * The replicated record of a join token, and the check whether it still admits a host. The leader makes that check
+ * before it proposes a join, and the state machine makes it again. The cluster keeps only a hash of the secret.
+ */
+import { createHash, timingSafeEqual } from 'node:crypto';
+import { TOKEN_TTL_MS_MAX, TOKEN_USES_MAX } from '../../../config/limits.ts';
+import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
+import { boolean, integer, nullable, object, oneOf, type Parsed, text } from '../../../lib/strict-json.ts';
+import { addTime, type ClusterTime, clusterTime } from '../leases/lease.ts';
+
+export const tokenId = text(/^[A-Za-z0-9_-]{1,32}$/);
+
+const TOKEN_BASE = {
+  id: tokenId,
+  /** The SHA-256 of the secret, in hex. */
+  secretHash: text(/^[0-9a-f]{64}$/),
+  /** The highest role that a host may ask for when it joins. Unless the token is binding, the cluster may promote it. */
+  role: oneOf('voter', 'learner'),
+};
+/** How many hosts may join with the token; null for any number. */
+const usesMax = nullable(integer(1, TOKEN_USES_MAX));
+
+/** The request to create a token. `ttlMs` counts from the cluster time of the `token-create` command. */
+export const tokenGrant = object({ ...TOKEN_BASE, ttlMs: integer(1, TOKEN_TTL_MS_MAX), usesMax });
+export type TokenGrant = Parsed<typeof tokenGrant>;
+
+export const token = object({
+  ...TOKEN_BASE,
+  createdAt: clusterTime,
+  expiresAt: clusterTime,
+  usesMax,
+  uses: integer(0),
+  revoked: boolean,
+});
+export type Token = Parsed<typeof token>;
+
+export function tokenOf({ id, secretHash, role, ttlMs, usesMax }: TokenGrant, now: ClusterTime): Token {
+  const expiresAt = addTime(now, ttlMs);
+  return { id, secretHash, role, createdAt: now, expiresAt, usesMax, uses: 0, revoked: false };
+}
+
+export function hashSecret(secret: string): string {
+  return createHash('sha256').update(secret, 'utf8').digest('hex');
+}
+
+/** The feature level that a leader must support to honour a binding token. The cluster's own level may be lower. */
+export const BINDING_LEVEL = 10;
+const BINDING_ID_LENGTH = 10;
+
+/**
+ * A binding token keeps its hosts learners until `member promote`. It is marked by an id that repeats the start of its hash,
+ * where other ids are random. A new field would raise the cluster's feature level, and lock out the older hosts that
+ * join with such tokens.
+ */
+export function bindingId(secretHash: string): string {
+  return secretHash.slice(0, BINDING_ID_LENGTH);
+}
+
+export function isBinding({ id, secretHash }: Pick<Token, 'id' | 'secretHash'>): boolean {
+  return id === bindingId(secretHash);
+}
+
+export function secretMatches(token: Token, secret: string): boolean {
+  return timingSafeEqual(Buffer.from(token.secretHash, 'hex'), Buffer.from(hashSecret(secret), 'hex'));
+}
+
+export type TokenCheck =
+  { readonly ok: true; readonly token: Token } | { readonly ok: false; readonly refusal: UserError };
+
+/** Checks that a token admits a host at `now`. Does not check the secret, which only the leader ever sees. */
+export function checkToken(token: Token | undefined, now: ClusterTime): TokenCheck {
+  if (token === undefined) return deny('token-unknown', 'The token is unknown to this cluster.');
+  if (token.revoked) return deny('token-revoked', `Token ${token.id} was revoked.`);
+  if (now >= token.expiresAt) return deny('token-expired', `Token ${token.id} has expired.`);
+  if (token.usesMax !== null && token.uses >= token.usesMax)
+    return deny('token-used-up', `Token ${token.id} has reached its usage limit (${token.uses}).`);
+  return { ok: true, token };
+}
+
+function deny(code: string, sentence: string): TokenCheck {
+  const fix = 'Create a new token with "tsflannel token create" on a voter.';
+  return { ok: false, refusal: userError(code, EXIT.refused, sentence, fix) };
+}

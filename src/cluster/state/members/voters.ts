@@ -1,0 +1,199 @@
+/**
+ * Decides which hosts are to vote, from the member records and the rules of raft/runtime/autopilot.ts. Pure.
+ *
+ * A host votes if `--peers` named it, it joined with `--voter`, or it was promoted. If `--peers` named nobody, the
+ * first three hosts vote. A host that joined with `--learner` or was demoted never votes; any other learner may take
+ * the place of a voter that is lost. None of this applies to a host that the voters cannot connect to.
+ */
+import {
+  type AutopilotLimits,
+  type Configuration,
+  type Membership,
+  nextMembership,
+  type PeerHealthReport,
+  type ReplicaId,
+} from '../../../../raft/index.ts';
+import { EXIT, shortList, type UserError, userError } from '../../../lib/errors.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
+import type { ClusterState } from '../state.ts';
+import type { Member } from './member.ts';
+
+/**
+ * The bounds on the number of voters. If `--peers` named no host, learners are promoted until there are `votersMin`.
+ */
+const VOTER_LIMITS: AutopilotLimits = { votersMin: 3, votersMax: 7 };
+
+interface VotersInput {
+  readonly members: Iterable<Member>;
+  /** Addresses named by `--peers`. */
+  readonly peers: readonly Ip[];
+  readonly current: Configuration;
+  readonly health: PeerHealthReport;
+  /** Learners that must not be promoted. */
+  readonly blocked: ReadonlySet<ReplicaId>;
+}
+
+/** The learners that have caught up, and are either meant to vote or needed because the cluster is short of voters. */
+export function candidatesOf({
+  members,
+  peers,
+  current,
+  health,
+}: Omit<VotersInput, 'blocked'>): readonly Member[] {
+  const all = [...members];
+  const { votersMin } = VOTER_LIMITS;
+  const staying = all.filter(
+    ({ replicaId, wantsVoter }) =>
+      current.voters.includes(replicaId) && wantsVoter !== false && !health.dead.has(replicaId),
+  ).length;
+  const isFilling = peers.length === 0 && staying < votersMin && all.length >= votersMin;
+  const isShort = isFilling || staying < current.voters.length || staying % 2 === 0;
+  return all.filter(({ replicaId, wantsVoter }) => health.caughtUp.has(replicaId) && (wantsVoter ?? isShort));
+}
+
+/** The next Raft configuration. Null if the current one is right, or a change is still under way. */
+export function desiredConfiguration({
+  members,
+  peers,
+  current,
+  health,
+  blocked,
+}: VotersInput): Membership | null {
+  const byAge = [...members].sort((a, b) => a.replicaId - b.replicaId);
+  const voting = new Set(current.voters);
+  const voters = byAge.filter((one) => voting.has(one.replicaId));
+  const learners = byAge.filter((one) => !voting.has(one.replicaId) && !blocked.has(one.replicaId));
+  const asked = idsOf(learners.filter((one) => one.wantsVoter === true));
+  const unasked = idsOf(learners.filter((one) => one.wantsVoter === null));
+  const demoted = idsOf(voters.filter((one) => one.wantsVoter === false));
+  // Only a change that nobody asked for waits until a learner is stable, which starts over with every leader. A learner
+  // that was promoted, or that replaces a demoted or removed voter, only has to have caught up.
+  const isVacancy = demoted.length > 0 || voters.length % 2 === 0;
+  const requested = isVacancy ? [...asked, ...unasked] : asked;
+  const ready = new Set([...health.stable, ...requested.filter((id) => health.caughtUp.has(id))]);
+  const spares = unasked.toSorted((a, b) => Number(health.stable.has(b)) - Number(health.stable.has(a)));
+  const room = peers.length > 0 ? 0 : VOTER_LIMITS.votersMin - voters.length;
+  const filling = [...asked, ...spares].filter((id) => ready.has(id)).slice(0, Math.max(0, room));
+  return nextMembership({
+    configuration: current,
+    members: idsOf(byAge),
+    wanted: [...asked, ...filling],
+    spares,
+    unwanted: new Set(demoted),
+    ready,
+    dead: health.dead,
+    limits: VOTER_LIMITS,
+  });
+}
+
+function idsOf(members: readonly Member[]): readonly ReplicaId[] {
+  return members.map((one) => one.replicaId);
+}
+
+export type RoleProspect =
+  /** The role changes as soon as the hosts that are involved have caught up with the log. */
+  | { readonly kind: 'soon' }
+  /** The change waits for another host. `text` is a sentence that says what is missing. */
+  | { readonly kind: 'waits'; readonly text: string }
+  | { readonly kind: 'refused'; readonly refusal: UserError };
+
+interface RoleChange {
+  readonly state: ClusterState;
+  readonly voters: readonly ReplicaId[];
+  readonly target: Member;
+  readonly wantsVoter: boolean;
+  /** For each learner that cannot be connected to, the names of the hosts that have failed to. */
+  readonly blocked: ReadonlyMap<ReplicaId, readonly string[]>;
+}
+
+/** Predicts what `member promote` or `member demote` leads to, so that the user is told at once. */
+export function roleProspect(change: RoleChange): RoleProspect {
+  if (wouldHappen(change)) return { kind: 'soon' };
+  const { state, voters, target, wantsVoter, blocked } = change;
+  const count = [...state.members.values()].filter((one) => voters.includes(one.replicaId)).length;
+  if (wantsVoter) {
+    if (count >= VOTER_LIMITS.votersMax) return { kind: 'refused', refusal: tooMany(count) };
+    const from = blocked.get(target.replicaId);
+    if (from !== undefined)
+      return waits(
+        `Host ${target.name} remains a learner until ${from.join(', ')} can connect to it. Open TCP and UDP port ` +
+          `${target.port} of ${target.address}, or forward it if the host is behind NAT.`,
+      );
+    return waits(
+      `The number of voters must stay odd: ${target.name} becomes a voter when a second learner is promoted.` +
+        blockedText(change),
+    );
+  }
+  return count - PAIR < VOTER_LIMITS.votersMin
+    ? { kind: 'refused', refusal: tooFew(change, count) }
+    : waits(
+        `The number of voters must stay odd: ${target.name} remains a voter until a ` +
+          'second voter is demoted or another host joins as a voter.',
+      );
+}
+
+/** The step by which the number of voters changes, so that it stays odd. */
+const PAIR = 2;
+
+/**
+ * True if the member would get the role, assuming that all present hosts are healthy. Simulates the leader's
+ * configuration changes until none is left.
+ */
+function wouldHappen({ state, voters, target, wantsVoter, blocked }: RoleChange): boolean {
+  const members = [...state.members.values()].map((one) =>
+    one.nodeId === target.nodeId ? { ...one, wantsVoter } : one,
+  );
+  const all = members.map((one) => one.replicaId);
+  const healthy = new Set(all);
+  const health = { caughtUp: healthy, stable: healthy, dead: new Set<ReplicaId>() };
+  let current: Membership = { voters, learners: all.filter((id) => !voters.includes(id)) };
+  for (;;) {
+    const next = desiredConfiguration({
+      members,
+      peers: state.peers,
+      current: { ...current, outgoing: [] },
+      health,
+      blocked: new Set(blocked.keys()),
+    });
+    if (next === null) return current.voters.includes(target.replicaId) === wantsVoter;
+    current = next;
+  }
+}
+
+/** A further sentence that names the learners which cannot be promoted; empty if there are none. */
+function blockedText({ state, blocked }: RoleChange): string {
+  const names = [...state.members.values()]
+    .filter((one) => blocked.has(one.replicaId))
+    .map(({ name }) => name);
+  return names.length === 0 ? '' : ` The voters cannot connect to ${shortList(names)}.`;
+}
+
+function waits(text: string): RoleProspect {
+  return { kind: 'waits', text };
+}
+
+function tooMany(count: number): UserError {
+  return userError(
+    'too-many-voters',
+    EXIT.failed,
+    `Voter limit reached (${count} voters).`,
+    'Demote one first with "tsflannel member demote".',
+  );
+}
+
+function tooFew(change: RoleChange, count: number): UserError {
+  const { name } = change.target;
+  const text =
+    count === 1
+      ? `Host ${name} is the only voter.`
+      : `Without ${name} the cluster would have ` +
+        `${count === 2 ? 'one voter' : `${count - 1} voters`}, and no host can ` +
+        'replace it.';
+  const more = count === 1 ? 'Join or promote two other hosts first' : 'Join or promote another host first';
+  return userError(
+    'too-few-voters',
+    EXIT.failed,
+    text + blockedText(change),
+    `${more} ("tsflannel token create --role voter", "tsflannel member promote").`,
+  );
+}

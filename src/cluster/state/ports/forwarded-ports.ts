@@ -1,0 +1,82 @@
+/**
+ * The records of forwarded ports. An *entry* is a host that takes a port's traffic, and a *target* one on which a container
+ * publishes the port. Only voters name both; a target only reports the state of its containers. Pure.
+ */
+import { LEASES_MAX, PORT_MAX } from '../../../config/limits.ts';
+import {
+  FORWARDED_PORTS_MAX,
+  mappingText,
+  PORT_HOSTS_MAX,
+  PORT_PROTOCOLS,
+  type PortMapping,
+  parseMapping,
+} from '../../../config/ports.ts';
+import {
+  DecodeError,
+  either,
+  integer,
+  list,
+  object,
+  oneOf,
+  type Parsed,
+  type Parser,
+  text,
+} from '../../../lib/strict-json.ts';
+import { type NodeId, nodeId } from '../members/node-id.ts';
+import { hostSlot } from '../networks/named-network.ts';
+
+export interface PortHosts {
+  /** The entries. `all` includes the hosts that join later. */
+  readonly on: 'all' | readonly NodeId[];
+  /** The targets. */
+  readonly to: readonly NodeId[];
+}
+
+export type ForwardedPort = PortMapping & PortHosts;
+
+const port = integer(1, PORT_MAX);
+const RANGE = { protocol: oneOf(...PORT_PROTOCOLS), first: port, last: port };
+const MAPPING = { ...RANGE, target: port };
+const hosts = list(nodeId, PORT_HOSTS_MAX);
+
+export const PORT_HOSTS = { on: either<PortHosts['on']>(oneOf('all'), hosts), to: hosts };
+export const portRanges = list(object(RANGE), FORWARDED_PORTS_MAX);
+export const portMappings = mappingList(object(MAPPING));
+export const forwardedPorts: Parser<readonly ForwardedPort[]> = mappingList(
+  object({ ...MAPPING, ...PORT_HOSTS }),
+);
+
+function mappingList<T extends PortMapping>(parse: Parser<T>): Parser<readonly T[]> {
+  const valid = (value: unknown): T => {
+    const mapping = parse(value);
+    if (parseMapping(mappingText(mapping)) === undefined) throw new DecodeError('not a valid port mapping');
+    return mapping;
+  };
+  return list(valid, FORWARDED_PORTS_MAX);
+}
+
+/** What the data plane knows of forwarded ports. `slots` are those of their entries and targets. */
+export const portsView = object({ list: forwardedPorts, slots: list(hostSlot, LEASES_MAX) });
+export type PortsView = Parsed<typeof portsView>;
+
+/** What a target says of a port or range that its containers publish. */
+const publication = object({
+  /** As `22/tcp`. */
+  port: text(/^\d{1,5}(-\d{1,5})?\/(tcp|udp)$/),
+  /** `partial`: ready for some ports of the range. `one-address`: not published on 0.0.0.0. */
+  state: oneOf('ready', 'partial', 'unhealthy', 'stopping', 'one-address'),
+});
+export type Publication = Parsed<typeof publication>;
+export const publications = list(publication, FORWARDED_PORTS_MAX);
+
+export function isEntry({ on }: PortHosts, host: NodeId): boolean {
+  return on === 'all' || on.includes(host);
+}
+
+export function isTarget({ to }: PortHosts, host: NodeId): boolean {
+  return to.includes(host);
+}
+
+export function involves(hosts: PortHosts, host: NodeId): boolean {
+  return isEntry(hosts, host) || isTarget(hosts, host);
+}
