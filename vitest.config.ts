@@ -170,6 +170,7 @@ export default defineConfig({
         ...THEN,
         exclude: longOnly(
           'docker',
+          'clustered*',
           'compose',
           'differential',
           'drain',
@@ -177,6 +178,8 @@ export default defineConfig({
           'failover',
           'flush',
           'further-networks',
+          'guides*',
+          'https*',
           'managed-network',
           'mistakes',
           'names',
