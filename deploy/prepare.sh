@@ -132,6 +132,9 @@ need_firewalld() {
 
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
 
+# An ACME server for tests.
+need_pebble() { need_tools curl:curl openssl:openssl && releases=bookworm need_unpacked /var/cache/tsflannel-pebble pebble; }
+
 # docker-py and the libraries that it imports, which are all plain Python.
 need_docker_py() {
   command -v python3 >/dev/null || apt_install python3 || return
