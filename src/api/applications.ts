@@ -51,7 +51,7 @@ const entry = canonical('entry', labelEntry);
 
 const containerNetwork = openObject({
   name: reportedName,
-  /** `shared`: the cluster's default network. `named`: from `network create`. `local`: it exists on this host only. */
+  /** `shared`: the network that every cluster has. `named`: from `network create`. `local`: it exists on this host only. */
   kind: oneOf('shared', 'named', 'local'),
   /** Set for a named network that was created with `--internal`. */
   internal: optional(boolean),

@@ -81,7 +81,7 @@ function parseBackend(info: unknown): string {
 }
 
 /**
- * Creates the default network as a file. The API refuses a subnet in which the host has an address, and the tunnel device
+ * Creates the shared network as a file. The API refuses a subnet in which the host has an address, and the tunnel device
  * has the first one.
  */
 async function writeNetwork(client: EngineClient, network: PodmanNetwork): Promise<void> {

@@ -107,7 +107,7 @@ async function measurePath(
       setups
         .set(`${name}, container's address`, cluster.named)
         .set(`${name}, service address`, cluster.service);
-    else setups.set(name, cluster.named).set(`default network beside ${name}`, cluster.containers);
+    else setups.set(name, cluster.named).set(`shared network beside ${name}`, cluster.containers);
   }
   return [
     ...(await compare(path, setups, plan)),

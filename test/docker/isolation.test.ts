@@ -183,7 +183,7 @@ function mayReach(from: Party, to: Party, connected: readonly string[]): boolean
 }
 
 /**
- * Sends from everybody to every container of a named network, and from those to the default network. Exactly the allowed
+ * Sends from everybody to every container of a named network, and from those to the shared network. Exactly the allowed
  * datagrams must arrive, with their source unchanged. The external host sends through `gateway`.
  */
 async function checkMatrix(connected: readonly Site[], gateway: Site): Promise<void> {
@@ -352,7 +352,7 @@ describe('named networks on Docker 20.10 and 28', () => {
     await Promise.all(sites.map(checkDockerPaths));
   });
 
-  test("an unprivileged user of a host reaches the default network's containers through the tunnel", async () => {
+  test("an unprivileged user of a host reaches the shared network's containers through the tunnel", async () => {
     const { address } = d.container('bridge');
     // As on a host with several uplinks. It clears the mark of the tunnel's packets.
     const restoreMark = ['OUTPUT', '-t', 'mangle', '-j', 'CONNMARK', '--restore-mark'];

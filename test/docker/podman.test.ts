@@ -120,7 +120,7 @@ describe.each([
     await peer.json(['join', token, PODMAN_HOST, '--docker']);
   });
 
-  test('containers on the default network reach each other by name in both directions, without NAT', async () => {
+  test('containers on the shared network reach each other by name in both directions, without NAT', async () => {
     await runOnPodman('p-web', 'tsflannel', '--network-alias', 'www', '--publish', '7000:7');
     await runOnDocker('d-cache', 'tsflannel');
     await reaches('p-web', 'd-cache', 'd-cache');

@@ -5,9 +5,9 @@ import { commandWord } from './definition.ts';
 import { KEEP_DEFAULT_ROUTE } from './network-advice.ts';
 import { LIST_EXCHANGE_FIX, unconfirmedText } from './unconfirmed.ts';
 
-/** A network in words; null stands for the default network. */
+/** A network in words; null stands for the shared network. */
 function inWords(network: string | null): string {
-  return network === null ? 'the default network' : `network ${network}`;
+  return network === null ? 'the shared network' : `network ${network}`;
 }
 
 export const NETWORK_CAUSES = {
@@ -16,7 +16,7 @@ export const NETWORK_CAUSES = {
       'networks-isolated',
       `${from} is on ${inWords(source)} and ${ip} is on ${inWords(target)}. tsflannel drops packets between networks.`,
       source === null || target === null
-        ? `Connect the container of the default network with "docker network connect ${KEEP_DEFAULT_ROUTE} ${target ?? source} CONTAINER" (Docker 28 or later), or publish the port.`
+        ? `Connect the container on the shared network with "docker network connect ${KEEP_DEFAULT_ROUTE} ${target ?? source} CONTAINER" (Docker 28 or later), or publish the port.`
         : `Put both containers on one network with "docker network connect ${target} CONTAINER", or publish the port.`,
     ),
   /** `others` are the hosts that have access, whose list the option would replace. */

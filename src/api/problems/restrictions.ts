@@ -32,7 +32,7 @@ const BYPASS_CAUSES = {
       `Start with "tsflannel network update ${network} --policy audit", or remove the label.`,
   },
   'other-network': {
-    reason: () => 'on the default network and on local networks',
+    reason: () => 'on the shared network and on local networks',
     fix: () => 'Move the container to a network from "tsflannel network create NAME --policy enforce".',
   },
   'local-network': {

@@ -81,7 +81,7 @@ export const FLOW = {
 
 /** An address prefix, cut to its first eight bytes. */
 export const RANGE = { base: 0, mask: 8, bytes: 16 } as const;
-/** The container ranges of each family: the default network and the named ones. */
+/** The container ranges of each family: the shared network and the named ones. */
 export const RANGES = 2;
 
 /** `zero` is the key of every array that has one entry. */

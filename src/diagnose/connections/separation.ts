@@ -46,7 +46,7 @@ function placeOf(container: Container): string {
   const { name, node, networks } = container;
   const network = clusterNetworkOf(container) ?? networks[0];
   if (network === undefined) return `${name} is on no network`;
-  if (network.kind === 'shared') return `${name} is on the default network`;
+  if (network.kind === 'shared') return `${name} is on the shared network`;
   if (network.kind === 'named') return `${name} is on network ${network.name}`;
   if (EXCLUSIVE_MODES.includes(network.name)) return `${name} has the network mode ${network.name}`;
   return `${name} is on ${node.name}'s local network ${network.name}`;

@@ -10,7 +10,7 @@ export interface NetworkQuestion {
   readonly ip: Ip;
   /** The sending container on this host; null for any container of the destination's network. */
   readonly from: Ip | null;
-  /** Whether `ip` is in the default container network. */
+  /** Whether `ip` is in the shared network. */
   readonly isInDefault: boolean;
 }
 

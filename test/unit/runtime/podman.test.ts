@@ -88,7 +88,7 @@ test('no connection to Podman is kept for calls, and none is opened by a closed 
   expect(engine.connections).toBe(4);
 });
 
-test('the default network is recognised by its labels, because Podman reports no options of Docker', async () => {
+test('the shared network is recognised by its labels, because Podman reports no options of Docker', async () => {
   await using engine = await startPodman();
   using client = await EngineClient.connect(engine.socket);
   const spec = { subnets: [SUBNET], mtu: 1450, masquerade: true };

@@ -309,7 +309,7 @@ function detailsOf(
     ...restrictionNotices(network, catalogHosts),
     network.internal && internalDnsNotice(network.name, network.range),
     config.EnableIPv6 &&
-      `Network ${network.name} has IPv4 only. Containers get IPv6 addresses on the default network.`,
+      `Network ${network.name} has IPv4 only. Containers get IPv6 addresses on the shared network.`,
   ];
   return {
     ...summaryOf(network),

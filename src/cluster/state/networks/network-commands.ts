@@ -79,7 +79,7 @@ export function creationError(state: ClusterState, name: string): UserError | nu
       'networks-unsupported',
       EXIT.usage,
       `Named networks are not available in this cluster: ${unsupported}.`,
-      'Change the configuration with "tsflannel config set", or use the default network.',
+      'Change the configuration with "tsflannel config set", or use the shared network.',
     );
   if (state.networks.some((network) => network.name === name && !isRemoved(network)))
     return userError(
@@ -149,7 +149,7 @@ export function requestSlot(state: ClusterState, host: NodeId, slot?: number): C
 export function usedRanges(state: ClusterState): readonly { readonly range: Cidr; readonly by: string }[] {
   const shared = subnetRange(state.config, 4)?.network;
   return [
-    ...(shared === undefined ? [] : [{ range: shared, by: 'the default container network' }]),
+    ...(shared === undefined ? [] : [{ range: shared, by: 'the shared network' }]),
     ...state.networks.map((network) => ({
       range: network.range,
       by: `the range of network ${network.name}${isRemoved(network) ? ', which is still being removed' : ''}`,

@@ -26,7 +26,7 @@ export function poolOf({ NetworkPool }: NetworkConfig): Cidr {
 
 /**
  * The first range of the pool that overlaps nothing known to the cluster and none of `occupied`; null if there is none.
- * The search starts after the default container network and wraps around, because LANs and VPCs mostly use the start of
+ * The search starts after the shared network and wraps around, because LANs and VPCs mostly use the start of
  * a private range. VPN_RANGE is the last resort.
  */
 export function freeRange(state: ClusterState, occupied: readonly Cidr[]): Cidr | null {

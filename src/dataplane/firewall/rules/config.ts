@@ -57,7 +57,7 @@ export interface FirewallRelay {
 export interface FirewallNetworks {
   /** The networks that this host takes part in. */
   readonly local: readonly FirewallNetwork[];
-  /** Where packets from each peer's slices may come from. `subnet` is the peer's subnet of the default network. */
+  /** Where packets from each peer's slices may come from. `subnet` is the peer's subnet of the shared network. */
   readonly holders: readonly (PeerSource & { readonly slot: number })[];
   readonly clamps: readonly (Omit<Clamp, 'subnet'> & { readonly slot: number })[];
 }

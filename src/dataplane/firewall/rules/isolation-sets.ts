@@ -41,7 +41,7 @@ function sizeClasses(local: readonly FirewallNetwork[]): readonly SizeClass[] {
   });
 }
 
-/** The sets of all named networks, of the default network and of the members. */
+/** The sets of all named networks, of the shared network and of the members. */
 export function clusterAddresses(config: FirewallConfig, family: FirewallFamily): readonly NamedSet[] {
   const ranges = family.named?.local.map(({ range }) => range) ?? [];
   return [

@@ -220,7 +220,7 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
     ...(strays === null ? [] : [`oifname ${strays} accept`]),
     `oifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
     `ip daddr @tsf-ranges ${RECORD_AND_DROP}`,
-    // Docker would masquerade these to this host's address, which containers of the default network accept.
+    // Docker would masquerade these to this host's address, which containers of the shared network accept.
     `ip daddr @tsf-default-network iifname ${ANY_BRIDGE} ${RECORD_AND_DROP}`,
     `ip daddr @tsf-default-network ip saddr @tsf-ranges ${RECORD_AND_DROP}`,
   ];

@@ -154,7 +154,7 @@ describe('the plan for a named network', () => {
   });
 });
 
-describe('a container on the default network and another one', () => {
+describe('a container on the shared network and another one', () => {
   const lease = '10.5.1.0/24';
   const isReported = (other: EngineNetwork, onDefault: object = {}, state = 'running'): boolean => {
     const containers = [container('api', state, { tsflannel: onDefault, [other.name]: {} })];
@@ -172,7 +172,7 @@ describe('a container on the default network and another one', () => {
     expect(isReported(own('web_default'), { GwPriority: -1 })).toBe(true);
   });
 
-  test('is not reported if the default network has it, or if it is stopped', () => {
+  test('is not reported if the shared network has it, or if it is stopped', () => {
     expect(isReported(own('web_default'))).toBe(false);
     expect(isReported(own('shop_default', { internal: true }))).toBe(false);
     expect(isReported(own('shop_default'), { GwPriority: 1 })).toBe(false);

@@ -39,7 +39,7 @@ describe('creating a network', () => {
   test.each([
     ['a name that is taken', 'shop', '10.7.0.0/16', 'network-exists'],
     ['a range inside another network', 'blog', '10.6.8.0/24', 'network-range-in-use'],
-    ['a range inside the default network', 'blog', '10.5.128.0/20', 'network-range-in-use'],
+    ['a range inside the shared network', 'blog', '10.5.128.0/20', 'network-range-in-use'],
     ["a range that contains a host's address", 'blog', '192.0.2.0/24', 'network-range-in-use'],
     ['a range with too few subnets for the hosts', 'blog', '10.7.0.0/24', 'network-range-too-small'],
   ])('%s is rejected', (_, name, range, code) => {
@@ -53,7 +53,7 @@ describe('creating a network', () => {
     expect(replica.refused(create(999, 'last', '10.8.0.0/16'))).toBe('too-many-networks');
   });
 
-  test('the default network cannot be moved onto a named network', () => {
+  test('the shared network cannot be moved onto a named network', () => {
     const config = configOf('{"Network":"10.4.0.0/14"}');
     const change = { kind: 'set-config', expectedRevision: 1, config, moveLeases: true } as const;
     expect(clusterWithShop(1).refused(change)).toBe('network-range-in-use');

@@ -21,7 +21,7 @@ function stateWith(config: object): ClusterState {
 
 describe('the range of a new network', () => {
   test.each([
-    ['follows the default network', {}, [], '10.6.0.0/16'],
+    ['follows the shared network', {}, [], '10.6.0.0/16'],
     [
       'skips every /16 with an occupied address',
       {},
