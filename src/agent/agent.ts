@@ -327,7 +327,7 @@ export class Agent implements RunningAgent {
     this.#resources.onDiskFault = (fault) => this.#diskRecovery.begin(fault);
     this.#adopt(member);
     watcher.onChange(() => {
-      this.connectedReplica?.readdress(watcher.addresses);
+      this.connectedReplica?.sessions.readdress(watcher.addresses);
       this.#followInterface();
     });
   }

@@ -69,7 +69,7 @@ export class ContainerServices {
       dataPlane,
       wantsDns: options.names,
       responds: (host, signal) => this.#responds(host, signal),
-      onReachability: (host) => agent.connectedReplica?.checkSession(host),
+      onReachability: (host) => agent.connectedReplica?.sessions.check(host),
       onCatalog: (catalog) => this.#distribute(catalog),
       onError: (error) => log.warn('names-unavailable', messageOf(error)),
     });

@@ -92,5 +92,5 @@ async function addressSeenBy(
   const response = await replica.ask(member, request, deadline(ASK_MS, signal));
   const seen = response?.kind === 'whereabouts' ? parseIp(response.known[0]?.endpoint.host ?? '') : undefined;
   if (seen === undefined || watcher.addresses.has(seen)) return seen;
-  return parseIp(replica.sessionWith(member)?.localAddress ?? '');
+  return parseIp(replica.sessions.with(member)?.localAddress ?? '');
 }

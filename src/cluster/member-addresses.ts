@@ -16,7 +16,7 @@ const ASK_MS = 2_000;
 /** How long a new, verified address is the only one dialled. Each attempt at an old one would take five seconds. */
 const PREFERRED_MS = 15_000;
 
-interface SearchingReplica extends Pick<Asker, 'ask'> {
+export interface SearchingReplica extends Pick<Asker, 'ask'> {
   peers(): readonly PeerStatus[];
 }
 

@@ -28,7 +28,7 @@ interface LevelsReplica {
   readonly raft: Pick<RaftStatus, 'configuration'>;
   readonly clusterTime: number;
   ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
-  sessionWith(replica: ReplicaId): { readonly openedMs: number } | null;
+  readonly sessions: { with(replica: ReplicaId): { readonly openedMs: number } | null };
   onChange(listener: () => void): void;
 }
 
@@ -126,7 +126,7 @@ export class MemberLevels {
     const { voters } = replica.raft.configuration;
     if (!voters.includes(replica.id)) return;
     const absent = this.#others().filter(({ replicaId }) => !this.#isConnected(replicaId));
-    const sessions = voters.map((voter) => replica.sessionWith(voter)?.openedMs);
+    const sessions = voters.map((voter) => replica.sessions.with(voter)?.openedMs);
     const situation = [absent.map(({ replicaId }) => replicaId), sessions].join(';');
     if (absent.length === 0 || situation === this.#exchanged) return;
     if (await this.#fetch(absent, deadline(SURVEY_MS, signal))) this.#exchanged = situation;
@@ -157,6 +157,6 @@ export class MemberLevels {
   }
 
   #isConnected(id: ReplicaId): boolean {
-    return this.#replica.sessionWith(id) !== null;
+    return this.#replica.sessions.with(id) !== null;
   }
 }

@@ -87,7 +87,7 @@ export async function askPresence(
 interface Responder {
   readonly identity: Identity;
   readonly state: ClusterState | null;
-  readonly isHeld: boolean;
+  readonly sessions: { readonly isHeld: boolean };
   reachesAgent(replica: ReplicaId): boolean;
   ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
 }
@@ -131,7 +131,7 @@ export class PresenceServer {
     const replica = this.#replica;
     // A host that is itself waiting at a new address has received its own request, by NAT, or is no more the original
     // than the sender is.
-    if (nodeId === replica.identity.nodeId) return replica.isHeld ? 'nothing' : 'agent';
+    if (nodeId === replica.identity.nodeId) return replica.sessions.isHeld ? 'nothing' : 'agent';
     const { state } = replica;
     const member = state?.members.get(nodeId);
     if (state === null || member === undefined) return 'nothing';

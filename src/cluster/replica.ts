@@ -16,32 +16,26 @@ import {
   TransportError,
 } from '../../raft/index.ts';
 import type { NodeRef } from '../api/status.ts';
-import { deadline, untilAborted } from '../lib/deadline.ts';
+import { untilAborted } from '../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../lib/errors.ts';
-import type { Ip } from '../lib/net/ip.ts';
 import { Credentials, type ShownCertificates } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
 import { ClusterClock } from './cluster-clock.ts';
 import type { KnownMember } from './cluster-file.ts';
-import { hasAddress } from './dns-names.ts';
 import { type ClockReading, NO_READING } from './downtime.ts';
+import { refOf, toKnownMember, votersOf } from './known-members.ts';
 import { askLeader, Leadership } from './leader.ts';
-import { LeaderSearch } from './leader-search.ts';
-import { learnerEndpoints, mayBothVote, tunnelAddress } from './learner-peers.ts';
-import { AddressSearch } from './member-addresses.ts';
-import { endpointsFrom } from './member-endpoints.ts';
 import { MemberLevels } from './member-levels.ts';
-import { PeerSet } from './peer-set.ts';
+import { PeerDirectory } from './peer-directory.ts';
 import { PresenceServer } from './presence.ts';
 import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from './rpc.ts';
 import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
+import { Sessions } from './sessions.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
 import type { CommandResult, Proposal } from './state/command.ts';
 import type { ClusterTime } from './state/leases/lease.ts';
-import type { Location } from './state/members/member.ts';
-import type { NodeId } from './state/members/node-id.ts';
-import { type ClusterState, isRetired, memberByReplica } from './state/state.ts';
+import { type ClusterState, isRetired } from './state/state.ts';
 import { ClusterStateMachine } from './state/state-machine.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
@@ -53,7 +47,7 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly loadClock?: () => Promise<ClockReading>;
   /** More addresses and DNS names to try for every peer, because recorded ones may have changed. */
   readonly contacts?: readonly Endpoint[];
-  /** True starts the replica as after `hold`. */
+  /** True starts the replica as after `Sessions.hold`. */
   readonly isHeld?: boolean;
   /** Starts the replica as after `halt` with this reason. */
   readonly diskFault?: string;
@@ -63,10 +57,6 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly onFatal: (error: Error) => void;
 }
 
-/** The timeout of a request that is sent only to make the transport dial. */
-const DIAL_MS = 500;
-/** How soon a host behind NAT replaces a silent session. A router that gets a new address drops all sessions without notice. */
-const NAT_SILENCE_MS = 6_000;
 /**
  * Raft's options for hundreds of hosts, nearly all of them learners. The log is kept short: applying a command takes time in
  * proportion to the number of hosts, so a host that starts reads a snapshot much faster than it replays the joins.
@@ -85,22 +75,16 @@ export class Replica implements AsyncDisposable {
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly presence: PresenceServer;
-  readonly leaderSearch: LeaderSearch;
+  readonly directory: PeerDirectory;
+  readonly sessions: Sessions;
   readonly #options: ReplicaOptions;
   readonly #machine: ClusterStateMachine;
   readonly #transport: PeerTransport;
   readonly #node: RaftNode<CommandResult>;
   readonly #server: RpcServer;
-  readonly #addressSearch: AddressSearch;
   readonly #listeners = new Set<() => void>();
-  readonly #sessionListeners = new Set<(peer: ReplicaId) => void>();
-  readonly #peerSet: PeerSet;
-  /** The argument of `connectToLearners`. */
-  #learnerPeers: readonly ReplicaId[] = [];
   /** The last member that rejected a session with this replica because the member has no record of this replica. */
   #disownedBy: ReplicaId | null = null;
-  /** The callback of `hold`; null while the replica is not held. */
-  #onContact: ((address: string) => void) | null;
   /** When this replica last knew a leader. */
   #leaderSeenAtMs: number = performance.now();
   /** Set once Raft and the storage are being closed. */
@@ -116,28 +100,23 @@ export class Replica implements AsyncDisposable {
     // Assigned later: the transport's callbacks need the replica, which is constructed after the transport and the
     // node.
     let replica: Replica | undefined;
-    const sessionChanged = (peer: ReplicaId): void => {
-      if (replica !== undefined) replica.#sessionChanged(peer);
-    };
     const transport = new PeerTransport({
       self: options.membership.replicaId,
       context: Buffer.from(`${options.membership.clusterId}/${options.membership.epoch}`),
       bind: options.bind,
       tls: credentials.tls,
-      endpointsOf: (peer) => replica?.endpointsOf(peer) ?? [],
+      endpointsOf: (peer) => replica?.directory.endpointsOf(peer) ?? [],
       connectsByItself: (peer) =>
-        replica?.raft.configuration.learners.includes(peer) === true && !replica.#isFellowLearner(peer),
-      heeds: (peer, what) => replica === undefined || replica.#heeds(peer, what),
+        replica?.raft.configuration.learners.includes(peer) === true &&
+        !replica.directory.isFellowLearner(peer),
+      heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);
       },
-      onSession: sessionChanged,
-      onSessionEnd: sessionChanged,
+      onSession: (peer) => replica?.sessions.notify(peer),
+      onSessionEnd: (peer) => replica?.sessions.notify(peer),
       authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
-      mayConnect: (_, address) => {
-        if (replica !== undefined) replica.#onContact?.(address);
-        return replica?.isHeld === false;
-      },
+      mayConnect: (_, address) => replica?.sessions.mayConnect(address) ?? false,
       onRequest: async (caller, payload) => {
         if (replica === undefined) throw new Error('not started yet');
         return await replica.#server.answer(caller, payload);
@@ -186,28 +165,16 @@ export class Replica implements AsyncDisposable {
     this.#machine = machine;
     this.#transport = transport;
     this.#node = node;
-    this.#peerSet = new PeerSet({
-      transport,
-      wanted: () => this.#wantedPeers(),
-      initial: options.membership.known.map(({ replicaId }) => replicaId),
-    });
-    this.clock = new ClusterClock(this, reading, options.log);
+    const { known } = options.membership;
+    const { contacts = [], isHeld = false, log } = options;
+    this.directory = new PeerDirectory(this, { known, contacts, onFound: () => this.#changed(), log });
+    this.sessions = new Sessions(this, { transport, directory: this.directory, known, isHeld });
+    this.clock = new ClusterClock(this, reading, log);
     this.levels = new MemberLevels(this, options.membership.levels);
-    this.leadership = new Leadership(node, this, options.log);
-    this.#onContact = options.isHeld ? () => undefined : null;
-    this.presence = new PresenceServer(this, options.log);
+    this.leadership = new Leadership(node, this, log);
+    this.presence = new PresenceServer(this, log);
     this.#server = new RpcServer(this, options);
-    this.#addressSearch = new AddressSearch(this, options.log);
-    this.leaderSearch = new LeaderSearch(this, {
-      contacts: options.contacts ?? [],
-      onFound: (member, endpoint) => {
-        this.#addressSearch.prefer(member, endpoint);
-        this.#changed();
-        // A request dials at once, whatever the backoff.
-        void this.ask(member, { method: 'probe' }, deadline(DIAL_MS));
-      },
-      log: options.log,
-    });
+    this.sessions.onChange((peer) => void this.levels.probe(peer));
   }
 
   /** The replicated state; null until the bootstrap entry or a snapshot has arrived. */
@@ -288,82 +255,12 @@ export class Replica implements AsyncDisposable {
 
   /** The peers of this replica, connected or not, and when the last message from each arrived. */
   peers(): readonly PeerStatus[] {
-    return this.#transport.peers().filter(({ replica }) => !this.#isFellowLearner(replica));
+    return this.#transport.peers().filter(({ replica }) => !this.directory.isFellowLearner(replica));
   }
 
-  /**
-   * Keeps sessions with these learners too, for requests. Such a session may run through the container network, so it
-   * is no evidence of a host's address, and `peers` leaves it out.
-   */
-  connectToLearners(learners: readonly ReplicaId[]): void {
-    if (this.#closing !== null || learners.join() === this.#learnerPeers.join()) return;
-    this.#learnerPeers = learners;
-    this.#peerSet.update();
-  }
-
-  /** The members whose agents have a session with this one, whether or not their disks work. */
-  connectedAgents(): readonly ReplicaId[] {
-    return this.#transport.connectedReplicas();
-  }
-
-  /** True if the member is one of `connectedAgents`. */
+  /** True if the member has a session with this host, whether or not its disk works. */
   reachesAgent(replica: ReplicaId): boolean {
-    return this.sessionWith(replica) !== null;
-  }
-
-  /**
-   * Calls `listener` when a session with a member has opened, also in place of another, or its last one has
-   * closed. Returns a function that removes the listener.
-   */
-  onSessionChange(listener: (peer: ReplicaId) => void): () => void {
-    this.#sessionListeners.add(listener);
-    return () => this.#sessionListeners.delete(listener);
-  }
-
-  sessionWith(replica: ReplicaId): ReturnType<PeerTransport['sessionWith']> {
-    return this.#transport.sessionWith(replica);
-  }
-
-  hasDialled(replica: ReplicaId): boolean {
-    return this.#transport.hasDialled(replica);
-  }
-
-  /** To be called when the addresses of this host have changed. Reconnects the sessions that used an old address. */
-  readdress(addresses: ReadonlySet<Ip>): void {
-    this.#transport.readdress(addresses);
-  }
-
-  /** To be called when the network to a member has failed or is back. Replaces a session that is stuck. */
-  checkSession(nodeId: NodeId): void {
-    const member = this.state?.members.get(nodeId);
-    if (member !== undefined) this.#transport.checkSession(member.replicaId);
-  }
-
-  get isHeld(): boolean {
-    return this.#onContact !== null;
-  }
-
-  /**
-   * Closes all sessions with members, and opens none until `release`. Meanwhile `onContact` is called with the address of
-   * each member that could have been connected.
-   */
-  hold(onContact: (address: string) => void): void {
-    this.#onContact = onContact;
-    for (const { replica } of this.#transport.peers()) this.#transport.disconnect(replica);
-  }
-
-  /** Ends `hold`, and connects at once. `addresses` are those of this host. */
-  release(addresses: ReadonlySet<Ip>): void {
-    if (!this.isHeld) return;
-    this.#onContact = null;
-    this.readdress(addresses);
-  }
-
-  /** Records that a member has responded at an endpoint, which may not be the one in its record. */
-  foundAt(nodeId: NodeId, endpoint: Endpoint): void {
-    const member =
-      this.state?.members.get(nodeId) ?? this.#options.membership.known.find((one) => one.nodeId === nodeId);
-    if (member !== undefined) this.#addressSearch.add(member.replicaId, endpoint);
+    return this.sessions.with(replica) !== null;
   }
 
   /**
@@ -391,7 +288,7 @@ export class Replica implements AsyncDisposable {
 
   /** Sends a request to another member and returns its answer; undefined when the member cannot be asked now. */
   async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
-    if (!this.reachesAgent(to) && this.#isFellowLearner(to)) return undefined;
+    if (!this.reachesAgent(to) && this.directory.isFellowLearner(to)) return undefined;
     try {
       return parseRpcAnswer(await this.#transport.request(to, encodeRpc(request), { signal }));
     } catch (error) {
@@ -423,27 +320,6 @@ export class Replica implements AsyncDisposable {
     this.#transport.setTls(this.credentials.tls);
   }
 
-  /** The addresses at which this host may reach a replica, those from its member record first. */
-  endpointsOf(replica: ReplicaId): readonly Endpoint[] {
-    if (this.#addressSearch.isPreferred(replica)) return this.#addressSearch.of(replica);
-    if (this.#learnerPeers.includes(replica) && this.#isFellowLearner(replica))
-      return learnerEndpoints(this.state, this.id, replica);
-    return this.#endpointsFrom(memberByReplica(this.state, this.id), replica);
-  }
-
-  /** The address at which hosts outside a replica's site may reach it. */
-  publicEndpointOf(replica: ReplicaId): Endpoint | undefined {
-    return this.#endpointsFrom(undefined, replica)[0];
-  }
-
-  #endpointsFrom(own: Location | undefined, replica: ReplicaId): readonly Endpoint[] {
-    const { membership, contacts = [] } = this.#options;
-    const member = memberByReplica(this.state, replica);
-    const known = membership.known.filter((one) => one.replicaId === replica).map(({ endpoint }) => endpoint);
-    const recorded = member === undefined ? known : endpointsFrom(own, member);
-    return [...recorded, ...this.#addressSearch.of(replica), ...contacts.filter(hasAddress)];
-  }
-
   /**
    * Names the source that says this host was removed: "the log", or another member. Null while this host is a member.
    */
@@ -455,30 +331,28 @@ export class Replica implements AsyncDisposable {
     return this.nameOf(this.#disownedBy);
   }
 
+  /** Ids and addresses of the voters, for joiners and for the next start of this host. */
+  knownVoters(): readonly KnownMember[] {
+    const { state } = this;
+    if (state === null) return this.#options.membership.known;
+    return this.#voters().flatMap((voter) => toKnownMember(voter, state) ?? []);
+  }
+
   /** Voters that this replica has no contact with, or that cannot write. */
   missingVoters(): readonly NodeRef[] {
     return this.#voters()
       .filter((voter) => voter !== this.id && !this.hears(voter))
-      .map((voter) => this.#refOf(voter));
+      .map((voter) => refOf(voter, this.state, this.#options.membership.known));
   }
 
   /** The name of a replica for messages; its address or id if this host has no record of it. */
   nameOf(replica: ReplicaId): string {
-    return this.#refOf(replica).name;
+    return refOf(replica, this.state, this.#options.membership.known).name;
   }
 
   /** True if the replica is connected and can write, so that it can vote. Compare `reachesAgent`. */
   hears(replica: ReplicaId): boolean {
     return this.reachesAgent(replica) && this.#transport.haltOf(replica) === undefined;
-  }
-
-  /** The peers that are reached over TCP only, because UDP to them is blocked. */
-  udpBlocked(): readonly { readonly name: string; readonly port: number }[] {
-    return this.peers().flatMap(({ replica, datagrams, endpoint }) =>
-      datagrams === 'blocked' && endpoint !== null
-        ? [{ name: this.nameOf(replica), port: endpoint.port }]
-        : [],
-    );
   }
 
   /** Time since this replica last followed a leader; 0 while it does. */
@@ -506,9 +380,8 @@ export class Replica implements AsyncDisposable {
   }
 
   async #shutDown(): Promise<void> {
-    await this.leaderSearch[Symbol.asyncDispose]();
-    this.#peerSet.close();
-    await this.#addressSearch[Symbol.asyncDispose]();
+    this.sessions.close();
+    await this.directory[Symbol.asyncDispose]();
     await this.#node.close();
     await this.#transport.close();
     this.#stoppingRaft ??= this.#stopRaft();
@@ -540,40 +413,9 @@ export class Replica implements AsyncDisposable {
   #changed(): void {
     if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
     this.clock.observeLog();
-    const isBehindNat = memberByReplica(this.state, this.id)?.behindNat === true;
-    this.#transport.silenceMsMax = isBehindNat ? NAT_SILENCE_MS : undefined;
-    this.leaderSearch.update();
-    this.#leaveTunnel();
-    this.#peerSet.update();
+    this.directory.leaderSearch.update();
+    this.sessions.update();
     for (const listener of this.#listeners) listener();
-  }
-
-  /** Whether this replica and the peer are both learners, as far as this one knows. */
-  #isFellowLearner(peer: ReplicaId): boolean {
-    const { role, leader, configuration } = this.raft;
-    if (role !== 'learner' || peer === leader || this.leaderSearch.found.includes(peer)) return false;
-    // A new host that replays the log passes through configurations in which today's voters are learners.
-    return configuration.learners.includes(this.id) && configuration.learners.includes(peer);
-  }
-
-  /** A learner acts only for itself. One that has become the leader meanwhile proves that to `leaderSearch`. */
-  #heeds(peer: ReplicaId, what: 'messages' | 'refusals'): boolean {
-    if (!this.#isFellowLearner(peer)) return true;
-    return what === 'messages' && mayBothVote(this.state, this.id, peer);
-  }
-
-  /** After a promotion a session carries Raft, which must not run through the network that depends on it. */
-  #leaveTunnel(): void {
-    for (const peer of this.#learnerPeers) {
-      if (this.#isFellowLearner(peer)) continue;
-      const isInTunnel = this.sessionWith(peer)?.localAddress === tunnelAddress(this.state, this.id);
-      if (isInTunnel) this.#transport.disconnect(peer);
-    }
-  }
-
-  #sessionChanged(peer: ReplicaId): void {
-    void this.levels.probe(peer);
-    for (const listener of this.#sessionListeners) listener(peer);
   }
 
   /** Records that the member `by` has rejected this replica as unknown, which means that this host was removed. */
@@ -587,45 +429,7 @@ export class Replica implements AsyncDisposable {
     for (const listener of this.#listeners) listener();
   }
 
-  /**
-   * The peers to connect to. A voter connects to all members, so that it can take over as leader at once; a learner
-   * connects to the voters, and to other learners only for their lists.
-   */
-  #wantedPeers(): readonly ReplicaId[] {
-    const { role, configuration } = this.raft;
-    const all = new Set([
-      ...this.#voters(),
-      ...this.leaderSearch.found,
-      ...(role === 'learner' ? this.#learnerPeers : configuration.learners),
-    ]);
-    all.delete(this.id);
-    return [...all];
-  }
-
-  /** The current voters or, until the log has arrived, the voters that are stored in cluster.json. */
   #voters(): readonly ReplicaId[] {
-    const { voters, outgoing } = this.raft.configuration;
-    if (voters.length === 0) return this.#options.membership.known.map((known) => known.replicaId);
-    return [...new Set([...voters, ...outgoing])];
-  }
-
-  #refOf(replica: ReplicaId): NodeRef {
-    const member = memberByReplica(this.state, replica);
-    if (member !== undefined) return { id: member.nodeId, name: member.name };
-    const known = this.#options.membership.known.find((one) => one.replicaId === replica);
-    return { id: known?.nodeId ?? '', name: known?.endpoint.host ?? `replica ${replica}` };
-  }
-
-  /** Ids and addresses of the voters, for joiners and for the next start of this host. */
-  knownVoters(): readonly KnownMember[] {
-    const { state } = this;
-    if (state === null) return this.#options.membership.known;
-    return this.#voters().flatMap((voter) => {
-      const member = memberByReplica(state, voter);
-      if (member === undefined) return [];
-      const { nodeId, address: host, port, localAddress, dnsName } = member;
-      const others = { ...(localAddress && { localAddress }), ...(dnsName && { dnsName }) };
-      return [{ replicaId: voter, nodeId, endpoint: { host, port }, ...others }];
-    });
+    return votersOf(this.raft.configuration, this.#options.membership.known);
   }
 }

@@ -3,7 +3,7 @@
  * content of a request. A bad request gets a refusal and has no other effect.
  */
 
-import type { Caller, Endpoint, PeerStatus, RaftSummary, ReplicaId } from '../../raft/index.ts';
+import type { Caller, PeerStatus, RaftSummary, ReplicaId } from '../../raft/index.ts';
 import { statusForLearners } from '../api/problems/for-learners.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
@@ -19,6 +19,7 @@ import { Forwarder, type ForwardingReplica } from './forwarding.ts';
 import type { Leadership } from './leader.ts';
 import { addressesHeard } from './member-addresses.ts';
 import type { MemberLevels } from './member-levels.ts';
+import type { PeerDirectory } from './peer-directory.ts';
 import type { PresenceServer } from './presence.ts';
 import { HOST_QUERIES, type HostQuery, isHostQuery, type QueryMethod } from './queries/registry.ts';
 import {
@@ -44,10 +45,7 @@ export type HostViewer = (query: HostQuery) => Promise<object>;
 export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Promise<RpcAnswer>;
 
 /** The part of a replica that the server uses. */
-interface ServingReplica
-  extends AdmittingReplica,
-    ForwardingReplica,
-    Pick<Witness, 'hears' | 'until' | 'endpointsOf'> {
+interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'hears' | 'until'> {
   readonly raft: RaftSummary;
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
@@ -55,7 +53,7 @@ interface ServingReplica
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
   peers(): readonly PeerStatus[];
-  publicEndpointOf(replica: ReplicaId): Endpoint | undefined;
+  readonly directory: Pick<PeerDirectory, 'endpointsOf' | 'publicEndpointOf'>;
   missingVoters(): readonly { readonly name: string }[];
 }
 
@@ -204,7 +202,7 @@ export class RpcServer {
       address,
       peers: founding ?? [],
       isLeader,
-      leader: raft.leader === null ? null : (replica.publicEndpointOf(raft.leader) ?? null),
+      leader: raft.leader === null ? null : (replica.directory.publicEndpointOf(raft.leader) ?? null),
       ...(leader?.localAddress && { leaderLocalAddress: leader.localAddress }),
       ...(seenAt && { seenAt }),
       missing: replica.missingVoters().map(({ name }) => name),

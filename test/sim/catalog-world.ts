@@ -199,7 +199,12 @@ class SimulatedAgent {
   reachesAgent = (id: ReplicaId) => this.connectedAgents().includes(id);
   peers = () => this.connectedAgents().map((replica) => ({ replica, connected: true }));
   onChange = (listener: () => void) => this.#listeners.push(listener);
-  onSessionChange = this.onChange;
+  sessions = {
+    connectedAgents: this.connectedAgents,
+    connectToLearners: this.connectToLearners,
+    hasDialled: this.hasDialled,
+    onChange: this.onChange,
+  };
 
   async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
     const [peer, session] = [...this.#sessions].find(([{ id }]) => id === to) ?? [];

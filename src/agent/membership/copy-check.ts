@@ -135,7 +135,7 @@ export class CopyCheck implements AsyncDisposable {
       return;
     }
     this.#state = 'checking';
-    replica()?.hold((address) => {
+    replica()?.sessions.hold((address) => {
       if (this.#contacted.size < ASKED_MAX) this.#contacted.add(address);
       this.#worker.wake();
     });
@@ -155,7 +155,7 @@ export class CopyCheck implements AsyncDisposable {
   #pass(): void {
     this.#isStartingBehindNat = false;
     this.#state = 'passed';
-    this.#options.replica()?.release(this.#options.resources.watcher.addresses);
+    this.#options.replica()?.sessions.release(this.#options.resources.watcher.addresses);
   }
 
   async #check(signal: AbortSignal): Promise<void> {
@@ -190,7 +190,7 @@ export class CopyCheck implements AsyncDisposable {
     }
     if (found.includes('subnet')) return resources.disqualification.abort(subnetInUse(dataDir));
     const others = reports.filter(({ nodeId }) => nodeId !== self);
-    for (const { nodeId, endpoint } of others) replica()?.foundAt(nodeId, endpoint);
+    for (const { nodeId, endpoint } of others) replica()?.directory.foundAt(nodeId, endpoint);
     if (others.length > 0 || isInReach || voters.length + peers.length === 0) this.#pass();
     else {
       this.#state = 'unconfirmed';

@@ -128,8 +128,9 @@ export function leaseHolderOptions(
     nodeId,
     // A host that may be a copy announces nothing, even if it is the only voter and could.
     describe: (mayRaiseLevel) => {
-      const [{ selection }, { state, isHeld }] = [watcher, replica];
-      return isHeld
+      const { selection } = watcher;
+      const { state, sessions } = replica;
+      return sessions.isHeld
         ? null
         : describeSelf({ options, nodeId, selection, state, keys, taken, sightings, mayRaiseLevel });
     },

@@ -54,7 +54,7 @@ export class Sightings {
     const before = this.#queries;
     this.#queries = new Map();
     for (const id of witnesses) {
-      const session = replica.sessionWith(id);
+      const session = replica.sessions.with(id);
       if (session === null) continue;
       const old = before.get(id);
       this.#queries.set(id, old?.openedMs === session.openedMs ? old : this.#ask(id, session.openedMs));

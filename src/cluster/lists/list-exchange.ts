@@ -35,18 +35,7 @@ const ROLES_MS = 500;
 
 export type ExchangingReplica = Pick<
   Replica,
-  | 'id'
-  | 'state'
-  | 'raft'
-  | 'ask'
-  | 'hears'
-  | 'readBarrier'
-  | 'connectedAgents'
-  | 'connectToLearners'
-  | 'hasDialled'
-  | 'onChange'
-  | 'onSessionChange'
-  | 'listServer'
+  'id' | 'state' | 'raft' | 'ask' | 'hears' | 'readBarrier' | 'sessions' | 'onChange' | 'listServer'
 >;
 
 export interface ListExchangeOptions {
@@ -110,7 +99,7 @@ export class ListExchange {
     if (replica === this.#replica) return;
     this.#replica = replica;
     replica.listServer = (reader, request) => this.#serve(reader, request);
-    replica.onSessionChange((peer) => this.#followSession(peer));
+    replica.sessions.onChange((peer) => this.#followSession(peer));
     replica.onChange(() => this.#followLog());
     this.#followLog();
   }
@@ -194,7 +183,7 @@ export class ListExchange {
   }
 
   #followSession(peer: ReplicaId): void {
-    if (this.#replica?.connectedAgents().includes(peer)) this.#polls.get(peer)?.repeat();
+    if (this.#replica?.sessions.connectedAgents().includes(peer)) this.#polls.get(peer)?.repeat();
     this.#pollUpdater.wake();
   }
 
@@ -263,7 +252,7 @@ export class ListExchange {
   async #updatePolls(): Promise<void> {
     const replica = this.#replica;
     if (!replica?.state) return;
-    const connected = new Set(replica.connectedAgents());
+    const connected = new Set(replica.sessions.connectedAgents());
     for (const reader of this.#readers.keys()) if (!connected.has(reader)) this.#dismiss(reader);
     this.#receipts.keepOnly(connected);
 
@@ -293,7 +282,7 @@ export class ListExchange {
       return host === undefined ? [] : this.#received.sourcesOf(host);
     };
     const nowMs = performance.now();
-    replica.connectToLearners(this.#direct.update(replica, connected, sourcesOf, nowMs));
+    replica.sessions.connectToLearners(this.#direct.update(replica, connected, sourcesOf, nowMs));
     this.#pollUpdater.wake(this.#direct.nextChangeMs(nowMs) - nowMs);
   }
 

@@ -45,7 +45,7 @@ export class DirectSources {
   }
 
   update(
-    replica: Pick<Replica, 'id' | 'raft' | 'hasDialled'>,
+    replica: Pick<Replica, 'id' | 'raft' | 'sessions'>,
     connected: ReadonlySet<ReplicaId>,
     sourcesOf: (learner: ReplicaId) => readonly ReplicaId[],
     nowMs: number,
@@ -67,7 +67,7 @@ export class DirectSources {
       const isDue = (dialAtMs.get(learner) ?? Number.POSITIVE_INFINITY) <= nowMs;
       const isInUse = isMissing && sources.includes(learner);
       // The host that has opened a session ends it, because the other cannot tell whether it is still needed.
-      const staysOpen = connected.has(learner) && (isInUse || !replica.hasDialled(learner));
+      const staysOpen = connected.has(learner) && (isInUse || !replica.sessions.hasDialled(learner));
       if (isDue || staysOpen) kept.push(learner);
     }
     this.#dialAtMs = dialAtMs;

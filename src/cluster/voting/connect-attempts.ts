@@ -21,7 +21,7 @@ export interface Witness {
   readonly state: ClusterState | null;
   ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
   hears(replica: ReplicaId): boolean;
-  endpointsOf(replica: ReplicaId): readonly Endpoint[];
+  readonly directory: { endpointsOf(replica: ReplicaId): readonly Endpoint[] };
   until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined>;
 }
 
@@ -58,7 +58,12 @@ export async function tryConnect(
   const results = targets.map(async (target) => {
     const member = await replica.until(() => memberByReplica(replica.state, target), deadline(RECORD_MS));
     if (member === undefined) return [];
-    return [{ replica: target, succeeded: await respondsAt(replica.endpointsOf(target), member.publicKey) }];
+    return [
+      {
+        replica: target,
+        succeeded: await respondsAt(replica.directory.endpointsOf(target), member.publicKey),
+      },
+    ];
   });
   return { kind: 'try-connect', results: (await Promise.all(results)).flat() };
 }

@@ -160,7 +160,7 @@ function leading({
     state,
     clock: { leaderTime: async () => toClusterTime(time()) },
     hears: (peer) => connected.includes(peer),
-    endpointsOf: () => [],
+    directory: { endpointsOf: () => [] },
     until: async (find) => find(),
     nameOf: (peer) => `host-${peer}`,
     ask: async () => undefined,

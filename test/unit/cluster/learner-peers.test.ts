@@ -92,7 +92,7 @@ async function start({ wantsVoter = false, issuer = ca, ...overrides }: Setup = 
   onTestFinished(() => replica.close());
   /** The second refusal shows that the first has been handled. */
   const isRefused = async (): Promise<void> => {
-    replica.connectToLearners([OTHER]);
+    replica.sessions.connectToLearners([OTHER]);
     await vi.waitUntil(() => events.filter((event) => event === 'session-refused').length >= 2, PATIENCE_MS);
   };
   return { replica, other, endpoint, onFatal, isRefused };
@@ -116,7 +116,7 @@ test.each([
   ['count if the cluster may have promoted both hosts', null, { leader: OTHER, term: 3 }],
 ])("a learner's Raft messages %s", async (_, wantsVoter, expected) => {
   const { replica, other } = await start({ wantsVoter });
-  replica.connectToLearners([OTHER]);
+  replica.sessions.connectToLearners([OTHER]);
   await vi.waitUntil(() => replica.reachesAgent(OTHER), PATIENCE_MS);
   expect(replica.peers().map((peer) => peer.replica)).toEqual([VOTER]);
   // It is too large for a datagram, so the request arrives after it.
@@ -137,6 +137,8 @@ test.each([
     onRequest: async (caller) =>
       encodeRpc(probeAnswer({ isLeader: true, proof: proveLeadership(signer, clusterId, caller) })),
   });
-  expect(await replica.leaderSearch.addContact(endpoint, AbortSignal.timeout(PATIENCE_MS))).toBe(OTHER);
-  expect(replica.leaderSearch.found).toEqual(found);
+  expect(await replica.directory.leaderSearch.addContact(endpoint, AbortSignal.timeout(PATIENCE_MS))).toBe(
+    OTHER,
+  );
+  expect(replica.directory.leaderSearch.found).toEqual(found);
 });

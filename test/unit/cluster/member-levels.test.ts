@@ -38,7 +38,7 @@ function levelsWith(stored: readonly LevelRecord[], theirs: readonly LevelRecord
       state: cluster(3).state,
       raft: { configuration: { voters: [self, voter], outgoing: [], learners: [laptop] } },
       clusterTime: 100,
-      sessionWith: (id) => (running.has(id) ? { openedMs: 1 } : null),
+      sessions: { with: (id) => (running.has(id) ? { openedMs: 1 } : null) },
       onChange: () => undefined,
       ask: async (id, { method }) =>
         method === 'probe'

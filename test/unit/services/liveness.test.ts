@@ -20,7 +20,7 @@ function start() {
   const replica = {
     state: log.state,
     raft: { leader: null },
-    connectedAgents: () => [],
+    sessions: { connectedAgents: () => [] },
     peers: () => [],
     readBarrier: vi.fn(),
   };

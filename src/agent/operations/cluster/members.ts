@@ -149,7 +149,9 @@ export async function contactMember(
   endpoint: Endpoint,
 ): Promise<{ name: string }> {
   const where = formatAddress(endpoint.host, endpoint.port);
-  const member = parseContact(where) ? await replica.leaderSearch.addContact(endpoint, signal) : null;
+  const member = parseContact(where)
+    ? await replica.directory.leaderSearch.addContact(endpoint, signal)
+    : null;
   if (member !== null) return { name: replica.nameOf(member) };
   throw TsflannelError.of(
     'nobody-listens',

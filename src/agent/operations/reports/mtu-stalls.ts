@@ -32,7 +32,7 @@ export async function mtuStalls({
     return { member, pathMtu: path.mtu + (tunnel?.overhead(cidrFamily(subnet)) ?? 0) };
   });
   const examined = suspects.slice(0, EXAMINED_MAX).map(async ({ member: { name, replicaId }, pathMtu }) => {
-    const [endpoint] = replica.endpointsOf(replicaId);
+    const [endpoint] = replica.directory.endpointsOf(replicaId);
     const ip = parseIp(endpoint?.host ?? '');
     if (!endpoint || !ip || (await connectTo({ ip, port: endpoint.port })) !== 'answered') return [];
     const isVoter = replica.isVoter(replicaId);

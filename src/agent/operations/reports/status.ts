@@ -148,7 +148,7 @@ function raftState(replica: Replica): AgentRaftState {
     voters: configuration.voters.length,
     learners: configuration.learners.length,
     missingVoters: replica.missingVoters(),
-    udpBlocked: replica.udpBlocked(),
+    udpBlocked: replica.sessions.udpBlocked(),
     staleMs: replica.staleMs(),
   };
 }

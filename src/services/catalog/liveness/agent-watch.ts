@@ -9,7 +9,7 @@ import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { Worker } from '../../../lib/worker.ts';
 
-export type WatchingReplica = Pick<Replica, 'id' | 'state' | 'raft' | 'peers' | 'connectedAgents' | 'ask'>;
+export type WatchingReplica = Pick<Replica, 'id' | 'state' | 'raft' | 'peers' | 'sessions' | 'ask'>;
 
 const LEADER_MS = 2_000;
 const CHECK_MS = 5_000;

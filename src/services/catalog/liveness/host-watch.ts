@@ -105,7 +105,7 @@ export class HostWatch implements AsyncDisposable {
   #connectedHosts(): ReadonlySet<NodeId> {
     const replica = this.#options.replica();
     return new Set(
-      replica?.connectedAgents().flatMap((id) => memberByReplica(replica.state, id)?.nodeId ?? []),
+      replica?.sessions.connectedAgents().flatMap((id) => memberByReplica(replica.state, id)?.nodeId ?? []),
     );
   }
 

@@ -11,10 +11,8 @@ it('a waiting request for lists is repeated on the session that replaces its own
     id: 1,
     state: shopCluster(2, 9).log.state,
     raft: { configuration: { voters: [1], learners: [2] } },
-    connectedAgents: () => [2],
-    connectToLearners: vi.fn(),
+    sessions: { connectedAgents: () => [2], connectToLearners: vi.fn(), onChange: onSessionChange },
     onChange: vi.fn(),
-    onSessionChange,
     ask,
   };
   const exchange = new ListExchange({ nodeId: node(1), onChange: vi.fn(), onError: vi.fn() });

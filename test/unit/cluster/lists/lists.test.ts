@@ -203,10 +203,8 @@ test.each([
     id: 1,
     state,
     raft: { configuration: { voters, learners: [] } },
-    connectedAgents: () => [3],
-    connectToLearners: vi.fn(),
+    sessions: { connectedAgents: () => [3], connectToLearners: vi.fn(), onChange: vi.fn() },
     onChange: vi.fn(),
-    onSessionChange: vi.fn(),
     ask: async (_to: number, _request: object, signal: AbortSignal) =>
       pages.pop() ?? untilAborted(new Promise(vi.fn()), signal),
   };
