@@ -14,8 +14,10 @@ pieces=(
   'paths --project sim test/sim/paths.test.ts test/sim/endpoints.test.ts'
   'mutants --project sim test/mutants'
   'linearizability --project linearizability'
-  "docker --project docker $(find test/docker -name '*.test.ts' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name failover.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name 'ports*' ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts ! -name why.test.ts | sort | xargs)"
+  "docker --project docker $(find test/docker -name '*.test.ts' ! -name 'clustered*' ! -name compose.test.ts ! -name differential.test.ts ! -name examples.test.ts ! -name failover.test.ts ! -name guides.test.ts ! -name https.test.ts ! -name patching.test.ts ! -name podman.test.ts ! -name 'ports*' ! -name restarts.test.ts ! -name 'restricted*' ! -name traefik.test.ts ! -name why.test.ts | sort | xargs)"
   'compose --project docker test/docker/compose.test.ts test/docker/examples.test.ts'
+  'guides --project docker test/docker/guides.test.ts test/docker/https.test.ts'
+  'clustered --project docker test/docker/clustered.test.ts'
   'differential --project docker test/docker/differential.test.ts'
   'why --project docker test/docker/why.test.ts'
   'podman --project docker test/docker/podman.test.ts'
@@ -80,6 +82,7 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = docker ]; then (. deploy/prepare.sh && need_prometheus) || true; fi
   if [ "$name" = compose ]; then (. deploy/prepare.sh && need_example_root && need_traefik) || true; fi
   if [ "$name" = traefik ] || [ "$name" = vm-rented-server ]; then (. deploy/prepare.sh && need_traefik) || true; fi
+  if [ "$name" = guides ]; then (. deploy/prepare.sh && need_example_root && need_traefik && need_prometheus && need_pebble && need_debian_ssh) || true; fi
   if [ "$name" = failover ]; then (. deploy/prepare.sh && need_traefik && need_keepalived) || true; fi
   if [ "$name" = differential ]; then (. deploy/prepare.sh && need_docker_py) || true; fi
   if [ "$name" = differential ] || [ "$name" = restricted ]; then (. deploy/prepare.sh && need_traefik && need_current_compose) || true; fi

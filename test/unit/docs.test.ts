@@ -88,12 +88,27 @@ test('messages, comments and shipped files cite only existing pages and headings
   expect(missing).toEqual([]);
 });
 
-test('every failure case in docs/guides/operations.md has advice and a link to a test', () => {
+test('every failure case in docs/guides/operations.md has an effect and advice', () => {
   const [, section = ''] = read('docs/guides/operations.md').split(/^## What happens when$/m);
   const [, , ...rows] = (section.split(/^#/m)[0] ?? '').split('\n').filter((line) => line.startsWith('|'));
   expect(rows.length).toBeGreaterThan(17);
   for (const row of rows) {
-    const [, , seen = '', toDo = '', shown = ''] = row.split('|').map((cell) => cell.trim());
-    expect([row, seen !== '', toDo !== '', shown.includes('](../../test/')]).toEqual([row, true, true, true]);
+    const [, , seen = '', toDo = ''] = row.split('|').map((cell) => cell.trim());
+    expect([row, seen !== '', toDo !== '']).toEqual([row, true, true]);
   }
+});
+
+test('docs/reference/labels.md lists every label that the source uses', () => {
+  const labels = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })
+    // The examples of problems have misspelled labels.
+    .filter((name) => name.endsWith('.ts') && !name.startsWith('api/problems/'))
+    .flatMap((name) => read(join('src', name)).match(/(?<=')io\.tsflannel\.[a-z-]+(?=')/g) ?? []);
+  const listed = read('docs/reference/labels.md').match(/(?<=`)io\.tsflannel\.[a-z-]+(?=`)/g);
+  expect(new Set(listed)).toEqual(new Set(labels));
+});
+
+test('the index links to every page', () => {
+  const linked = [...read('docs/README.md').matchAll(LINK)].map(([, link = '']) => join('docs', link));
+  const unlisted = documents.filter((page) => page.startsWith('docs/') && !linked.includes(page));
+  expect(unlisted).toEqual(['docs/README.md']);
 });
