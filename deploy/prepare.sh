@@ -132,6 +132,12 @@ need_firewalld() {
 
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }
 
+# The programs of docs/guides/clustered.md. They run in the root of need_example_root, which has PostgreSQL.
+need_clustered_programs() {
+  need_example_root && releases=trixie need_unpacked /var/cache/tsflannel-clustered etcd-server etcd-client nats-server \
+    redis-server redis-tools libjemalloc2 liblzf1 libatomic1
+}
+
 # An ACME server for tests.
 need_pebble() { need_tools curl:curl openssl:openssl && releases=bookworm need_unpacked /var/cache/tsflannel-pebble pebble; }
 
