@@ -1,0 +1,174 @@
+/**
+ * Follows docs/guides/https.md with real Traefik, and with Pebble in place of Let's Encrypt. Only in the long run.
+ *
+ *     server 203.0.113.10 ── internet ── 192.0.2.10 router 192.168.1.1 ── home .50, printer .60
+ *                               └── pebble 198.51.100.2, laptop 198.51.100.7
+ *
+ * The machine's kernel may lack WireGuard, so the cluster is not encrypted, and the router forwards the VXLAN port.
+ * test/vm/rented-server.test.ts has the encrypted way.
+ */
+import { describe, expect, onTestFailed, test } from 'vitest';
+import { eventually, passes } from '../lab/eventually.ts';
+import { listen } from '../lab/firewall/sockets.ts';
+import { Home } from '../lab/home.ts';
+import type { Host } from '../lab/lab.ts';
+import { useLab } from '../lab/use-lab.ts';
+import type { DebianRoot } from '../support/debian-root.ts';
+import { bootWithCompose, codeBlock, commandLine, commands, importImage } from '../support/manual.ts';
+import { importTraefikFor, startPebble } from '../support/pebble.ts';
+
+const GUIDE = 'https.md';
+const TRAEFIK_YAML = codeBlock(GUIDE, 'name: traefik');
+const COMPOSE_TRAEFIK = 'docker compose -f traefik.yaml';
+
+/** Stands in for whoami, and responds with the visitor's address. */
+async function importWhoami(root: DebianRoot): Promise<void> {
+  const script = '/cgi-bin/index.cgi';
+  await root.shell(
+    `printf '#!/bin/busybox sh\\necho; echo $HTTP_X_FORWARDED_FOR' | install -D /dev/stdin ${script}`,
+  );
+  await importImage(root, 'traefik/whoami', [script], ['busybox', 'httpd', '-f']);
+}
+
+describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
+  let server: DebianRoot;
+  let home: DebianRoot;
+  let laptop: Host;
+  let printer: Host;
+  let rootCertificate: string;
+
+  useLab(async (lab) => {
+    const rented = await lab.l2('rented');
+    const wan = await lab.l2('wan');
+    const elsewhere = await lab.l2('elsewhere');
+    await lab.router('internet', [
+      { l2: rented, address: '203.0.113.1/24' },
+      { l2: wan, address: '192.0.2.1/24' },
+      { l2: elsewhere, address: '198.51.100.1/24' },
+    ]);
+    const house = await Home.create(lab, 'router', { wan, gateway: '192.0.2.1', publicIp: '192.0.2.10' });
+    const vps = await lab.host('server', { l2: rented, address: '203.0.113.10/24', gateway: '203.0.113.1' });
+    const nas = await house.host('home', 50);
+    await house.forward(8472, nas);
+    printer = await house.host('printer', 60);
+    const outside = { l2: elsewhere, gateway: '198.51.100.1' };
+    const pebble = await lab.host('pebble', { ...outside, address: '198.51.100.2/24' });
+    laptop = await lab.host('laptop', { ...outside, address: '198.51.100.7/24' });
+    laptop.resolvConf(`nameserver ${pebble.address}\n`);
+    rootCertificate = await startPebble(pebble, vps.address);
+
+    async function prepare(host: Host): Promise<DebianRoot> {
+      const root = await bootWithCompose(host, pebble.address);
+      await importTraefikFor(pebble, root);
+      await root.run(['tee', 'traefik.yaml'], { input: TRAEFIK_YAML });
+      return root;
+    }
+    [server, home] = await Promise.all([prepare(vps), prepare(nas)]);
+    await importWhoami(home);
+    await home.run(['tee', 'blog.yaml'], { input: codeBlock(GUIDE, 'name: blog') });
+  });
+
+  async function follow(words: string): Promise<void> {
+    let token = '';
+    for (const { host, line } of commands(GUIDE, words)) {
+      const typed = line.replace('TOKEN', token).replace(' --encryption wireguard', '');
+      const output = await (host === 'server' ? server : home).shell(`TSFLANNEL_TIMEOUT=60s ${typed}`);
+      token = /tsf1\.\S+/.exec(output)?.[0] ?? token;
+    }
+  }
+
+  function browse(from: Host, line: string): Promise<string> {
+    return from.run(['sh', '-c', `${line} --max-time 5 --noproxy '*' --cacert ${rootCertificate}`]);
+  }
+
+  /** Waits until a visitor gets the page with a valid certificate, and the application sees that visitor's address. */
+  async function expectServed(from: Host = laptop, line: string = commandLine(GUIDE, 'curl')): Promise<void> {
+    onTestFailed(async () => {
+      for (const root of [server, home]) process.stderr.write(await root.shell(`${COMPOSE_TRAEFIK} logs`));
+    });
+    expect(await eventually(line, () => browse(from, line))).toBe(`${from.address}\n`);
+  }
+
+  async function expectNoProblems(): Promise<void> {
+    for (const root of [server, home])
+      await passes(`${root.host.name} has no problem`, async () =>
+        expect(JSON.parse(await root.shell('tsflannel status --json || true')).problems).toEqual([]),
+      );
+  }
+
+  /** The names of those hosts whose port 8080 the application reaches. */
+  async function reachedByBlog(hosts: readonly Host[]): Promise<readonly string[]> {
+    const reached: string[] = [];
+    for (const { name, address } of hosts) {
+      const { code } = await home.tryRun(`docker exec blog-app-1 busybox nc -w 2 ${address} 8080`.split(' '));
+      if (code === 0) reached.push(name);
+    }
+    return reached;
+  }
+
+  test('Traefik passes the HTTP challenge, serves the application at home, and redirects HTTP', async () => {
+    await follow('tsflannel init');
+    await server.shell('tsflannel config set AllowUnencrypted=true');
+    await follow('network create');
+    await follow('blog.yaml up');
+    await expectServed();
+    const redirect = await browse(laptop, 'curl -sI http://blog.example.org/');
+    expect(redirect).toContain('Location: https://blog.example.org/');
+  });
+
+  test('the confined application is served and reaches the internet, but not the LAN or a host', async () => {
+    const hosts = [laptop, printer, home.host, server.host];
+    for (const host of hosts) await listen(host);
+    expect(await reachedByBlog(hosts)).toEqual(['laptop', 'printer', 'home', 'server']);
+    await follow('--egress internet');
+    expect(await reachedByBlog(hosts)).toEqual(['laptop']);
+    await expectServed();
+    expect(await home.shell(`! ${commandLine(GUIDE, 'tsflannel why')}`)).toMatch(
+      /--allow-to .*192.168.1.1:80/,
+    );
+    await server.shell('tsflannel why blog-app-1:80 --from traefik-traefik-1');
+    await expectNoProblems();
+  });
+
+  test('the certificate survives a new container and a reboot of the server', async () => {
+    const line = `${commandLine(GUIDE, 'curl')} --write-out '%{certs}'`;
+    const before = await browse(laptop, line);
+    expect(before).toContain('BEGIN CERTIFICATE');
+    await server.shell(`${COMPOSE_TRAEFIK} down; ${COMPOSE_TRAEFIK} up -d`);
+    await server.powerCycle();
+    await expectServed();
+    expect(await browse(laptop, line)).toBe(before);
+  });
+
+  test('a confined Traefik at home passes the challenge through forwarded ports', async () => {
+    await follow('port add');
+    await expectServed();
+    await expectNoProblems();
+  });
+
+  test('of two proxies, the one that the name does not lead to fails the HTTP challenge', async () => {
+    await server.shell(`tsflannel port rm 80 443; ${COMPOSE_TRAEFIK} up -d`);
+    await expectServed();
+    await home.shell(`${COMPOSE_TRAEFIK} down --volumes; ${COMPOSE_TRAEFIK} up -d`);
+    await passes('Pebble refuses', async () =>
+      expect(await home.shell(`${COMPOSE_TRAEFIK} logs`)).toMatch(/acme:error:.*acme-challenge/),
+    );
+  });
+
+  test('with the DNS challenge, both proxies get a certificate', async () => {
+    // Pebble's DNS server has no NS records, which Traefik's own check of the record needs.
+    const provider = `exec
+      - --certificatesResolvers.letsencrypt.acme.dnsChallenge.propagation.disableChecks=true`;
+    const lines = codeBlock(GUIDE, 'dnsChallenge').replace('cloudflare', provider);
+    for (const root of [server, home]) {
+      await root.run(['tee', 'traefik.yaml'], { input: TRAEFIK_YAML.replace(/.*httpChallenge.*\n/, lines) });
+      await root.shell(`
+        echo CF_DNS_API_TOKEN=unused >.env
+        ${COMPOSE_TRAEFIK} down --volumes
+        ${COMPOSE_TRAEFIK} up -d`);
+      const line = commandLine(GUIDE, '--resolve').replace(server.host.address, root.host.address);
+      await expectServed(root === home ? printer : laptop, line);
+    }
+    await expectNoProblems();
+  });
+});
