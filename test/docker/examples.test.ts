@@ -3,7 +3,7 @@
  * behind a router. Only in the long run.
  */
 
-import { cpSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
@@ -15,6 +15,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { runTraefik, runWebServer } from '../support/discovery.ts';
 import { ENGINES } from '../support/docker-engine.ts';
+import { commandLine, commands } from '../support/manual.ts';
 import { ALLOW_FROM, composeLabels, labelOptions } from '../support/restricted.ts';
 import { Load, request } from '../support/shop.ts';
 
@@ -46,22 +47,15 @@ useLab(async (lab) => {
 const shell = (on: string, line: string): Promise<string> =>
   host(on).shell(`export HOME=$PWD TSFLANNEL_TIMEOUT=60s; cd shop; ${line}`);
 
-/** The host and line of each command in a guide's code block, which is the first that has these words. */
-function printed(guide: string, words: string): readonly (readonly [string, string])[] {
-  const blocks = readFileSync(join(ROOT, 'docs/guides', guide), 'utf8').match(/```console\n.*?```/gs);
-  const block = blocks?.find((each) => each.includes(words));
-  if (block === undefined) throw new Error(`${guide} has no commands with "${words}"`);
-  return [...block.matchAll(/^(?:host-)?(\w+)\$ (.*)$/gm)].map(([, on = '', line = '']) => [on, line]);
-}
-
-async function follow(guide: string, words: string): Promise<void> {
-  for (const [on, line] of printed(guide, words))
-    await shell(on, line.replace('10.0.0.11', host('a').agent.host.address));
+async function follow(guide: string, words: string, directory = '~/shop'): Promise<void> {
+  for (const command of commands(guide, words)) {
+    const line = command.line.replace('10.0.0.11', host('a').agent.host.address);
+    await shell(command.host.replace('host-', ''), `cd ${directory}; ${line}`);
+  }
 }
 
 async function visit(): Promise<Visit> {
-  const [on = '', line = ''] = printed('services.md', 'curl')[0] ?? [];
-  return JSON.parse(await shell(on, line));
+  return JSON.parse(await shell('a', commandLine('services.md', 'curl')));
 }
 
 /** Waits until the API's replica on each of these hosts has responded with this version. */
@@ -95,11 +89,9 @@ test('a redeploy fails no request', async () => {
 });
 
 test('a dump that is taken on another host restores the database', async () => {
-  const [dump, restore] = printed('access.md', 'pg_restore');
-  if (dump === undefined || restore === undefined) throw new Error('access.md lacks a command');
-  await shell(...dump);
+  await shell('b', commandLine('access.md', 'postgres:17 pg_dump'));
   const next = (await visit()).visit;
-  await shell(...restore);
+  await shell('b', commandLine('access.md', 'pg_restore'));
   expect((await visit()).visit).toBe(next);
 });
 
@@ -150,11 +142,10 @@ test('Traefik serves two applications through audit, suggestion, redeploy and en
   try {
     await follow('restricted.md', '--policy audit');
     const suggest = (): Promise<string> => shell('a', 'tsflannel connections --suggest');
-    const guide = readFileSync(join(ROOT, 'docs/guides/restricted.md'), 'utf8');
-    await passes('the guide shows the suggestion', async () =>
-      expect(guide).toContain(`--suggest\n${await suggest()}`),
+    const label = { [ALLOW_FROM]: '*, blog/web:8000' };
+    await passes('the label is suggested', async () =>
+      expect(await suggest()).toContain(`${ALLOW_FROM}: "${label[ALLOW_FROM]}"`),
     );
-    const label = { [ALLOW_FROM]: /allow-from: "(.*)"/.exec(await suggest())?.[1] };
     await redeploy(label);
     expect(await suggest()).toMatch(/^No label is missing/);
     await follow('restricted.md', '--policy enforce');
@@ -178,7 +169,7 @@ test('moving a replica fails no request', async () => {
 });
 
 test('a laptop queries the database through the WireGuard gateway', async () => {
-  await follow('access.md', 'gateway.sh add');
+  await follow('access.md', 'gateway.sh add', '~/gateway');
   // A container outside the network stands for the laptop.
   const configuration = join(host('a').agent.host.directory, 'gateway/shop.conf');
   const options = `--cap-add NET_ADMIN --device /dev/net/tun --volume ${configuration}:/shop.conf`;
@@ -186,7 +177,7 @@ test('a laptop queries the database through the WireGuard gateway', async () => 
   const laptop = (line: string): Promise<string> =>
     host('b').engine.docker(['exec', 'laptop', 'sh', '-c', line]);
   await laptop(`echo 'cat >/etc/resolv.conf' | install /dev/stdin /usr/local/bin/resolvconf`);
-  const [up = '', query = ''] = printed('access.md', 'wg-quick').map(([, line]) => line);
+  const [up = '', query = ''] = commands('access.md', 'wg-quick').map(({ line }) => line);
   await laptop(up);
-  expect(await eventually('the query', () => laptop(query))).toMatch(/^ +[1-9]\d*$/m);
+  expect(await eventually('the query', () => laptop(query))).toMatch(/\([1-9]\d* rows\)/);
 });

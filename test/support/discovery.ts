@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import type { GuideHost } from './compose-guide.ts';
 import type { DockerContainer } from './docker-engine.ts';
 
-const PROMETHEUS = '/var/cache/tsflannel-prometheus/bookworm/usr/bin/prometheus';
+export const PROMETHEUS = '/var/cache/tsflannel-prometheus/bookworm/usr/bin/prometheus';
 export const TRAEFIK = process.env['TSFLANNEL_TEST_TRAEFIK'] ?? '/var/cache/tsflannel-traefik/bin/traefik';
 const LIBRARIES = ['/usr', '/lib', '/lib64'].filter(existsSync).map((path) => `--volume=${path}:${path}:ro`);
 const SOCKET = 'unix:///discovery/docker.sock';
