@@ -36,6 +36,8 @@ export const networkOptions = {
 /** A named network as the cluster records it. */
 export const networkEntry = looseObject({
   ...networkFields,
+  // Agents up to 0.4.0 leave these out.
+  ...RESTRICTIONS,
   /** The names of the hosts that have not removed the network yet. Empty unless it is being removed. */
   removingOn: array(string),
 });
@@ -63,6 +65,9 @@ export const networkStatus = looseObject({
   ...networkFields,
   ...sliceFields,
   state: oneOf(...LOCAL_NETWORK_STATES),
+  // Agents up to 0.4.0 leave these out.
+  policy: RESTRICTIONS.policy,
+  egress: RESTRICTIONS.egress,
 });
 export type NetworkStatus = Parsed<typeof networkStatus>;
 

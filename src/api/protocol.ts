@@ -23,6 +23,7 @@ import {
 } from '../lib/strict-json.ts';
 import * as answers from './answers.ts';
 import { applications } from './applications.ts';
+import { withChanged } from './changed.ts';
 import { reportedCheck } from './checks.ts';
 import { networkDetails, networkEntry, networkOptions, serviceEntry } from './networks.ts';
 import { portDetails, portExamination } from './ports.ts';
@@ -83,28 +84,43 @@ export const METHODS = {
   configHistory: { params: none, answer: localRead(array(answers.configHistoryEntry)) },
   /** Replaces the WireGuard key of this host. */
   rekey: { params: looseObject({ yes: boolean }), answer: looseObject({ publicKey: string }) },
-  leaseReserve: { params: looseObject({ subnet: cidr, node: string }), answer: answers.reservedLease },
+  leaseReserve: {
+    params: looseObject({ subnet: cidr, node: string }),
+    answer: withChanged(answers.reservedLease),
+  },
   leaseRelease: { params: looseObject({ subnet: cidr, yes: boolean }), answer: answers.releasedLease },
   /** Which hosts held `subnet` at `atMs` (Unix time in ms, by this host's clock). Null means any subnet or any time. */
   leaseHistory: {
     params: looseObject({ subnet: nullable(cidr), atMs: nullable(number) }),
     answer: localRead(array(answers.leasePeriodEntry)),
   },
-  /** A null `subnet` takes a free range from the pool. Responds when the responding hosts have the network. */
+  /**
+   * A null `subnet` takes a free range from the pool, and `ifNeeded` accepts an equal network. Responds when the
+   * responding hosts have the network.
+   */
   networkCreate: {
-    params: looseObject({ name: string, subnet: nullable(cidr), internal: boolean, ...networkOptions }),
-    answer: networkDetails,
+    params: looseObject({
+      name: string,
+      subnet: nullable(cidr),
+      internal: boolean,
+      ifNeeded: optional(boolean),
+      ...networkOptions,
+    }),
+    answer: withChanged(networkDetails),
   },
   /** Changes the options that are given. Responds when the responding hosts have applied them. */
   networkUpdate: {
     params: looseObject({ network: string, yes: optional(boolean), ...networkOptions }),
-    answer: networkDetails,
+    answer: withChanged(networkDetails),
   },
   networkList: { params: none, answer: localRead(array(networkEntry)) },
   /** `network` is a name, an id, or the start of an id. */
   networkInspect: { params: looseObject({ network: string }), answer: networkDetails },
   /** Needs `yes` if stopped containers use the network, or if the containers of a host are not known. */
-  networkRemove: { params: looseObject({ network: string, yes: boolean }), answer: networkDetails },
+  networkRemove: {
+    params: looseObject({ network: string, yes: boolean }),
+    answer: withChanged(networkDetails),
+  },
   serviceList: { params: none, answer: array(serviceEntry) },
   /** `service` is NAME or NAME.NETWORK. */
   serviceInspect: { params: looseObject({ service: string }), answer: serviceEntry },
@@ -112,7 +128,7 @@ export const METHODS = {
   /** `ports` are written as on the command line. A null `on` means all hosts. */
   portAdd: {
     params: looseObject({ ports: array(string), on: nullable(portHosts), to: portHosts }),
-    answer: array(portDetails),
+    answer: array(withChanged(portDetails)),
   },
   portList: { params: none, answer: array(portDetails) },
   portRemove: {
@@ -135,15 +151,18 @@ export const METHODS = {
     answer: answers.createdToken,
   },
   tokenList: { params: none, answer: localRead(array(answers.tokenEntry)) },
-  tokenRevoke: { params: looseObject({ id: string }), answer: looseObject({ id: string }) },
+  tokenRevoke: { params: looseObject({ id: string }), answer: withChanged(looseObject({ id: string })) },
   snapshotSave: { params: none, answer: localRead(answers.savedState) },
-  memberRole: { params: looseObject({ node: string, role: answers.memberRole }), answer: answers.roleChange },
+  memberRole: {
+    params: looseObject({ node: string, role: answers.memberRole }),
+    answer: withChanged(answers.roleChange),
+  },
   memberDrain: {
     params: looseObject({ node: nullable(string), drained: boolean }),
-    answer: answers.drainChange,
+    answer: withChanged(answers.drainChange),
   },
   memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
-  transferLeader: { params: looseObject({ node: nullable(string) }), answer: answers.newLeader },
+  transferLeader: { params: looseObject({ node: nullable(string) }), answer: withChanged(answers.newLeader) },
   /** Connects to the member at an address or DNS name, and returns that member's name. */
   contact: {
     params: looseObject({ host: string, port: tcpPort }),
@@ -152,7 +171,10 @@ export const METHODS = {
   /** Releases the lease and leaves the cluster. The agent stops after it has answered. */
   leave: { params: looseObject({ yes: boolean }), answer: answers.left },
   /** Sets the log level until the agent stops; null only reads it. */
-  logLevel: { params: looseObject({ level: nullable(logLevel) }), answer: looseObject({ level: logLevel }) },
+  logLevel: {
+    params: looseObject({ level: nullable(logLevel) }),
+    answer: withChanged(looseObject({ level: logLevel })),
+  },
   /** Checks kernel, firewall, sysctls and subnet.env now, repairs them, and answers when that is done. */
   resync: { params: none, answer: none },
   /** Answers, and then stops the agent as SIGTERM does. Routes, devices and firewall rules stay in the kernel. */

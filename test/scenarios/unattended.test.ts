@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import type { Changed } from '../../src/api/changed.ts';
 import { Agent, type InitResult } from '../lab/agent.ts';
 import { Lab } from '../lab/lab.ts';
 
@@ -62,3 +63,59 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
     expect(await b.refused(joining)).toMatchObject({ code: 'in-another-cluster', exitCode: 7 });
     expect(await a.memberNames()).toEqual(['a']);
   });
+
+if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+  test('a command that sets something reports a change, and its repetition none', async () => {
+    await using lab = await Lab.create();
+    const { a, b, file, token } = await twoHosts(lab);
+    await a.init(['--credentials', file]);
+    await b.join(token, ['10.99.1.11']);
+    const changes = async (command: string): Promise<readonly boolean[]> => {
+      const document = await a.json<Changed<object> | Changed<object>[]>([
+        ...command.split(' '),
+        '--timeout=60s',
+      ]);
+      return [document].flat().map(({ changed }) => changed);
+    };
+
+    const create = 'network create web --if-needed --policy enforce --host-access=b --allow-from /x,/y';
+    const concurrent = await Promise.all([changes(create), changes(create)]);
+    expect(concurrent.flat().sort()).toEqual([false, true]);
+    expect(await changes('network update web --allow-from /y,/x --egress all --no-share-labels')).toEqual([
+      false,
+    ]);
+    expect(await a.refused('network create web --if-needed'.split(' '))).toMatchObject({
+      exitCode: 7,
+      text: expect.stringContaining(
+        '--host-access is b, requested none; --policy is enforce, requested open',
+      ),
+    });
+    expect(await a.refused(['network', 'create', 'web'])).toMatchObject({ code: 'network-exists' });
+    const listed = [{ name: 'web', policy: 'enforce', egress: 'all' }];
+    expect(await b.json(['network', 'ls'])).toMatchObject(listed);
+    expect((await b.status()).networks).toMatchObject(listed);
+
+    await changes('port add 80 --on a --to b');
+    expect(await changes('port add 80 443 --on a --to b')).toEqual([false, true]);
+    expect(await changes('member transfer-leader a')).toEqual([false]);
+    const { id } = await a.json<{ id: string }>(['token', 'create']);
+    for (const command of [
+      'network update web --share-labels traefik',
+      'network update web --no-host-access',
+      'network update web --policy open --egress audit',
+      'port add 80:8080 --on a --to b',
+      'port add 443 --on all --to b',
+      'config set NetworkPool=10.128.0.0/9',
+      'config rollback 1',
+      'lease reserve 10.5.77.0/24 b',
+      `token rm ${id}`,
+      'member drain b',
+      'member resume b',
+      'member promote b',
+      'member demote b',
+      'log-level debug',
+      'down',
+      'down --purge --yes',
+    ])
+      expect.soft([await changes(command), await changes(command)], command).toEqual([[true], [false]]);
+  }, 400_000);

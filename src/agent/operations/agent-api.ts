@@ -5,7 +5,7 @@
  */
 
 import type { LocalRead, SavedState } from '../../api/answers.ts';
-import type { AgentApi, Call } from '../../api/protocol.ts';
+import type { AgentApi, Answer, Call } from '../../api/protocol.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
@@ -115,7 +115,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
       stopAfterAnswer(agent);
       return left;
     },
-    logLevel: async ({ level }) => ({ level: setLogLevel(agent.log, level) }),
+    logLevel: async ({ level }) => setLogLevel(agent.log, level),
     resync: async () => {
       await agent.dataPlane.resync();
       return {};
@@ -136,15 +136,16 @@ function stopAfterAnswer(agent: RunningAgent): void {
 }
 
 /** Sets the log level unless `level` is null, and returns the level in force. */
-function setLogLevel(log: ProcessLog, level: LogLevel | null): LogLevel {
-  if (level === null || level === log.level) return log.level;
+function setLogLevel(log: ProcessLog, level: LogLevel | null): Answer<'logLevel'> {
+  if (level === null) return { level: log.level };
+  if (level === log.level) return { level, changed: false };
   // The change is logged at whichever of the old and new level still shows it.
   const isQuiet = level === 'error' || level === 'warn';
   const tell = (): void => log.info('log-level-changed', `The log level is now ${level}.`, { level });
   if (isQuiet) tell();
   log.level = level;
   if (!isQuiet) tell();
-  return level;
+  return { level, changed: true };
 }
 
 /**

@@ -77,7 +77,10 @@ export const rekey: CommandSpec = {
   options: [{ ...YES, help: 'even if some agents are unreachable' }],
   examples: ['tsflannel rekey'],
   async run(context) {
-    const document = await context.ask('rekey', { yes: context.flags.isOn(YES) });
-    context.output.report({ document, text: `the new public key is ${document.publicKey}` });
+    const key = await context.ask('rekey', { yes: context.flags.isOn(YES) });
+    context.output.report({
+      document: { ...key, changed: true },
+      text: `the new public key is ${key.publicKey}`,
+    });
   },
 };

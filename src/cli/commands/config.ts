@@ -191,13 +191,14 @@ async function change(
   const affected = config === null ? [] : await disconnectedBy(context, config);
   await confirmDisconnect(context, affected);
   const before = config === null || affected.length > 0 ? [] : await statusesBefore(context, config);
-  const changed = await apply();
+  const result = await apply();
   const lost = await awaitPaths(context, before);
-  const undo = `tsflannel config rollback ${changed.revision - 1}${context.flags.isOn(YES) ? ' --yes' : ''}`;
-  const cutOff = changed.changes.length === 0 ? [] : affected;
+  const undo = `tsflannel config rollback ${result.revision - 1}${context.flags.isOn(YES) ? ' --yes' : ''}`;
+  const changed = result.changes.length > 0;
+  const cutOff = changed ? affected : [];
   context.output.report({
-    document: { ...changed, cutOff, ...(lost && { unreachable: lost }) },
-    text: [changedText(changed), ...notes, ...disconnectNotice(cutOff)].join('\n'),
+    document: { ...result, changed, cutOff, ...(lost && { unreachable: lost }) },
+    text: [changedText(result), ...notes, ...disconnectNotice(cutOff)].join('\n'),
     ...(lost && { warning: lostPathsText(lost, undo) }),
   });
 }

@@ -32,11 +32,13 @@ export const down: CommandSpec = {
     const stillMember = purge ? await stillMemberWarning(context) : [];
     if (purge) await context.confirm([purgeWarning(context), ...warnings, ...stillMember].join(' '));
     else if (warnings.length > 0) await context.confirmAtTerminal(warnings.join(' '));
+    const wasRunning = (await agentPid(context.directories.runDir)) !== null;
     await stopAgent(context, { disable: purge });
     const { removed, stays } = await tearDown(context, { purge });
+    const changed = wasRunning || removed.length > 0;
     const text = `removed ${removed.length === 0 ? 'nothing' : removed.join(', ')}`;
     context.output.report({
-      document: { removed, stays, cutOff, ...(effects.length > 0 && { effects }) },
+      document: { removed, stays, cutOff, changed, ...(effects.length > 0 && { effects }) },
       text: [text, ...disconnectNotice(cutOff), ...effects, ...stillMember, ...stays].join('\n'),
     });
   },
@@ -69,7 +71,7 @@ export const leave: CommandSpec = {
     const { removed, stays } = await tearDown(context, { purge: false });
     const text = `${left.node.name} has left${left.subnet === null ? '' : ` and released ${left.subnet}`}`;
     context.output.report({
-      document: { ...left, removed, stays, cutOff, ...(effects.length > 0 && { effects }) },
+      document: { ...left, removed, stays, cutOff, changed: true, ...(effects.length > 0 && { effects }) },
       text: [text, ...disconnectNotice(cutOff), ...effects, ...stays].join('\n'),
     });
   },

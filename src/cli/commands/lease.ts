@@ -112,7 +112,7 @@ const release: CommandSpec = {
     const released = await context.ask('leaseRelease', { subnet, yes });
     const cutOff = released.lease === null ? [] : affected;
     context.output.report({
-      document: { ...released, cutOff },
+      document: { ...released, cutOff, changed: true },
       text: [releasedText(released), ...disconnectNotice(cutOff)].join('\n'),
     });
   },

@@ -81,7 +81,7 @@ const remove: CommandSpec = {
       ...disconnectNotice(cutOff),
       `${peer === undefined ? 'If it still runs, ' : ''}"tsflannel leave" on ${removed.node.name} cleans it up.`,
     ].join('\n');
-    context.output.report({ document: { ...removed, cutOff }, text });
+    context.output.report({ document: { ...removed, cutOff, changed: true }, text });
   },
 };
 

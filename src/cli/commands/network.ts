@@ -1,6 +1,7 @@
 /** `network ...`: creates, updates, lists, inspects and removes named networks. Arguments and aliases follow `docker network`. */
 
 import type { NetworkDetails, NetworkEntry, NetworkHost } from '../../api/networks.ts';
+import type { Answer, Params } from '../../api/protocol.ts';
 import { labelPrefixes, networkNameError } from '../../cluster/state/networks/named-network.ts';
 import { LABEL_PREFIXES_MAX, NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN } from '../../config/limits.ts';
 import { containerRangeText, parseContainerRange } from '../../config/network-pool.ts';
@@ -61,16 +62,18 @@ const SHARE_LABELS: OptionSpec<readonly string[]> = {
     return unlessMalformed(() => labelPrefixes([...new Set(prefixes)]));
   },
 };
+const IF_NEEDED = switchOption('if-needed', 'succeed if the network already exists with these options');
 const QUIET = { ...switchOption('quiet', 'print only the ids'), short: 'q' };
 const FORCE = { ...switchOption('force', 'do not fail if a network does not exist'), short: 'f' };
 
 const create: CommandSpec = {
   usage: 'create <name>',
   summary: 'create an isolated network that spans all hosts',
-  options: [SUBNET, INTERNAL, HOST_ACCESS, SHARE_LABELS, ...RESTRICTION_OPTIONS],
+  options: [SUBNET, INTERNAL, HOST_ACCESS, SHARE_LABELS, ...RESTRICTION_OPTIONS, IF_NEEDED],
   examples: [
     'tsflannel network create shop',
     'tsflannel network create --internal --subnet 10.200.0.0/20 backend',
+    'tsflannel network create web --policy enforce --if-needed',
   ],
   async run(context, [name = '']) {
     const { flags, output } = context;
@@ -78,18 +81,36 @@ const create: CommandSpec = {
     if (invalid !== null) throw new TsflannelError(invalid);
     const params = { name, subnet: flags.get(SUBNET) ?? null, internal: flags.isOn(INTERNAL) };
     const options = optionsOf(context);
-    const created = await context.ask('networkCreate', { ...params, ...options });
+    const created = await requestCreation(context, { ...params, ...options });
     checkOptions(options, created);
     const ready = created.hosts.filter(({ state }) => state === 'ready').length;
+    const outcome = created.changed ? `Created network ${name}` : `Network ${name} already exists`;
     output.report({
       document: created,
       text:
-        `Created network ${name} (${created.subnet}), ready on ${ready} of ${count(created.hosts.length, 'host')}.\n` +
+        `${outcome} (${created.subnet}), ready on ${ready} of ${count(created.hosts.length, 'host')}.\n` +
         `Use it with "docker run --network ${name}", or in Compose with "external: true".`,
     });
     remark(context, [...hostRemarks(created, 'ready', `Network ${name} is not ready`), ...created.notices]);
   },
 };
+
+/** An agent up to 0.4.0 ignores `ifNeeded`: it creates the network, or fails. */
+async function requestCreation(
+  context: Context,
+  params: Params<'networkCreate'>,
+): Promise<Answer<'networkCreate'>> {
+  const ifNeeded = context.flags.isOn(IF_NEEDED);
+  try {
+    const created = await context.ask('networkCreate', { ...params, ifNeeded });
+    return { ...created, changed: created.changed ?? true };
+  } catch (error) {
+    const exists = error instanceof TsflannelError && error.refusal.code === 'network-exists';
+    if (!ifNeeded || !exists) throw error;
+    const fix = 'The running agent is too old for --if-needed. Restart it, then run the command again.';
+    throw new TsflannelError({ ...error.refusal, fix });
+  }
+}
 
 type NetworkOptions = Pick<NetworkDetails, 'hostAccess' | 'shareLabels'> & Restrictions;
 
@@ -140,7 +161,9 @@ const update: CommandSpec = {
     const labels = updated.shareLabels?.length ? ` Shared labels: ${updated.shareLabels.join(', ')}.` : '';
     const isRestricting = hasRestrictions(options);
     const limits = isRestricting ? `\nPolicy: ${policyText(updated)}. Egress: ${egressText(updated)}.` : '';
-    const text = `Updated network ${updated.name}. Host access: ${hostAccessText(updated)}.${labels}${limits}`;
+    const outcome =
+      updated.changed === false ? `Network ${updated.name} is unchanged` : `Updated network ${updated.name}`;
+    const text = `${outcome}. Host access: ${hostAccessText(updated)}.${labels}${limits}`;
     const findings = isRestricting ? findingSections(updated) : [];
     context.output.report({ document: updated, text: [text, ...findings].join('\n\n') });
     // These options need no Docker.
@@ -169,14 +192,16 @@ const list: CommandSpec = {
 };
 
 function networkTable(all: readonly NetworkEntry[]): string {
-  const rows = all.map(({ id, name, subnet, internal, removingOn }) => [
+  const rows = all.map(({ id, name, subnet, internal, removingOn, policy, egress }) => [
     id,
     name,
     subnet,
     internal ? 'yes' : 'no',
     removingOn.length === 0 ? 'active' : `removing on ${shortList(removingOn, 3)}`,
+    policy ?? 'unknown',
+    egress ?? 'unknown',
   ]);
-  return table(['NETWORK ID', 'NAME', 'SUBNET', 'INTERNAL', 'STATE'], rows);
+  return table(['NETWORK ID', 'NAME', 'SUBNET', 'INTERNAL', 'STATE', 'POLICY', 'EGRESS'], rows);
 }
 
 const inspect: CommandSpec = {

@@ -86,7 +86,7 @@ const remove: CommandSpec = {
   async run(context, ports) {
     parseMappings(ports);
     const result = await context.ask('portRemove', { ports }, context.timeoutMs(DEFAULT_WAIT_MS));
-    context.output.report({ document: result, text: result.removed.join('\n') });
+    context.output.report({ document: { ...result, changed: true }, text: result.removed.join('\n') });
     if (result.unconfirmed.length > 0)
       context.output.remark(
         `Not confirmed by ${shortList(result.unconfirmed)}. A host keeps its rules until its agent has the change.`,

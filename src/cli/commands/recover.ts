@@ -125,7 +125,7 @@ export async function newEpochReport(context: Context, newEpoch: NewEpoch, note:
     'On every other host that stays in the cluster, stop the agent and run',
   ].join('\n');
   return {
-    document: newEpoch,
+    document: { ...newEpoch, changed: true },
     text: pastable(
       `${details}\n\n${next}\n\n  ${await joinLineLikeThisHost(context, joinCommand)}\n`,
       context,

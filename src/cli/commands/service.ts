@@ -69,7 +69,10 @@ const remove: CommandSpec = {
   options: [{ ...YES, help: 'remove despite hosts whose containers are not known' }],
   run: (context, references) =>
     forEach(context, references, {
-      call: (service) => context.ask('serviceRemove', { service, yes: context.flags.isOn(YES) }),
+      async call(service) {
+        const removed = await context.ask('serviceRemove', { service, yes: context.flags.isOn(YES) });
+        return { ...removed, changed: true };
+      },
       text: qualifiedNames,
     }),
 };

@@ -6,12 +6,13 @@ import { existsSync } from 'node:fs';
 import { readFile, rm, stat } from 'node:fs/promises';
 import { createRequire } from 'node:module';
 import { dirname, join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { EXIT, systemReason, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
-import { installHostFiles, removeHostFiles } from '../service/host-files.ts';
+import { hostFilePaths, installHostFiles, readIfPresent, removeHostFiles } from '../service/host-files.ts';
 import { isUnedited, unitText } from '../service/unit-text.ts';
 import { agentPid } from '../start/run-directory.ts';
 
@@ -31,6 +32,7 @@ export const install: CommandSpec = {
     const node = process.execPath;
     const program = packagePath('dist/src/main.js');
     requireVisible(node, program);
+    const before = await readInstalledFiles();
     process.umask(0o022); // other programs read the new directories without being root
     await writeFileAtomic(UNIT_FILE, unitText(shipped, node, program), {
       mode: 0o644,
@@ -49,9 +51,10 @@ export const install: CommandSpec = {
     });
     await services.reload();
     const restarted = await services.restartIfRunning();
+    const changed = restarted || !isDeepStrictEqual(before, await readInstalledFiles());
     const next = restarted ? 'Restarted the agent.' : await nextStep();
     output.report({
-      document: { unit: UNIT_FILE, node, program, restarted, notes },
+      document: { unit: UNIT_FILE, node, program, restarted, notes, changed },
       text: [`Installed ${UNIT_FILE}.`, ...notes, next].join('\n'),
     });
   },
@@ -63,21 +66,29 @@ export const uninstall: CommandSpec = {
   summary: 'stop and remove the systemd unit; the host keeps its keys, subnet and routes',
   async run({ output, services }) {
     await requireOwnUnit();
+    const before = await readInstalledFiles();
     const removed = existsSync(UNIT_FILE);
     if (await services.hasUnit()) await services.disableAndStop();
     await rm(UNIT_FILE, { force: true });
     const notes = [...(await removeHostFiles(packagePath('deploy/host')))];
     await services.reload();
+    const changed = !isDeepStrictEqual(before, await readInstalledFiles());
     if (isMember())
       notes.push(
         `This host is still a cluster member: its keys stay in ${DEFAULT_DATA_DIR}, and its routes until the next boot.`,
       );
     output.report({
-      document: { unit: UNIT_FILE, removed, notes },
+      document: { unit: UNIT_FILE, removed, notes, changed },
       text: [removed ? `Removed ${UNIT_FILE}.` : 'The service is not installed.', ...notes].join('\n'),
     });
   },
 };
+
+/** The texts of the unit and of the files for other programs; undefined for those that are missing. */
+async function readInstalledFiles(): Promise<readonly (string | undefined)[]> {
+  const paths = [UNIT_FILE, ...(await hostFilePaths(packagePath('deploy/host')))];
+  return await Promise.all(paths.map(readIfPresent));
+}
 
 function packagePath(path: string): string {
   return join(dirname(createRequire(import.meta.url).resolve('tsflannel/package.json')), path);

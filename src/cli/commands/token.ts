@@ -44,7 +44,7 @@ const create: CommandSpec = {
     const joinCommand = warning === null ? created.joinCommand : `${created.joinCommand} --learner`;
     const line = await joinLineLikeThisHost(context, joinCommand);
     context.output.report({
-      document: { ...created, joinCommand },
+      document: { ...created, joinCommand, changed: true },
       text: pastable(createdText(created, line), context),
     });
     if (warning !== null) context.output.remark(warning);
@@ -98,7 +98,7 @@ const generate: CommandSpec = {
     const { writeNewCredentials } = await import('../setup/credentials.ts');
     const { token, grant } = await writeNewCredentials(file, { role, binding, ttlMs, usesMax: uses });
     context.output.report({
-      document: { id: grant.id, role, binding, ttlMs, uses, token, file },
+      document: { id: grant.id, role, binding, ttlMs, uses, token, file, changed: true },
       text: token,
     });
     if (context.output.isTerminal && !context.output.json)

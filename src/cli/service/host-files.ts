@@ -44,6 +44,12 @@ export async function removeHostFiles(shipped: string): Promise<readonly string[
   return notes;
 }
 
+/** The paths of all files that installing or removing may change. */
+export async function hostFilePaths(shipped: string): Promise<readonly string[]> {
+  const files = await hostFiles(shipped);
+  return [...files.keys(), NETWORKD_DROP_IN];
+}
+
 /** Returns a note if the file was there. */
 async function removeNetworkdDropIn(): Promise<readonly string[]> {
   const found = await readIfPresent(NETWORKD_DROP_IN);
@@ -81,6 +87,6 @@ async function filesBelow(directory: string): Promise<readonly string[]> {
     .map(({ parentPath, name }) => join(parentPath, name));
 }
 
-async function readIfPresent(path: string): Promise<string | undefined> {
+export async function readIfPresent(path: string): Promise<string | undefined> {
   return existsSync(path) ? await readFile(path, 'utf8') : undefined;
 }

@@ -145,7 +145,7 @@ async function conclude(
       {},
       document,
       docker && { docker: { applied: docker.applied, changed: docker.changed } },
-      flags.isOn(IF_NEEDED) && { changed: started || docker?.changed === true },
+      { changed: started || docker?.changed === true },
     ),
     text: paragraphs.join('\n\n'),
     warning,

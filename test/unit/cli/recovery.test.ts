@@ -111,7 +111,7 @@ Recover on the host with the highest last term, then the highest last index.
     });
     const options = { dataDir: path('data'), runDir: path('run'), discardUncommitted: false };
     expect(recovery.recover).toHaveBeenCalledExactlyOnceWith(options);
-    expect(await json(`${RECOVER} --yes`)).toEqual(made);
+    expect(await json(`${RECOVER} --yes`)).toEqual({ ...made, changed: true });
   });
 
   test('applies --discard-uncommitted to the inspection, the prompt and the recovery', async () => {
@@ -246,7 +246,7 @@ describe('snapshot restore', () => {
 
   test('on a non-member needs no --yes, and passes on the verified snapshot and the agent options', async () => {
     writeSnapshot();
-    expect(await json(snapshot('restore', '--name', 'other'))).toEqual(made);
+    expect(await json(snapshot('restore', '--name', 'other'))).toEqual({ ...made, changed: true });
     expect(recovery.restore.mock.calls).toMatchObject([
       [{ dataDir: path('data'), flags: { name: ['other'] }, snapshot: { state: sample.state } }],
     ]);

@@ -74,6 +74,7 @@ Next, create the Docker network on this host:
     const { node, lease } = ready;
     const { token: secret, joinCommand, clusterId } = initReady;
     expect(await json('init')).toEqual({
+      changed: true,
       clusterId,
       token: secret,
       joinCommand,
@@ -259,7 +260,7 @@ describe('join', () => {
     const two = await run([...both.slice(0, -1), '10.2.5.0/24,10.2.6.0/24']);
     expect([two.code, two.stderr]).toEqual([2, expect.stringContaining('one of each family')]);
     const { node, lease } = ready;
-    expect(await json(['join', token, '10.0.0.1'])).toEqual({ node, lease });
+    expect(await json(['join', token, '10.0.0.1'])).toEqual({ node, lease, changed: true });
   });
 
   test('reads the token from standard input, a file or the environment', async () => {

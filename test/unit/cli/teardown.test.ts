@@ -43,6 +43,7 @@ describe('down', () => {
       [{ purge: false, runDir: path('run'), dataDir: path('data') }],
     ]);
     expect(await json('down')).toEqual({
+      changed: true,
       removed: ['2 routes', 'device flannel.1'],
       stays: ['The guard stays.'],
       cutOff: [],

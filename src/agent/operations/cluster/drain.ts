@@ -2,6 +2,7 @@
 import type { ReplicaId } from '../../../../raft/index.ts';
 import type { DrainChange } from '../../../api/answers.ts';
 import type { Container } from '../../../api/applications.ts';
+import type { Changed } from '../../../api/changed.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
@@ -34,7 +35,7 @@ export async function setDrained(
   operation: Operation,
   node: string | null,
   drained: boolean,
-): Promise<DrainChange> {
+): Promise<Changed<DrainChange>> {
   const { agent, replica } = operation;
   const { member } = await findMember(operation, node ?? agent.nodeId);
   const { nodeId } = member;
@@ -51,6 +52,7 @@ export async function setDrained(
     unconfirmed: unconfirmed.map((host) => nodeRef(replica, host.nodeId)),
     ...(drained ? await drainFindings(operation, member, state) : ofResume),
     neededForQuorum: drained && isNeededForQuorum(replica, member),
+    changed: drained !== (member.drained ?? false),
   };
 }
 

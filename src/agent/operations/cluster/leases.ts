@@ -4,6 +4,7 @@
  */
 
 import type { LeaseEntry, LeasePeriodEntry, ReleasedLease, ReservedLease } from '../../../api/answers.ts';
+import type { Changed } from '../../../api/changed.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import { periodsAt, periodsOver } from '../../../cluster/state/history.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
@@ -69,13 +70,18 @@ function reservedEntry(replica: Replica, state: ClusterState, subnet: Cidr, node
 }
 
 /** Reserves a subnet for the next time that the host needs a lease. The host keeps its current lease. */
-export async function reserveLease(operation: Operation, subnet: Cidr, node: string): Promise<ReservedLease> {
+export async function reserveLease(
+  operation: Operation,
+  subnet: Cidr,
+  node: string,
+): Promise<Changed<ReservedLease>> {
   const { state, member } = await findMember(operation, node);
   const { nodeId, name } = member;
-  await change(operation, { kind: 'reserve', subnet, nodeId }, 'reserved');
+  const changed = state.reservations.get(subnet) !== nodeId;
+  if (changed) await change(operation, { kind: 'reserve', subnet, nodeId }, 'reserved');
   const own = ownLease(state, nodeId);
   const holds = own === undefined ? null : subnetOf(own, cidrFamily(subnet));
-  return { subnet, node: { id: nodeId, name }, holds };
+  return { subnet, node: { id: nodeId, name }, holds, changed };
 }
 
 /**

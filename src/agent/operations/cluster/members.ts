@@ -12,6 +12,7 @@ import type {
   RemovedMember,
   RoleChange,
 } from '../../../api/answers.ts';
+import type { Changed } from '../../../api/changed.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import { leaseKey } from '../../../cluster/state/leases/lease.ts';
@@ -65,10 +66,15 @@ function publicAddresses(
  * Records whether the member should vote, and waits until it has that role. Does not wait if the change also needs
  * another host to join or change its role, because the number of voters stays odd, or if the voters cannot connect to it.
  */
-export async function changeRole(operation: Operation, node: string, role: MemberRole): Promise<RoleChange> {
+export async function changeRole(
+  operation: Operation,
+  node: string,
+  role: MemberRole,
+): Promise<Changed<RoleChange>> {
   const { replica } = operation;
   const { state, member } = await findMember(operation, node);
   const { voters } = replica.raft.configuration;
+  const roleBefore = roleOf(replica, member);
   const wantsVoter = role === 'voter';
   const blocked = await learnersWithClosedPorts(replica, state, member);
   const prospect = roleProspect({ state, voters, target: member, wantsVoter, blocked });
@@ -81,6 +87,7 @@ export async function changeRole(operation: Operation, node: string, role: Membe
     node: refOf(member),
     role: reached ? role : roleOf(replica, member),
     pending: prospect.kind === 'waits' ? prospect.text : null,
+    changed: member.wantsVoter !== wantsVoter || (reached && roleBefore !== role),
   };
 }
 
@@ -97,12 +104,16 @@ export async function removeMember(operation: Operation, node: string, yes: bool
 }
 
 /** Makes another voter the leader. With a null `node` the leader chooses which one. */
-export async function transferLeader(operation: Operation, node: string | null): Promise<NewLeader> {
+export async function transferLeader(operation: Operation, node: string | null): Promise<Changed<NewLeader>> {
   const { replica, signal } = operation;
   const target = node === null ? null : (await findMember(operation, node)).member;
+  const leaderBefore = replica.raft.leader;
   const leader = await replica.transferLeadership(target?.replicaId ?? null, signal);
   const member = memberByReplica(localState(replica), leader);
-  return { leader: member === undefined ? { id: '', name: `replica ${leader}` } : refOf(member) };
+  return {
+    leader: member === undefined ? { id: '', name: `replica ${leader}` } : refOf(member),
+    changed: leader !== leaderBefore,
+  };
 }
 
 /** Waits until the member has this role. False if the call times out first. */

@@ -1,6 +1,7 @@
 /** `token create`, `token ls` and `token rm`. */
 
 import type { CreatedToken, TokenEntry } from '../../../api/answers.ts';
+import type { Changed } from '../../../api/changed.ts';
 import type { TokenCreateParams } from '../../../api/protocol.ts';
 import { joinLine, newToken } from '../../../cluster/admission/token.ts';
 import type { Replica } from '../../../cluster/replica.ts';
@@ -8,7 +9,14 @@ import { BINDING_LEVEL, checkToken, isBinding, type Token } from '../../../clust
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { controlAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import { change, localState, type Operation, type RunningAgent, wallClock } from '../operation.ts';
+import {
+  change,
+  localState,
+  newestState,
+  type Operation,
+  type RunningAgent,
+  wallClock,
+} from '../operation.ts';
 
 export async function createToken(
   operation: Operation,
@@ -37,9 +45,10 @@ async function olderVoters(replica: Replica): Promise<readonly string[]> {
     .filter((name) => older.has(name));
 }
 
-export async function revokeToken(operation: Operation, id: string): Promise<{ id: string }> {
+export async function revokeToken(operation: Operation, id: string): Promise<Changed<{ id: string }>> {
+  const { tokens } = await newestState(operation);
   await change(operation, { kind: 'token-revoke', tokenId: id }, 'token-revoked');
-  return { id };
+  return { id, changed: !tokens.get(id)?.revoked };
 }
 
 /** The command by which another host joins through this one, whose record may still have an earlier address. */

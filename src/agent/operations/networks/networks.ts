@@ -5,6 +5,7 @@
 
 import { randomBytes } from 'node:crypto';
 import { setTimeout } from 'node:timers/promises';
+import type { Changed } from '../../../api/changed.ts';
 import {
   internalDnsNotice,
   type NetworkDetails,
@@ -14,7 +15,7 @@ import {
 import type { Params } from '../../../api/protocol.ts';
 import type { Replica } from '../../../cluster/replica.ts';
 import { memberToChange } from '../../../cluster/state/members/member-match.ts';
-import { toNodeId } from '../../../cluster/state/members/node-id.ts';
+import { type NodeId, toNodeId } from '../../../cluster/state/members/node-id.ts';
 import {
   hasOptions,
   isNetworkRange,
@@ -41,6 +42,7 @@ import { change, localState, newestState, nodeRef, type Operation } from '../ope
 import { queryNetworkHost, queryRangesInUse } from '../queries/network-queries.ts';
 import { queryAll } from '../queries/query-host.ts';
 import { listServices } from '../reports/services.ts';
+import { differenceError, isSameValue } from './differences.ts';
 import { exceptionError, reopeningNotices } from './egress.ts';
 import type { RangeInUse } from './network-ranges.ts';
 import {
@@ -80,6 +82,40 @@ export async function inspectNetwork(operation: Operation, reference: string): P
  */
 export async function createNetwork(
   operation: Operation,
+  params: Params<'networkCreate'>,
+): Promise<Changed<NetworkDetails>> {
+  try {
+    return { ...(await createNewNetwork(operation, params)), changed: true };
+  } catch (error) {
+    const isConflict = error instanceof TsflannelError && error.refusal.exitCode === EXIT.conflict;
+    if (!params.ifNeeded || !isConflict) throw error;
+    // Looking only now also finds a network that another host has created at the same time.
+    const state = await newestState(operation);
+    const existing = state.networks.find((network) => network.name === params.name && !isRemoved(network));
+    if (existing === undefined) throw error;
+    requireEqual(operation, state, existing, params);
+    return { ...(await awaitNetwork(operation, state, existing)), changed: false };
+  }
+}
+
+/** Without `subnet`, any range will do. */
+function requireEqual(
+  { replica }: Operation,
+  state: ClusterState,
+  existing: NamedNetwork,
+  params: Params<'networkCreate'>,
+): void {
+  const present = { ...existing, hostAccess: hostAccessNames(replica, existing) };
+  const requested = {
+    ...params,
+    range: params.subnet ?? existing.range,
+    hostAccess: hostAccessNames(replica, optionsOf(state, params)),
+  };
+  refuse(differenceError(present, requested));
+}
+
+async function createNewNetwork(
+  operation: Operation,
   { name, subnet, internal, ...wanted }: Params<'networkCreate'>,
 ): Promise<NetworkDetails> {
   refuse(networkNameError(name));
@@ -109,19 +145,27 @@ export async function createNetwork(
       if (!(error instanceof TsflannelError) || error.refusal.code !== 'network-range-in-use') throw error;
     });
     state = await newestState(operation);
-    if (created === undefined) continue;
-    const applied = hasRestrictions(options) ? state.index : undefined;
-    const hosts = await stateOnHosts(operation, state, created.network, isPending, applied);
-    checkNetworkRules(name, hosts);
-    return detailsOf(operation, state, created.network, hosts);
+    if (created !== undefined) return await awaitNetwork(operation, state, created.network);
   }
+}
+
+/** Waits until the responding hosts have set up a network. Throws TsflannelError if one refuses its rules. */
+async function awaitNetwork(
+  operation: Operation,
+  state: ClusterState,
+  network: NamedNetwork,
+): Promise<NetworkDetails> {
+  const applied = hasRestrictions(network) ? state.index : undefined;
+  const hosts = await stateOnHosts(operation, state, network, isPending, applied);
+  checkNetworkRules(network.name, hosts);
+  return detailsOf(operation, state, network, hosts);
 }
 
 /** Throws TsflannelError (exit 1) for an unknown network or host, or restrictions that a host cannot apply. */
 export async function updateNetwork(
   operation: Operation,
   params: Params<'networkUpdate'>,
-): Promise<NetworkDetails> {
+): Promise<Changed<NetworkDetails>> {
   const before = await newestState(operation);
   const found = findNetwork(before, params.network);
   if (isRemoved(found)) throw new TsflannelError(noSuchNetwork(params.network));
@@ -136,7 +180,11 @@ export async function updateNetwork(
   const updated = await applyOptions(operation, found, options, isPending);
   if (hasRestrictions(params))
     refuse(unappliedError(`Network ${found.name} was updated, but`, updated.hosts));
-  return { ...updated, notices: [...reopeningNotices(found, options), ...updated.notices] };
+  return {
+    ...updated,
+    notices: [...reopeningNotices(found, options), ...updated.notices],
+    changed: hasOptions(options),
+  };
 }
 
 /** Whether a host has missed a query although its agent is connected. */
@@ -158,21 +206,36 @@ async function applyOptions(
   return detailsOf(operation, state, network, hosts);
 }
 
-/** The options for the log. Switching off what was never on is left out, so that it raises no feature level. */
+/** The options for the log. Those that change nothing are left out, so that a default raises no feature level. */
 function optionsOf(
   state: ClusterState,
   { hostAccess, shareLabels }: Omit<Params<'networkUpdate'>, 'network'>,
-  before?: NamedNetwork,
+  before: NamedNetworkOptions = {},
 ): NamedNetworkOptions {
-  const labels = shareLabels && (shareLabels.length > 0 || before?.shareLabels) ? { shareLabels } : {};
-  if (!hostAccess || (hostAccess.length === 0 && before?.hostAccess === undefined)) return labels;
-  if (hostAccess === 'all') return { ...labels, hostAccess };
+  const hosts = hostAccess && hostAccessIds(state, hostAccess);
+  const hasNewHosts = hosts !== undefined && !isSameValue(hosts, before.hostAccess ?? []);
+  const hasNewLabels = shareLabels !== undefined && !isSameValue(shareLabels, before.shareLabels ?? []);
+  return { ...(hasNewLabels && { shareLabels }), ...(hasNewHosts && { hostAccess: hosts }) };
+}
+
+function hostAccessIds(
+  state: ClusterState,
+  hostAccess: 'all' | readonly string[],
+): 'all' | readonly NodeId[] {
+  if (hostAccess === 'all') return hostAccess;
   if (hostAccess.length > HOST_ACCESS_HOSTS_MAX) {
     const text = `Host access can be limited to at most ${HOST_ACCESS_HOSTS_MAX} hosts.`;
     refuse(userError('usage', EXIT.usage, text, 'Use --host-access without a list for all hosts.'));
   }
   const hosts = hostAccess.map((host) => orThrow(memberToChange(state, host)).member.nodeId);
-  return { ...labels, hostAccess: [...new Set(hosts)].sort() };
+  return [...new Set(hosts)].sort();
+}
+
+function hostAccessNames(
+  replica: Replica,
+  { hostAccess = [] }: NamedNetworkOptions,
+): 'all' | readonly string[] {
+  return hostAccess === 'all' ? 'all' : hostAccess.map((host) => nodeRef(replica, host).name).sort();
 }
 
 function chooseRange(state: ClusterState, occupied: readonly RangeInUse[]): Cidr {
@@ -204,7 +267,7 @@ function checkRange(state: ClusterState, occupied: readonly RangeInUse[], range:
 export async function removeNetwork(
   operation: Operation,
   { network: reference, yes }: Params<'networkRemove'>,
-): Promise<NetworkDetails> {
+): Promise<Changed<NetworkDetails>> {
   const state = await newestState(operation);
   const network = findNetwork(state, reference);
   if (!isRemoved(network)) {
@@ -227,7 +290,7 @@ export async function removeNetwork(
       (isRemoved(awaited) && !awaited.removingOn.some((one) => confirming.includes(one)));
     return isDone ? true : undefined;
   }, signal);
-  return detailsOf(operation, state, removed, hosts);
+  return { ...detailsOf(operation, state, removed, hosts), changed: !isRemoved(network) };
 }
 
 function removalError({ name }: NamedNetwork, hosts: readonly NetworkHost[], yes: boolean): UserError | null {
@@ -293,8 +356,9 @@ function findNetwork({ networks }: ClusterState, reference: string): NamedNetwor
   throw new TsflannelError(noSuchNetwork(reference));
 }
 
-function summaryOf({ id, name, range, internal }: NamedNetwork): Omit<NetworkEntry, 'removingOn'> {
-  return { id, name, subnet: range, internal };
+function summaryOf(network: NamedNetwork): Omit<NetworkEntry, 'removingOn'> {
+  const { id, name, range, internal } = network;
+  return { id, name, subnet: range, internal, ...NO_RESTRICTIONS, ...restrictionsOf(network) };
 }
 
 function detailsOf(
@@ -303,7 +367,6 @@ function detailsOf(
   network: NamedNetwork,
   hosts: readonly NetworkHost[],
 ): NetworkDetails {
-  const { hostAccess = [] } = network;
   const catalogHosts = agent.services?.catalog.hosts ?? [];
   const notices = [
     ...restrictionNotices(network, catalogHosts),
@@ -313,10 +376,8 @@ function detailsOf(
   ];
   return {
     ...summaryOf(network),
-    hostAccess: hostAccess === 'all' ? 'all' : hostAccess.map((host) => nodeRef(replica, host).name).sort(),
+    hostAccess: hostAccessNames(replica, network),
     shareLabels: network.shareLabels ?? [],
-    ...NO_RESTRICTIONS,
-    ...restrictionsOf(network),
     permissions: permissionsOn(network, catalogHosts),
     hosts,
     services: listServices(agent).filter((service) => service.network === network.name),

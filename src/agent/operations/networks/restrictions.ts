@@ -1,5 +1,4 @@
 /** The restrictions of a network as `network create`, `update` and `inspect` handle them. Pure. */
-import { isDeepStrictEqual } from 'node:util';
 import type { NetworkHost, NetworkPermission } from '../../../api/networks.ts';
 import { unmatchedText } from '../../../api/problems/allow-from.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
@@ -16,13 +15,14 @@ import { cidrContains } from '../../../lib/net/cidr.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
 import { grantsOf, identityName } from '../../../services/catalog/permissions.ts';
 import { unmatchedOnNetwork } from '../../../services/catalog/unmatched-entries.ts';
+import { isSameValue } from './differences.ts';
 import { egressNotices, withProjectList } from './egress.ts';
 
 /** Those of the wanted restrictions that change something, so that a default raises no feature level. */
 export function changedRestrictions(wanted: Restrictions, before: Restrictions = {}): Restrictions {
-  const present: Record<string, unknown> = { ...NO_RESTRICTIONS, ...restrictionsOf(before) };
+  const present = new Map(Object.entries({ ...NO_RESTRICTIONS, ...restrictionsOf(before) }));
   const given = Object.entries(restrictionsOf(wanted));
-  const changed = given.filter(([key, value]) => !isDeepStrictEqual(value, present[key]));
+  const changed = given.filter(([key, value]) => !isSameValue(value, present.get(key)));
   return withProjectList(Object.fromEntries(changed), before);
 }
 

@@ -1,4 +1,6 @@
 /** `port add` and `port rm`. Both change all their ports or none, and wait for the hosts that respond. */
+import { isDeepStrictEqual } from 'node:util';
+import type { Changed } from '../../../api/changed.ts';
 import type { PortDetails } from '../../../api/ports.ts';
 import type { Answer, Params } from '../../../api/protocol.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
@@ -30,7 +32,7 @@ import { describePorts, gatherReports } from './port-reports.ts';
 export async function forwardPorts(
   operation: Operation,
   params: Params<'portAdd'>,
-): Promise<readonly PortDetails[]> {
+): Promise<readonly Changed<PortDetails>[]> {
   const ports = parseMappings(params.ports);
   const state = await newestState(operation);
   const hosts: PortHosts = {
@@ -53,10 +55,13 @@ export async function forwardPorts(
     operation,
     ({ nodeId }) => isTarget(hosts, nodeId) || replaced.some((old) => involves(old, nodeId)),
   );
-  return await describePorts(
+  const details = await describePorts(
     operation,
     ports.map((port) => ({ ...port, ...hosts })),
   );
+  const withSameHosts = replaced.filter(({ on, to }) => isDeepStrictEqual({ on, to }, hosts));
+  const unchanged = new Set(withSameHosts.map(mappingText));
+  return details.map((each) => ({ ...each, changed: !unchanged.has(each.port) }));
 }
 
 export async function removeForwardedPorts(

@@ -101,13 +101,15 @@ export function networkStatuses({ dataPlane, networks, nodeId }: RunningAgent): 
   const slot = slots.find((one) => one.nodeId === nodeId)?.slot;
   const { states } = networks;
   return list
-    .map(({ id, name, range, internal }) => ({
+    .map(({ id, name, range, internal, policy = 'open', egress = 'all' }) => ({
       id,
       name,
       subnet: range,
       internal,
       ...addressesOf(range, slot),
       state: states.get(id) ?? 'pending',
+      policy,
+      egress,
     }))
     .sort((a, b) => (a.name < b.name ? -1 : 1));
 }

@@ -83,13 +83,15 @@ describe('restrictions', () => {
   });
 });
 
-test('network ls shows removals in progress, and -q only the ids of active networks', async () => {
+test('network ls shows restrictions and removals in progress, and -q only the ids of active networks', async () => {
   const data: readonly NetworkEntry[] = [
     { ...SHOP, id: '00000000bb', name: 'old', removingOn: ['db-1'] },
-    { ...SHOP, removingOn: [] },
+    { ...SHOP, removingOn: [], policy: 'enforce', egress: 'internet' },
   ];
   await host.agent({ networkList: async () => ({ data, staleMs: 0 }) });
-  expect(await host.text('network ls')).toMatch(/old .* removing on db-1\n.*shop .* active\n$/);
+  expect(await host.text('network ls')).toMatch(
+    /old .* removing on db-1 +unknown +unknown\n.*shop .* active +enforce +internet\n$/,
+  );
   expect(await host.text('network list -q')).toBe('00000000aa\n');
 });
 

@@ -1,0 +1,12 @@
+/** The field by which a command that sets something tells a script whether there was anything to do. */
+import { boolean, looseObject, optional, type Parsed, type Parser } from '../lib/strict-json.ts';
+
+/** Agents up to 0.4.0 leave the field out. */
+const changeReport = looseObject({ changed: optional(boolean) });
+
+/** A result as this version's agent reports it. */
+export type Changed<T> = T & { readonly changed: boolean };
+
+export function withChanged<T extends object>(parse: Parser<T>): Parser<T & Parsed<typeof changeReport>> {
+  return (value) => ({ ...parse(value), ...changeReport(value) });
+}
