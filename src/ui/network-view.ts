@@ -12,8 +12,10 @@ import type {
   NetworkStatus,
 } from '../api/answers.ts';
 import { isInMaintenance } from '../api/answers.ts';
+import type { NetworkEntry } from '../api/networks.ts';
 import { relayInUse } from '../api/relayed.ts';
 import type { Health, PathState, PeerStatus, Problem } from '../api/status.ts';
+import type { Restrictions } from '../config/restrictions.ts';
 import { groupBy } from '../lib/group-by.ts';
 import { type Fault, findFaults } from './faults.ts';
 import { MAP_HOSTS_MAX, PATH_LETTERS } from './path-letters.ts';
@@ -70,6 +72,9 @@ export interface NamedNetworkView {
   readonly name: string;
   readonly subnet: string;
   readonly internal: boolean;
+  /** Both are `unknown` if this host's agent is too old to report them. */
+  readonly policy: NonNullable<Restrictions['policy']> | 'unknown';
+  readonly egress: NonNullable<Restrictions['egress']> | 'unknown';
   /** The names of the responding hosts on which containers cannot use the network. */
   readonly notReadyOn: readonly string[];
 }
@@ -107,6 +112,7 @@ export interface NetworkAnswers {
   readonly network: NetworkStatus;
   readonly health: Health;
   readonly problems: readonly ProblemView[];
+  readonly networks: readonly NetworkEntry[];
   readonly leases: readonly LeaseEntry[];
   readonly names: readonly NameEntry[];
   readonly config: object;
@@ -136,7 +142,7 @@ export function networkView(answers: NetworkAnswers): NetworkView {
         problems: status?.problems ?? (reason === 'old' || drained ? [] : null),
       })),
     ),
-    networks: namedNetworks(network),
+    networks: namedNetworks(answers),
     ports: portViews(hosts),
     pool: poolView(config),
     leases: leases.map(({ subnet, ipv6Subnet, nodeId, nodeName, state }) => ({
@@ -187,14 +193,15 @@ function hostView(
   };
 }
 
-function namedNetworks({ hosts }: NetworkStatus): readonly NamedNetworkView[] {
+function namedNetworks({ network: { hosts }, networks }: NetworkAnswers): readonly NamedNetworkView[] {
   const reports = hosts.flatMap(({ name: host, status }) =>
     (status?.networks ?? []).map((network) => ({ host, ...network })),
   );
   return [...groupBy(reports, ({ id }) => id).values()].map((same) => {
-    const [{ name, subnet, internal }] = same;
+    const [{ id, name, subnet, internal }] = same;
     const notReadyOn = same.filter(({ state }) => state !== 'ready').map(({ host }) => host);
-    return { name, subnet, internal, notReadyOn };
+    const { policy = 'unknown', egress = 'unknown' } = networks.find((entry) => entry.id === id) ?? {};
+    return { name, subnet, internal, policy, egress, notReadyOn };
   });
 }
 

@@ -10,7 +10,7 @@ import { eventually, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { followComposeGuide, followOverrideGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { openUi } from '../ui/browser.ts';
+import { openUi, unfold } from '../ui/browser.ts';
 
 const STAGES = ['staging', 'production'] as const;
 /** The host that the guide starts each stage's db on. */
@@ -202,6 +202,7 @@ describe.each(variants)(
           openUi(host('a').agent),
           host('b').engine.runContainer('client', ['--network', 'production', ...labels]),
         ]);
+        for (const name of ['probe', 'staging']) await unfold(page, name);
       });
       afterAll(() => browser?.close());
 

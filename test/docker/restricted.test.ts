@@ -17,7 +17,7 @@ import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.t
 import { ENGINES } from '../support/docker-engine.ts';
 import { refuses, writeTools } from '../support/firewall-tools.ts';
 import { ALLOW_FROM, CAST, composeLabels, ENFORCE, labelOptions, matrix } from '../support/restricted.ts';
-import { openUi } from '../ui/browser.ts';
+import { openUi, unfold } from '../ui/browser.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const BR_NETFILTER = 'net.bridge.bridge-nf-call-iptables';
@@ -195,7 +195,8 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
       const { browser, page } = await openUi(host('a').agent);
       try {
         const edge = page.getByRole('region', { name: 'edge', exact: true });
-        await edge.getByText('without permission').click();
+        await unfold(page, 'edge');
+        await edge.getByText('without permission in the last week').click();
         await edge
           .getByRole('row', { name: /^blog\/web edge\/traefik 80\/tcp .*enforced on web blog\/web:80$/ })
           .waitFor();

@@ -26,8 +26,11 @@ test('only an application that shares a bridge without br_netfilter has a note w
     width: 1_000,
     diagnose: () => undefined,
     layOut: () => EMPTY_LAYOUT,
+    fold: () => ({ chosen: new Map(), automatic: new Set(['shop', 'blog']) }),
+    toggle: () => undefined,
   });
-  const noted = flatten(view).filter((part) =>
+  const sections = flatten(view).flatMap((part) => (typeof part === 'string' ? [] : part.children));
+  const noted = sections.filter((part) =>
     /modprobe br_netfilter.*virtual machines/.test(JSON.stringify(part)),
   );
   expect(noted).toMatchObject([{ attributes: { 'aria-label': 'shop' } }]);

@@ -9,6 +9,13 @@ export async function startBrowser(executablePath = '/usr/bin/chromium'): Promis
   return await chromium.launch({ executablePath, args: ['--no-sandbox', '--disable-gpu'] });
 }
 
+/** Shows an application's map, which may have unfolded by itself. */
+export async function unfold(page: Page, name: string): Promise<void> {
+  await page.getByRole('button', { name, exact: true }).evaluate((button: HTMLElement) => {
+    if (button.ariaExpanded === 'false') button.click();
+  });
+}
+
 /** Runs `tsflannel ui` on a host of a lab, and opens it. The caller closes the browser. */
 export async function openUi(agent: Agent): Promise<{ readonly browser: Browser; readonly page: Page }> {
   const { host } = agent;

@@ -10,7 +10,7 @@ import type { Named } from '../lab/cluster.ts';
 import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
 import { followComposeGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { openUi } from './browser.ts';
+import { openUi, unfold } from './browser.ts';
 
 const ROUNDS = 7;
 const POLL_MS = 40;
@@ -72,7 +72,7 @@ class Changes {
 
   async prepare(): Promise<void> {
     await this.#host('b').shell('STAGE=production docker compose up -d --no-deps web');
-    await this.#page.locator('.application').first().waitFor();
+    for (const name of ['production', 'staging']) await unfold(this.#page, name);
   }
 
   async newConnection(): Promise<number> {

@@ -7,7 +7,14 @@ import { EXIT, TsflannelError, userError } from '../../src/lib/errors.ts';
 import { findFaults } from '../../src/ui/faults.ts';
 import type { UiQueries, UiServer } from '../../src/ui/server.ts';
 import { startBrowser } from './browser.ts';
-import { applicationsOf, connection, container, sampleShops, serviceEntry } from './sample-applications.ts';
+import {
+  applicationsOf,
+  connection,
+  container,
+  sampleHomeServer,
+  sampleShops,
+  serviceEntry,
+} from './sample-applications.ts';
 import { sampleNetwork } from './sample-network.ts';
 import { samplePlatform } from './sample-platform.ts';
 import { serveSample } from './sample-server.ts';
@@ -57,6 +64,33 @@ describe('the web UI', () => {
     await page.keyboard.press('Escape');
     await page.locator('aside').waitFor({ state: 'detached' });
     expect(await page.locator(':focus').getAttribute('title')).toBe('blog-web-1');
+  });
+
+  test("opens with a row for each application, unfolds a failing one, and keeps the user's folding and focus", async () => {
+    let applications = sampleHomeServer();
+    await using _server = await open({ applications: async () => applications });
+    const unfolded = () => page.locator('.application:has(.service-map) h2').allTextContents();
+    const isFirst = (name: string) => page.locator(`.application:first-child[aria-label=${name}]`).waitFor();
+    expect(await unfolded()).toEqual([]);
+    expect(await page.evaluate(() => document.documentElement.scrollHeight)).toBe(800);
+    expect(await page.locator('[aria-label=blog] .tag').allTextContents()).toEqual([
+      'production: policy enforce, egress internet',
+      'blog_default',
+    ]);
+    await page.locator('[aria-label=git] header').click();
+    await page.getByRole('button', { name: 'wiki', expanded: false }).focus();
+
+    applications = sampleHomeServer('wiki');
+    await isFirst('wiki');
+    expect(await unfolded()).toEqual(['wiki', 'git']);
+    await page.keyboard.press('Space');
+    expect(await unfolded(), 'the moved row still has the focus').toEqual(['git']);
+
+    applications = sampleHomeServer('photos');
+    await isFirst('photos');
+    applications = sampleHomeServer('wiki');
+    await isFirst('wiki');
+    expect(await unfolded(), 'an update undoes no choice, and folds nothing').toEqual(['git', 'photos']);
   });
 
   test('shows two faults as two, greys the containers of a dead host, and runs why with one click', async () => {
@@ -209,11 +243,11 @@ describe('the web UI', () => {
       ...queries,
       applications: async () => applicationsOf([...containers, needle], connections),
     });
-    expect(await page.locator('.tile').count()).toBe(43);
+    expect(await page.locator('.application').count()).toBe(43);
     expect(await page.locator('*').count()).toBeLessThan(3_000);
     await page.keyboard.press('/');
     await page.keyboard.insertText(`shop-30 ${needle.networks[0]?.addresses[0]} mail`);
-    await page.locator('.application').waitFor();
+    await page.locator('.application:only-child').waitFor();
     expect(await page.locator('.application .name').allTextContents()).toEqual(['mail']);
   });
 

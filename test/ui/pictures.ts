@@ -4,7 +4,13 @@
  */
 import type { Applications } from '../../src/api/applications.ts';
 import { startBrowser } from './browser.ts';
-import { applicationsOf, connection, container, sampleShops } from './sample-applications.ts';
+import {
+  applicationsOf,
+  connection,
+  container,
+  sampleHomeServer,
+  sampleShops,
+} from './sample-applications.ts';
 import { type SampleOptions, sampleNetwork } from './sample-network.ts';
 import { samplePlatform } from './sample-platform.ts';
 import { serveSample } from './sample-server.ts';
@@ -14,6 +20,8 @@ interface Scene {
   readonly applications: Applications;
   /** The fragment of the URL. */
   readonly route?: string;
+  /** The application that the user unfolds. */
+  readonly unfolded?: string;
 }
 
 const shops = (network: SampleOptions, size = {}): Scene => ({
@@ -21,7 +29,7 @@ const shops = (network: SampleOptions, size = {}): Scene => ({
   applications: sampleShops({ ...network, ...size }),
 });
 const [web, db] = [container('blog', 'web', 0), container('blog', 'db', 1)];
-const healthy = shops({ hosts: 4 });
+const healthy = { ...shops({ hosts: 4 }), unfolded: 'shop' };
 const troubled = shops({ hosts: 6, isTroubled: true });
 const large = shops({ hosts: 50, isTroubled: true }, { shops: 42, scale: 4 });
 
@@ -31,6 +39,8 @@ const SCENES: Readonly<Record<string, Scene>> = {
     network: { hosts: 3 },
     applications: applicationsOf([web, db, container('blog', 'backup', 2)], [connection(web, db, 5432)]),
   },
+  eight: { network: { hosts: 3 }, applications: sampleHomeServer() },
+  'eight-failing': { network: { hosts: 3 }, applications: sampleHomeServer('photos') },
   healthy,
   troubled,
   large,
@@ -54,9 +64,10 @@ async function take(scene: Scene, colorScheme: 'light' | 'dark', width: number, 
     applications: async () => scene.applications,
   });
   await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
-  await page.setViewportSize({ width, height: 834 });
+  await page.setViewportSize({ width, height: 870 });
   await page.goto(`${server.url}${scene.route ?? ''}`);
   await page.locator('.card').first().waitFor();
+  if (scene.unfolded) await page.getByRole('button', { name: scene.unfolded }).dispatchEvent('click');
   if (scene.route?.includes('?')) await page.locator('aside :is(.note, td:text("ms"))').first().waitFor();
   await page.screenshot({ path, fullPage: process.argv.includes('all') });
 }

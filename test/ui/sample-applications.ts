@@ -161,3 +161,29 @@ export function sampleShops({ hosts, shops = 1, scale = 1, isTroubled = false }:
   if (isTroubled) connections.push(connection(grafana, db, 5432, 'dropped'));
   return applicationsOf([...containers, grafana, prometheus], connections);
 }
+
+/** Eight small applications, each with a database on its own network. `stopped` names one whose database is down. */
+export function sampleHomeServer(stopped: string | null = null): Applications {
+  const containers: Container[] = [];
+  const connections: Connection[] = [];
+  const projects = ['blog', 'chat', 'files', 'git', 'music', 'photos', 'recipes', 'wiki'];
+  for (const [at, project] of projects.entries()) {
+    const host = at % 3;
+    const isDown = project === stopped;
+    const network = `${project}_default`;
+    const app = container(project, 'app', host);
+    const cache = container(project, 'cache', host, { network });
+    const db = container(project, 'db', host, {
+      network,
+      ...(isDown && { state: 'stopped', exitCode: 137 }),
+    });
+    const own = container(project, 'app', host, { network }).networks;
+    containers.push({ ...app, networks: [...app.networks, ...own] }, cache, db);
+    connections.push(
+      connection(null, app, 8080),
+      connection(app, cache, 6379),
+      connection(app, db, 5432, isDown ? 'no-reply' : 'established'),
+    );
+  }
+  return applicationsOf(containers, connections);
+}

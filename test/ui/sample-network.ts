@@ -79,6 +79,8 @@ export function sampleNetwork({
       name,
       subnet: `10.${6 + at}.0.0/16`,
       internal: false,
+      policy: name === 'production' ? 'enforce' : 'open',
+      egress: name === 'production' ? 'internet' : 'all',
       notReadyOn: [],
     })),
     pool: { first: '10.5.1.0', last: subnetLength === 24 ? '10.5.255.0' : '10.5.255.192', subnetLength },

@@ -57,9 +57,10 @@ function queries(context: Context): UiQueries {
   const askHost = withoutWaitingForSilent((id) => context.ask('hostStatus', { id }));
   return {
     view: async () => {
-      const [network, own, leases, names, config, configHistory, tenures] = await Promise.all([
+      const [network, own, networks, leases, names, config, configHistory, tenures] = await Promise.all([
         readNetworkStatus(context, askHost),
         context.ask('status', {}),
+        context.ask('networkList', {}),
         context.ask('leases', {}),
         context.ask('names', { name: null }),
         context.ask('configGet', {}),
@@ -70,6 +71,7 @@ function queries(context: Context): UiQueries {
         network,
         health: networkHealth(network),
         problems: problemsOnce(network.hosts),
+        networks: networks.data,
         leases: leases.data,
         names,
         config: config.data.config,

@@ -9,6 +9,7 @@ import { byId, render } from './dom.ts';
 import { h } from './element.ts';
 import { type Cluster, describeCluster } from './model/cluster.ts';
 import { whyQuery } from './model/flows.ts';
+import { ALL_FOLDED, toggled, unfoldNotable } from './model/folding.ts';
 import type { Condition } from './model/health.ts';
 import { overallCondition } from './model/impact.ts';
 import { EMPTY_LAYOUT, type Layout, layOut } from './model/layout.ts';
@@ -38,6 +39,7 @@ let cluster: Cluster | null = null;
 /** Why a document cannot be read now, by its name. Its last version stays on the page. */
 const failures = new Map<string, Failure>();
 const layouts = new Map<string, Layout>();
+let folding = ALL_FOLDED;
 
 /** The state of the details that are open. */
 interface Opened {
@@ -63,11 +65,15 @@ function draw(): void {
   const screen = currentScreen();
   const isReady = screen !== null && (cluster !== null || route.view === 'hosts');
   const view = route.view === 'hosts' ? hostsView : applicationsView;
+  const focused = document.activeElement;
   render(main, [
     failure !== undefined && h('div', { key: 'failure', role: 'alert' }, note('bad', failure)),
     isReady &&
       h('div', { class: failures.has('view') ? 'view outdated' : 'view' }, alerts(screen), view(screen)),
   ]);
+  // A row that changes its place loses the focus.
+  if (focused instanceof HTMLElement && focused !== document.activeElement)
+    focused.focus({ preventScroll: true });
   render(panel, isReady && details(screen));
   if (isReady) serveDetails(screen);
 }
@@ -89,6 +95,14 @@ function currentScreen(): Screen | null {
       const layout = layOut(nodes, links, layouts.get(application) ?? EMPTY_LAYOUT);
       layouts.set(application, layout);
       return layout;
+    },
+    fold: (rows) => {
+      folding = unfoldNotable(folding, rows);
+      return folding;
+    },
+    toggle: (application) => {
+      folding = toggled(folding, application);
+      draw();
     },
   };
 }
@@ -130,6 +144,7 @@ function show(next: Route): void {
   if (search.value !== next.q) search.value = next.q;
   if (viewUrl(next) !== viewUrl(before)) {
     layouts.clear();
+    folding = { ...ALL_FOLDED, chosen: folding.chosen };
     scrollTo(0, 0);
   }
   const hasOtherDetails = detailsKey(next) !== detailsKey(before);

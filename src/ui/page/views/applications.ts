@@ -1,12 +1,13 @@
-/** The first screen: a map and a table for each application, or a tile for each if there are many. */
+/** The first screen: a row for each application, problems first, which unfolds to a map and a table. */
 
 import { BRIDGE_TRAFFIC, hostsHidingTraffic } from '../../../api/bridge-traffic.ts';
 import { isFailing } from '../../../api/connections.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Content, h } from '../element.ts';
 import { type Flow, flowCondition, fullName, targetKey, targetText, worstFirst } from '../model/flows.ts';
+import { isUnfolded } from '../model/folding.ts';
 import { type Condition, groupCondition, rank } from '../model/health.ts';
-import { detailsUrl, formatRoute, NO_FILTER, type Route } from '../model/route.ts';
+import { detailsUrl, formatRoute, NO_FILTER } from '../model/route.ts';
 import {
   type Application,
   containersOf,
@@ -16,7 +17,8 @@ import {
   type Service,
 } from '../model/services.ts';
 import { count } from '../model/words.ts';
-import { denialList } from './denials.ts';
+import { denialList, denialsOf } from './denials.ts';
+import { networkTags } from './network-tags.ts';
 import {
   condition,
   containerLink,
@@ -27,16 +29,12 @@ import {
   quiet,
   some,
   table,
-  tag,
 } from './parts.ts';
 import { portsCard } from './ports.ts';
 import type { Screen } from './screen.ts';
 import { serviceMap } from './service-map.ts';
 
-/** Applications become tiles when they are more than this, and have more services than this. */
-const MAPS_MAX = 4;
-const MAPPED_SERVICES_MAX = 30;
-const TILES_MAX = 120;
+const ROWS_MAX = 120;
 const NETWORK_LINKS_MAX = 6;
 
 export function applicationsView(screen: Screen): Content {
@@ -54,15 +52,7 @@ export function applicationsView(screen: Screen): Content {
         'No matching services',
         h('p', {}, h('a', { href: formatRoute({ ...route, ...NO_FILTER }) }, 'Show all applications')),
       ),
-    found.length > MAPS_MAX && found.flatMap(({ services }) => services).length > MAPPED_SERVICES_MAX
-      ? [
-          tiles(route, found, flowsOf),
-          bridgeNote(
-            screen,
-            found.flatMap(({ services }) => services),
-          ),
-        ]
-      : found.map((application) => applicationCard(screen, application, flowsOf)),
+    found.length > 0 && applicationList(screen, found, flowsOf),
     ports,
     blindSpots(screen),
   ];
@@ -87,8 +77,12 @@ function noContainers(): Content {
   );
 }
 
-function toolbar({ route, cluster }: Screen, found: readonly Application[]): Content {
-  const networks = networksOf(cluster.containers);
+function toolbar(screen: Screen, found: readonly Application[]): Content {
+  const { route, cluster } = screen;
+  const named = new Set(screen.network.networks.map(({ name }) => name));
+  const networks = networksOf(cluster.containers).toSorted(
+    (a, b) => Number(named.has(b)) - Number(named.has(a)),
+  );
   if (networks.length < 2 && route.app === '' && route.network === '') return null;
   const choice = (text: string, network: string): Content =>
     h(
@@ -129,23 +123,57 @@ function applicationCondition({ services }: Application, flowsOf: FlowsOf): Cond
     : groupCondition(containersOf(services));
 }
 
-function applicationCard(screen: Screen, application: Application, flowsOf: FlowsOf): Content {
-  const { key, name, isProject, networks, services } = application;
+function applicationList(screen: Screen, applications: readonly Application[], flowsOf: FlowsOf): Content {
+  // A job that has ended is no problem, so its application keeps its place among the healthy ones.
+  const urgency = ({ tone }: Condition): number => rank(tone === 'off' ? 'good' : tone);
+  const rows = applications
+    .map((application) => ({ ...application, ...applicationCondition(application, flowsOf) }))
+    .sort((a, b) => urgency(a) - urgency(b))
+    .slice(0, ROWS_MAX);
+  const folding = screen.fold(rows);
+  const sections = rows.map((row) => applicationSection(screen, row, isUnfolded(folding, row.key), flowsOf));
+  const more = applications.length - rows.length;
+  return [
+    h('div', { key: 'applications', class: 'card applications' }, sections),
+    more > 0 && h('p', {}, quiet(`${count(more, 'more application')}. Search to find them.`)),
+  ];
+}
+
+function applicationSection(
+  screen: Screen,
+  application: Application & Condition,
+  isOpen: boolean,
+  flowsOf: FlowsOf,
+): Content {
+  const { key, name, services } = application;
+  const denials = denialsOf(screen.cluster.denials ?? [], application);
+  const button = h(
+    'button',
+    { type: 'button', 'aria-expanded': `${isOpen}`, onclick: () => screen.toggle(key) },
+    name,
+  );
   return h(
     'section',
-    { key, class: 'card application', 'aria-label': name },
+    { key, class: 'application', 'aria-label': name },
     h(
       'header',
       {},
-      h('h2', {}, name),
-      condition(applicationCondition(application, flowsOf)),
-      isProject && some(networks, 4, (network) => tag(`network ${network}`)),
+      h('h2', {}, button),
+      h(
+        'span',
+        { class: 'row state' },
+        condition(application),
+        denials.length > 0 && quiet(`${denials.length} without permission`),
+      ),
+      networkTags(screen.network.networks, application),
       h('span', { class: 'quiet total' }, sizeText(services)),
     ),
-    serviceMap(screen, application),
-    bridgeNote(screen, services),
-    denialList(screen.cluster.denials ?? [], application),
-    serviceTable(screen, services, flowsOf),
+    isOpen && [
+      serviceMap(screen, application),
+      bridgeNote(screen, services),
+      denialList(denials),
+      serviceTable(screen, services, flowsOf),
+    ],
   );
 }
 
@@ -210,28 +238,6 @@ function serviceTable({ route, cluster }: Screen, services: readonly Service[], 
     },
     { title: 'Talks to', cell: (service) => some(targets(service), 4, target) },
   ]);
-}
-
-function tiles(route: Route, applications: readonly Application[], flowsOf: FlowsOf): Content {
-  const rated = applications
-    .map((application) => ({ ...application, state: applicationCondition(application, flowsOf) }))
-    .sort((a, b) => rank(a.state.tone) - rank(b.state.tone));
-  const shown = rated.slice(0, TILES_MAX).map(({ key, name, services, state }) =>
-    h(
-      'a',
-      { key, class: `card tile ${state.tone}`, href: formatRoute({ ...route, app: key }) },
-      h('header', {}, h('h2', {}, name), condition(state)),
-      quiet(sizeText(services)),
-      some(services, 8, (each) =>
-        h('span', { key: each.key }, mark(each.condition.tone, each.condition.text), each.name),
-      ),
-    ),
-  );
-  const more = rated.length - shown.length;
-  return [
-    h('div', { class: 'tiles' }, shown),
-    more > 0 && h('p', {}, quiet(`${count(more, 'more application')}. Search to find them.`)),
-  ];
 }
 
 /** Says where the picture is incomplete. */

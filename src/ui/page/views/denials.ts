@@ -5,10 +5,16 @@ import type { Application } from '../model/services.ts';
 import { count } from '../model/words.ts';
 import { condition, table } from './parts.ts';
 
-export function denialList(all: readonly Denial[], { name, isProject, services }: Application): Content {
+export function denialsOf(
+  all: readonly Denial[],
+  { name, isProject, services }: Application,
+): readonly Denial[] {
   const isMember = (end: string): boolean =>
     isProject ? end.startsWith(`${name}/`) : services.some((service) => end === `/${service.name}`);
-  const denials = all.filter(({ client, server }) => isMember(client) || isMember(server));
+  return all.filter(({ client, server }) => isMember(client) || isMember(server));
+}
+
+export function denialList(denials: readonly Denial[]): Content {
   if (denials.length === 0) return null;
   const keyOf = ({ network, client, server, protocol, port }: Denial): string =>
     `${network} ${client} ${server} ${protocol} ${port}`;

@@ -131,8 +131,10 @@ function networkCard({ route, network: { networks }, cluster }: Screen): Content
                     text: `not ready on ${more.length === 0 ? first : count(more.length + 1, 'host')}`,
                   }),
           },
-          { title: 'Range', cell: ({ subnet }) => subnet },
+          { title: 'Range', cell: ({ subnet }) => subnet, isMinor: true },
           { title: 'Containers', cell: ({ name }) => members.get(name)?.length ?? 0, isMinor: true },
+          { title: 'Policy', cell: ({ policy }) => policy },
+          { title: 'Egress', cell: ({ egress }) => egress },
         ]),
   );
 }

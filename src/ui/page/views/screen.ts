@@ -3,6 +3,7 @@ import type { HostAnswer, RouteEntry } from '../../../api/answers.ts';
 import type { Problem } from '../../../api/status.ts';
 import type { NetworkView } from '../../network-view.ts';
 import type { Cluster } from '../model/cluster.ts';
+import type { Folding, Row } from '../model/folding.ts';
 import type { Layout, Link } from '../model/layout.ts';
 import type { Route } from '../model/route.ts';
 import type { Query, Result } from '../server-client.ts';
@@ -30,4 +31,8 @@ export interface Screen {
   diagnose(kind: Diagnosis, query: Query): void;
   /** Lays out the map of an application, as close as possible to how it was last drawn. */
   layOut(application: string, nodes: readonly string[], links: readonly Link[]): Layout;
+  /** The folding of these applications, continued from how they were last drawn. */
+  fold(rows: readonly Row[]): Folding;
+  /** Folds or unfolds an application at the user's request. */
+  toggle(application: string): void;
 }

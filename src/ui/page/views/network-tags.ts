@@ -1,0 +1,32 @@
+/** The networks of an application with their restrictions. Each has its own tag, because they bind only that network. */
+import type { NamedNetworkView } from '../../network-view.ts';
+import { type Content, h } from '../element.ts';
+import { type Application, containersOf } from '../model/services.ts';
+import { some } from './parts.ts';
+
+const TAGS_MAX = 3;
+
+export function networkTags(
+  named: readonly NamedNetworkView[],
+  { networks, services }: Application,
+): Content {
+  const attached = containersOf(services).flatMap((container) => container.networks);
+  const tags = networks.map((name) => {
+    const [network, ...namesakes] = named.filter((each) => each.name === name);
+    // A local network, or one that is being removed, can have the same name without the restrictions.
+    const isAmbiguous =
+      namesakes.length > 0 || attached.some((each) => each.name === name && each.kind !== 'named');
+    return { name, restrictions: network === undefined || isAmbiguous ? '' : restrictionText(network) };
+  });
+  tags.sort((a, b) => Number(a.restrictions === '') - Number(b.restrictions === ''));
+  return some(tags, TAGS_MAX, ({ name, restrictions }) =>
+    h('span', { key: name, class: 'tag' }, name, restrictions && [': ', h('b', {}, restrictions)]),
+  );
+}
+
+function restrictionText({ policy, egress }: NamedNetworkView): string {
+  const parts: string[] = [];
+  if (policy !== 'open') parts.push(`policy ${policy}`);
+  if (egress !== 'all') parts.push(`egress ${egress}`);
+  return parts.join(', ');
+}
