@@ -82,9 +82,10 @@ export class NftSession {
   /** Starts the interactive nft. It exits together with this process, because its stdin then closes. */
   #start(): void {
     // The shell merges stderr into stdout to keep their order. With HOME=/dev/null, nft writes no history file.
+    // Its line editor would print a warning about a TERM that the host does not know.
     const child = spawn('/bin/sh', ['-c', 'exec "$@" --stateless --interactive 2>&1', 'sh', ...this.#nft], {
       stdio: ['pipe', 'pipe', 'ignore'],
-      env: { ...process.env, LC_ALL: 'C', HOME: '/dev/null' },
+      env: { ...process.env, LC_ALL: 'C', HOME: '/dev/null', TERM: 'dumb' },
     });
     const forget = (): void => {
       if (this.#child === child) this.#stop();

@@ -108,3 +108,10 @@ test.each([
   expect(processes).toHaveLength(2);
   expect(failures).toEqual(['nft has no usable interactive mode']);
 });
+
+test('the nft session works when the agent is started from a terminal that the host does not know', async () => {
+  vi.stubEnv('TERM', 'no-such-terminal');
+  onTestFinished(() => void vi.unstubAllEnvs());
+  await session.exec(WRITE, script('10.5.1.0/24'));
+  expect([processes, failures]).toEqual([[], []]);
+});
