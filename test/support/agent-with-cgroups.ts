@@ -3,7 +3,11 @@ import { Agent } from '../lab/agent.ts';
 
 export class AgentWithCgroups extends Agent {
   override commandLine(args: readonly string[]): readonly string[] {
-    const mount = 'mount -t cgroup2 none /sys/fs/cgroup && exec "$@"';
-    return ['sh', '-c', mount, 'sh', ...super.commandLine(args)];
+    return withCgroups(super.commandLine(args));
   }
+}
+
+/** The command line that mounts the cgroups, and then runs `argv`. */
+export function withCgroups(argv: readonly string[]): readonly string[] {
+  return ['sh', '-c', 'mount -t cgroup2 none /sys/fs/cgroup && exec "$@"', 'sh', ...argv];
 }

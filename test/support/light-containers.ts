@@ -22,15 +22,15 @@ export class LightHost {
   readonly #lab: Lab;
   #created = 0;
 
-  private constructor(lab: Lab, host: Host, engine: FakeEngine) {
+  private constructor(lab: Lab, host: Host, engine: FakeEngine, Kind: typeof Agent) {
     this.#lab = lab;
     this.engine = engine;
-    this.agent = new Agent(host, executable(), { DOCKER_HOST: `unix://${engine.socket}` });
+    this.agent = new Kind(host, executable(), { DOCKER_HOST: `unix://${engine.socket}` });
   }
 
   /** The caller starts the agent, and disposes of the engine. */
-  static async on(lab: Lab, host: Host): Promise<LightHost> {
-    return new LightHost(lab, host, await FakeEngine.start());
+  static async on(lab: Lab, host: Host, Kind: typeof Agent = Agent): Promise<LightHost> {
+    return new LightHost(lab, host, await FakeEngine.start(), Kind);
   }
 
   /** An entry for the engine, with the next address of this host's slice. */
