@@ -46,7 +46,8 @@ choose_archive() {
 # shellcheck disable=SC2016 # the host expands these
 upload() {
   receive='d=$(mktemp -d /var/tmp/tsflannel.XXXXXX); tar -xmof - -C $d || { rm -r $d; exit 1; }; echo; echo $d'
-  output=$(tar --format=ustar -chf - -C "$release" install.sh SHA256SUMS "$archive" | on_host "$receive" "$@" -T) ||
+  # Unlike ustar, pax holds the large user ids of Active Directory. The host's tar would warn of the attributes of macOS.
+  output=$(tar --format=pax --no-xattrs -chf - -C "$release" install.sh SHA256SUMS "$archive" | on_host "$receive" "$@" -T) ||
     stop 'cannot copy the release. Check that the host has tar, and free space in /var/tmp.'
   directory=$(last_line "$output" | grep -x '/var/tmp/tsflannel\.[0-9A-Za-z]*') ||
     stop 'its login scripts print after each command. Silence them for non-interactive logins.'

@@ -10,8 +10,20 @@ mkdir -p out
 new=$(mktemp -d "$PWD/out/.new.XXXXXX")
 trap 'rm -rf "$new"' EXIT
 
+# restrict_to_linux TARBALL: in the clone's own package.json, "os" would make `npm ci` refuse a contributor's Mac.
+restrict_to_linux() (
+  cd "$new"
+  tar --extract --gzip --file "$1" --no-same-owner
+  touch --reference=package/package.json packed
+  (cd package && npm pkg set 'os[]=linux')
+  find package -type f | LC_ALL=C sort | tar --create --file "$1" --use-compress-program 'gzip -9n' --format=gnu \
+    --mtime=./packed --owner=0 --group=0 --numeric-owner --files-from -
+  rm -r package packed
+)
+
 npm pack --silent --ignore-scripts=false --pack-destination "$new" >/dev/null
 tarball=$new/tsflannel-$version.tgz
+restrict_to_linux "$tarball"
 for cpu in x64 arm64; do deploy/archive/build.sh "$tarball" "$new" "$cpu" >/dev/null; done
 if command -v dpkg-deb >/dev/null; then
   for architecture in amd64 arm64; do deploy/debian/build.sh "$tarball" "$new" "$architecture" >/dev/null; done

@@ -16,6 +16,7 @@ import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
 import { TABLE_NAMES } from '../../src/linux/firewall/nft-description.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
+import { needProgram } from '../support/installed.ts';
 import { execArguments, parseUnit } from '../support/unit-file.ts';
 
 const deploy = fileURLToPath(new URL('../../deploy/', import.meta.url));
@@ -51,11 +52,9 @@ function runExecStart(
 
 /** `systemd-analyze` complains on stderr and, for some mistakes, by its exit code only. */
 function verify(...units: readonly string[]): string {
-  const { error, status, stdout, stderr } = spawnSync('systemd-analyze', ['verify', ...units], {
+  const { status, stdout, stderr } = spawnSync('systemd-analyze', ['verify', ...units], {
     encoding: 'utf8',
   });
-  if (error !== undefined)
-    throw new Error('systemd-analyze is missing: apt-get install systemd', { cause: error });
   const complaints = `${stdout}${stderr}`
     .split('\n')
     .filter((line) => /tsflannel|docker\.service/.test(line));
@@ -63,7 +62,8 @@ function verify(...units: readonly string[]): string {
 }
 
 describe('tsflannel.service', () => {
-  test('is a valid systemd unit', () => {
+  test('is a valid systemd unit', (context) => {
+    needProgram(context, 'systemd-analyze');
     expect(verify(join(deploy, 'tsflannel.service'))).toBe('0');
     const broken = join(mkdtempSync(join(scratch, 'broken-')), 'tsflannel.service');
     writeFileSync(broken, '[Service]\nExecStart=/bin/true\nTpye=notify\n');
@@ -119,7 +119,8 @@ describe('the docker drop-in', () => {
   const lease = { FLANNEL_SUBNET: '10.5.7.1/24', FLANNEL_MTU: '1450' };
   const distribution = '-H\nfd://\n--containerd=/run/containerd/containerd.sock\n';
 
-  test("is valid for systemd on top of a distribution's unit", () => {
+  test("is valid for systemd on top of a distribution's unit", (context) => {
+    needProgram(context, 'systemd-analyze');
     const unit = [
       '[Service]\nType=notify\nEnvironmentFile=-/etc/default/docker',
       'ExecStart=/bin/true -H fd:// --containerd=/run/containerd/containerd.sock $DOCKER_OPTS\n',
@@ -236,19 +237,51 @@ test.each([
   expect([status, stderr]).toEqual([2, expect.stringContaining(text)]);
 });
 
-test('release.sh builds the archives without dpkg-deb, and links out/latest to them', () => {
+test('install-over-ssh.sh copies a release whose owner has a user id of Active Directory', () => {
+  const cwd = mkdtempSync(join(scratch, 'release-'));
+  cpSync(join(deploy, 'install-over-ssh.sh'), join(cwd, 'install-over-ssh.sh'));
+  const archives = ['tsflannel-1.2.3-linux-x64.tar.gz', 'tsflannel-1.2.3-linux-arm64.tar.gz'];
+  for (const archive of archives) writeFileSync(join(cwd, archive), 'the archive');
+  writeFileSync(join(cwd, 'SHA256SUMS'), archives.join('\n'));
+  const fakes = {
+    ssh: 'shift $(($# - 1)); unset TAR_OPTIONS; eval "$1"',
+    sudo: '"$@"',
+    'install.sh': 'cat "$(dirname "$0")"/*.tar.gz',
+  };
+  for (const [name, body] of Object.entries(fakes))
+    writeFileSync(join(cwd, name), `#!/bin/sh\n${body}\n`, { mode: 0o755 });
+  // Only root could really give the files to that user.
+  const env = {
+    PATH: `${cwd}:${process.env['PATH']}`,
+    TAR_OPTIONS: '--owner=ann:1234567890 --group=staff:1234567890',
+  };
+  const { status, stdout, stderr } = spawnSync('./install-over-ssh.sh', ['a'], {
+    cwd,
+    env,
+    encoding: 'utf8',
+  });
+  expect([status, stdout, stderr]).toEqual([0, '==> a\nthe archive', '']);
+});
+
+test('npm ci accepts macOS, and does not compile the addon of netlink, which needs Linux headers', () => {
+  const { os, allowScripts } = JSON.parse(readFileSync(join(deploy, '../package.json'), 'utf8'));
+  expect([os, allowScripts.netlink]).toEqual([undefined, false]);
+});
+
+test('release.sh builds the archives without dpkg-deb, restricts the npm package to Linux, and links out/latest to them', () => {
   const cwd = mkdtempSync(join(scratch, 'clone-'));
   for (const folder of ['bin', 'deploy/archive']) mkdirSync(join(cwd, folder), { recursive: true });
   for (const script of ['release.sh', 'install.sh', 'install-over-ssh.sh'])
     cpSync(join(deploy, script), join(cwd, 'deploy', script));
-  const fakes = {
-    'bin/node': 'echo 1.2.3',
-    'bin/npm': '',
+  writeFileSync(join(cwd, 'package.json'), '{ "name": "tsflannel", "version": "1.2.3", "files": [] }');
+  const programs = {
+    'bin/node': `exec '${process.execPath}' "$@"`,
+    'bin/npm': `PATH='${process.env['PATH']}' npm --cache '${cwd}/cache' --no-update-notifier "$@"`,
     'deploy/archive/build.sh': ': >"$2/tsflannel-$3.tar.gz"',
   };
-  for (const [path, body] of Object.entries(fakes))
+  for (const [path, body] of Object.entries(programs))
     writeFileSync(join(cwd, path), `#!/bin/sh\n${body}\n`, { mode: 0o755 });
-  const tools = 'chmod cp dirname ln ls mkdir mktemp mv rm sha256sum';
+  const tools = 'chmod cp dirname find gzip ln ls mkdir mktemp mv rm sha256sum sort tar touch';
   const release = 'PATH=$PWD/bin deploy/release.sh';
   const script = `for tool in ${tools}; do ln -s "$(command -v $tool)" bin; done; ${release}; ${release}`;
   const { status, stderr } = spawnSync('sh', ['-ec', script], { cwd, encoding: 'utf8' });
@@ -257,9 +290,15 @@ test('release.sh builds the archives without dpkg-deb, and links out/latest to t
     'SHA256SUMS',
     'install-over-ssh.sh',
     'install.sh',
+    'tsflannel-1.2.3.tgz',
     'tsflannel-arm64.tar.gz',
     'tsflannel-x64.tar.gz',
   ]);
+  const manifest = execFileSync('tar', ['-xzOf', 'out/latest/tsflannel-1.2.3.tgz', 'package/package.json'], {
+    cwd,
+    encoding: 'utf8',
+  });
+  expect(JSON.parse(manifest)).toMatchObject({ version: '1.2.3', os: ['linux'] });
 });
 
 test('install.sh takes no release from a directory that anybody can write to', () => {
