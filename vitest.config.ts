@@ -31,7 +31,7 @@ const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrd
 
 /** Tests of modules with real processes, sockets or timers. They take seconds each, so `npm run unit` leaves them out. */
 const INTEGRATION = [
-  'test/unit/{loader,node-version,cli/process,raft/package}.test.ts',
+  'test/unit/{loader,node-version,summary-reporter,cli/process,raft/package}.test.ts',
   'test/unit/raft/transport/{hostile,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
   'test/released/{surface,log}.test.ts',
 ];
@@ -207,7 +207,7 @@ export default defineConfig({
       project('lab', 60_000, {
         ...THEN,
         include: ['test/lab/**/*.test.ts', 'test/rulesets/load.test.ts'],
-        exclude: longOnly('lab', 'lab'),
+        exclude: longOnly('lab', 'demo', 'lab'),
       }),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('maintenance', 600_000, THEN)] : []),

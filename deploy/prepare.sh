@@ -1,17 +1,36 @@
 # Sourced by verify.sh and demo.sh: prepares a Debian machine that has Node, so that both can run. Installs missing
-# packages and replaces none. Provides say, need_root, need_tools, need_engine, need_debian_engines,
-# need_debian_firewalls, need_packages and build.
+# packages and replaces none.
 
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$repository"
+# Debian leaves these off the PATH of users, and of root after a plain `su`.
+PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
 say() { printf '\n==> %s\n' "$*"; }
 fail() { printf '%s\n' "$*" >&2; return 1; }
 
-need_root() {
-  [ "$(id -u)" = 0 ] || fail "This script creates network namespaces. Run it as root." || return
-  unshare --net --mount true 2>/dev/null ||
-    fail "Cannot create network or mount namespaces (is this a container without CAP_SYS_ADMIN?). Use a physical or virtual machine."
+is_root() { [ "$(id -u)" = 0 ]; }
+
+# Whether this process may create namespaces and configure their networks. Root in an ordinary container may not.
+is_privileged() {
+  is_root && unshare --net --mount true 2>/dev/null || return
+  local net_admin=12 capabilities
+  capabilities=$(sed -n 's/^CapEff:\s*/0x/p' /proc/self/status)
+  ((capabilities >> net_admin & 1))
+}
+
+# The build writes into the clone. npm writes into the home directory, which users such as nobody lack.
+need_writable_folders() {
+  local folder
+  for folder in "$repository"{,/node_modules,/dist}; do
+    [ -w "$folder" ] || [ ! -e "$folder" ] ||
+      fail "Cannot write to $folder. Use a clone of your own, or run: sudo chown -R $(id -u) \"$repository\"" || return
+  done
+  if [ ! -w "${HOME-}" ]; then
+    export HOME=$repository/out/home
+    export npm_config_cache=$HOME/.npm # `npm test` has set it to the unwritable one
+    mkdir -p "$HOME"
+  fi
 }
 
 # The tests unpack Debian's packages and boot copies of this system. They also mount overlays in the temporary directory,
@@ -19,18 +38,20 @@ need_root() {
 need_test_machine() {
   local reason
   if ! grep -qsx ID=debian /etc/os-release; then
-    reason='The tests need Debian.'
+    reason='The full test suite needs Debian.'
+  elif ! is_privileged; then
+    reason='The full test suite needs root with CAP_SYS_ADMIN and CAP_NET_ADMIN.'
   elif [ "$(stat --file-system --format=%T "${TMPDIR:-/tmp}")" = overlayfs ]; then
-    reason="The tests cannot run with ${TMPDIR:-/tmp} on overlayfs."
+    reason="The full test suite cannot run with ${TMPDIR:-/tmp} on overlayfs."
   else
     return 0
   fi
   cat >&2 <<END
-$reason Run them in this container, from the root of the clone:
+$reason It also runs in this container, from the root of the clone:
 
   sudo modprobe br_netfilter
   sudo docker run --rm --init --privileged --volume /tmp --volume "\$PWD:/repository" --workdir /repository \\
-    node:24-bookworm deploy/verify.sh
+    node:24-bookworm deploy/verify.sh --full
 
 END
   return 1
@@ -70,14 +91,25 @@ apt_install() {
 
 is_static_busybox() { [ -x /bin/busybox ] && ! ldd /bin/busybox >/dev/null 2>&1; }
 
-need_tools() {
-  local missing=() entry
-  for entry in ip:iproute2 iptables:iptables nft:nftables ping:iputils-ping \
-    traceroute:traceroute sysctl:procps unshare:util-linux "$@"; do
-    command -v "${entry%%:*}" >/dev/null || missing+=("${entry#*:}")
+# What every lab runs, as PROGRAM:PACKAGE.
+lab_tools=(ip:iproute2 iptables:iptables nft:nftables ping:iputils-ping sysctl:procps unshare:util-linux)
+
+# need_programs PROGRAM:PACKAGE...: installs the missing ones, or names them where it cannot.
+need_programs() {
+  local programs=() packages=() entry
+  for entry; do
+    command -v "${entry%%:*}" >/dev/null && continue
+    programs+=("${entry%%:*}")
+    packages+=("${entry#*:}")
   done
-  is_static_busybox || missing+=(busybox-static)
-  [ ${#missing[@]} = 0 ] || apt_install "${missing[@]}"
+  [ ${#packages[@]} = 0 ] && return
+  is_root || fail "Missing programs: ${programs[*]}. On Debian or Ubuntu, run: sudo apt-get install ${packages[*]}" || return
+  apt_install "${packages[@]}"
+}
+
+need_tools() {
+  need_programs "${lab_tools[@]}" traceroute:traceroute "$@" || return
+  is_static_busybox || apt_install busybox-static
 }
 
 # Installs Debian's Docker unless the machine has one. From Debian 13 on, the client is a package of its own.
@@ -252,7 +284,7 @@ need_packages() {
     # No package here needs its install script: the native ones bring prebuilt binaries.
     npm ci --ignore-scripts --no-audit --no-fund >&2 || return
   fi
-  node --input-type=module -e 'await Promise.all(["koffi", "level", "netlink"].map((name) => import(name)))' ||
+  node --input-type=module -e 'await Promise.all(["koffi", "level"].map((name) => import(name)))' ||
     fail "The native packages do not load on this machine: remove node_modules and run this again."
 }
 

@@ -1,27 +1,51 @@
 #!/usr/bin/env bash
-# Installs what is missing, builds (which checks all types), lints and runs the regular suite; test/long.sh has the rest.
-# The last line is `N passed, N failed`. Arguments go to vitest: `deploy/verify.sh --project unit`.
+# Builds (which checks all types), lints and runs the regular suite; test/long.sh has the rest.
+#
+#   deploy/verify.sh --full    installs what is missing and runs every test; needs root on Debian
+#   deploy/verify.sh --quick   runs the tests that need no privileges, and installs only npm packages
+#   deploy/verify.sh           the full run if this machine allows it, otherwise the quick one
+#
+# The last line is `N passed, N failed`, to which the quick run adds what it has skipped. Further arguments go to
+# vitest: `deploy/verify.sh --project unit`.
 set -euo pipefail
 
 # A failure before the tests counts as one failed test. The tests replace this shell, and with it the trap.
 trap 'wait; printf "0 passed, 1 failed\n"' EXIT
 
 . "$(dirname "$0")/prepare.sh"
-need_test_machine
-need_root
-need_empty_top_cgroup
-# Downloads mostly wait, so the build runs beside them.
-{ need_packages && build && say "npm run lint" && npm run --silent lint; } &
-building=$!
-need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool dnsmasq:dnsmasq-base chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
-need_engine
-need_debian_firewalls &
-unpacking=$!
-need_debian_engines || true # the tests that start a missing one fail, the others run
-need_debian_compose || true
-need_debian_nginx || true
-need_prometheus || true
-wait "$unpacking"
-wait "$building"
+
+build_and_lint() { need_packages && build && say "npm run lint" && npm run --silent lint; }
+
+prepare_quick_run() {
+  say "Quick run: lint, types, and the tests that need no privileges"
+  export TSFLANNEL_TEST_QUICK=1
+  build_and_lint
+}
+
+prepare_full_run() {
+  unset TSFLANNEL_TEST_QUICK
+  need_empty_top_cgroup
+  # Downloads mostly wait, so the build runs beside them.
+  build_and_lint &
+  local building=$!
+  need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool \
+    dnsmasq:dnsmasq-base chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
+  need_engine
+  need_debian_firewalls &
+  local unpacking=$!
+  need_debian_engines || true # the tests that start a missing one fail, the others run
+  need_debian_compose || true
+  need_debian_nginx || true
+  need_prometheus || true
+  wait "$unpacking"
+  wait "$building"
+}
+
+need_writable_folders
+case ${1-} in
+  --quick) shift; prepare_quick_run ;;
+  --full) shift; need_test_machine; prepare_full_run ;;
+  *) if need_test_machine; then prepare_full_run; else prepare_quick_run; fi ;;
+esac
 say "vitest run $*"
 exec node_modules/.bin/vitest run --reporter=default --reporter=./test/support/summary-reporter.ts "$@"

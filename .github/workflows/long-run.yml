@@ -37,5 +37,5 @@ jobs:
         with:
           # verify.sh installs what the tests need.
           run: |
-            deploy/verify.sh --project unit
+            deploy/verify.sh --full --project unit
             TSFLANNEL_TEST_TRAEFIK=$PWD/out/traefik test/long.sh ${{ matrix.piece }}

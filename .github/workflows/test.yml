@@ -10,7 +10,7 @@ concurrency:
   group: test-${{ github.ref }}
   cancel-in-progress: true
 jobs:
-  lint:
+  quick:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
@@ -20,9 +20,8 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 24
-      - run: npm ci --ignore-scripts
-      - run: npm run typecheck
-      - run: npm run lint
+      # Lint, types, and the tests that must pass without root.
+      - run: deploy/verify.sh --quick
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 40
@@ -37,4 +36,4 @@ jobs:
       - uses: ./.github/actions/in-debian
         with:
           node: ${{ matrix.node }}
-          run: deploy/verify.sh
+          run: deploy/verify.sh --full

@@ -14,19 +14,22 @@ async function main(): Promise<number> {
       loop: { type: 'string', default: '1' },
       'no-docker': { type: 'boolean', default: false },
       remove: { type: 'string' },
+      'user-namespace': { type: 'boolean', default: false },
     },
   });
-  const { keep, loop, 'no-docker': noDocker, remove } = values;
+  const { keep, loop, 'no-docker': noDocker, remove, 'user-namespace': inUserNamespace } = values;
   if (remove !== undefined) {
     removeDirectory(remove);
     return 0;
   }
   const rounds = Number(loop);
   const stage = new Stage();
+  const docker = !noDocker && !inUserNamespace;
+  if (inUserNamespace) stage.say('Running unprivileged in a user namespace, without Docker');
   let engineMissing: string | null = null;
   for (let round = 1; round <= rounds; round++) {
     if (rounds > 1) stage.say(`Round ${round} of ${rounds}`);
-    const showing = await show(stage, { keep: keep && round === rounds, docker: !noDocker });
+    const showing = await show(stage, { keep: keep && round === rounds, docker, inUserNamespace });
     if (!showing.reached) {
       stage.print('\nFAILED: not every container reached every other');
       return 1;
@@ -34,6 +37,8 @@ async function main(): Promise<number> {
     engineMissing ??= showing.engineMissing;
   }
   stage.say('Every container reached every other, in all directions, with its own address');
+  if (inUserNamespace && !noDocker)
+    stage.print('As root on a host, the demo also shows Docker, DNS and isolated networks.');
   if (engineMissing === null) return 0;
   stage.print('NOT SHOWN: Docker');
   return 3;

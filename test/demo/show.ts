@@ -2,7 +2,8 @@
  * One showing of the demo: four hosts, a cluster by one `init` and three `join`s, containers on every host, and what
  * they reach. Nothing here knows how tsflannel works; it types what a user would.
  */
-import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Agent, executable } from '../lab/agent.ts';
@@ -12,6 +13,7 @@ import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { startEngine } from '../support/docker-engine.ts';
+import { isInstalled } from '../support/installed.ts';
 import { matrix, pingFrom, tcpFrom, withServers } from './checks.ts';
 import { engineGuest, type Guest, plainGuest } from './guest.ts';
 import { showNetworks } from './networks.ts';
@@ -23,6 +25,8 @@ const ENGINE_HOSTS = ['a', 'b'];
 export interface ShowOptions {
   readonly keep: boolean;
   readonly docker: boolean;
+  /** The hosts cannot be entered from outside, so they are kept only while a shell runs. */
+  readonly inUserNamespace: boolean;
 }
 
 export interface Showing {
@@ -46,13 +50,14 @@ export async function show(stage: Stage, options: ShowOptions): Promise<Showing>
       return engine ? { agent, engine } : [];
     });
     if (here !== undefined && there !== undefined) await showNetworks(stage, here, there);
-    if (options.keep) keep(stage, lab);
+    if (options.keep && options.inUserNamespace) openShell(stage, lab);
+    else if (options.keep) keep(stage, lab);
     return { reached, engineMissing };
   } catch (error) {
     stage.output(lab.report());
     throw error;
   } finally {
-    if (!options.keep) {
+    if (!options.keep || options.inUserNamespace) {
       stage.say('Removing the hosts');
       await lab[Symbol.asyncDispose]();
     }
@@ -174,10 +179,14 @@ async function showPaths(stage: Stage, agents: readonly Agent[], guests: readonl
   const [a, b, , d] = guests;
   const [first] = agents;
   if (a === undefined || b === undefined || d === undefined || first === undefined) return;
-  stage.say('The path between containers on one LAN: gateway, other host, container');
-  await typeInside(stage, a, ['traceroute', '-n', '-q', '1', b.address]);
-  stage.say('The path to the host behind the router, through flannel.1');
-  await typeInside(stage, a, ['traceroute', '-n', '-q', '1', d.address]);
+  if (isInstalled('traceroute')) {
+    stage.say('The path between containers on one LAN: gateway, other host, container');
+    await typeInside(stage, a, ['traceroute', '-n', '-q', '1', b.address]);
+    stage.say('The path to the host behind the router, through flannel.1');
+    await typeInside(stage, a, ['traceroute', '-n', '-q', '1', d.address]);
+  } else {
+    stage.say('Install traceroute to see the paths between containers');
+  }
   stage.say('The routes of host a');
   await typeCommand(stage, first, 'routes');
   await type(stage, first.host, ['ip', 'route', 'show']);
@@ -211,12 +220,10 @@ async function typeCommand(stage: Stage, agent: Agent, command: string): Promise
   stage.output(stdout + stderr);
 }
 
-/** Leaves two scripts beside the hosts: one to enter, one to remove them. */
-function keep(stage: Stage, lab: Lab): void {
+/** Writes the script that enters a host, and returns its path. */
+function writeEnterScript(lab: Lab): string {
   const directory = lab.directory;
   const enter = join(directory, 'enter');
-  const remove = join(directory, 'remove');
-  const demo = fileURLToPath(new URL('demo.js', import.meta.url));
   const dir = `${directory}/$host`;
   const lines = [
     '#!/bin/sh',
@@ -226,9 +233,25 @@ function keep(stage: Stage, lab: Lab): void {
     `  TSFLANNEL_DATA_DIR="${dir}/data" TSFLANNEL_RUN_DIR="${dir}/run" TSFLANNEL_SUBNET_FILE="${dir}/subnet.env" \\`,
     `  DOCKER_HOST="unix://${dir}/docker.sock" "\${@:-sh}"`,
   ];
-  writeFileSync(enter, `${lines.join('\n')}\n`);
-  writeFileSync(remove, `#!/bin/sh\nexec ${process.execPath} ${demo} --remove ${directory}\n`);
-  for (const script of [enter, remove]) chmodSync(script, 0o755);
+  writeFileSync(enter, `${lines.join('\n')}\n`, { mode: 0o755 });
+  return enter;
+}
+
+function openShell(stage: Stage, lab: Lab): void {
+  const enter = writeEnterScript(lab);
+  stage.say('The hosts keep running until you leave this shell. To enter one:');
+  stage.table([[`${enter} a tsflannel status`], [`${enter} b`]]);
+  spawnSync('bash', ['--norc'], { stdio: 'inherit', env: { ...process.env, PS1: 'demo# ', HISTFILE: '' } });
+}
+
+/** Leaves two scripts beside the hosts: one to enter, one to remove them. */
+function keep(stage: Stage, lab: Lab): void {
+  const enter = writeEnterScript(lab);
+  const remove = join(lab.directory, 'remove');
+  const demo = fileURLToPath(new URL('demo.js', import.meta.url));
+  writeFileSync(remove, `#!/bin/sh\nexec ${process.execPath} ${demo} --remove ${lab.directory}\n`, {
+    mode: 0o755,
+  });
   lab.keep();
   stage.say('The hosts keep running. To enter one, or to remove them all:');
   stage.table([[`${enter} a tsflannel status`], [`${enter} b`], [remove]]);

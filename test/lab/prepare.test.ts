@@ -1,4 +1,7 @@
 import {
+  chmodSync,
+  chownSync,
+  cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -8,14 +11,15 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
+import { AS_NOBODY, NOBODY } from '../support/nobody.ts';
+import { repository } from '../support/packages.ts';
 import { type RunResult, tryRun } from './command.ts';
 
 const prepare = fileURLToPath(new URL('../../deploy/prepare.sh', import.meta.url));
 const demo = fileURLToPath(new URL('../../deploy/demo.sh', import.meta.url));
-const verify = fileURLToPath(new URL('../../deploy/verify.sh', import.meta.url));
 const action = new URL('../../.github/actions/in-debian/action.yml', import.meta.url);
 const scratch = mkdtempSync(join(tmpdir(), 'tsflannel-prepare-'));
 afterAll(() => rmSync(scratch, { recursive: true }));
@@ -72,6 +76,29 @@ case "$*" in
       dpkg-deb --build $name \${name}_1.deb
     done ;;
 esac`;
+
+const without = (capability: string): readonly string[] => [
+  'setpriv',
+  `--bounding-set=-${capability}`,
+  `--inh-caps=-${capability}`,
+];
+
+/** A clone that belongs to nobody, with the real scripts but nothing to install, build or test. */
+function emptyClone(): string {
+  const clone = mkdtempSync(join(scratch, 'clone-'));
+  for (const path of ['.ci/run', 'deploy/verify.sh']) cpSync(join(repository, path), join(clone, path));
+  const files = {
+    'deploy/prepare.sh': `${readFileSync(prepare, 'utf8')}\nneed_packages() { :; }\nnpm() { [ -w "$HOME" ]; }\n`,
+    'node_modules/.bin/vitest': '#!/bin/sh\necho "vitest, quick: $TSFLANNEL_TEST_QUICK"\n',
+  };
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(clone, path)), { recursive: true });
+    writeFileSync(join(clone, path), text, { mode: 0o755 });
+  }
+  chmodSync(scratch, 0o711);
+  for (const folder of [clone, join(clone, 'node_modules')]) chownSync(folder, NOBODY, NOBODY);
+  return clone;
+}
 
 describe('machine preparation for the demo and tests', () => {
   test('keeps apt from starting services, and removes that policy afterwards', async () => {
@@ -132,34 +159,60 @@ describe('machine preparation for the demo and tests', () => {
     expect(machine.asked).not.toContain('iputils-ping');
   });
 
-  test('gives a clear error without root or without permission to create namespaces', async () => {
-    const source = ['bash', '--norc', '-c', `. ${prepare} && need_root`];
-    const user = await tryRun(['setpriv', '--reuid', '65534', '--clear-groups', ...source]);
-    expect([user.code, user.stderr]).toEqual([1, expect.stringContaining('Run it as root')]);
-    const caps = ['--bounding-set', '-sys_admin', '--inh-caps', '-sys_admin'];
-    const contained = await tryRun(['setpriv', ...caps, ...source]);
-    expect([contained.code, contained.stderr]).toEqual([1, expect.stringContaining('CAP_SYS_ADMIN')]);
+  test('names the missing programs to a user, and finds those in /usr/sbin', async () => {
+    const script = `. ${prepare} && need_programs nft:nftables no-such-command:its-package`;
+    const { code, stderr } = await tryRun([...AS_NOBODY, 'bash', '--norc', '-c', script]);
+    expect([code, stderr]).toEqual([
+      1,
+      'Missing programs: no-such-command. On Debian or Ubuntu, run: sudo apt-get install its-package\n',
+    ]);
+  });
+
+  test.each([
+    ['as nobody', AS_NOBODY],
+    ['without CAP_SYS_ADMIN', without('sys_admin')],
+    ['without CAP_NET_ADMIN', without('net_admin')],
+  ])('%s, verify.sh starts the quick run, and .ci/run fails', async (_, asUser) => {
+    const clone = emptyClone();
+    const quick = await tryRun([...asUser, join(clone, 'deploy/verify.sh')]);
+    expect([quick.code, quick.stdout]).toEqual([0, expect.stringContaining('vitest, quick: 1')]);
+    const full = await tryRun([...asUser, join(clone, '.ci/run')]);
+    expect([full.code, full.stdout]).toEqual([1, '0 passed, 1 failed\n']);
+    expect(full.stderr).toContain('needs root');
+  });
+
+  test('the demo says how to run it where AppArmor restricts user namespaces', async () => {
+    const machine = new Machine();
+    machine.install('unshare', 'echo "write failed /proc/self/uid_map" >&2; exit 1');
+    const restrict =
+      'mount -t tmpfs none /proc/sys/kernel && echo 1 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns';
+    const { code, stderr } = await machine.run(`${restrict} && ${demo}`);
+    expect([code, machine.asked]).toEqual([1, '']);
+    expect(stderr).toMatch(/uid_map.*sudo .*demo\.sh.*docker run .*sudo sysctl kernel\.apparmor/s);
   });
 
   test.each([
     [
       'Ubuntu',
       'printf "ID=ubuntu\\nID_LIKE=debian\\n" >os && mount --bind os /etc/os-release',
-      'need Debian',
+      'needs Debian',
     ],
     [
       'overlayfs',
       'mkdir a b c && mount -t overlay -o lowerdir=a:b none c && export TMPDIR=$PWD/c',
       'overlayfs',
     ],
-  ])("on %s, verify.sh installs nothing and names the workflows' container", async (_, setUp, reason) => {
-    const machine = new Machine();
-    machine.install('unshare', 'exit 1'); // without the check, the script must not run this test again
-    const { code, stderr } = await machine.run(`cd ${machine.sbin} && ${setUp} && ${verify}`);
-    expect([code, stderr, machine.asked]).toEqual([1, expect.stringContaining(reason), '']);
-    const command = /docker run .*--volume \/tmp .*/.exec(stderr)?.[0] ?? expect.unreachable(stderr);
-    expect(readFileSync(action, 'utf8')).toContain(command);
-  });
+  ])(
+    "on %s, verify.sh --full installs nothing and names the workflows' container",
+    async (_, setUp, reason) => {
+      const machine = new Machine();
+      const verify = join(emptyClone(), 'deploy/verify.sh');
+      const { code, stderr } = await machine.run(`cd ${machine.sbin} && ${setUp} && ${verify} --full`);
+      expect([code, stderr, machine.asked]).toEqual([1, expect.stringContaining(reason), '']);
+      const command = /docker run .*--volume \/tmp .*/.exec(stderr)?.[0] ?? expect.unreachable(stderr);
+      expect(readFileSync(action, 'utf8')).toContain(command);
+    },
+  );
 
   test('exits 2 on a mistyped demo option before installing anything', async () => {
     for (const words of [['--keeep'], ['--loop'], ['--loop', '0'], ['extra']]) {

@@ -5,22 +5,22 @@ import { expect, test } from 'vitest';
 import { flattenTree, nameOf } from '../../../src/cli/command-tree.ts';
 import { manPages } from '../../../src/cli/man-pages.ts';
 import { loadCommands } from '../../../src/cli/program.ts';
+import { needProgram } from '../../support/installed.ts';
 
 const COMMANDS = await loadCommands();
 
 /** Formats a page as for a terminal of 200 columns, without bold and underline. */
 function shown(text: string): string {
-  const { error, status, stdout, stderr } = spawnSync(
-    'groff',
-    ['-man', '-ww', '-Tascii', '-P-cbou', '-rLL=200n'],
-    { input: text, encoding: 'utf8' },
-  );
-  if (error !== undefined) throw new Error('groff is missing: apt-get install groff-base', { cause: error });
+  const { status, stdout, stderr } = spawnSync('groff', ['-man', '-ww', '-Tascii', '-P-cbou', '-rLL=200n'], {
+    input: text,
+    encoding: 'utf8',
+  });
   expect([status, stderr]).toEqual([0, '']);
   return stdout;
 }
 
-test('every command, option and example is on its man page, and the main page lists all commands', () => {
+test('every command, option and example is on its man page, and the main page lists all commands', (context) => {
+  needProgram(context, 'groff');
   const pages = new Map([...manPages(COMMANDS, '1.2.3')].map(([name, text]) => [name, shown(text)]));
   const first = pages.get('tsflannel.1') ?? '';
   for (const { words, options } of flattenTree(COMMANDS).slice(1)) {
@@ -40,7 +40,8 @@ test('every command, option and example is on its man page, and the main page li
   expect(first).toContain('tsflannel 1.2.3');
 });
 
-test('help text is escaped so that it is never read as a roff directive', () => {
+test('help text is escaped so that it is never read as a roff directive', (context) => {
+  needProgram(context, 'groff');
   const hostile = `.so /etc/passwd 'quoted' "twice" \\fBbold ^~-- end`;
   const run = async () => 0 as const;
   const odd = { topic: 'Set up', usage: 'odd', summary: hostile, examples: [hostile, "'br"], run };

@@ -7,6 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { flattenTree } from '../../../../src/cli/command-tree.ts';
 import { SHELLS, type Shell } from '../../../../src/cli/commands/completion.ts';
 import { loadCommands } from '../../../../src/cli/program.ts';
+import { needProgram } from '../../../support/installed.ts';
 import { cli } from '../harness.ts';
 
 const COMMANDS = await loadCommands();
@@ -25,8 +26,9 @@ beforeAll(async () => {
 });
 
 function run(file: string, args: readonly string[]): string {
-  const { error, status, stdout, stderr } = spawnSync(file, args, { cwd: directory, encoding: 'utf8' });
-  if (error !== undefined) throw new Error(`${file} is missing: apt-get install ${file}`, { cause: error });
+  // fish writes to the home directory.
+  const env = { PATH: process.env['PATH'], HOME: directory };
+  const { status, stdout, stderr } = spawnSync(file, args, { cwd: directory, env, encoding: 'utf8' });
   expect([status, stderr]).toEqual([0, '']);
   return stdout;
 }
@@ -73,7 +75,8 @@ describe('bash completion', () => {
 });
 
 describe('fish completion', () => {
-  test('offers the valid next arguments', () => {
+  test('offers the valid next arguments', (context) => {
+    needProgram(context, 'fish');
     const script = [
       `source ${scriptFor('fish')}`,
       ...LINES.map(
@@ -87,7 +90,8 @@ describe('fish completion', () => {
 });
 
 describe('zsh completion', () => {
-  test('is valid zsh, and has a function for each command', () => {
+  test('is valid zsh, and has a function for each command', (context) => {
+    needProgram(context, 'zsh');
     run('zsh', ['-f', '-n', scriptFor('zsh')]);
     const script = `autoload -Uz compinit && compinit -D -u && source ${scriptFor('zsh')} && print -l \${(k)functions} && print $_comps[tsflannel]`;
     const functions = run('zsh', ['-f', '-c', script]).split('\n');

@@ -1,7 +1,7 @@
 /** `doctor` as a user calls it, on an empty host: with a fake agent and a fake engine, and without them. */
 import { readFileSync, statSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
-import { expect, test, vi } from 'vitest';
+import { beforeEach, expect, test, vi } from 'vitest';
 import { doctorText } from '../../../../src/cli/commands/doctor.ts';
 import { CHECKS, type CheckResult, examine } from '../../../../src/diagnose/doctor/checks.ts';
 import { PRECONDITIONS } from '../../../../src/diagnose/doctor/preconditions.ts';
@@ -14,6 +14,11 @@ await import('../../../../src/diagnose/doctor/read-host.ts');
 await import('../../../../src/cli/setup/preflight.ts');
 
 const { agent, path, refusal, run } = useFakeHost();
+
+beforeEach(() => {
+  const getuid = vi.spyOn(process, 'getuid').mockReturnValue(0);
+  return () => getuid.mockRestore();
+});
 
 /** Runs `doctor --json`, and returns its exit code and its results by the code of the check. */
 async function doctor(options?: CliOptions) {

@@ -95,7 +95,8 @@ describe('doctor --fix', () => {
     expect(readFileSync(join(root, path), 'utf8')).toBe('mine');
   });
 
-  test('restricts the permissions of the data directory', async () => {
+  test('restricts the permissions of the data directory', async ({ skip }) => {
+    skip(process.getuid?.() !== 0, 'needs root');
     const dataDir = join(root, 'data');
     mkdirSync(dataDir);
     chmodSync(dataDir, 0o777);
