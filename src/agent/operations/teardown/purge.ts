@@ -24,7 +24,8 @@ export async function purgeDataDirectory(dataDir: string, wasUsed: boolean): Pro
   }
   // The identity is deleted last, so that an interrupted purge can be repeated.
   const left = await removeEntries(dataDir, (name) => name === IDENTITY_FILE || name === LOCK_FILE);
-  if (left.length === 0) return { removed: [dataDir], stays: [] };
+  // An unused directory held only the lock of this very command.
+  if (left.length === 0) return { removed: wasUsed ? [dataDir] : [], stays: [] };
   return {
     removed: wasUsed ? [`tsflannel's files in ${dataDir}`] : [],
     stays: [`Kept ${dataDir}, which contains unknown files: ${shortList(left)}.`],
