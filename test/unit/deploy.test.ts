@@ -263,9 +263,10 @@ test('install-over-ssh.sh copies a release whose owner has a user id of Active D
   expect([status, stdout, stderr]).toEqual([0, '==> a\nthe archive', '']);
 });
 
-test('npm ci accepts macOS, and does not compile the addon of netlink, which needs Linux headers', () => {
-  const { os, allowScripts } = JSON.parse(readFileSync(join(deploy, '../package.json'), 'utf8'));
-  expect([os, allowScripts.netlink]).toEqual([undefined, false]);
+test('no required package excludes macOS, where contributors build and lint', () => {
+  const read = (name: string) => JSON.parse(readFileSync(join(deploy, '..', name), 'utf8'));
+  const packages = [read('package.json'), ...Object.values(read('package-lock.json').packages)];
+  expect(packages.filter(({ os, optional }) => os !== undefined && !optional)).toEqual([]);
 });
 
 test('release.sh builds the archives without dpkg-deb, restricts the npm package to Linux, and links out/latest to them', () => {
