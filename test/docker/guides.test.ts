@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { byName, type Named } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { passes, until } from '../lab/eventually.ts';
 import { listen, PORT } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -144,8 +144,21 @@ describe('the guides in sequence', () => {
       );
   });
 
+  step('README: a label gives a container a service address', async () => {
+    const server = 'busybox nc -ll -p 8000 -e busybox true';
+    await importImage(root('host-b'), 'example/api', [], server.split(' '));
+    const [create = '', run = ''] = codeBlock(README, 'network create').split('\n');
+    await shell('host-a', create);
+    const id = await shell('host-b', run);
+    await shell('host-a', 'docker run -dit --name unlisted --network shop busybox');
+    await until('the service responds', () => unlistedReaches('backend', 8000));
+    // The next guide brings the real API.
+    await shell('host-b', `docker rm --force ${id}`);
+  });
+
   step('services: nginx serves the shop', async () => {
-    await follow('services.md', 'network create');
+    // The guide says to skip its first command if the network exists.
+    for (const { host, line } of commands('services.md', 'network create').slice(1)) await shell(host, line);
     await follow('services.md', 'DB_PASSWORD');
     addCheck('nginx', 'host-a', commandLine('services.md', 'curl'), '"visit"');
   });
@@ -206,9 +219,9 @@ describe('the guides in sequence', () => {
     for (const { host, line } of commands('access.md', 'gateway.sh add'))
       await root(host).shell(`cd /srv/gateway; ${line}`);
     await save('host-c', 'shop.conf', await shell('host-a', 'cat /srv/gateway/shop.conf'));
-    // A container on Docker's default bridge stands in for the laptop.
+    // A container outside the network stands in for the laptop.
     await root('host-c').shell(`
-      docker run -dit --name laptop --cap-add NET_ADMIN --device /dev/net/tun -v /srv/shop/shop.conf:/shop.conf debian:13
+      docker run -dit --name laptop --network tsflannel --cap-add NET_ADMIN --device /dev/net/tun -v /srv/shop/shop.conf:/shop.conf debian:13
       echo 'cat >/etc/resolv.conf' | docker exec -i laptop install /dev/stdin /usr/local/bin/resolvconf
       docker exec laptop ${commandLine('access.md', 'wg-quick')}`);
     const query = `docker exec laptop env ${commandLine('access.md', 'psql -h db')}`;
@@ -244,7 +257,6 @@ describe('the guides in sequence', () => {
   });
 
   step('restricted: the audit suggests the label that the guide shows, and enforce follows', async () => {
-    await shell('host-a', 'docker run -dit --name unlisted --network shop busybox');
     await follow('restricted.md', '--policy audit');
     expect(codeBlock('restricted.md', SUGGEST)).toBe(`host-a$ ${SUGGEST}\n${await addSuggestedLabels()}`);
     await follow('restricted.md', '--policy enforce');
@@ -282,11 +294,9 @@ describe('the guides in sequence', () => {
   step('ports: host-a forwards a game to host-b', async () => {
     const game = 'busybox nc -ll -p 25565 -e busybox echo welcome';
     await importImage(root('host-b'), 'itzg/minecraft-server', [], game.split(' '));
-    await shell('host-b', commandLine('ports.md', 'docker run'));
-    await shell(
-      'host-a',
-      commandLine('ports.md', 'port add').replace('vps', 'host-a').replace('nas', 'host-b'),
-    );
+    const renamed = (text: string): string => text.replace('vps', 'host-a').replace('nas', 'host-b');
+    for (const { host, line } of commands('ports.md', 'port add')) await shell(renamed(host), renamed(line));
+    await shell('host-a', renamed(codeBlock(README, 'port add')));
     checks.set('forwarded port', async () =>
       expect(await neighbour.run('busybox nc -w 5 10.0.0.11 25565'.split(' '))).toBe('welcome\n'),
     );
