@@ -25,9 +25,10 @@ if [ ! -e "$PGDATA/PG_VERSION" ]; then
   cat /docker-entrypoint-initdb.d/*.sql | psql --username "$POSTGRES_USER"
   pg_ctl stop
 fi
-exec postgres -c 'listen_addresses=*'
+exec "$@" -c 'listen_addresses=*'
 END
 chmod +x /usr/local/bin/postgres-entrypoint
+install -d -o postgres /var/lib/postgresql/data
 SETUP
 
 docker commit --change 'CMD ["bash"]' example-root debian:13

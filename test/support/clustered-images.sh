@@ -1,0 +1,16 @@
+#!/bin/sh
+# Gives the Docker at DOCKER_HOST the images of docs/guides/clustered.md: Debian's programs with the entry points of the
+# official images. Those of etcd and NATS are static builds, which use Go's own resolver.
+set -eu
+programs=/var/cache/tsflannel-clustered/trixie
+[ -d $programs ] || { echo "$programs is missing; see need_clustered_programs in deploy/prepare.sh" >&2; exit 1; }
+. "$(dirname "$0")/example-images.sh"
+
+docker create --name programs debian:13
+docker cp $programs/usr programs:/
+docker commit programs programs
+docker rm programs
+
+image quay.io/coreos/etcd:v3.5.16 --env GODEBUG=netdns=go programs etcd
+image nats:2.10 --env GODEBUG=netdns=go --entrypoint nats-server programs
+image redis:8 programs redis-server
