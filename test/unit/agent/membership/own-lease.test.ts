@@ -21,6 +21,7 @@ function join(replicaId: number, first: ClusterState) {
     id: replicaId,
     state: first,
     onChange,
+    sessions: { isHeld: false },
     until: Replica.prototype.until,
     propose: vi.fn(async () => ({ index: 0, result: { kind: 'acquired' } })),
   };
