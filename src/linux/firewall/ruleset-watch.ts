@@ -8,7 +8,7 @@ import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import { LegacyTables } from '../netlink/legacy-tables.ts';
-import { NftablesGeneration } from '../netlink/nftables.ts';
+import { NftablesGeneration, type TableId } from '../netlink/nftables.ts';
 import { NftablesEvents, tableKey } from '../netlink/nftables-events.ts';
 import { SettingEvents } from '../netlink/setting-events.ts';
 import { IPTABLES_TABLES } from './nft-chains.ts';
@@ -118,6 +118,10 @@ export class RulesetWatch {
   /** True if nftables has no such table, so that no tool has to be started to list it. */
   lacksTable(family: Family | TableFamily, name: string): boolean {
     return this.#generation.lacksTable(family, name);
+  }
+
+  tables(): readonly TableId[] {
+    return this.#generation.tables();
   }
 
   /** True if iptables-legacy has neither a `filter` nor a `raw` table, in any address family. */

@@ -2,9 +2,8 @@
  * Tells which tables each nftables transaction has touched, including those of iptables-nft. The kernel sends one event
  * for each changed object, and then one that ends the transaction.
  */
-import { attributes, type Message } from './codec.ts';
-import { NFGENMSG_BYTES } from './constants.ts';
-import { NFPROTO, NFT_MSG, NFTA_TABLE_NAME } from './nftables.ts';
+import type { Message } from './codec.ts';
+import { NFPROTO, NFT_MSG, tableIdOf } from './nftables.ts';
 import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 import { parseMessages, readU16 } from './structs.ts';
 
@@ -79,9 +78,7 @@ export class NftablesEvents {
   }
 }
 
-/** Every kind of object names its table in the same attribute. */
 function tableOf({ data }: Message, names: readonly string[]): string {
-  const name = attributes(data, NFGENMSG_BYTES).get(NFTA_TABLE_NAME)?.toString().slice(0, -1) ?? '';
-  const [family] = data;
+  const { family, name } = tableIdOf(data);
   return names.includes(name) ? `${family} ${name}` : OTHER_TABLE;
 }

@@ -1,5 +1,5 @@
 /**
- * Reads the state of nftables without starting `nft`: the generation of the rules, whether a table exists, and the packet
+ * Reads the state of nftables without starting `nft`: the generation of the rules, which tables exist, and the packet
  * counters of a set. It reads no rules. Sockets are opened in the network namespace of the calling thread.
  */
 import { constants } from 'node:os';
@@ -13,6 +13,7 @@ import { align, parseMessages } from './structs.ts';
 
 /** The nftables message types (NFT_MSG_*). Their high byte is the number of the nftables subsystem, 10. */
 export const NFT_MSG = {
+  newTable: 0xa00,
   getTable: 0xa01,
   newSetElem: 0xa0c,
   getSetElem: 0xa0d,
@@ -21,7 +22,7 @@ export const NFT_MSG = {
 } as const;
 export const NFPROTO = { ...ADDRESS_FAMILY, inet: 1, ip: 2, arp: 3, netdev: 5, bridge: 7, ip6: 10 } as const;
 const NFTA_GEN_ID = 1;
-export const NFTA_TABLE_NAME = 1;
+const NFTA_TABLE_NAME = 1;
 const NFTA_SET_ELEM_LIST = { table: 1, set: 2, elements: 3 } as const;
 const NFTA_SET_ELEM = { key: 1, expiration: 5, expression: 7 } as const;
 const NFTA_DATA_VALUE = 1;
@@ -31,7 +32,20 @@ const NFTA_COUNTER = { bytes: 1, packets: 2 } as const;
 type CounterUnit = keyof typeof NFTA_COUNTER;
 const ATTRIBUTE_HEADER_BYTES = 4;
 const ASK_STATE = 'query the ruleset generation';
+const LIST_TABLES = 'list the nftables tables';
 const READ_COUNTERS = 'read the counters of a set';
+
+export interface TableId {
+  /** A value of `NFPROTO`. */
+  readonly family: number;
+  readonly name: string;
+}
+
+/** The table that a message is about. Every kind of object names its table in the same attribute. */
+export function tableIdOf(data: Buffer): TableId {
+  const name = attributes(data, NFGENMSG_BYTES).get(NFTA_TABLE_NAME)?.toString().slice(0, -1) ?? '';
+  return { family: data.readUInt8(), name };
+}
 
 /**
  * Reads the generation of the nftables ruleset: a number that the kernel raises with every transaction,
@@ -57,6 +71,19 @@ export class NftablesGeneration {
     };
     const [answer] = this.#requests.ask({ type: NFT_MSG.getTable, flags: 0, write }, ASK_STATE);
     return answer?.type === NLMSG.error && decodeError(answer).errno === constants.errno.ENOENT;
+  }
+
+  /** The tables of all families. `nft list tables` of version 1.0 fetches every element of every set as well. */
+  tables(): readonly TableId[] {
+    const write = (writer: MessageWriter): void => writer.zeros(NFGENMSG_BYTES);
+    const found: TableId[] = [];
+    let messages = this.#requests.ask({ type: NFT_MSG.getTable, flags: NLM_F.dump, write }, LIST_TABLES);
+    for (; ; messages = parseMessages(this.#requests.receiveAnswer(LIST_TABLES)))
+      for (const { type, data } of messages) {
+        if (type === NLMSG.done) return found;
+        if (type !== NFT_MSG.newTable) throw malformed(LIST_TABLES, 'not a table');
+        found.push(tableIdOf(data));
+      }
   }
 
   close(): void {

@@ -28,7 +28,7 @@ test.each(DEBIAN_RELEASES)(
       exec.mockClear();
       const { nftables } = await tables.read(4);
       const chains = nftables.filter(({ rules }) => rules.length > 0).map(({ name }) => name);
-      return { chains: chains.sort(), isWhole: /ruleset|-save/.test(exec.mock.calls.join()) };
+      return { chains: chains.sort(), isWhole: /ruleset|list,tables|-save/.test(exec.mock.calls.join()) };
     };
 
     expect(await readAfter('iptables -A INPUT -j DROP')).toEqual({ chains: ['INPUT'], isWhole: true });

@@ -3,10 +3,11 @@
  * grow with the cluster. So while iptables' tables are untouched, only the other foreign tables are listed.
  */
 import type { Family } from '../../../lib/net/ip.ts';
-import { type Exec, output } from '../../../linux/firewall/exec.ts';
+import type { Exec } from '../../../linux/firewall/exec.ts';
 import { IPTABLES_TABLES, type NftChain, parseNftListing } from '../../../linux/firewall/nft-chains.ts';
-import { TABLE_NAMES } from '../../../linux/firewall/nft-description.ts';
+import { TABLE_FAMILIES, TABLE_NAMES } from '../../../linux/firewall/nft-description.ts';
 import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
+import { NFPROTO } from '../../../linux/netlink/nftables.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';
 import { readRuleset } from './read-ruleset.ts';
 
@@ -14,7 +15,7 @@ import { readRuleset } from './read-ruleset.ts';
 const LISTED_TABLES_MAX = 4;
 const NOT_LISTED: readonly string[] = [...IPTABLES_TABLES, ...TABLE_NAMES];
 /** Other names might be more than a name to nft. */
-const PLAIN_TABLE = /^table (\w+) ([\w-]+)$/;
+const PLAIN_NAME = /^\w[\w-]*$/;
 
 export class ForeignTables {
   readonly #exec: Exec;
@@ -31,8 +32,8 @@ export class ForeignTables {
   async read(family: Family): Promise<Ruleset> {
     const state = this.#watch?.iptablesState();
     const known = this.#known.get(family);
-    if (known !== undefined && known.state === state) {
-      const chains = await this.#listOthers();
+    if (this.#watch !== null && known !== undefined && known.state === state) {
+      const chains = await this.#listOthers(this.#watch);
       if (chains !== null) return { ...known.rules, nftables: [...known.rules.nftables, ...chains] };
     }
     const rules = await readRuleset(this.#exec, family);
@@ -44,12 +45,11 @@ export class ForeignTables {
   }
 
   /** The chains of the tables that are neither iptables' nor ours. Null if they cannot be read one by one. */
-  async #listOthers(): Promise<readonly NftChain[] | null> {
+  async #listOthers(watch: RulesetWatch): Promise<readonly NftChain[] | null> {
     const commands: (readonly string[])[] = [];
-    const lines = (await output(this.#exec, ['nft', 'list', 'tables'])).split('\n');
-    for (const line of lines.filter((each) => each !== '')) {
-      const [, family, name] = PLAIN_TABLE.exec(line) ?? [];
-      if (family === undefined || name === undefined) return null;
+    for (const { family: protocol, name } of watch.tables()) {
+      const family = TABLE_FAMILIES.find((each) => NFPROTO[each] === protocol);
+      if (family === undefined || !PLAIN_NAME.test(name)) return null;
       if (!NOT_LISTED.includes(name)) commands.push(['nft', '--terse', 'list', 'table', family, name]);
     }
     if (commands.length > LISTED_TABLES_MAX) return null;
