@@ -32,6 +32,7 @@ import {
   type ResolverSettings,
   readAllResolvers,
   readResolverSettings,
+  usableSearchDomains,
 } from './upstream/resolver-settings.ts';
 import { type Resolver, Upstream } from './upstream/upstream.ts';
 import { type FailedLookup, Usage } from './usage.ts';
@@ -103,6 +104,7 @@ export class NameService implements Feature {
       awaitsAddress,
       attribution: this.#attribution,
       upstream: this.#upstream,
+      isInSearchDomain: (query, name, domains) => this.#isInSearchDomain(query, name, domains),
       usage: this.#usage,
       respond: (query, response) => this.#interceptor.respond(query, response),
       onUsage,
@@ -312,6 +314,11 @@ export class NameService implements Feature {
 
   #checkLanName(asked: Resolver, name: string): void {
     void this.#lanNames.checkName(this.#lanResolver(asked), name, this.#settings.searchDomains);
+  }
+
+  async #isInSearchDomain(asked: Resolver, name: string, ofClient: readonly string[]): Promise<boolean> {
+    const domains = ofClient.length > 0 ? usableSearchDomains(ofClient) : this.#settings.searchDomains;
+    return (await this.#lanNames.search(this.#lanResolver(asked), name, domains)) !== undefined;
   }
 
   /** The runtime's own DNS server knows the containers, so it would be taken for a resolver that knows such a machine. */

@@ -30,6 +30,7 @@ import { targetsOfTypedName } from '../../../src/services/dns/resolve/network-lo
 import { Responder } from '../../../src/services/dns/resolve/responder.ts';
 import { addressesOf } from '../../../src/services/dns/resolve/target.ts';
 import type { Sender } from '../../../src/services/dns/senders/attribution.ts';
+import { LanNames } from '../../../src/services/dns/upstream/lan-names.ts';
 import type { Resolver } from '../../../src/services/dns/upstream/upstream.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
 import { interceptedNames } from './intercepted-names.ts';
@@ -147,6 +148,8 @@ function cluster(here: readonly string[], ...there: readonly (readonly string[])
       awaitsAddress: (label) => label === 'unassigned',
       attribution: { senderOf: () => sender },
       upstream: { ask: resolver },
+      isInSearchDomain: async (query, asked) =>
+        (await new LanNames({ ask: resolver }).search(query, asked, ['lan'])) !== undefined,
       usage,
       respond: (_query, response) => {
         result = summary(response, payload.length, name);
@@ -585,6 +588,18 @@ describe('tasks.NAME', () => {
     for (const who of ['shared', 'outside', 'proxy', HOST])
       expect(await ask(who, 'tasks.nats')).toBe('NXDOMAIN');
     for (const who of ['s', HOST]) expect(await ask(who, `tasks.nats.prod.${D}`)).toBe('NXDOMAIN');
+  });
+
+  test.each([
+    ['yields to a name in a search domain', 'tasks.two', /^tasks\.two\.lan$/, 'NXDOMAIN'],
+    ['does not yield to a wildcard in a search domain', 'tasks.two', /\.lan$/, '10.7.2.2'],
+    ['leaves NAME.HOST ahead of a search domain', 'tasks.b', /^tasks\.b\.lan$/, '10.7.2.5'],
+  ])('%s', async (_title, name, lanNames, expected) => {
+    const { ask, resolver } = cluster(here, [...there, 'tasks prod']);
+    resolver.mockImplementation(async (_to, sent) =>
+      respond(sent, lanNames.test(readQuestion(sent)?.name ?? '') ? ['192.168.1.9'] : []),
+    );
+    expect(await ask('one', name)).toBe(expected);
   });
 
   test('yields to a name of the upstream resolver', async () => {

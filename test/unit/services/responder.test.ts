@@ -61,6 +61,7 @@ function start(sender: Sender, reaction: Reaction, list: readonly (typeof BACK)[
     awaitsAddress: () => false,
     attribution: { senderOf: () => state.sender },
     upstream: { ask: upstream },
+    isInSearchDomain: async () => false,
     usage,
     respond: (_query, response) => {
       const code = response.readUInt8(3) & 0x0f;

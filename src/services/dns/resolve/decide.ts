@@ -176,13 +176,18 @@ function dockerName({ name, type }: Question, facts: Facts): Outcome | null {
  * LAN first.
  */
 function dottedName(name: string, facts: Facts): Outcome {
+  const qualifiedFor = (client: Client): Meaning => resolveQualified(facts.scope.directory, client, name);
   const meaningFor = (client: Client): Meaning =>
-    resolveQualified(facts.scope.directory, client, name) ?? resolveTasks(facts.scope, client, name);
+    qualifiedFor(client) ?? resolveTasks(facts.scope, client, name);
   return forAnySender(facts, meaningFor, (targets) => {
     if (targets === null || wouldBeCached(facts)) return PASS_ON;
     if (facts.isUnknownUpstream) return { kind: 'respond', answer: answerWith(targets, facts) };
     const isHost = targets.some(({ kind }) => kind === 'host');
-    return upstreamFirst(targets, facts, isHost ? 'denial' : 'silence');
+    const outcome = upstreamFirst(targets, facts, isHost ? 'denial' : 'silence');
+    const clients = 'clients' in facts.sender ? facts.sender.clients : [UNLISTED_CONTAINER];
+    const meansTasks =
+      nameAfterTasks(name) !== null && clients.every((client) => qualifiedFor(client) === null);
+    return meansTasks ? { ...outcome, yieldsToSearch: true } : outcome;
   });
 }
 

@@ -37,6 +37,8 @@ export interface UpstreamFirst {
   readonly answer: Answer;
   readonly targets: readonly Target[];
   readonly fallBackOn: Miss;
+  /** Whether the name also counts as upstream's if it exists in one of the client's search domains. */
+  readonly yieldsToSearch?: boolean;
 }
 
 /** What counts as a miss: NXDOMAIN (`denial`), also any other `error`, or also `silence`. */

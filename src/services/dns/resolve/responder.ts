@@ -8,7 +8,7 @@ import type { Upstream } from '../upstream/upstream.ts';
 import type { Usage } from '../usage.ts';
 import { bestKnownSender, decide, type Facts } from './decide.ts';
 import { type Answer, type Question, readQuestion, TYPE, writeAnswer } from './message.ts';
-import { isFailure, type Outcome, outcomeAfterUpstream } from './outcome.ts';
+import { isFailure, NXDOMAIN, type Outcome, outcomeAfterUpstream } from './outcome.ts';
 
 export interface ResponderOptions {
   readonly scope: () => Facts['scope'];
@@ -18,6 +18,8 @@ export interface ResponderOptions {
   readonly awaitsAddress: Facts['awaitsAddress'];
   readonly attribution: Pick<Attribution, 'senderOf'>;
   readonly upstream: Pick<Upstream, 'ask'>;
+  /** Whether the query's resolver has the name in one of these search domains or, without any, in one of the host's. */
+  readonly isInSearchDomain: (query: Query, name: string, domains: readonly string[]) => Promise<boolean>;
   readonly usage: Usage;
   readonly respond: (query: Query, response: Buffer) => void;
   /** Called when `usage` has a new name. */
@@ -48,7 +50,7 @@ export class Responder {
   readonly #held = new ExpiringMap<Query, Query>(HOLD_MS, HELD_MAX);
   /** The queries that a resolver is working on, by name and type, with the addresses of these resolvers. */
   readonly #underWay = new Map<string, Ip[]>();
-  /** By resolver and name. */
+  /** By `unknownKeyOf`. */
   readonly #unknownUpstream = new ExpiringMap<string, true>(UNKNOWN_MS, UNKNOWN_MAX);
 
   constructor(options: ResponderOptions) {
@@ -58,14 +60,15 @@ export class Responder {
   handle(query: Query): void {
     const { scope, containers, networks, attribution, isDockerStuck } = this.#options;
     const question = readQuestion(query.payload);
+    const sender = attribution.senderOf(query);
     const facts: Facts = {
       scope: scope(),
       containers: containers(),
       networks: networks(),
-      sender: attribution.senderOf(query),
+      sender,
       isDockerStuck: isDockerStuck(),
       isForwarded: this.#isForwarded(query, question),
-      isUnknownUpstream: this.#unknownUpstream.get(`${query.to} ${question?.name}`) ?? false,
+      isUnknownUpstream: this.#unknownUpstream.get(unknownKeyOf({ query, question, sender })) ?? false,
       awaitsAddress: this.#options.awaitsAddress,
       random: Math.random,
     };
@@ -97,7 +100,7 @@ export class Responder {
       case 'drop':
         break;
       case 'respond':
-        if (outcome.isUnknownUpstream) this.#unknownUpstream.set(`${query.to} ${name}`, true);
+        if (outcome.isUnknownUpstream) this.#unknownUpstream.set(unknownKeyOf(request), true);
         this.#answer(request, outcome.answer);
         break;
       case 'respond to short name':
@@ -128,7 +131,14 @@ export class Responder {
     if (resolvers.length === 0) this.#underWay.delete(keyOf(question));
     if (response === 'busy') return; // the query was not sent, and the client retries
     const { directory } = this.#options.scope();
-    this.#carryOut(outcomeAfterUpstream(asked, question, response, { sender, directory }), request);
+    const outcome = outcomeAfterUpstream(asked, question, response, { sender, directory });
+    const mayYield = asked.kind === 'upstream first' && asked.yieldsToSearch && outcome.kind === 'respond';
+    if (mayYield && question !== null && response !== null) {
+      const isOnLan = await this.#options.isInSearchDomain(query, question.name, searchDomainsOf(sender));
+      // The client tries its search domains next.
+      if (isOnLan) return this.#carryOut(NXDOMAIN, request);
+    }
+    this.#carryOut(outcome, request);
   }
 
   #answer({ query, question }: Request, answer: Answer): void {
@@ -145,4 +155,14 @@ export class Responder {
 
 function keyOf(question: Question | null): string {
   return `${question?.name} ${question?.type}`;
+}
+
+function unknownKeyOf({ query, question, sender }: Request): string {
+  return `${query.to} ${question?.name} ${searchDomainsOf(sender)}`;
+}
+
+/** Those of a container's `dns_search`. */
+function searchDomainsOf(sender: Facts['sender']): readonly string[] {
+  const [client] = sender.kind === 'container' ? sender.clients : [];
+  return client !== undefined && 'id' in client ? client.dnsSearch : [];
 }

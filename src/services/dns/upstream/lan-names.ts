@@ -1,5 +1,5 @@
 /**
- * Finds where the names of the LAN and of containers get in each other's way, so that `status` can say so. It asks a resolver
+ * Finds where the names of the LAN and of containers get in each other's way. It asks a resolver
  * only about names that containers use, and about one random name in each search domain.
  */
 import { randomBytes } from 'node:crypto';
@@ -41,11 +41,21 @@ export class LanNames {
   async checkName(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<void> {
     if (this.#checks.get(name) !== undefined) return;
     if (await this.#check(resolver, name)) return void this.#shadows.set(name, { name, lanName: name });
-    for (const domain of searchDomains) {
-      const lanName = `${name}.${domain}`;
-      if ((await this.#check(resolver, lanName)) && !(await this.#check(resolver, `*.${domain}`)))
-        return void this.#shadows.set(name, { name, lanName });
-    }
+    const lanName = await this.search(resolver, name, searchDomains);
+    if (lanName !== undefined) this.#shadows.set(name, { name, lanName });
+  }
+
+  /** The full name in the first search domain that has `name`, other than by a wildcard. */
+  async search(
+    resolver: Resolver,
+    name: string,
+    searchDomains: readonly string[],
+  ): Promise<string | undefined> {
+    const hasName = async (domain: string): Promise<boolean> =>
+      (await this.#check(resolver, `${name}.${domain}`)) && !(await this.#check(resolver, `*.${domain}`));
+    const found = await Promise.all(searchDomains.map(hasName));
+    const domain = searchDomains[found.indexOf(true)];
+    return domain === undefined ? undefined : `${name}.${domain}`;
   }
 
   async checkDomains(resolver: Resolver, searchDomains: readonly string[]): Promise<void> {
