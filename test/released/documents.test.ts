@@ -215,6 +215,15 @@ test('collects the JSON output of commands for networks, services and containers
   await does('a', 'network rm web');
 });
 
+test('collects the JSON output of commands for forwarded ports and egress', async () => {
+  await does('a', 'port add 2222:22 --on a --to b');
+  await asks('a', 'port ls');
+  await does('a', 'port rm 2222');
+  await does('a', 'network create apps --if-needed --egress audit --egress-projects shop');
+  await asks('a', 'network inspect apps');
+  await does('a', 'network rm apps');
+});
+
 test('collects the JSON output of teardown commands', async () => {
   await does('c', 'leave --yes');
   await machine('d').cut();

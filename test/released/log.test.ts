@@ -36,6 +36,7 @@ import {
   LEVEL_6_RELEASE,
   LEVEL_7_RELEASE,
   LEVEL_8_RELEASE,
+  LEVEL_9_RELEASE,
   RELEASES,
   releasePath,
 } from './releases.ts';
@@ -74,19 +75,37 @@ const LEVEL_9_FIELDS = [
   '"allowFrom":["api:5432"]',
   '"name":"shop-metrics-1"',
 ];
+const LEVEL_10_FIELDS = [
+  '"egress":"audit"',
+  '"egressProjects":["shop"]',
+  '"shop=192.168.1.5:25"',
+  '"api:8000-8100"',
+  '"first":2222',
+  '"on":"all"',
+  '"state":"ready"',
+];
 const OLDER_FIELDS: Readonly<Record<string, readonly string[]>> = {
   [LEVEL_6_RELEASE]: LEVEL_6_FIELDS,
   [LEVEL_7_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS],
   [LEVEL_8_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS],
+  [LEVEL_9_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS],
 };
-const ALL_FIELDS = [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS];
+const ALL_FIELDS = [
+  ...LEVEL_6_FIELDS,
+  ...LEVEL_7_FIELDS,
+  ...LEVEL_8_FIELDS,
+  ...LEVEL_9_FIELDS,
+  ...LEVEL_10_FIELDS,
+];
 
 if (RECORDED !== undefined)
   writeFileSync(releasePath(RECORDED, FILE), gzipSync(JSON.stringify(sampleLogs())));
 
 test('the logs for the next release include a cluster at the highest feature level', () => {
-  const levels = sampleLogs().map(({ snapshot }) => JSON.parse(snapshot).state.featureLevel);
+  const snapshots = sampleLogs().map(({ snapshot }) => snapshot);
+  const levels = snapshots.map((snapshot) => JSON.parse(snapshot).state.featureLevel);
   expect(levels).toContain(FEATURE_LEVEL);
+  expect(ALL_FIELDS.filter((field) => !snapshots.join().includes(field))).toEqual([]);
 });
 
 // No logs were recorded from the first release; test/upgrade runs it against this build.
@@ -134,9 +153,52 @@ function sampleLogs(): readonly Log[] {
     .map(({ config, flannelHosts, steps }) =>
       logOf(bootstrapCommand({ config, flannelHosts, token }), steps),
     );
-  // No command needs level 10. It only tells which hosts honour binding tokens.
-  const newest = logOf(bootstrapCommand({ featureLevel: 10 }), []);
-  return [encryptedLog(), applicationsLog(), servicesLog(), restrictedLog(), newest, ...random];
+  return [encryptedLog(), applicationsLog(), servicesLog(), restrictedLog(), portsLog(), ...random];
+}
+
+/** A cluster with forwarded ports, one of them removed again, a confined project, and port ranges. */
+function portsLog(): Log {
+  const time = toClusterTime(0);
+  const network = '00000000a1';
+  const nodeId = node(1);
+  const db = { address: toIp('10.64.1.2'), name: 'shop-db-1', project: 'shop', service: 'db' };
+  const ssh = { protocol: 'tcp', first: 2222, last: 2222, target: 22 } as const;
+  const game = { protocol: 'udp', first: 27_015, last: 27_020, target: 27_015 } as const;
+  const mail = { protocol: 'tcp', first: 25, last: 25 } as const;
+  const commands: readonly Command[] = [
+    acquireCommand(1, { wanted: toCidr('10.5.1.0/24') }),
+    acquireCommand(2),
+    {
+      kind: 'network-create',
+      time,
+      id: network,
+      name: 'web',
+      range: toCidr('10.64.0.0/16'),
+      internal: false,
+      policy: 'enforce',
+    },
+    {
+      kind: 'network-update',
+      time,
+      id: network,
+      egress: 'audit',
+      egressProjects: ['shop'],
+      allowTo: ['shop=192.168.1.5:25'],
+    },
+    {
+      kind: 'change-identities',
+      time,
+      nodeId,
+      identities: [{ ...db, allowFrom: ['api:8000-8100'] }],
+      gone: [],
+    },
+    { kind: 'port-add', time, ports: [ssh, { ...mail, target: 25 }], on: [node(2)], to: [nodeId] },
+    { kind: 'port-add', time, ports: [game], on: 'all', to: [nodeId, node(2)] },
+    { kind: 'set-publications', time, nodeId, publications: [{ port: '22/tcp', state: 'ready' }] },
+    { kind: 'port-remove', time, ports: [mail] },
+  ];
+  const steps = commands.map((command) => () => command);
+  return logOf(bootstrapCommand({ featureLevel: 10 }), steps);
 }
 
 /** A cluster with a restricted network, a drained host, a discovered sidecar, and a service that was removed. */
