@@ -36,6 +36,7 @@ pieces=(
   'soak --project soak'
   'maintenance --project maintenance'
   'guest --project guest'
+  'arm64 --project vm test/vm/arm64/arm64.test.ts'
   'vm-encryption --project vm test/vm/encryption.test.ts'
   'vm-named-networks --project vm test/vm/named-networks.test.ts'
   'vm-two-hosts --project vm test/vm/two-hosts.test.ts'
@@ -83,6 +84,7 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = compose ]; then (. deploy/prepare.sh && need_example_root && need_traefik) || true; fi
   if [ "$name" = traefik ] || [ "$name" = vm-rented-server ]; then (. deploy/prepare.sh && need_traefik) || true; fi
   if [ "$name" = guides ]; then (. deploy/prepare.sh && need_example_root && need_traefik && need_prometheus && need_pebble && need_debian_ssh) || true; fi
+  if [ "$name" = clustered ]; then (. deploy/prepare.sh && need_clustered_programs) || true; fi
   if [ "$name" = failover ]; then (. deploy/prepare.sh && need_traefik && need_keepalived) || true; fi
   if [ "$name" = differential ]; then (. deploy/prepare.sh && need_docker_py) || true; fi
   if [ "$name" = differential ] || [ "$name" = restricted ]; then (. deploy/prepare.sh && need_traefik && need_current_compose) || true; fi
