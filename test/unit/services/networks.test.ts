@@ -602,6 +602,20 @@ describe('tasks.NAME', () => {
     expect(await ask('one', name)).toBe(expected);
   });
 
+  test('a search domain counts only with the resolver that has the name and denies a wildcard', async () => {
+    const lan = new LanNames({
+      ask: async ({ to }, sent) => {
+        if (readQuestion(sent)?.name === 'tasks.db.lan')
+          return respond(sent, to === '192.0.2.2' ? [] : ['192.168.1.9']);
+        return to === '192.0.2.3' ? null : respond(sent, []);
+      },
+    });
+    const searchAt = (to: string) => lan.search({ to: toIp(to), interfaceIndex: 0 }, 'tasks.db', ['lan']);
+    expect(await searchAt('192.0.2.1')).toBe('tasks.db.lan');
+    expect(await searchAt('192.0.2.2')).toBeUndefined();
+    expect(await searchAt('192.0.2.3')).toBeUndefined();
+  });
+
   test('yields to a name of the upstream resolver', async () => {
     const { ask, resolver } = cluster(here, there);
     resolver.mockImplementation(async (_to, sent) => respond(sent, ['203.0.113.9']));

@@ -1,4 +1,5 @@
 /** Carries out what decide.ts and outcome.ts choose for each query that the kernel hands over. */
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { isInDomain } from '../../catalog/name-grammar.ts';
@@ -134,7 +135,8 @@ export class Responder {
     const outcome = outcomeAfterUpstream(asked, question, response, { sender, directory });
     const mayYield = asked.kind === 'upstream first' && asked.yieldsToSearch && outcome.kind === 'respond';
     if (mayYield && question !== null && response !== null) {
-      const isOnLan = await this.#options.isInSearchDomain(query, question.name, searchDomainsOf(sender));
+      const search = this.#options.isInSearchDomain(query, question.name, searchDomainsOf(sender));
+      const isOnLan = await untilAborted(search, deadline(PRIORITY_MS));
       // The client tries its search domains next.
       if (isOnLan) return this.#carryOut(NXDOMAIN, request);
     }

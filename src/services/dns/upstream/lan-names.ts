@@ -4,7 +4,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
-import { hasRecords, writeQuery } from '../resolve/message.ts';
+import { deniesName, hasRecords, saysNameExists, writeQuery } from '../resolve/message.ts';
 import type { Resolver, Upstream } from './upstream.ts';
 
 /** A container's name that hides a machine of the LAN. */
@@ -19,8 +19,8 @@ const TIMEOUT_MS = 2_000;
 
 export class LanNames {
   readonly #upstream: Pick<Upstream, 'ask'>;
-  /** Whether the resolver has an address for a name, or for any name in a domain (`*.domain`). */
-  readonly #checks = new ExpiringMap<string, Promise<boolean>>(CHECK_MS, CHECKS_MAX);
+  /** Whether a resolver has an address for a name, or for any name in a domain (`*.domain`). Null if it did not say. */
+  readonly #checks = new ExpiringMap<string, Promise<boolean | null>>(CHECK_MS, CHECKS_MAX);
   readonly #shadows = new ExpiringMap<string, Shadow>(CHECK_MS, CHECKS_MAX);
   #wildcards: readonly string[] = [];
 
@@ -39,7 +39,7 @@ export class LanNames {
 
   /** Looks for a machine that a container would have got for `name` without the cluster. */
   async checkName(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<void> {
-    if (this.#checks.get(name) !== undefined) return;
+    if (this.#checks.get(keyOf(resolver, name)) !== undefined) return;
     if (await this.#check(resolver, name)) return void this.#shadows.set(name, { name, lanName: name });
     const lanName = await this.search(resolver, name, searchDomains);
     if (lanName !== undefined) this.#shadows.set(name, { name, lanName });
@@ -52,7 +52,8 @@ export class LanNames {
     searchDomains: readonly string[],
   ): Promise<string | undefined> {
     const hasName = async (domain: string): Promise<boolean> =>
-      (await this.#check(resolver, `${name}.${domain}`)) && !(await this.#check(resolver, `*.${domain}`));
+      (await this.#check(resolver, `${name}.${domain}`)) === true &&
+      (await this.#check(resolver, `*.${domain}`)) === false;
     const found = await Promise.all(searchDomains.map(hasName));
     const domain = searchDomains[found.indexOf(true)];
     return domain === undefined ? undefined : `${name}.${domain}`;
@@ -63,14 +64,21 @@ export class LanNames {
     this.#wildcards = searchDomains.filter((_, place) => found[place]);
   }
 
-  #check(resolver: Resolver, pattern: string): Promise<boolean> {
-    const known = this.#checks.get(pattern);
+  #check(resolver: Resolver, pattern: string): Promise<boolean | null> {
+    const known = this.#checks.get(keyOf(resolver, pattern));
     if (known !== undefined) return known;
     const name = pattern.replace('*', `tsflannel-${randomBytes(6).toString('hex')}`);
     const check = this.#upstream
       .ask(resolver, writeQuery(randomBytes(2), name), TIMEOUT_MS)
-      .then((response) => response !== null && response !== 'busy' && hasRecords(response));
-    this.#checks.set(pattern, check);
+      .then((response) => {
+        if (response === null || response === 'busy') return null;
+        return saysNameExists(response) || deniesName(response) ? hasRecords(response) : null;
+      });
+    this.#checks.set(keyOf(resolver, pattern), check);
     return check;
   }
+}
+
+function keyOf({ to }: Resolver, pattern: string): string {
+  return `${to} ${pattern}`;
 }
