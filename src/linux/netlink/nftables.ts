@@ -77,13 +77,18 @@ export class NftablesGeneration {
   tables(): readonly TableId[] {
     const write = (writer: MessageWriter): void => writer.zeros(NFGENMSG_BYTES);
     const found: TableId[] = [];
-    let messages = this.#requests.ask({ type: NFT_MSG.getTable, flags: NLM_F.dump, write }, LIST_TABLES);
-    for (; ; messages = parseMessages(this.#requests.receiveAnswer(LIST_TABLES)))
-      for (const { type, data } of messages) {
-        if (type === NLMSG.done) return found;
-        if (type !== NFT_MSG.newTable) throw malformed(LIST_TABLES, 'not a table');
-        found.push(tableIdOf(data));
-      }
+    try {
+      let messages = this.#requests.ask({ type: NFT_MSG.getTable, flags: NLM_F.dump, write }, LIST_TABLES);
+      for (; ; messages = parseMessages(this.#requests.receiveAnswer(LIST_TABLES)))
+        for (const { type, data } of messages) {
+          if (type === NLMSG.done) return found;
+          if (type !== NFT_MSG.newTable) throw malformed(LIST_TABLES, 'not a table');
+          found.push(tableIdOf(data));
+        }
+    } catch (error) {
+      this.#requests.discard();
+      throw error;
+    }
   }
 
   close(): void {
