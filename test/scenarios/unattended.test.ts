@@ -95,6 +95,12 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
     expect(await b.json(['network', 'ls'])).toMatchObject(listed);
     expect((await b.status()).networks).toMatchObject(listed);
 
+    await changes('network create back --internal');
+    expect((await a.cli(['network', 'ls'])).stdout).toMatch(/back .* open +none$/m);
+    const guide = readFileSync(join(import.meta.dirname, '../../docs/guides/unattended.md'), 'utf8');
+    const task = `network create site ${/network create web (.*) --json/.exec(guide)?.[1]}`;
+    expect([await changes(task), await changes(task)]).toEqual([[true], [false]]);
+
     await changes('port add 80 --on a --to b');
     expect(await changes('port add 80 443 --on a --to b')).toEqual([false, true]);
     expect(await changes('member transfer-leader a')).toEqual([false]);
@@ -119,3 +125,20 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
     ])
       expect.soft([await changes(command), await changes(command)], command).toEqual([[true], [false]]);
   }, 400_000);
+
+if (process.env['TSFLANNEL_TEST_LONG'] === '1')
+  test('--if-needed notices that a reinstalled host of the same name lacks host access', async () => {
+    await using lab = await Lab.create();
+    const { a, b } = await twoHosts(lab);
+    const { token } = await a.init();
+    await b.join(token, ['10.99.1.11']);
+    const create = ['network', 'create', 'web', '--if-needed', '--host-access=b'];
+    await a.json(create);
+
+    await b.json(['down', '--purge', '--yes']);
+    await a.json(['member', 'rm', 'b', '--yes']);
+    await b.join(token, ['10.99.1.11']);
+    expect(await a.refused(create)).toMatchObject({
+      text: expect.stringContaining('--host-access is none, requested b'),
+    });
+  });

@@ -199,7 +199,7 @@ function networkTable(all: readonly NetworkEntry[]): string {
     internal ? 'yes' : 'no',
     removingOn.length === 0 ? 'active' : `removing on ${shortList(removingOn, 3)}`,
     policy ?? 'unknown',
-    egress ?? 'unknown',
+    internal ? 'none' : (egress ?? 'unknown'),
   ]);
   return table(['NETWORK ID', 'NAME', 'SUBNET', 'INTERNAL', 'STATE', 'POLICY', 'EGRESS'], rows);
 }

@@ -11,7 +11,7 @@ export function networkStatusTexts(networks: readonly NetworkStatus[]): readonly
     orDash(gateway),
     internal ? `${state}, internal` : state,
     policy ?? 'unknown',
-    egress ?? 'unknown',
+    internal ? 'none' : (egress ?? 'unknown'),
   ]);
   const internal = networks.filter((one) => one.internal && !one.state.startsWith('remov'));
   return [

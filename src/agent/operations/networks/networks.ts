@@ -105,7 +105,13 @@ function requireEqual(
   existing: NamedNetwork,
   params: Params<'networkCreate'>,
 ): void {
-  const present = { ...existing, hostAccess: hostAccessNames(replica, existing) };
+  // A reinstalled host has its former name, but not the access of the removed member.
+  const { hostAccess } = existing;
+  const ofMembers =
+    typeof hostAccess === 'object'
+      ? { hostAccess: hostAccess.filter((id) => state.members.has(id)) }
+      : existing;
+  const present = { ...existing, hostAccess: hostAccessNames(replica, ofMembers) };
   const requested = {
     ...params,
     range: params.subnet ?? existing.range,

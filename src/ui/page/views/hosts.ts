@@ -134,7 +134,7 @@ function networkCard({ route, network: { networks }, cluster }: Screen): Content
           { title: 'Range', cell: ({ subnet }) => subnet, isMinor: true },
           { title: 'Containers', cell: ({ name }) => members.get(name)?.length ?? 0, isMinor: true },
           { title: 'Policy', cell: ({ policy }) => policy },
-          { title: 'Egress', cell: ({ egress }) => egress },
+          { title: 'Egress', cell: ({ internal, egress }) => (internal ? 'none' : egress) },
         ]),
   );
 }

@@ -24,9 +24,10 @@ export function networkTags(
   );
 }
 
-function restrictionText({ policy, egress }: NamedNetworkView): string {
+function restrictionText({ internal, policy, egress }: NamedNetworkView): string {
   const parts: string[] = [];
   if (policy !== 'open') parts.push(`policy ${policy}`);
-  if (egress !== 'all') parts.push(`egress ${egress}`);
+  if (internal) parts.push('internal');
+  else if (egress !== 'all') parts.push(`egress ${egress}`);
   return parts.join(', ');
 }
