@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds (which checks all types), lints and runs the regular suite; test/long.sh has the rest.
 #
-#   deploy/verify.sh --full    installs what is missing and runs every test; needs root on Debian
+#   deploy/verify.sh --full    installs what is missing and runs the whole suite; needs root on Debian
 #   deploy/verify.sh --quick   runs the tests that need no privileges, and installs only npm packages
 #   deploy/verify.sh           the full run if this machine allows it, otherwise the quick one
 #

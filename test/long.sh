@@ -63,6 +63,10 @@ mkdir -p "$passed"
 npm run --silent build
 (. deploy/prepare.sh && need_debian_firewalls)
 
+# A skipped test fails its piece.
+unset TSFLANNEL_TEST_QUICK
+reporters=(--reporter=default --reporter=./test/support/summary-reporter.ts)
+
 failed=()
 for piece in "${pieces[@]}"; do
   read -r name arguments <<<"$piece"
@@ -92,6 +96,6 @@ for piece in "${pieces[@]}"; do
   if [ "$name" = guest ]; then vitest=(test/guest/run.sh vitest); fi
   if [ "$name" = fast-path ]; then export TSFLANNEL_TEST_FAST_PATH=1; else unset TSFLANNEL_TEST_FAST_PATH; fi
   # shellcheck disable=SC2086 # words, each an argument
-  if TSFLANNEL_TEST_LONG=1 "${vitest[@]}" run $arguments; then touch "$passed/$name"; else failed+=("$name"); fi
+  if TSFLANNEL_TEST_LONG=1 "${vitest[@]}" run "${reporters[@]}" $arguments; then touch "$passed/$name"; else failed+=("$name"); fi
 done
 [ ${#failed[@]} = 0 ] || { echo "failed: ${failed[*]}" >&2; exit 1; }

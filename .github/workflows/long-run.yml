@@ -30,12 +30,14 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Take Traefik from its image, because Debian has none
-        if: matrix.piece == 'traefik' || matrix.piece == 'vm-rented-server'
-        run: mkdir out && docker cp "$(docker create traefik:3):/usr/local/bin/traefik" out/traefik
+      - name: Take Traefik and the current Compose from their images, because Debian has neither
+        run: |
+          mkdir out
+          docker cp "$(docker create docker:cli):/usr/local/libexec/docker/cli-plugins/docker-compose" out/docker-compose
+          docker cp "$(docker create traefik:3):/usr/local/bin/traefik" out/traefik
       - uses: ./.github/actions/in-debian
         with:
           # verify.sh installs what the tests need.
           run: |
             deploy/verify.sh --full --project unit
-            TSFLANNEL_TEST_TRAEFIK=$PWD/out/traefik test/long.sh ${{ matrix.piece }}
+            TSFLANNEL_TEST_TRAEFIK=$PWD/out/traefik TSFLANNEL_TEST_COMPOSE=$PWD/out/docker-compose test/long.sh ${{ matrix.piece }}
