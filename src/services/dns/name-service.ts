@@ -316,9 +316,9 @@ export class NameService implements Feature {
     void this.#lanNames.checkName(this.#lanResolver(asked), name, this.#settings.searchDomains);
   }
 
-  async #isInSearchDomain(asked: Resolver, name: string, ofClient: readonly string[]): Promise<boolean> {
+  #isInSearchDomain(asked: Resolver, name: string, ofClient: readonly string[]): Promise<boolean> {
     const domains = ofClient.length > 0 ? usableSearchDomains(ofClient) : this.#settings.searchDomains;
-    return (await this.#lanNames.search(this.#lanResolver(asked), name, domains)) !== undefined;
+    return this.#lanNames.isInAny(this.#lanResolver(asked), name, domains);
   }
 
   /** The runtime's own DNS server knows the containers, so it would be taken for a resolver that knows such a machine. */

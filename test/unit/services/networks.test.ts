@@ -1,5 +1,5 @@
 /** DNS on named networks, from what Docker says about the containers of two hosts to the response that a query gets. */
-import { describe, expect, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import {
   namedContainers,
   type OwnedNameKey,
@@ -149,7 +149,7 @@ function cluster(here: readonly string[], ...there: readonly (readonly string[])
       attribution: { senderOf: () => sender },
       upstream: { ask: resolver },
       isInSearchDomain: async (query, asked) =>
-        (await new LanNames({ ask: resolver }).search(query, asked, ['lan'])) !== undefined,
+        await new LanNames({ ask: resolver }).isInAny(query, asked, ['lan']),
       usage,
       respond: (_query, response) => {
         result = summary(response, payload.length, name);
@@ -610,10 +610,35 @@ describe('tasks.NAME', () => {
         return to === '192.0.2.3' ? null : respond(sent, []);
       },
     });
-    const searchAt = (to: string) => lan.search({ to: toIp(to), interfaceIndex: 0 }, 'tasks.db', ['lan']);
-    expect(await searchAt('192.0.2.1')).toBe('tasks.db.lan');
-    expect(await searchAt('192.0.2.2')).toBeUndefined();
-    expect(await searchAt('192.0.2.3')).toBeUndefined();
+    const searchAt = (to: string) => lan.isInAny({ to: toIp(to), interfaceIndex: 0 }, 'tasks.db', ['lan']);
+    expect(await searchAt('192.0.2.1')).toBe(true);
+    expect(await searchAt('192.0.2.2')).toBe(false);
+    expect(await searchAt('192.0.2.3')).toBe(false);
+  });
+
+  const router = { to: toIp('192.0.2.1'), interfaceIndex: 0 };
+  const respondAsRouter = (sent: Buffer) =>
+    respond(sent, readQuestion(sent)?.name === 'tasks.db.lan' ? ['192.168.1.9'] : []);
+
+  test('a search domain that hangs does not hide a name in another', async () => {
+    const lan = new LanNames({
+      ask: async (_to, sent) =>
+        readQuestion(sent)?.name.endsWith('.vpn') ? new Promise<null>(() => {}) : respondAsRouter(sent),
+    });
+    expect(await lan.isInAny(router, 'tasks.db', ['vpn', 'lan'])).toBe(true);
+  });
+
+  test('a lost query for a search domain is repeated after half a minute', async () => {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    let isDown = true;
+    const lan = new LanNames({ ask: async (_to, sent) => (isDown ? null : respondAsRouter(sent)) });
+    const search = () => lan.isInAny(router, 'tasks.db', ['lan']);
+    expect(await search()).toBe(false);
+    isDown = false;
+    expect(await search()).toBe(false);
+    vi.advanceTimersByTime(30_000);
+    expect(await search()).toBe(true);
   });
 
   test('yields to a name of the upstream resolver', async () => {

@@ -13,14 +13,21 @@ export interface Shadow {
   readonly lanName: string;
 }
 
+interface Check {
+  /** Whether a resolver has an address for a name, or for any name in a domain (`*.domain`). Null if it did not say. */
+  readonly result: Promise<boolean | null>;
+  /** Finite once the result is null. */
+  retryAtMs: number;
+}
+
 const CHECK_MS = 10 * 60_000;
+const RETRY_MS = 30_000;
 const CHECKS_MAX = 4_096;
 const TIMEOUT_MS = 2_000;
 
 export class LanNames {
   readonly #upstream: Pick<Upstream, 'ask'>;
-  /** Whether a resolver has an address for a name, or for any name in a domain (`*.domain`). Null if it did not say. */
-  readonly #checks = new ExpiringMap<string, Promise<boolean | null>>(CHECK_MS, CHECKS_MAX);
+  readonly #checks = new ExpiringMap<string, Check>(CHECK_MS, CHECKS_MAX);
   readonly #shadows = new ExpiringMap<string, Shadow>(CHECK_MS, CHECKS_MAX);
   #wildcards: readonly string[] = [];
 
@@ -41,22 +48,19 @@ export class LanNames {
   async checkName(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<void> {
     if (this.#checks.get(keyOf(resolver, name)) !== undefined) return;
     if (await this.#check(resolver, name)) return void this.#shadows.set(name, { name, lanName: name });
-    const lanName = await this.search(resolver, name, searchDomains);
-    if (lanName !== undefined) this.#shadows.set(name, { name, lanName });
+    const found = await Promise.all(searchDomains.map((domain) => this.#isIn(resolver, name, domain)));
+    const domain = searchDomains[found.indexOf(true)];
+    if (domain !== undefined) this.#shadows.set(name, { name, lanName: `${name}.${domain}` });
   }
 
-  /** The full name in the first search domain that has `name`, other than by a wildcard. */
-  async search(
-    resolver: Resolver,
-    name: string,
-    searchDomains: readonly string[],
-  ): Promise<string | undefined> {
-    const hasName = async (domain: string): Promise<boolean> =>
-      (await this.#check(resolver, `${name}.${domain}`)) === true &&
-      (await this.#check(resolver, `*.${domain}`)) === false;
-    const found = await Promise.all(searchDomains.map(hasName));
-    const domain = searchDomains[found.indexOf(true)];
-    return domain === undefined ? undefined : `${name}.${domain}`;
+  /** Whether any of the search domains has `name`. Once one has it, the others are not waited for. */
+  isInAny(resolver: Resolver, name: string, searchDomains: readonly string[]): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      const searches = searchDomains.map(async (domain) => {
+        if (await this.#isIn(resolver, name, domain)) resolve(true);
+      });
+      Promise.all(searches).then(() => resolve(false), reject);
+    });
   }
 
   async checkDomains(resolver: Resolver, searchDomains: readonly string[]): Promise<void> {
@@ -64,18 +68,27 @@ export class LanNames {
     this.#wildcards = searchDomains.filter((_, place) => found[place]);
   }
 
-  #check(resolver: Resolver, pattern: string): Promise<boolean | null> {
+  /** Whether the domain has `name`, other than by a wildcard. */
+  async #isIn(resolver: Resolver, name: string, domain: string): Promise<boolean> {
+    if (!(await this.#check(resolver, `${name}.${domain}`))) return false;
+    return (await this.#check(resolver, `*.${domain}`)) === false;
+  }
+
+  async #check(resolver: Resolver, pattern: string): Promise<boolean | null> {
     const known = this.#checks.get(keyOf(resolver, pattern));
-    if (known !== undefined) return known;
-    const name = pattern.replace('*', `tsflannel-${randomBytes(6).toString('hex')}`);
-    const check = this.#upstream
-      .ask(resolver, writeQuery(randomBytes(2), name), TIMEOUT_MS)
-      .then((response) => {
-        if (response === null || response === 'busy') return null;
-        return saysNameExists(response) || deniesName(response) ? hasRecords(response) : null;
-      });
+    if (known !== undefined && performance.now() < known.retryAtMs) return await known.result;
+    const check: Check = { result: this.#ask(resolver, pattern), retryAtMs: Number.POSITIVE_INFINITY };
     this.#checks.set(keyOf(resolver, pattern), check);
-    return check;
+    const result = await check.result;
+    if (result === null) check.retryAtMs = performance.now() + RETRY_MS;
+    return result;
+  }
+
+  async #ask(resolver: Resolver, pattern: string): Promise<boolean | null> {
+    const name = pattern.replace('*', `tsflannel-${randomBytes(6).toString('hex')}`);
+    const response = await this.#upstream.ask(resolver, writeQuery(randomBytes(2), name), TIMEOUT_MS);
+    if (response === null || response === 'busy') return null;
+    return saysNameExists(response) || deniesName(response) ? hasRecords(response) : null;
   }
 }
 
