@@ -35,7 +35,7 @@ import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/eng
 import { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/networks/problems.ts';
 import { DockerUnit } from '../runtime/startup/docker-unit.ts';
-import { projectNetworks } from '../services/catalog/project-networks.ts';
+import { projectNetworks, projectSpansHosts } from '../services/catalog/project-networks.ts';
 import type { NameService } from '../services/dns/name-service.ts';
 import type { EgressKeeper } from '../services/policy/egress/egress-keeper.ts';
 import { ContainerReader } from './applications/container-reader.ts';
@@ -462,10 +462,13 @@ export class Agent implements RunningAgent {
     if (state === null || network === null) return [];
     const isFilteredAtBoot = !isStartedBySystemd(process.env) || new BootFilter().exists();
     const docker = { networks: state.networks, containers: this.engine.containers };
-    const networksOf = (container: string): readonly string[] =>
-      projectNetworks(this.services?.catalog, container);
+    const wanted = {
+      ...network,
+      projectNetworks: (container: string) => projectNetworks(this.services?.catalog, container),
+      projectSpansHosts: (container: string) => projectSpansHosts(this.services?.catalog, container),
+    };
     return [
-      ...engineProblems(state, { ...network, projectNetworks: networksOf }, isFilteredAtBoot),
+      ...engineProblems(state, wanted, isFilteredAtBoot),
       ...defaultRouteProblems(docker, network.leases),
     ];
   }

@@ -19,6 +19,8 @@ import { importTraefikFor, startPebble } from '../support/pebble.ts';
 
 const GUIDE = 'https.md';
 const TRAEFIK_YAML = codeBlock(GUIDE, 'name: traefik');
+/** With a stand-in for a database, on the project's own network. */
+const BLOG_YAML = codeBlock(GUIDE, 'name: blog').replace('services:', '$&\n  db: { image: traefik/whoami }');
 const COMPOSE_TRAEFIK = 'docker compose -f traefik.yaml';
 
 /** Stands in for whoami, and responds with the visitor's address. */
@@ -65,7 +67,7 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
     }
     [server, home] = await Promise.all([prepare(vps), prepare(nas)]);
     await importWhoami(home);
-    await home.run(['tee', 'blog.yaml'], { input: codeBlock(GUIDE, 'name: blog') });
+    await home.run(['tee', 'blog.yaml'], { input: BLOG_YAML });
   });
 
   async function follow(words: string): Promise<void> {

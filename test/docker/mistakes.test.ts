@@ -130,6 +130,18 @@ describe('a missing network', () => {
     await clears('b', 'containers-outside-lease');
   });
 
+  test('is reported for a private database only once its project spans hosts', async () => {
+    await up('b', 'wiki', 'wiki-db');
+    await says('status', 'wiki-wiki-db-1', 'b');
+    await up('b', 'wiki', 'wiki-web', 'networks: [default, shop]', 'networks: {shop: {external: true}}');
+    await clears('b', 'containers-outside-lease');
+    expect(await output('doctor', 'b')).not.toContain('wiki-wiki-db-1');
+    await up('a', 'wiki', 'wiki-worker', '', ON_SHOP);
+    expect(await connect('a', 'wiki-wiki-worker-1', 'wiki-db')).toContain('bad address');
+    for (const command of ['status', 'doctor']) await says(command, 'do not reach them: wiki-wiki-db-1', 'b');
+    for (const on of ['a', 'b']) await host(on).shell('docker compose down --remove-orphans');
+  });
+
   test('on both hosts gets a new network', async () => {
     await up('a', 'two', 'web2');
     await up('b', 'two', 'db2');

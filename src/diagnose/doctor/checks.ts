@@ -272,13 +272,16 @@ function stateOf(findings: readonly Problem[]): CheckResult['state'] {
 function statusProblems(record: HostRecord): readonly Problem[] {
   const [settings, docker] = [settingProblems(record), dockerProblems(record)];
   const replaced = { ...(settings && HOST_SETTING_PROBLEMS), ...(docker && DOCKER_PROBLEMS) };
-  // Only the agent knows whether systemd starts Docker without the ingress filter, and inspects containers.
-  const ofAgentOnly = ['docker-network-open-at-boot', 'container-stuck'];
-  const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !ofAgentOnly.includes(code);
+  // Only the agent knows whether systemd starts Docker without the ingress filter, inspects containers, and
+  // knows whether a container's project also runs on other hosts.
+  const ofAgent = ['docker-network-open-at-boot', 'container-stuck', 'containers-outside-lease'];
+  const isReplaced = (code: string): boolean => Object.hasOwn(replaced, code) && !ofAgent.includes(code);
   const reported = record.agent.state === 'running' ? record.agent.status.problems : [];
+  const kept = reported.filter(({ code }) => !isReplaced(code));
+  const added = (docker ?? []).filter((found) => !kept.some(({ code }) => code === found.code));
   // For the same finding the agent has better advice, because it knows the containers of other hosts.
-  const advised = (docker ?? []).map((found) => reported.find(({ text }) => text === found.text) ?? found);
-  return [...reported.filter(({ code }) => !isReplaced(code)), ...(settings ?? []), ...advised];
+  const advised = added.map((found) => reported.find(({ text }) => text === found.text) ?? found);
+  return [...kept, ...(settings ?? []), ...advised];
 }
 
 /** The problems of this host's settings; null if the record does not suffice to tell. */

@@ -28,6 +28,8 @@ interface ContainerNetwork {
   readonly draining?: readonly Cidr[];
   /** The networks of the cluster on which the Compose project of a local container runs, on any host. */
   readonly projectNetworks?: (container: string) => readonly string[];
+  /** Whether the Compose project of a local container also runs on another host. */
+  readonly projectSpansHosts?: (container: string) => boolean;
 }
 
 /** The ranges that the engine's networks are compared with; null while this host has no lease. */
@@ -112,17 +114,33 @@ function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
   });
 }
 
-/** Warns of containers that are on bridge networks, but neither on one that has the lease nor on a named network. */
+/**
+ * Warns of containers that are on bridge networks, but neither on one that has the lease nor on a named network. It leaves
+ * out those that are private on purpose, such as the database behind a web server that is on both kinds of network.
+ */
 function outsideProblems(
   networks: readonly EngineNetwork[],
-  { leases, draining = [], projectNetworks }: ContainerNetwork,
+  { leases, draining = [], projectNetworks, projectSpansHosts }: ContainerNetwork,
 ): readonly Problem[] {
   const bridges = networks.filter(({ driver }) => driver === 'bridge');
   const isRouted = (network: EngineNetwork): boolean =>
     isOnLease(network, leases) || LABELS.network in network.labels;
   const inside = new Set(bridges.filter(isRouted).flatMap(({ containers }) => containers));
+  const backEnds = new Set(
+    bridges
+      .filter(({ name, containers }) => name !== DEFAULT_BRIDGE && containers.some((one) => inside.has(one)))
+      .flatMap(({ containers }) => containers),
+  );
+  const isMisplaced = (container: string, network: EngineNetwork): boolean => {
+    if (inside.has(container)) return false;
+    if (network.name === DEFAULT_BRIDGE || isOnLease(network, draining)) return true;
+    return !backEnds.has(container) || projectSpansHosts?.(container) === true;
+  };
   const outside = bridges
-    .map((network) => ({ ...network, containers: network.containers.filter((name) => !inside.has(name)) }))
+    .map((network) => ({
+      ...network,
+      containers: network.containers.filter((one) => isMisplaced(one, network)),
+    }))
     .filter(({ containers }) => containers.length > 0);
   const onLease = bridges.find((network) => isOnLease(network, leases));
   const byDefault = outside.filter(({ name }) => name === DEFAULT_BRIDGE);

@@ -80,14 +80,25 @@ describe('containers', () => {
     ]);
   });
 
-  test("that also have an address in the host's subnet are not reported", () => {
-    const networks = [
-      network('private', '172.18.0.0/16', ['db', 'web']),
-      network('tsflannel', '10.5.42.0/24', ['web']),
-    ];
-    expect(problems(engine(networks))).toMatchObject([
-      { text: expect.stringMatching(/^1 container runs .*: db\.$/) },
-    ]);
+  describe("behind one that also has an address in the host's subnet", () => {
+    const behindWeb = (name: string, subnet = '172.18.0.0/16') =>
+      engine([network(name, subnet, ['db', 'web']), network('tsflannel', '10.5.42.0/24', ['web'])]);
+    const onlyDb = [{ text: expect.stringMatching(/^1 container runs .*: db\.$/) }];
+
+    test('are not reported', () => {
+      expect(engineProblems(behindWeb('private'), WANTED)).toEqual([]);
+    });
+
+    test('are reported if their project also runs on another host', () => {
+      const wanted = { ...WANTED, projectSpansHosts: () => true };
+      expect(engineProblems(behindWeb('private'), wanted)).toMatchObject(onlyDb);
+    });
+
+    test('are reported on docker0, and on a subnet that is to be released', () => {
+      expect(engineProblems(behindWeb('bridge'), WANTED)).toMatchObject(onlyDb);
+      const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
+      expect(engineProblems(behindWeb('former', '10.5.1.0/24'), moving)).toMatchObject(onlyDb);
+    });
   });
 
   test("on a docker0 outside the host's subnet are reported, a few of them by name", () => {
