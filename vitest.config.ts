@@ -1,8 +1,8 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
+import { PROGRAM, previousRelease } from './test/released/previous.ts';
 import {
-  FIRST_RELEASE,
   LEVEL_6_RELEASE,
   LEVEL_7_RELEASE,
   LEVEL_8_RELEASE,
@@ -79,14 +79,11 @@ const RARE_SCENARIOS = [
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
 
-/** The files of test/upgrade that are left to the long run, by release. The newest release runs `upgrade` every day. */
-const LONG_UPGRADES: Readonly<Record<string, readonly string[]>> = {
-  [FIRST_RELEASE]: ['*'],
-  [LEVEL_6_RELEASE]: ['*'],
-  [LEVEL_7_RELEASE]: ['*'],
-  [LEVEL_8_RELEASE]: ['*'],
-  [LEVEL_9_RELEASE]: ['level-9', 'port-ranges'],
-};
+const BUILT_PROGRAM = `${import.meta.dirname}/${PROGRAM}`;
+/** The regular suite upgrades only from this release. */
+const PREVIOUS_RELEASE = previousRelease(
+  existsSync(BUILT_PROGRAM) ? readFileSync(BUILT_PROGRAM, 'utf8') : '',
+);
 
 /** Lets the projects share transformed modules, in a folder that the guest can write too. Otherwise each transforms the source again. */
 const SHARED_TRANSFORMS: Options = {
@@ -161,7 +158,10 @@ export default defineConfig({
             ...(release === LEVEL_8_RELEASE ? ['test/upgrade/level-8.test.ts'] : []),
             ...(release === LEVEL_9_RELEASE ? ['test/upgrade/{level-9,port-ranges}.test.ts'] : []),
           ],
-          exclude: longOnly('upgrade', ...(LONG_UPGRADES[release] ?? [])),
+          exclude:
+            release === PREVIOUS_RELEASE
+              ? longOnly('upgrade', 'level-*', 'port-ranges')
+              : longOnly('upgrade', '*'),
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),

@@ -8,6 +8,10 @@ if ! git diff --quiet HEAD -- src raft deploy package.json; then
   exit 1
 fi
 release=$(git rev-parse --short=7 HEAD)
+if ! grep -q "'$release'" test/released/releases.ts; then
+  echo "Add $release to RELEASES in test/released/releases.ts, and run this again before you commit." >&2
+  exit 1
+fi
 folder=test/released/releases/$release
 npm run --silent build
 mkdir -p "$folder"

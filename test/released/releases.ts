@@ -1,10 +1,8 @@
 /** The releases that this build must stay compatible with. Each has a folder in `releases/`, named after its commit. */
-import { readdirSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
 const DIRECTORY = fileURLToPath(new URL('releases/', import.meta.url));
 
-export const RELEASES: readonly string[] = readdirSync(DIRECTORY).sort();
 /** The only release of feature level 5: it has neither container names nor encryption. */
 export const FIRST_RELEASE = '08b84b3';
 /** 0.1.0, the only release of feature level 6. */
@@ -15,6 +13,15 @@ export const LEVEL_7_RELEASE = '6bb5e76';
 export const LEVEL_8_RELEASE = '77e1247';
 /** 0.4.0, the only release of feature level 9: it has restricted networks and drains. */
 export const LEVEL_9_RELEASE = 'f979119';
+
+/** Oldest first. */
+export const RELEASES: readonly string[] = [
+  FIRST_RELEASE,
+  LEVEL_6_RELEASE,
+  LEVEL_7_RELEASE,
+  LEVEL_8_RELEASE,
+  LEVEL_9_RELEASE,
+];
 
 export function releasePath(release: string, file: string): string {
   return `${DIRECTORY}${release}/${file}`;

@@ -1,0 +1,19 @@
+/** Chooses the release from which the regular suite upgrades. */
+import { execFileSync } from 'node:child_process';
+import { RELEASES, releasePath } from './releases.ts';
+
+export const PROGRAM = 'dist/src/program.cjs';
+const FILE_BYTES_MAX = 64 << 20;
+
+/** A file of a release's package. */
+export function releasedFile(release: string, path: string): string {
+  const words = ['-xzOf', releasePath(release, 'build.tgz'), `package/${path}`];
+  return execFileSync('tar', words, { encoding: 'utf8', maxBuffer: FILE_BYTES_MAX });
+}
+
+/** The newest release whose program is not this one. Right after a release, an upgrade from it would prove nothing. */
+export function previousRelease(program: string): string {
+  const release = RELEASES.findLast((each) => releasedFile(each, PROGRAM) !== program);
+  if (release === undefined) throw new Error('No recorded release differs from this build');
+  return release;
+}

@@ -1,0 +1,15 @@
+import { readdirSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { PROGRAM, previousRelease, releasedFile } from '../released/previous.ts';
+import { RELEASES } from '../released/releases.ts';
+
+test('every recorded release is listed', () => {
+  expect(RELEASES.toSorted()).toEqual(readdirSync(new URL('../released/releases', import.meta.url)).sort());
+});
+
+test('the regular suite upgrades from the newest release only once the program has changed', () => {
+  const [before = '', newest = ''] = RELEASES.slice(-2);
+  const program = releasedFile(newest, PROGRAM);
+  expect(previousRelease(program)).toBe(before);
+  expect(previousRelease(`${program};`)).toBe(newest);
+});
