@@ -68,10 +68,11 @@ export function egressCause(
       'Use an IPv4 address of the server.',
     );
   const entry = missingException(network, outbound);
+  const warning = outbound.port === null ? ' An entry without a port opens all ports.' : '';
   return cause(
     'egress-denied',
     `${subject} may reach only the internet, and its --allow-to lacks the entry "${entry}".`,
-    `To permit it, run "${allowToCommand(name, [...allowTo, entry])}".`,
+    `To permit it, run "${allowToCommand(name, [...allowTo, entry])}" on a voter.${warning}`,
   );
 }
 

@@ -214,7 +214,7 @@ export const whyObservations = looseObject({
   here: nullable(hostView),
   /** What the other host answered; null if no other host is involved. */
   there: nullable(either<PeerAnswer>(...PEER_ANSWERS)),
-  /** The result of a ping from the base address of this host's lease; null if none was sent. */
+  /** The result of a ping from the base address of this host's lease; null if none was sent, or if it says nothing about the sender. */
   ping: nullable(looseObject({ answered: boolean, rttMs: nullable(number) })),
   /** The result of a TCP connection from this host; left out unless a port was given. */
   port: optional(looseObject({ number: tcpPort, state: oneOf('open', 'closed', 'filtered') })),

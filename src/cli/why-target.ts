@@ -21,7 +21,7 @@ import { concludePort, concludePortFrom } from '../diagnose/why/forwarded-port.t
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
-import { hostNames, normaliseName } from '../services/catalog/name-grammar.ts';
+import { hostNames, isInDomain, normaliseName } from '../services/catalog/name-grammar.ts';
 import { requireOneOwner } from '../services/dns/resolve/ambiguous-name.ts';
 import type { Context } from './context.ts';
 import { usageError } from './usage-errors.ts';
@@ -71,7 +71,9 @@ async function askWhyAddress(
   const { index, target, client } = question;
   if (conclusion === null) {
     const nobody = index.unknownName(target, client);
-    throw usageError(nobody.text, nobody.fix);
+    const mayBeExternal = target.includes('.') && !isInDomain(target);
+    const hint = mayBeExternal ? ' If it is an external name, give its address.' : '';
+    throw usageError(nobody.text, nobody.fix + hint);
   }
   const hasFacts = answer !== null && (answer.facts.ip !== NO_ADDRESS || target === NO_ADDRESS);
   const report = hasFacts ? { ...answer, conclusion } : { facts: null, conclusion };

@@ -132,6 +132,68 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
     await expectNoProblems();
   });
 
+  async function connects(container: string, target: string): Promise<boolean> {
+    const line = `docker exec ${container} busybox nc -w 2 ${target.replace(':', ' ')}`;
+    return (await home.tryRun(line.split(' '))).code === 0;
+  }
+
+  /** The output as one line. */
+  async function why(target: string, from: string): Promise<string> {
+    const { stdout, stderr } = await home.tryRun(['tsflannel', 'why', target, '--from', from]);
+    return `${stdout}${stderr}`.replace(/\s+/g, ' ');
+  }
+
+  test('why says that a second application is only partly confined, until it is listed', async () => {
+    await home.run('docker compose -f - up -d'.split(' '), { input: BLOG_YAML.replaceAll('blog', 'wiki') });
+    const target = `${printer.address}:8080`;
+    expect([await connects('wiki-app-1', target), await connects('wiki-db-1', target)]).toEqual([
+      false,
+      true,
+    ]);
+    expect(await why(target, 'wiki-app-1')).toMatch(/^cause: .* Project wiki is not in /);
+    await server.shell('tsflannel network update web --egress-projects blog,wiki');
+    expect(await connects('wiki-db-1', target)).toBe(false);
+    expect(await why(target, 'wiki-app-1')).toMatch(/^cause: (?!.*stay open)/);
+  });
+
+  test('why shows no reply to a ping where only one port is permitted', async () => {
+    const target = `${printer.address}:8080`;
+    await server.shell(`tsflannel network update web --allow-to blog=${target}`);
+    expect(await connects('blog-db-1', target)).toBe(true);
+    await home.shell(`! docker exec blog-db-1 busybox ping -c 1 -W 1 ${printer.address}`);
+    expect(await why(target, 'blog-db-1')).toMatch(/^works: (?!.*reply)/);
+    expect(await why(printer.address, 'blog-db-1')).toContain('opens all ports');
+  });
+
+  test("with the guide's exception, the application reaches its own site", async () => {
+    const target = `${server.host.address}:443`;
+    expect(await connects('blog-app-1', target)).toBe(false);
+    await server.shell(`tsflannel network update web --allow-to blog=${target}`);
+    expect(await connects('blog-app-1', target)).toBe(true);
+  });
+
+  test("no exception is advised for another application's database, which none opens", async () => {
+    const format = '{{.NetworkSettings.Networks.blog_default.IPAddress}}:80';
+    const target = (await home.run(['docker', 'inspect', '--format', format, 'blog-db-1'])).trim();
+    expect([await connects('blog-app-1', target), await connects('wiki-app-1', target)]).toEqual([
+      true,
+      false,
+    ]);
+    expect(await why(target, 'wiki-app-1')).toContain('no network in common');
+    expect(await home.shell('tsflannel connections --suggest')).not.toContain(target);
+    await server.shell(`tsflannel network update web --allow-to wiki=${target}`);
+    expect(await connects('wiki-app-1', target)).toBe(false);
+  });
+
+  test('why advises a full name for one that both applications have, and an address for a public one', async () => {
+    const name = 'app.wiki.project.tsflannel.internal';
+    expect(await why('app:80', 'wiki-app-1')).toContain(`Use ${name},`);
+    await home.shell(`docker exec wiki-app-1 busybox nslookup -type=a ${name}`);
+    expect(await why(`${name}:80`, 'wiki-app-1')).toMatch(/^works/);
+    expect(await why('wiki.example.org:443', 'wiki-app-1')).toContain('give its address');
+    await home.shell('docker compose -p wiki down --timeout 0');
+  });
+
   test('the certificate survives a new container and a reboot of the server', async () => {
     const line = `${commandLine(GUIDE, 'curl')} --write-out '%{certs}'`;
     const before = await browse(laptop, line);

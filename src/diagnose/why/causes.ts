@@ -37,6 +37,7 @@ const CAUSES: readonly Cause[] = [
   unresolvedName,
   unlistedName,
   shadowedName,
+  sharedName,
   // The networks
   addressOfOtherHost,
   noCommonNetwork,
@@ -187,6 +188,19 @@ function shadowedName(facts: Case): Conclusion | null {
   const own = answer?.facts.lookup?.shadowed;
   if (own === undefined || answer?.conclusion.kind !== 'cause') return null;
   return { ...answer.conclusion, fix: `Use ${target}.${own.network}, or give the services different names.` };
+}
+
+/** The same, for a name that leads both to the client's own project and to another that denies it. */
+function sharedName(facts: Case): Conclusion | null {
+  const { index, target, client, answer } = facts;
+  const project = client?.project;
+  if (!project || answer?.conclusion.code !== 'policy-denied' || !dependsOnClient(facts)) return null;
+  const reachesOwn = answer.facts.working?.some((ip) => index.find(ip)[0]?.project === project);
+  if (!reachesOwn || examinedContainer(facts)?.project === project) return null;
+  const fix = target.includes('.')
+    ? 'Give the services different names.'
+    : `Use ${target}.${project}.project.${DOMAIN}, or give the services different names.`;
+  return { ...answer.conclusion, fix };
 }
 
 /** For an address that a container has on a local network of another host than the client's. */

@@ -133,6 +133,11 @@ describe('records', () => {
     ).toEqual([]);
   });
 
+  test("leave out a container on a project's own network, but not the host's address there", () => {
+    const attempts = ['172.18.0.2', '172.18.0.1'].map((to) => attempt('10.6.1.2', 1, to));
+    expect(missing(logWith(sendersOf('blog'), ...attempts))).toEqual(['blog=172.18.0.1:1']);
+  });
+
   test('last for a week', () => {
     const log = logWith(sendersOf('blog'), attempt('10.6.1.2', 1));
     expect([0, 1].map((ms) => missing(log, NOW + DENIAL_MS + ms).length)).toEqual([1, 0]);

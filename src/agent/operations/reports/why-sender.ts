@@ -4,7 +4,8 @@ import { CAUSES, DOUBTS } from '../../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
 import type { Conclusion, WhyObservations } from '../../../api/why.ts';
-import { limitOn } from '../../../diagnose/topology/projects.ts';
+import { identify } from '../../../diagnose/topology/identify.ts';
+import { limitOn, unlistedProjects } from '../../../diagnose/topology/projects.ts';
 import type { Route, Topology } from '../../../diagnose/topology/topology.ts';
 import { concludePassage, passageFault } from '../../../diagnose/why/passage.ts';
 import { tracePassage } from '../../../diagnose/why/trace-passage.ts';
@@ -100,20 +101,34 @@ async function examinePassage(
   const target = route.isOnLink || gateways.includes(ip) ? undefined : networkAt(named, ip);
   if (target !== undefined)
     return untested(NETWORK_CAUSES.isolated(route.source, network.name, ip, target.name));
-  const denial = await egressDenial(agent, limitOn(topology, route.endpoint), params);
-  if (denial !== null) return untested(denial);
 
   const passage = await tracePassage(topology, { route, bridge: network.device, ip, port });
+  const fault = typeof passage === 'string' ? null : passageFault(facts, passage, port ?? null);
+  // No exception to the egress rules would open another of the runtime's networks.
+  if (fault?.code === 'networks-isolated') return untested(fault);
+  const denial = await egressDenial(agent, limitOn(topology, route.endpoint), params);
+  if (denial !== null) return untested(withOpenNetworks(denial, topology, route));
   if (passage === 'ENETUNREACH' || passage === 'EHOSTUNREACH')
     return untested(CAUSES.noRoute({ host: facts.host, side: 'here' }));
   if (typeof passage === 'string') return untested(DOUBTS.kernelRejects(facts.host, network.device, passage));
-  const fault = passageFault(facts, passage, port ?? null);
   if (fault !== null) return untested(fault);
 
   const probed = await probe(agent, route, params, signal);
   if (probed === null) return untested(NETWORK_DOUBTS.noProbe(ip, network.name));
-  const observed = { ...facts, ...probed };
+  // The rules may permit only the port, so a reply to the host's ping says nothing about the sender's.
+  const ping = probed.port?.state === 'open' ? null : probed.ping;
+  const observed = { ...facts, ...probed, ping };
   return { facts: observed, conclusion: concludePassage(observed, passage), name };
+}
+
+/** A denial must not pass for proof that the sender's whole project is confined. */
+function withOpenNetworks(denial: Conclusion, topology: Topology, { endpoint }: Route): Conclusion {
+  const { named } = endpoint;
+  const { project } = identify(endpoint);
+  if (named === null || project === null || !unlistedProjects(topology, named, []).includes(project))
+    return denial;
+  const note = `Project ${project} is not in --egress-projects, so its own networks stay open.`;
+  return { ...denial, fix: `${denial.fix} ${note}` };
 }
 
 /** Probes from the host's address on the sender's network, which is routed and translated like the sender's. */

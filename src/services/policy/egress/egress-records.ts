@@ -13,7 +13,7 @@ import { type ContainerNetworks, networkAt } from '../../catalog/container-netwo
 import { identityName } from '../../catalog/permissions.ts';
 import { DENIAL_MS, type RecordedAttempt } from '../denials.ts';
 import type { EgressPlan } from './egress-table.ts';
-import { listingNetwork } from './project-bridges.ts';
+import { type ConfinedBridge, listingNetwork } from './project-bridges.ts';
 
 export const egressRecord = object({
   network: networkId,
@@ -47,9 +47,14 @@ export function attributeAttempt(attempt: RecordedAttempt, senders: Senders): Eg
   const isHost = gateways.includes(to);
   if (port === 0 || (!isHost && networkAt(named, to) !== undefined)) return null;
 
+  const bridgeAt = (address: Ip): ConfinedBridge | undefined =>
+    senders.bridges.find(({ subnets }) => subnets.some((subnet) => cidrContains(subnet, address)));
+  // Docker itself closes a project's network to all others.
+  if (bridgeAt(to) !== undefined && senders.containers?.has(to)) return null;
+
   const container = senders.containers?.get(from);
   const client = container === undefined ? null : identityName(container);
-  const bridge = senders.bridges.find(({ subnets }) => subnets.some((subnet) => cidrContains(subnet, from)));
+  const bridge = bridgeAt(from);
   if (bridge !== undefined)
     return { ...attempt, network: bridge.network.id, project: bridge.project, client };
 
