@@ -367,7 +367,7 @@ test("without an agent, the resolver still gets unknown short names, and a proje
   await run('c', 'member', '--network app_default --network shop');
   await run('c', 'neighbour', '--network app_default');
   await reaches('c', 'member', 'store');
-  await says('status', 'neighbour', 'c');
+  await says('ps neighbour', 'app_default', 'c');
   await host('c').agent.ask('names', { name: 'store' });
   await host('c').agent.stop();
   const lookUp = (container: string, name: string): Promise<string> =>
