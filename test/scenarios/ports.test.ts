@@ -63,6 +63,10 @@ useLab(async (created) => {
   await routed([a, b]);
   for (const agent of [a, b]) {
     await agent.ask('resync', {});
+    // The kernel updates a new bridge's state in the background, which takes seconds on a busy machine.
+    await passes('the bridge is up', async () =>
+      expect(await agent.host.ip('link show docker0')).toContain('state UP'),
+    );
     found.set(agent.host, await kernelState(agent.host));
   }
 });
