@@ -207,6 +207,8 @@ export const egressDenial = openObject({
   ageSeconds: integer(0),
   /** True if `to` is the host's address on a project's bridge; left out otherwise. */
   toGateway: optional(boolean),
+  /** True if `to` was a container on another local bridge of the client's host; left out otherwise. */
+  toContainer: optional(boolean),
   /** The entry that `--allow-to` lacks. */
   missingEntry: canonical('destination', destinationEntry),
 });

@@ -27,9 +27,12 @@ export function suggestExceptions(
 }
 
 /** Why the missing entry should not be added without a second thought; null if it may. */
-export function objectionTo({ to, missingEntry }: EgressDenial): string | null {
+export function objectionTo({ to, toContainer, missingEntry }: EgressDenial): string | null {
   // The SDKs of clouds try it by default, also in applications that do not need it.
   if (cidrContains(LINK_LOCAL, to)) return "may be a cloud's metadata service, which hands out credentials";
+  // Only a gateway mode or a firewall rule of the administrator's makes such an entry work.
+  if (toContainer)
+    return 'a container on another network, which Docker closes by default; give both a common network';
   return missingEntry.includes(':') ? null : 'would open all ports, for a ping or SCTP';
 }
 

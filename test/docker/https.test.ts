@@ -163,6 +163,10 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
     await home.shell(`! docker exec blog-db-1 busybox ping -c 1 -W 1 ${printer.address}`);
     expect(await why(target, 'blog-db-1')).toMatch(/^works: (?!.*reply)/);
     expect(await why(printer.address, 'blog-db-1')).toContain('opens all ports');
+    const closed = `${printer.address}:8081`;
+    await server.shell(`tsflannel network update web --allow-to blog=${closed}`);
+    expect(await connects('blog-db-1', closed)).toBe(false);
+    expect(await why(closed, 'blog-db-1')).toMatch(/^cause: (?!.*reply)/);
   });
 
   test("with the guide's exception, the application reaches its own site", async () => {
@@ -180,7 +184,7 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
       false,
     ]);
     expect(await why(target, 'wiki-app-1')).toContain('no network in common');
-    expect(await home.shell('tsflannel connections --suggest')).not.toContain(target);
+    expect(await home.shell('tsflannel connections --suggest')).toContain(`left out: wiki=${target} `);
     await server.shell(`tsflannel network update web --allow-to wiki=${target}`);
     expect(await connects('wiki-app-1', target)).toBe(false);
   });

@@ -83,6 +83,7 @@ describe('records', () => {
       bridges: [{ ...BRIDGE, project, network }],
       around: { nearby: [], resolvers: [] },
       containers: new Map(['10.6.1.2', '172.18.0.2'].map((ip) => [toIp(ip), app])),
+      bridgeSubnets: [...BRIDGE.subnets, toCidr('172.17.0.0/16'), toCidr('10.5.1.0/24'), WEB.slice],
       clusterNetworks: { named: [network], sharedRanges: [toCidr('10.5.0.0/16')], gateways: [WEB.gateway] },
     };
   }
@@ -133,9 +134,24 @@ describe('records', () => {
     ).toEqual([]);
   });
 
-  test("leave out a container on a project's own network, but not the host's address there", () => {
-    const attempts = ['172.18.0.2', '172.18.0.1'].map((to) => attempt('10.6.1.2', 1, to));
-    expect(missing(logWith(sendersOf('blog'), ...attempts))).toEqual(['blog=172.18.0.1:1']);
+  test.each([
+    ["a container on a project's own network", '172.18.0.2', '10.6.1.2', false],
+    ['a container on docker0', '172.17.0.2', '172.18.0.2', false],
+    ["the host's address on a project's own network", '172.18.0.1', '10.6.1.2', true],
+    ['a container on a macvlan network', NAS, '172.18.0.2', true],
+  ])('keep an attempt to reach %s (%s from %s); an entry is suggested: %s', (_, to, from, isSuggested) => {
+    const app = { name: 'app', project: 'blog', service: 'app' };
+    const containers = new Map(['10.6.1.2', '172.18.0.2', '172.17.0.2', NAS].map((ip) => [toIp(ip), app]));
+    const log = logWith({ ...sendersOf('blog'), containers }, attempt(from, 1, to));
+    // The advice outlasts the containers.
+    log.add([], { ...sendersOf('blog'), containers: new Map() }, NOW);
+
+    const entry = `blog=${to}:1`;
+    expect(missing(log)).toEqual([entry]);
+    const egressExceptions = [{ network: 'web', allowTo: [] }];
+    expect(suggestExceptions(log.report([], NOW).denials, { egressExceptions })).toMatchObject([
+      { added: isSuggested ? [entry] : [] },
+    ]);
   });
 
   test('last for a week', () => {

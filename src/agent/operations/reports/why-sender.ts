@@ -106,7 +106,8 @@ async function examinePassage(
   const fault = typeof passage === 'string' ? null : passageFault(facts, passage, port ?? null);
   // No exception to the egress rules would open another of the runtime's networks.
   if (fault?.code === 'networks-isolated') return untested(fault);
-  const denial = await egressDenial(agent, limitOn(topology, route.endpoint), params);
+  const limit = limitOn(topology, route.endpoint);
+  const denial = await egressDenial(agent, limit, params);
   if (denial !== null) return untested(withOpenNetworks(denial, topology, route));
   if (passage === 'ENETUNREACH' || passage === 'EHOSTUNREACH')
     return untested(CAUSES.noRoute({ host: facts.host, side: 'here' }));
@@ -116,7 +117,8 @@ async function examinePassage(
   const probed = await probe(agent, route, params, signal);
   if (probed === null) return untested(NETWORK_DOUBTS.noProbe(ip, network.name));
   // The rules may permit only the port, so a reply to the host's ping says nothing about the sender's.
-  const ping = probed.port?.state === 'open' ? null : probed.ping;
+  const isPortOfConfined = port !== undefined && limit?.network.egress === 'internet';
+  const ping = isPortOfConfined || probed.port?.state === 'open' ? null : probed.ping;
   const observed = { ...facts, ...probed, ping };
   return { facts: observed, conclusion: concludePassage(observed, passage), name };
 }

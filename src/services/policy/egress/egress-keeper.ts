@@ -186,12 +186,14 @@ export class EgressKeeper {
     const around = networks.length === 0 ? { nearby: [], resolvers: [] } : await surroundings();
     const clusterNetworks = containerNetworks(snapshot());
     const outward = networks.filter(({ internal }) => !internal).map(({ id }) => id);
+    const allBridges = engine.state?.networks.filter(({ device }) => device !== null) ?? [];
     return {
       networks,
       named: clusterNetworks.named.filter(({ id }) => outward.includes(id)),
       bridges: confinedBridges(this.#tracker.bridges, networks),
       around,
       containers: engine.state && identitiesByAddress(engine.containers),
+      bridgeSubnets: allBridges.flatMap(({ subnets }) => subnets),
       clusterNetworks,
     };
   }

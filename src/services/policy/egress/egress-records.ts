@@ -6,14 +6,24 @@ import { DENIALS_MAX } from '../../../config/limits.ts';
 import { isExcepted, missingException, type Outbound } from '../../../config/restrictions.ts';
 import { isToResolver } from '../../../dataplane/firewall/rules/egress.ts';
 import { groupBy } from '../../../lib/group-by.ts';
-import { cidrContains } from '../../../lib/net/cidr.ts';
+import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { integer, ip, nullable, object, oneOf, type Parsed, string } from '../../../lib/strict-json.ts';
+import {
+  boolean,
+  integer,
+  ip,
+  nullable,
+  object,
+  oneOf,
+  optional,
+  type Parsed,
+  string,
+} from '../../../lib/strict-json.ts';
 import { type ContainerNetworks, networkAt } from '../../catalog/container-networks.ts';
 import { identityName } from '../../catalog/permissions.ts';
 import { DENIAL_MS, type RecordedAttempt } from '../denials.ts';
 import type { EgressPlan } from './egress-table.ts';
-import { type ConfinedBridge, listingNetwork } from './project-bridges.ts';
+import { listingNetwork } from './project-bridges.ts';
 
 export const egressRecord = object({
   network: networkId,
@@ -23,6 +33,8 @@ export const egressRecord = object({
   client: nullable(string),
   from: ip,
   to: ip,
+  /** True if a container had `to` on a bridge that is not the cluster's. */
+  toContainer: optional(boolean),
   protocol: oneOf(...PROTOCOLS),
   port: nullable(integer(1, 65_535)),
   packets: integer(0),
@@ -34,6 +46,8 @@ export type EgressRecord = Parsed<typeof egressRecord>;
 export interface Senders extends EgressPlan {
   /** Null while the runtime has not listed them. */
   readonly containers: ReadonlyMap<Ip, Omit<ContainerIdentity, 'address'>> | null;
+  /** The subnets of all the runtime's bridges, confined or not. */
+  readonly bridgeSubnets: readonly Cidr[];
   readonly clusterNetworks: ContainerNetworks;
 }
 
@@ -47,21 +61,23 @@ export function attributeAttempt(attempt: RecordedAttempt, senders: Senders): Eg
   const isHost = gateways.includes(to);
   if (port === 0 || (!isHost && networkAt(named, to) !== undefined)) return null;
 
-  const bridgeAt = (address: Ip): ConfinedBridge | undefined =>
-    senders.bridges.find(({ subnets }) => subnets.some((subnet) => cidrContains(subnet, address)));
-  // Docker itself closes a project's network to all others.
-  if (bridgeAt(to) !== undefined && senders.containers?.has(to)) return null;
-
+  const isToShared = !isHost && sharedRanges.some((range) => cidrContains(range, to));
   const container = senders.containers?.get(from);
-  const client = container === undefined ? null : identityName(container);
-  const bridge = bridgeAt(from);
-  if (bridge !== undefined)
-    return { ...attempt, network: bridge.network.id, project: bridge.project, client };
+  const record = {
+    ...attempt,
+    client: container === undefined ? null : identityName(container),
+    ...(!isToShared && isContainerOnBridge(to, senders) && { toContainer: true }),
+  };
+  const bridge = senders.bridges.find(({ subnets }) => subnets.some((subnet) => cidrContains(subnet, from)));
+  if (bridge !== undefined) return { ...record, network: bridge.network.id, project: bridge.project };
 
   const network = networkAt(senders.named, from);
-  const isIsolated = !isHost && sharedRanges.some((range) => cidrContains(range, to));
-  if (network === undefined || isIsolated) return null;
-  return { ...attempt, network: network.id, project: container?.project ?? null, client };
+  if (network === undefined || isToShared) return null;
+  return { ...record, network: network.id, project: container?.project ?? null };
+}
+
+function isContainerOnBridge(address: Ip, { containers, bridgeSubnets }: Senders): boolean {
+  return containers?.has(address) === true && bridgeSubnets.some((subnet) => cidrContains(subnet, address));
 }
 
 /** Merges the records of the last week that the present options would still deny. The latest come first. */
@@ -124,6 +140,7 @@ export function describeRecords(
       ...(subnets.some((subnet) => cidrContains(subnet, from) && cidrContains(subnet, to)) && {
         toGateway: true,
       }),
+      ...(record.toContainer && { toContainer: true }),
       missingEntry: missingException(network, outboundOf(record)),
     };
   });
