@@ -169,9 +169,17 @@ test('collects the JSON output of Docker commands', async () => {
   await does('a', 'docker-opts --apply');
 });
 
-/** Starts a container of a Compose project on the network `web`. It serves port 8000. */
-async function run(host: string, project: string, service: string, labels: Record<string, string> = {}) {
-  const container = await docker(host).create(`${project}-${service}-${host}`, 'web', {
+const applications = (): Promise<Applications> => machine('a').ask('applications', { withConnections: true });
+
+/** Starts a container of a Compose project on a named network. It serves port 8000. */
+async function run(
+  host: string,
+  project: string,
+  service: string,
+  labels: Record<string, string> = {},
+  network = 'web',
+) {
+  const container = await docker(host).create(`${project}-${service}-${host}`, network, {
     'com.docker.compose.project': project,
     'com.docker.compose.service': service,
     ...labels,
@@ -190,8 +198,6 @@ test('collects the JSON output of commands for networks, services and containers
   await run('a', 'shop', 'api', replica);
   const server = await run('b', 'shop', 'api', replica);
   const client = await run('a', 'blog', 'app');
-  const applications = (): Promise<Applications> =>
-    machine('a').ask('applications', { withConnections: true });
   await until('two replicas', async () => (await applications()).services?.[0]?.replicas.length === 2);
   await until('a denied connection', async () => {
     await seenAs(client.namespace, server.address, 8000);
@@ -221,6 +227,18 @@ test('collects the JSON output of commands for forwarded ports and egress', asyn
   await does('a', 'port rm 2222');
   await does('a', 'network create apps --if-needed --egress audit --egress-projects shop');
   await asks('a', 'network inspect apps');
+
+  const client = await run('a', 'shop', 'mailer', {}, 'apps');
+  const { host } = machine('a');
+  await listen(host, [25]);
+  await until('an attempt of the container to reach its host', async () => {
+    await seenAs(client.namespace, host.address, 25);
+    return (await applications()).egressDenials?.some(({ project }) => project === 'shop') === true;
+  });
+  await asks('a', 'connections mailer', 'connections mailer --suggest');
+
+  docker('a').removeAll();
+  await until('no container', async () => (await applications()).containers.length === 0);
   await does('a', 'network rm apps');
 });
 
