@@ -1,5 +1,6 @@
 /** The lists for `--allow-to` that would end the denials of `--egress`. Pure. */
 
+import { groupBy } from '../lib/group-by.ts';
 import { cidrContains, toCidr } from '../lib/net/cidr.ts';
 import type { Applications, EgressDenial } from './applications.ts';
 
@@ -20,19 +21,21 @@ export function suggestExceptions(
   return egressExceptions.flatMap(({ network, allowTo }) => {
     const own = denials.filter((denial) => denial.network === network);
     if (own.length === 0) return [];
-    const needed = own.filter((denial) => objectionTo(denial) === null);
-    const added = [...new Set(needed.map(({ missingEntry }) => missingEntry))].sort();
+    const byEntry = [...groupBy(own, ({ missingEntry }) => missingEntry)];
+    const needed = byEntry.filter(([, same]) => objectionTo(same) === null);
+    const added = needed.map(([entry]) => entry).sort();
     return { network, allowTo: [...new Set([...allowTo, ...added])], added };
   });
 }
 
-/** Why the missing entry should not be added without a second thought; null if it may. */
-export function objectionTo({ to, toContainer, missingEntry }: EgressDenial): string | null {
+/** Why the entry that these denials lack should not be added without a second thought; null if it may. */
+export function objectionTo(denials: readonly [EgressDenial, ...EgressDenial[]]): string | null {
+  const [{ to, missingEntry }] = denials;
   // The SDKs of clouds try it by default, also in applications that do not need it.
   if (cidrContains(LINK_LOCAL, to)) return "may be a cloud's metadata service, which hands out credentials";
   // Only a gateway mode or a firewall rule of the administrator's makes such an entry work.
-  if (toContainer)
-    return 'a container on another network, which Docker closes by default; give both a common network';
+  if (denials.some(({ toContainer }) => toContainer))
+    return 'a container on another network, which Docker closes by default; put it on a network with the client';
   return missingEntry.includes(':') ? null : 'would open all ports, for a ping or SCTP';
 }
 

@@ -185,6 +185,7 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
     ]);
     expect(await why(target, 'wiki-app-1')).toContain('no network in common');
     expect(await home.shell('tsflannel connections --suggest')).toContain(`left out: wiki=${target} `);
+    expect(await home.shell('tsflannel connections wiki')).not.toContain(`wiki=${target}`);
     await server.shell(`tsflannel network update web --allow-to wiki=${target}`);
     expect(await connects('wiki-app-1', target)).toBe(false);
   });

@@ -65,7 +65,7 @@ export function exceptionText(
   const own = denials.filter((denial) => denial.network === network);
   const reasons = [...groupBy(own, ({ missingEntry }) => missingEntry)].map(([entry, same]) => {
     const clients = shortList([...new Set(same.map(({ client }) => client))].sort());
-    const objection = objectionTo(same[0]);
+    const objection = objectionTo(same);
     if (objection !== null) return `left out: ${entry} for ${clients} (${objection})`;
     const caveat = same[0].toGateway
       ? ' (this gateway can change with "compose down"; prefer the LAN address)'

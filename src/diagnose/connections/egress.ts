@@ -14,6 +14,7 @@ export function mergeEgressDenials(reported: readonly EgressDenial[]): readonly 
     `${network} ${project} ${client} ${to} ${protocol} ${port}`;
   return [...groupBy(latestFirst, keyOf).values()].map((same) => ({
     ...same[0],
+    ...(same.some(({ toContainer }) => toContainer) && { toContainer: true }),
     packets: same.reduce((sum, { packets }) => sum + packets, 0),
   }));
 }
@@ -39,6 +40,8 @@ export function explainEgress(
   if (outcome !== 'dropped' || from === null || to === null) return null;
   const limited = networks.filter((network) => network.egress === 'internet' && !isRemoved(network));
   const denial = denials.find((each) => each.from === from && each.to === to && each.port === port);
+  // An exception would not help, so the missing common network is the cause.
+  if (denial?.toContainer) return null;
   const denying = limited.find(({ name }) => name === denial?.network);
   if (denial && denying) return egressCause(denying, { project: denial.project, to, port });
 

@@ -143,13 +143,16 @@ describe('records', () => {
     const app = { name: 'app', project: 'blog', service: 'app' };
     const containers = new Map(['10.6.1.2', '172.18.0.2', '172.17.0.2', NAS].map((ip) => [toIp(ip), app]));
     const log = logWith({ ...sendersOf('blog'), containers }, attempt(from, 1, to));
-    // The advice outlasts the containers.
-    log.add([], { ...sendersOf('blog'), containers: new Map() }, NOW);
+    // The server stops. The client tries again, and so does another.
+    const clients = new Map([[toIp(from), app]]);
+    log.add([], { ...sendersOf('blog'), containers: clients }, NOW);
+    const later = [from, '172.18.0.9'].map((client) => ({ ...attempt(client, 1, to), lastMs: NOW + 1 }));
+    const { denials } = log.report(later, NOW + 1);
 
     const entry = `blog=${to}:1`;
-    expect(missing(log)).toEqual([entry]);
+    expect(denials.map(({ missingEntry }) => missingEntry)).toEqual([entry, entry]);
     const egressExceptions = [{ network: 'web', allowTo: [] }];
-    expect(suggestExceptions(log.report([], NOW).denials, { egressExceptions })).toMatchObject([
+    expect(suggestExceptions(denials, { egressExceptions })).toMatchObject([
       { added: isSuggested ? [entry] : [] },
     ]);
   });

@@ -54,7 +54,7 @@ export interface Senders extends EgressPlan {
 /** A port scan must not displace the other records. */
 const PER_CLIENT_MAX = 128;
 
-/** Null for an address that is on none of the bridges, and for an attempt that no exception would let through. */
+/** Null for an address that is on none of the bridges, for port 0, and for a cluster network that no exception opens. */
 export function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRecord | null {
   const { from, to, port } = attempt;
   const { named, sharedRanges, gateways } = senders.clusterNetworks;
@@ -96,6 +96,7 @@ export function currentRecords(
     ).values(),
   ].map((same) => ({
     ...same[0],
+    ...(same.some(({ toContainer }) => toContainer) && { toContainer: true }),
     packets: same.reduce((sum, { packets }) => sum + packets, 0),
   }));
 }
