@@ -37,6 +37,7 @@ import {
   LEVEL_7_RELEASE,
   LEVEL_8_RELEASE,
   LEVEL_9_RELEASE,
+  LEVEL_10_RELEASE,
   RELEASES,
   releasePath,
 } from './releases.ts';
@@ -89,6 +90,13 @@ const OLDER_FIELDS: Readonly<Record<string, readonly string[]>> = {
   [LEVEL_7_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS],
   [LEVEL_8_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS],
   [LEVEL_9_RELEASE]: [...LEVEL_6_FIELDS, ...LEVEL_7_FIELDS, ...LEVEL_8_FIELDS, ...LEVEL_9_FIELDS],
+  [LEVEL_10_RELEASE]: [
+    ...LEVEL_6_FIELDS,
+    ...LEVEL_7_FIELDS,
+    ...LEVEL_8_FIELDS,
+    ...LEVEL_9_FIELDS,
+    ...LEVEL_10_FIELDS,
+  ],
 };
 const ALL_FIELDS = [
   ...LEVEL_6_FIELDS,

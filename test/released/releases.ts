@@ -13,6 +13,8 @@ export const LEVEL_7_RELEASE = '6bb5e76';
 export const LEVEL_8_RELEASE = '77e1247';
 /** 0.4.0, the only release of feature level 9: it has restricted networks and drains. */
 export const LEVEL_9_RELEASE = 'f979119';
+/** 0.5.0, the first release of feature level 10: it has forwarded ports and confined projects. */
+export const LEVEL_10_RELEASE = 'cac561c';
 
 /** Oldest first. */
 export const RELEASES: readonly string[] = [
@@ -21,6 +23,7 @@ export const RELEASES: readonly string[] = [
   LEVEL_7_RELEASE,
   LEVEL_8_RELEASE,
   LEVEL_9_RELEASE,
+  LEVEL_10_RELEASE,
 ];
 
 export function releasePath(release: string, file: string): string {
