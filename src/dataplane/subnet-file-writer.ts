@@ -26,6 +26,7 @@ export class SubnetFileWriter {
   /** The version of the file whose owner was decided last. */
   #examined = '';
   #isForeign = false;
+  #isResetDue = false;
 
   constructor(options: SubnetFileWriterOptions) {
     this.#options = options;
@@ -40,14 +41,16 @@ export class SubnetFileWriter {
     return this.#isForeign ? [foreignSubnetFile(this.#options.path, this.#options.copyPath)] : [];
   }
 
-  /** Makes the next update write the file even if the lease is the same. */
+  /** Makes the next update write the file even if the lease is the same. One that is under way does not count. */
   reset(): void {
-    this.#published = null;
+    this.#isResetDue = true;
   }
 
   /** Writes the files if the lease has changed, and notices when another program takes or gives up subnet.env. */
   async update(file: SubnetFile): Promise<void> {
     const { path, copyPath, log } = this.#options;
+    if (this.#isResetDue) this.#published = null;
+    this.#isResetDue = false;
     const text = formatSubnetFile(file);
     // The call is synchronous because it is made in every pass, and the thread pool costs more than the call.
     const found = statSync(path, { throwIfNoEntry: false });

@@ -1,3 +1,4 @@
+import { rmSync } from 'node:fs';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -90,6 +91,24 @@ test('subnets reassigned during and after a reconciliation do not stall the data
     plane.setSnapshot(leases);
     while (!plane.ready) await turn();
   }
+});
+
+test('a resync that arrives while subnet.env is being updated still restores it', async () => {
+  const subnetFile = join(directory, 'subnet.env');
+  let resync: Promise<void> | undefined;
+  const { log } = recordingLog();
+  // The event is logged between the writes of the file and of its copy.
+  vi.spyOn(log, 'info').mockImplementation((event) => {
+    if (event !== 'subnet-file-written' || resync !== undefined) return;
+    rmSync(subnetFile);
+    resync = plane.resync();
+  });
+  await using plane = dataPlane({ log }, subnetFile);
+  plane.setHost(host);
+  plane.setSnapshot(leases);
+  while (resync === undefined) await turn();
+  await resync;
+  expect(await readFile(subnetFile, 'utf8')).toContain('FLANNEL_SUBNET=10.5.1.1/24');
 });
 
 test('a deleted subnet.env is restored by a resync', async () => {
