@@ -10,17 +10,8 @@
 import { expect, test } from 'vitest';
 import type { PeerStatus } from '../../src/api/status.ts';
 import { Agent } from '../lab/agent.ts';
-import {
-  byName,
-  configFile,
-  containers,
-  healthy,
-  leaderOf,
-  type Named,
-  routed,
-  voters,
-} from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { byName, configFile, containers, healthy, leaderOf, type Named, routed } from '../lab/cluster.ts';
+import { passes, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import type { Container, Host, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -251,7 +242,9 @@ test('hosts behind NAT follow the log after the leader is lost', async () => {
     await lab.host('g', { l2: provider, address: '192.0.2.40/24', gateway: '192.0.2.1' }),
   );
   await third.join(token, [agent('a').host.address]);
-  await voters([agent('a'), agent('b'), third], 3);
+  // The hosts count three voters before the promotion is complete, and until then the first one must not fail.
+  for (const voter of [agent('a'), agent('b'), third])
+    await until('one voter may fail', async () => (await voter.status()).raft.failureTolerance === 1);
   const leader = await leaderOf([agent('a'), agent('b'), third]);
   await leader.kill();
   const plugIn = await dropOnHost(internet, 'forward', [

@@ -26,11 +26,15 @@ const SETTLE_MS = 250;
 
 export async function votingState(replica: Replica | null): Promise<VotingState | undefined> {
   if (replica === null) return undefined;
-  const { voters } = replica.raft.configuration;
-  const [reports, blocked] = await Promise.all([settledSessions(replica, voters), blockedHosts(replica)]);
+  const { voters, outgoing } = replica.raft.configuration;
+  const [reports, toleranceLimit, blocked] = await Promise.all([
+    settledSessions(replica, voters),
+    outgoingTolerance(replica, outgoing),
+    blockedHosts(replica),
+  ]);
   const namesOf = (ids: readonly ReplicaId[]): readonly string[] => ids.map((id) => replica.nameOf(id));
   return {
-    failureTolerance: failureTolerance(voters, reports),
+    failureTolerance: Math.min(failureTolerance(voters, reports), toleranceLimit),
     disconnected: disconnectedPairs(voters, reports).map(namesOf),
     blocked: [...blocked].flatMap(([id, from]) => {
       const member = memberByReplica(replica.state, id);
@@ -69,6 +73,12 @@ export async function learnersWithClosedPorts(
   ]);
   const blocked = [...found].filter(([id, from]) => !voters.includes(id) && from.length > 0);
   return new Map(blocked.map(([id, from]) => [id, from.map((voter) => replica.nameOf(voter))]));
+}
+
+/** Until a change of the voters is complete, a quorum also needs a majority of the former voters. */
+async function outgoingTolerance(replica: Replica, outgoing: readonly ReplicaId[]): Promise<number> {
+  if (outgoing.length === 0) return Number.POSITIVE_INFINITY;
+  return failureTolerance(outgoing, await sessions(replica, outgoing));
 }
 
 /** The hosts that the leader has found to accept no connections; none if it cannot be asked. */
