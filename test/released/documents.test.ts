@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, expect, test } from 'vitest';
 import type { Applications } from '../../src/api/applications.ts';
+import { LEASE_CACHE_FILE, readLeaseCache } from '../../src/cluster/state/leases/lease-cache.ts';
 import { byName, type Named } from '../lab/cluster.ts';
 import { passes, until } from '../lab/eventually.ts';
 import { listen, seenAs } from '../lab/firewall/sockets.ts';
@@ -52,7 +53,7 @@ useLab(async (made) => {
 async function does<T>(host: string, command: string): Promise<T> {
   const typed = command.replace(/\b[A-Z]+\b/g, (word) => words[word] ?? word);
   const { code, stdout, stderr } = await machine(host).type(
-    `DOCKER_HOST=unix://${docker(host).engine.socket} tsflannel ${typed} --json`,
+    `TSFLANNEL_TIMEOUT=60s DOCKER_HOST=unix://${docker(host).engine.socket} tsflannel ${typed} --json`,
   );
   if (stdout === '') throw new Error(`tsflannel ${typed}: exit ${code}, ${stderr}`);
   const document = JSON.parse(stdout);
@@ -243,6 +244,13 @@ test('collects the JSON output of commands for forwarded ports and egress', asyn
 });
 
 test('collects the JSON output of teardown commands', async () => {
+  // The port gives `down` an effect to report, whether or not b has noticed by then that its quorum is lost.
+  await machine('a').sh('tsflannel port add 2223:22 --on a --to b --timeout 60s');
+  const cachePath = join(machine('b').host.directory, 'var-lib/tsflannel', LEASE_CACHE_FILE);
+  await until(
+    'b has stored the port',
+    async () => (await readLeaseCache(cachePath))?.snapshot.ports?.list.length === 1,
+  );
   await does('c', 'leave --yes');
   await machine('d').cut();
   await does('a', 'member remove d');
