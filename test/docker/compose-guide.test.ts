@@ -127,7 +127,7 @@ describe.each(variants)(
     });
 
     test('an internal network resolves names on other hosts at its DNS address and its gateway, and nothing else', async () => {
-      await host('a').shell('tsflannel network create --internal backend');
+      await host('a').shell('tsflannel network create --internal backend --timeout 60s');
       await host('b').engine.runContainer('vault', [
         '--network',
         'backend',

@@ -210,7 +210,7 @@ END`);
     'snap start --enable docker',
   );
   await root.shell(`systemctl --quiet enable --now ${SNAP}; tsflannel init --iface eth0 --docker`);
-  expect(await root.shell('tsflannel network create shop')).toContain('ready on 1 of 1 host');
+  expect(await root.shell('tsflannel network create shop --timeout 60s')).toContain('ready on 1 of 1 host');
   expect(await root.shell(`ls ${SNAP_DROP_INS}`)).toBe('tsflannel-guard.conf\ntsflannel-networks.conf\n');
   expect(await root.shell(`systemctl show --property=After ${SNAP}`)).toContain('tsflannel.service');
 });

@@ -21,6 +21,9 @@ beforeAll(async () => {
 });
 afterAll(() => rmSync(directory, { recursive: true }));
 
+/** On a machine that other tests keep busy, Docker can need more than the usual ten seconds for a network. */
+const PREAMBLE = 'cd /srv; exec 2>&1; export TSFLANNEL_TIMEOUT=60s';
+
 /** The commands that only look, and whose results take a moment to spread to other hosts. */
 const IS_CHECK = /^(docker exec|curl|tsflannel service ls)/;
 
@@ -72,7 +75,7 @@ describe('docs/getting-started.md', () => {
     async sh(script) {
       let output = '';
       const type = async (): Promise<void> => {
-        output = await (name === 'host-a' ? a : b).shell(`cd /srv; exec 2>&1\n${script}`);
+        output = await (name === 'host-a' ? a : b).shell(`${PREAMBLE}\n${script}`);
         expect(output).toMatch(shownOutput(page, script));
       };
       await (IS_CHECK.test(script) ? passes(script, type) : type());
