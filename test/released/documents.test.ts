@@ -70,7 +70,7 @@ async function settled(name: string, read: () => Promise<unknown>): Promise<void
   });
 }
 
-/** Types commands that change nothing. */
+/** Types commands that report a state which takes a moment to settle. Repeating them must change nothing. */
 async function asks(host: string, ...commands: readonly string[]): Promise<void> {
   for (const command of commands) await settled(command, () => does(host, command));
 }
@@ -223,8 +223,7 @@ test('collects the JSON output of commands for networks, services and containers
 });
 
 test('collects the JSON output of commands for forwarded ports and egress', async () => {
-  await does('a', 'port add 2222:22 --on a --to b');
-  await asks('a', 'port ls');
+  await asks('a', 'port add 2222:22 --on a --to b', 'port ls');
   await does('a', 'port rm 2222');
   await does('a', 'network create apps --if-needed --egress audit --egress-projects shop');
   await asks('a', 'network inspect apps');
