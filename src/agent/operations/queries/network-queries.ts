@@ -49,7 +49,7 @@ export async function localNetworkState(
     reason: here?.failure?.text ?? local.reason ?? placementReason(here?.state),
     ...(here?.failure && { rulesRefused: true }),
     containers: containers?.slice(0, NETWORK_CONTAINERS_MAX) ?? null,
-    ...findingsOn(agent, id),
+    ...(local.state !== 'removed' && findingsOn(agent, id)),
   };
 }
 
