@@ -1,9 +1,12 @@
-/** Finds a port that is free for both TCP and UDP. The system chooses for one protocol only. */
+/** Finds a port that is free for both TCP and UDP. */
+import { randomInt } from 'node:crypto';
 import { createSocket, type Socket } from 'node:dgram';
 import { once } from 'node:events';
-import { type AddressInfo, createServer, type Server } from 'node:net';
+import { createServer, type Server } from 'node:net';
 
 const ATTEMPTS_MAX = 256;
+/** Below Linux's ephemeral range, where any outgoing connection may take a port before the test listens on it. */
+const PORTS = { from: 12_000, below: 32_768 };
 
 export interface BoundPort {
   readonly port: number;
@@ -14,11 +17,11 @@ export interface BoundPort {
 /** Listens on one free port of `host` with both protocols. */
 export async function bindFreePort(host: string): Promise<BoundPort> {
   for (let attempt = 1; ; attempt += 1) {
-    const tcp = createServer().listen(0, host);
-    await once(tcp, 'listening');
-    const { port } = tcp.address() as AddressInfo;
+    const port = randomInt(PORTS.from, PORTS.below);
+    const tcp = createServer();
     const udp = createSocket(host.includes(':') ? 'udp6' : 'udp4');
     try {
+      await once(tcp.listen(port, host), 'listening');
       await once(udp.bind(port, host), 'listening');
       return { port, tcp, udp };
     } catch (error) {
