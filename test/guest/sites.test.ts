@@ -255,10 +255,12 @@ test('hosts behind NAT follow the log after the leader is lost', async () => {
   const next = await leaderOf([agent('a'), agent('b'), third]);
   await passes('a change is committed', () => next.createToken());
   const { raft } = await next.status();
+  // A further election may follow the first.
+  const survivors = ['a', 'b', 'g'].filter((name) => name !== leader.host.name);
   for (const name of ['c', 'd', 'e'])
     await passes(`${name} has the change`, async () => {
       const now = (await agent(name).status()).raft;
-      expect(now.leader?.name).toBe(next.host.name);
+      expect(survivors).toContain(now.leader?.name);
       expect(now.appliedIndex).toBeGreaterThanOrEqual(Number(raft.commitIndex));
     });
   await plugIn();
