@@ -39,7 +39,7 @@ import type { FastPath } from './fast-path/fast-path.ts';
 import { Failures } from './firewall/drivers/failures.ts';
 import type { Firewall } from './firewall/firewall.ts';
 import { type MacStore, PeerMacs } from './firewall/peer-macs.ts';
-import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
+import { ISOLATION_TABLE, isNetworkBridge } from './firewall/rules/bridge-filter.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
@@ -65,8 +65,8 @@ export interface DataPlaneOptions {
   /** Left out where the kernel is simulated. */
   readonly fastPath?: FastPath;
   readonly macStore: MacStore;
-  /** The owner of the firewall's nftables tables. */
-  readonly tables?: Pick<NftTables, 'claim' | 'list'>;
+  /** The owner of the firewall's nftables tables. Left out where the kernel is simulated. */
+  readonly tables?: Pick<NftTables, 'claim' | 'has' | 'list'>;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
@@ -152,7 +152,9 @@ export class DataPlane implements AsyncDisposable {
       log,
     });
     this.#macs = new PeerMacs(kernel, options.macStore);
-    this.#networks = new HostNetworks(kernel, nodeId);
+    const hasIsolationTable = async (): Promise<boolean> =>
+      (await options.tables?.has('ip', ISOLATION_TABLE)) ?? true;
+    this.#networks = new HostNetworks(kernel, nodeId, hasIsolationTable);
     this.networks = this.#networks;
     this.#transit = options.tables && new TransitFilter(options.tables, () => this.#firewallWorker.wake());
     this.reconciler = new Reconciler({

@@ -9,7 +9,7 @@ import { Home } from '../lab/home.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { PROJECTS, SwappingProjects } from '../support/swapping-projects.ts';
 
-/** Leaves only what is on the disk, and the bridges that Docker would create again. */
+/** Leaves what is on the disk and the bridges that Docker would create again, but also sysctls and `unreachable` routes. */
 async function cutPower(agent: Agent): Promise<void> {
   await agent.host.ip('link set eth0 down');
   await agent.kill();

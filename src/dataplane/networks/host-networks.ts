@@ -43,6 +43,7 @@ const NO_NETWORKS: NetworksView = { list: [], slots: [] };
 export class HostNetworks {
   readonly #kernel: Kernel;
   readonly #nodeId: NodeId;
+  readonly #hasIsolationTable: () => Promise<boolean>;
   readonly #listeners = new Set<() => void>();
   /** The networks of the last placement; null if the kernel has changed since. */
   #placedView: NetworksView | null = null;
@@ -58,9 +59,10 @@ export class HostNetworks {
   #closed: Protection['closedNetworks'] = new Map();
   #list: readonly NetworkOnHost[] = [];
 
-  constructor(kernel: Kernel, nodeId: NodeId) {
+  constructor(kernel: Kernel, nodeId: NodeId, hasIsolationTable: () => Promise<boolean>) {
     this.#kernel = kernel;
     this.#nodeId = nodeId;
+    this.#hasIsolationTable = hasIsolationTable;
   }
 
   /** Each network of the cluster, with its state on this host. It follows the leases after a short delay. */
@@ -100,11 +102,14 @@ export class HostNetworks {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Keeps the routes of an earlier process until the first firewall pass, so that a restart interrupts no traffic. */
+  /**
+   * Keeps the routes of an earlier process until the first firewall pass, so that a restart interrupts no traffic.
+   * Nothing is kept if another program has removed the rules meanwhile.
+   */
   async inherit({ networks }: LeaseSnapshot<NetworkConfig>): Promise<void> {
     if (this.#inherited !== null) return;
-    const found =
-      networks === undefined ? [] : routedNetworks(networks.list, (await this.#kernel.read()).routes);
+    const isProtected = networks !== undefined && (await this.#hasIsolationTable());
+    const found = isProtected ? routedNetworks(networks.list, (await this.#kernel.read()).routes) : [];
     this.#inherited = new Set(found.map(({ id }) => id));
   }
 
