@@ -39,7 +39,7 @@ import type { FastPath } from './fast-path/fast-path.ts';
 import { Failures } from './firewall/drivers/failures.ts';
 import type { Firewall } from './firewall/firewall.ts';
 import { type MacStore, PeerMacs } from './firewall/peer-macs.ts';
-import { ISOLATION_TABLE, isNetworkBridge } from './firewall/rules/bridge-filter.ts';
+import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
 import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
@@ -66,7 +66,7 @@ export interface DataPlaneOptions {
   readonly fastPath?: FastPath;
   readonly macStore: MacStore;
   /** The owner of the firewall's nftables tables. Left out where the kernel is simulated. */
-  readonly tables?: Pick<NftTables, 'claim' | 'has' | 'list'>;
+  readonly tables?: Pick<NftTables, 'claim' | 'list'>;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
@@ -152,9 +152,7 @@ export class DataPlane implements AsyncDisposable {
       log,
     });
     this.#macs = new PeerMacs(kernel, options.macStore);
-    const hasIsolationTable = async (): Promise<boolean> =>
-      (await options.tables?.has('ip', ISOLATION_TABLE)) ?? true;
-    this.#networks = new HostNetworks(kernel, nodeId, hasIsolationTable);
+    this.#networks = new HostNetworks(kernel, nodeId, options.tables);
     this.networks = this.#networks;
     this.#transit = options.tables && new TransitFilter(options.tables, () => this.#firewallWorker.wake());
     this.reconciler = new Reconciler({

@@ -2,7 +2,7 @@
  * Real agents on a host whose nft refuses one table after the other. Host a refuses; b works. The bridges of host a are
  * open to any sender as far as Docker is concerned, because there is no Docker.
  */
-import { readFileSync } from 'node:fs';
+import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
@@ -92,18 +92,23 @@ test('the network becomes ready by itself once nft accepts its rules', async () 
   await healthy([a]);
 });
 
-test('an agent that finds its tables gone adds no route of a network before it has restored them', async () => {
-  const record = join(a.host.tools, 'unprotected-routes');
-  const recordsRoutes = `real list table ip tsflannel-networks >/dev/null 2>&1 || ip route show 10.6.2.0/24 >>${record}`;
-  await a.stop();
-  // As after a restart of the host's network and firewall. The range's `unreachable` route outlasts both.
-  await a.host.ip('route flush 10.6.2.0/24');
-  await a.host.run(['nft', 'flush ruleset']);
-  writeTools(a.host.tools, { release: 'trixie', nft: [recordsRoutes, refuses('^never$', COMPLAINT)] });
-  await a.agent();
-  await passes('the route', async () => expect(await shopRoutes()).toContain('10.6.2.0/24'));
-  expect(readFileSync(record, 'utf8')).toBe('');
-});
+test.each(['flush ruleset', 'flush table ip tsflannel-networks'])(
+  'an agent that starts after nft %s routes no network before it has restored the isolation',
+  async (flush) => {
+    const record = join(a.host.tools, 'unprotected-routes');
+    const recordsRoutes = `real list table ip tsflannel-networks 2>&1 | grep -q drop$ || ip route show 10.6.2.0/24 >>${record}`;
+    await a.stop();
+    // As after a restart of the host's network and firewall. The range's `unreachable` route outlasts both.
+    await a.host.ip('route flush 10.6.2.0/24');
+    await a.host.run(['nft', flush]);
+    writeTools(a.host.tools, { release: 'trixie', nft: [recordsRoutes, refuses('^never$', COMPLAINT)] });
+    await a.agent();
+    await passes('the route', async () => expect(await shopRoutes()).toContain('10.6.2.0/24'));
+    refuse(null);
+    expect(readFileSync(record, 'utf8')).toBe('');
+    rmSync(record);
+  },
+);
 
 test("without the main table the agent is ready and takes commands, and the host accepts nobody's VXLAN", async () => {
   refuse('^table ip tsflannel [{]');

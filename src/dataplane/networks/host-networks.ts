@@ -17,9 +17,12 @@ import {
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';
+import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import { isWorkingTable } from '../firewall/drivers/protecting-table.ts';
 import type { Protection } from '../firewall/firewall.ts';
+import { ISOLATION_TABLE } from '../firewall/rules/bridge-filter.ts';
 import { isPlaced, type PlacedNetwork, type Placement, placeNetworks, routedNetworks } from './placement.ts';
 
 export interface NetworkOnHost {
@@ -43,7 +46,7 @@ const NO_NETWORKS: NetworksView = { list: [], slots: [] };
 export class HostNetworks {
   readonly #kernel: Kernel;
   readonly #nodeId: NodeId;
-  readonly #hasIsolationTable: () => Promise<boolean>;
+  readonly #tables: Pick<NftTables, 'list'> | undefined;
   readonly #listeners = new Set<() => void>();
   /** The networks of the last placement; null if the kernel has changed since. */
   #placedView: NetworksView | null = null;
@@ -59,10 +62,10 @@ export class HostNetworks {
   #closed: Protection['closedNetworks'] = new Map();
   #list: readonly NetworkOnHost[] = [];
 
-  constructor(kernel: Kernel, nodeId: NodeId, hasIsolationTable: () => Promise<boolean>) {
+  constructor(kernel: Kernel, nodeId: NodeId, tables: Pick<NftTables, 'list'> | undefined) {
     this.#kernel = kernel;
     this.#nodeId = nodeId;
-    this.#hasIsolationTable = hasIsolationTable;
+    this.#tables = tables;
   }
 
   /** Each network of the cluster, with its state on this host. It follows the leases after a short delay. */
@@ -104,7 +107,7 @@ export class HostNetworks {
 
   /**
    * Keeps the routes of an earlier process until the first firewall pass, so that a restart interrupts no traffic.
-   * Nothing is kept if another program has removed the rules meanwhile.
+   * Nothing is kept if another program has removed or emptied the isolation table meanwhile.
    */
   async inherit({ networks }: LeaseSnapshot<NetworkConfig>): Promise<void> {
     if (this.#inherited !== null) return;
@@ -155,6 +158,11 @@ export class HostNetworks {
     this.#inherited = new Set();
     this.#publish();
     return !isDeepStrictEqual(this.#isolated, before);
+  }
+
+  async #hasIsolationTable(): Promise<boolean> {
+    const tables = this.#tables;
+    return tables === undefined || (await isWorkingTable(() => tables.list('ip', ISOLATION_TABLE)));
   }
 
   async #place(view: NetworksView): Promise<readonly Placement[]> {

@@ -88,7 +88,7 @@ export function isPlaced(placement: Placement): placement is Placement & PlacedN
   return slice !== null && (conflicts.length === 0 || hasBridge);
 }
 
-/** The networks for which the kernel has routes of tsflannel, which shows that an earlier agent has isolated them. */
+/** The networks for which the kernel has routes of tsflannel. */
 export function routedNetworks(
   list: readonly NamedNetwork[],
   routes: readonly ActualRoute[],

@@ -184,11 +184,6 @@ export class NftTables {
     });
   }
 
-  async has(family: TableFamily, name: TableName): Promise<boolean> {
-    if (this.#watch === null) return (await this.list(family, name)) !== null;
-    return !this.#watch.lacksTable(family, name);
-  }
-
   /** The text of any table, also a foreign one. Null if there is none; empty if nft cannot list it. */
   async list(family: TableFamily, name: string): Promise<string | null> {
     if (this.#watch?.lacksTable(family, name)) return null;

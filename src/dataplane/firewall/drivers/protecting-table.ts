@@ -38,7 +38,7 @@ export class ProtectingTable {
     const { claim } = this;
     const [wanted = [], ...fallbacks] = variants.map(tablesOf);
     let wrote = await claim.set(wanted, ...fallbacks, ...(this.#isClosed ? [closed] : []));
-    if (claim.choice === null && !this.#isClosed && !(await this.#hasEarlierTable())) {
+    if (claim.choice === null && !this.#isClosed && !(await isWorkingTable(this.list))) {
       this.#isClosed = true;
       wrote = (await claim.set(wanted, ...fallbacks, closed)) || wrote;
     }
@@ -46,17 +46,17 @@ export class ProtectingTable {
     if (variant !== undefined) this.#isClosed = false;
     return { wrote, variant: variant ?? (this.#isClosed ? 'closed' : 'earlier'), error: claim.error };
   }
+}
 
-  /** Only a working table has a NAT chain, and a flushed one has no rules. One that exists while nft cannot list it is taken to work. */
-  async #hasEarlierTable(): Promise<boolean> {
-    const text = await this.list().catch((error: unknown) => {
-      if (!(error instanceof TsflannelError)) throw error;
-      return '';
-    });
-    if (text === null) return false;
-    return (
-      text === '' ||
-      (text.includes('type nat hook') && parseNftRuleset(text).some(({ rules }) => rules.length > 0))
-    );
-  }
+/** Only a working table has a NAT chain, and a flushed one has no rules. One that exists while nft cannot list it is taken to work. */
+export async function isWorkingTable(list: ProtectingTable['list']): Promise<boolean> {
+  const text = await list().catch((error: unknown) => {
+    if (!(error instanceof TsflannelError)) throw error;
+    return '';
+  });
+  if (text === null) return false;
+  return (
+    text === '' ||
+    (text.includes('type nat hook') && parseNftRuleset(text).some(({ rules }) => rules.length > 0))
+  );
 }
