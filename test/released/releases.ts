@@ -14,7 +14,7 @@ export const LEVEL_8_RELEASE = '77e1247';
 /** 0.4.0, the only release of feature level 9: it has restricted networks and drains. */
 export const LEVEL_9_RELEASE = 'f979119';
 /** 0.5.0, the first release of feature level 10: it has forwarded ports and confined projects. */
-export const LEVEL_10_RELEASE = '620f8b1';
+export const LEVEL_10_RELEASE = 'b645ce8';
 
 /** Oldest first. */
 export const RELEASES: readonly string[] = [

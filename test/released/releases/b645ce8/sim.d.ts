@@ -1,4 +1,4 @@
-/** Types of tsflannel/raft/sim, as released with 620f8b1. Made by "npm run released". */
+/** Types of tsflannel/raft/sim, as released with b645ce8. Made by "npm run released". */
 import type { LogIndex, ReplicaId, Term } from 'tsflannel/raft';
 
 interface Report {
