@@ -13,7 +13,8 @@ import type { Problem, Status } from '../../src/api/status.ts';
 import { cidrOf } from '../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import type { Program, RunOptions, RunResult } from './command.ts';
-import { eventually } from './eventually.ts';
+import { becomes, eventually } from './eventually.ts';
+import { containing, type Expected, matches, mismatch } from './expected.ts';
 import type { Container, Host, Lab } from './lab.ts';
 
 const ANSWER_MS = 30_000;
@@ -46,6 +47,9 @@ export interface Examination {
   /** The code of each finding behind that of its check: `D01 route-missing`. */
   readonly problems: readonly string[];
 }
+
+/** What a problem says: a part of its text, or fields. A string in `text` or `fix` is a part of that field too. */
+export type ExpectedProblem = string | RegExp | Expected<Problem>;
 
 export class Agent {
   readonly host: Host;
@@ -187,11 +191,49 @@ export class Agent {
     return (await this.status()).problems.map(({ code }) => code);
   }
 
-  /** Waits until `status` shows the problem with this code. */
-  reports(code: string): Promise<Problem> {
-    return eventually(`${this.host.name} reports ${code}`, async () =>
-      (await this.status()).problems.find((problem) => problem.code === code),
-    );
+  /** Waits until `status` matches, and resolves with it. */
+  shows(expected: Expected<Status>, timeoutMs?: number): Promise<Status> {
+    return becomes(`the status of ${this.host.name}`, () => this.status(), expected, timeoutMs);
+  }
+
+  /** Waits until `status` shows a problem with this code that matches. A string or RegExp is about its text. */
+  reports(code: string, expected: ExpectedProblem = {}, timeoutMs?: number): Promise<Problem> {
+    const wanted = problemPattern(code, expected);
+    const find = async (): Promise<Problem> => {
+      const { problems } = await this.status();
+      const found = problems.find((problem) => matches(problem, wanted));
+      if (found === undefined) throw mismatch(wanted, problems);
+      return found;
+    };
+    return eventually(`${this.host.name} reports ${code}`, find, timeoutMs);
+  }
+
+  /** Waits until `status` shows no problem with this code. That is also true before a change arrives, so await it first. */
+  async reportsNo(code: string, timeoutMs?: number): Promise<void> {
+    const read = async (): Promise<readonly Problem[]> =>
+      (await this.status()).problems.filter((problem) => problem.code === code);
+    await becomes(`${this.host.name} reports no ${code}`, read, [], timeoutMs);
+  }
+
+  /** Waits until `status` shows problems with exactly these codes, in any order. */
+  async reportsOnly(codes: readonly string[], timeoutMs?: number): Promise<void> {
+    const read = async (): Promise<readonly Problem[]> =>
+      (await this.status()).problems.toSorted((one, other) => one.code.localeCompare(other.code));
+    const wanted = codes.toSorted((one, other) => one.localeCompare(other)).map((code) => ({ code }));
+    await becomes(`the problems of ${this.host.name}`, read, wanted, timeoutMs);
+  }
+
+  /**
+   * Repeats a read-only command until its output contains a string or matches a RegExp, whatever the exit code; or until
+   * it succeeds with a JSON document that matches an object. Resolves with the output or the document.
+   */
+  prints(args: readonly string[], expected: string | RegExp, timeoutMs?: number): Promise<string>;
+  prints<T = unknown>(args: readonly string[], expected: object, timeoutMs?: number): Promise<T>;
+  prints(args: readonly string[], expected: string | object, timeoutMs?: number): Promise<unknown> {
+    const what = `tsflannel ${args.join(' ')} on ${this.host.name}`;
+    if (typeof expected === 'string' || expected instanceof RegExp)
+      return becomes(what, async () => (await this.cli(args)).stdout, containing(expected), timeoutMs);
+    return becomes(what, () => this.json<unknown>(args), expected, timeoutMs);
   }
 
   /** Stops the agent and starts it again; resolves when it is ready. */
@@ -299,6 +341,17 @@ export function executable(): string {
 /** Searches upwards for package.json, because tests run from test/ under vitest and from dist/test/ once built. */
 export function repositoryRoot(directory: string): string {
   return existsSync(join(directory, 'package.json')) ? directory : repositoryRoot(dirname(directory));
+}
+
+function problemPattern(code: string, expected: ExpectedProblem): Expected<Problem> {
+  if (typeof expected === 'string' || expected instanceof RegExp) return { code, text: containing(expected) };
+  const { text, fix } = expected;
+  return {
+    ...expected,
+    code,
+    ...(text !== undefined && { text: containing(text) }),
+    ...(fix !== undefined && { fix: containing(fix) }),
+  };
 }
 
 function subnetOf(gateway: string): string {

@@ -1,5 +1,6 @@
 /** Polls for a condition that no event announces. The deadline allows for a busy machine. */
 import { setTimeout as delay } from 'node:timers/promises';
+import { type Expected, matches, mismatch } from './expected.ts';
 
 const PAUSE_MIN_MS = 25;
 const PAUSE_MAX_MS = 400;
@@ -23,7 +24,10 @@ export async function eventually<T>(
       cause = error;
     }
     const waitedMs = performance.now() - startMs;
-    if (waitedMs > timeoutMs) throw new Error(`${what}: not within ${timeoutMs} ms`, { cause });
+    if (waitedMs > timeoutMs) {
+      const reason = cause instanceof Error ? `\n${cause.message}` : '';
+      throw new Error(`${what}: not within ${timeoutMs} ms${reason}`, { cause });
+    }
     await delay(Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, waitedMs / 5)));
   }
 }
@@ -40,4 +44,23 @@ export async function until(
 /** Waits until `check` no longer throws, so that the failure shows the difference that `expect` found. */
 export async function passes(what: string, check: () => Promise<unknown>, timeoutMs?: number): Promise<void> {
   await eventually(what, () => check().then(() => true), timeoutMs);
+}
+
+/**
+ * Waits until the value of `read` matches `expected`, and resolves with that value. The failure shows both.
+ *
+ *     await becomes('the members on b', () => b.memberNames(), ['a', 'b']);
+ */
+export async function becomes<T>(
+  what: string,
+  read: () => Promise<T> | T,
+  expected: NoInfer<Expected<T>>,
+  timeoutMs?: number,
+): Promise<T> {
+  const check = async (): Promise<{ readonly value: T }> => {
+    const value = await read();
+    if (matches(value, expected)) return { value };
+    throw mismatch(expected, value);
+  };
+  return (await eventually(what, check, timeoutMs)).value;
 }
