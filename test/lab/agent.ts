@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 import type { LeaseEntry, Member } from '../../src/api/answers.ts';
 import { call } from '../../src/api/client.ts';
 import type { Answer, MethodName, Params } from '../../src/api/protocol.ts';
-import type { Problem, Status } from '../../src/api/status.ts';
+import type { PeerStatus, Problem, Status } from '../../src/api/status.ts';
 import { cidrOf } from '../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import type { Program, RunOptions, RunResult } from './command.ts';
@@ -165,6 +165,7 @@ export class Agent {
     return call(this.env['TSFLANNEL_RUN_DIR'] ?? this.runDir, method, params, { timeoutMs });
   }
 
+  /** Like `members` and `leases`, this lags behind a change. Use `shows`, or call it in a wait or in `readOnce`. */
   status(): Promise<Status> {
     return this.ask('status', {});
   }
@@ -194,6 +195,18 @@ export class Agent {
   /** Waits until `status` matches, and resolves with it. */
   shows(expected: Expected<Status>, timeoutMs?: number): Promise<Status> {
     return becomes(`the status of ${this.host.name}`, () => this.status(), expected, timeoutMs);
+  }
+
+  /** Waits until what `status` shows about another host matches. */
+  async showsPeer(name: string, expected: Expected<PeerStatus>, timeoutMs?: number): Promise<void> {
+    const read = async (): Promise<PeerStatus | undefined> =>
+      (await this.status()).peers.find((peer) => peer.name === name);
+    await becomes(`${name} in the status of ${this.host.name}`, read, expected, timeoutMs);
+  }
+
+  /** Waits until this host knows exactly these members. */
+  async hasMembers(names: readonly string[]): Promise<void> {
+    await becomes(`the members on ${this.host.name}`, () => this.memberNames(), names.toSorted());
   }
 
   /** Waits until `status` shows a problem with this code that matches. A string or RegExp is about its text. */

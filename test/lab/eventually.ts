@@ -64,3 +64,11 @@ export async function becomes<T>(
   };
   return (await eventually(what, check, timeoutMs)).value;
 }
+
+/**
+ * Marks a deliberate single read of state that can lag. That is right where waiting would weaken the test, because the
+ * value must hold when a command returns or must never change; and for a baseline or an id, about which nothing is asserted.
+ */
+export function readOnce<T>(read: Promise<T>): Promise<T> {
+  return read;
+}
