@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { expect, test } from 'vitest';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
 import { isBlocked, open } from '../lab/firewall/sockets.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { ClusteredGuide, HOSTS, section } from '../support/clustered-guide.ts';
@@ -163,8 +163,7 @@ test('Redis forms a cluster at fixed addresses in the slices that network inspec
 });
 
 test('status reports no problem with these files', async () => {
-  for (const on of HOSTS)
-    await passes(on, async () => expect(await guide.host(on).agent.problemCodes()).toEqual([]));
+  for (const on of HOSTS) await guide.host(on).agent.reportsOnly([]);
 });
 
 test("a reverse lookup gives NAME.NETWORK on the container's host, and the full name on others", async () => {
@@ -188,7 +187,11 @@ test.each([
   const lines = names.split(' ').map((name) => `host all,replication all ${name} scram-sha-256\n`);
   guide.writeEverywhere('pg/pg_hba.conf', `local all all trust\n${lines.join('')}`);
   await sql('a', 'SELECT pg_reload_conf()');
-  expect(await admittedClients('psql --host primary --list', /no pg_hba.conf entry/)).toEqual(admitted);
+  await becomes(
+    'the admitted clients',
+    () => admittedClients('psql --host primary --list', /no pg_hba.conf entry/),
+    admitted,
+  );
 });
 
 test.each([
@@ -212,7 +215,11 @@ test.each([
     await passes('etcd accepts itself', () => guide.shell('a', `docker exec secure ${connect}`));
     await passes('b knows the server', () => inClient('b', 'getent hosts secure'));
     expect(await admittedClients(connect, /curl: \((52|55|56)\)/)).toEqual(admitted);
-    expect(await guide.shell('a', 'docker logs secure 2>&1')).toContain('does not match any of DNSNames');
+    await becomes(
+      "etcd's log",
+      () => guide.shell('a', 'docker logs secure 2>&1'),
+      /does not match any of DNSNames/,
+    );
   } finally {
     await guide.shell('a', 'docker rm --force secure');
   }
@@ -287,5 +294,5 @@ test('Redis follows one member to a new address, but not all at once', async () 
       const state = await inMember('redis', on, 'redis-cli cluster nodes');
       expect(state.match(/master,fail/g)).toHaveLength(2);
     });
-  expect(await inMember('redis', 'a', 'redis-cli get b')).toContain('CLUSTERDOWN');
+  await becomes('a read', () => inMember('redis', 'a', 'redis-cli get b'), /CLUSTERDOWN/);
 });

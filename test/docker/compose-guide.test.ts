@@ -5,8 +5,9 @@
  */
 import type { Browser, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import type { Problem } from '../../src/api/status.ts';
 import type { Named } from '../lab/cluster.ts';
-import { eventually, until } from '../lab/eventually.ts';
+import { becomes, eventually, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { followComposeGuide, followOverrideGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
@@ -80,15 +81,13 @@ describe.each(variants)(
 
     test('up and run start no second db, status warns of one, and down removes it', async () => {
       const { agent, engine, shell } = host('a');
-      const warning = async (): Promise<string | undefined> =>
-        (await agent.status()).problems.find(({ code }) => code === 'service-data-split')?.text;
       expect(await engine.docker(['ps', '--all', '--quiet', '--filter', 'name=-db-'])).toBe('');
-      expect(await warning()).toBeUndefined();
+      await agent.reportsNo('service-data-split');
       const data = 'STAGE=production COMPOSE_PROFILES=data docker compose';
       await shell(`${data} up -d`);
-      expect(await eventually('the warning', warning)).toContain('db of project production (also on c)');
+      await agent.reports('service-data-split', 'db of project production (also on c)');
       await shell(`${data} down --timeout 0`);
-      await until('the warning is gone', async () => (await warning()) === undefined);
+      await agent.reportsNo('service-data-split');
       const reached = await eventually('the first db', () => inside('production-web-1', 'nc db 5432'));
       expect(reached).toBe('production database\n');
     });
@@ -103,10 +102,9 @@ describe.each(variants)(
       ]);
       expect(await host('a').shell(`getent ahostsv4 ${names.join(' ')} || true`)).toBe('');
       expect(await lookUp('proxy', ['db'])).toEqual(['NXDOMAIN']);
-      const { problems } = await host('a').agent.status();
-      expect(problems.map(({ code }) => code).filter((code) => code.startsWith('names-'))).toEqual([
-        'names-network-ambiguous',
-      ]);
+      const dnsProblems = async (): Promise<readonly Problem[]> =>
+        (await host('a').agent.status()).problems.filter(({ code }) => code.startsWith('names-'));
+      await becomes('the DNS problems', dnsProblems, [{ code: 'names-network-ambiguous' }]);
       const { code, stderr } = await host('a').agent.cli(['ping', 'db']);
       expect([code, stderr]).toEqual([2, expect.stringContaining('production, staging')]);
       expect(await host('a').agent.refused(['ping', 'db.staging'])).toMatchObject({
@@ -143,6 +141,7 @@ describe.each(variants)(
       )?.[1];
       await host('a').engine.runContainer('portable', ['--network', 'backend', '--dns', `${server}`]);
       const vault = await addressOf('vault.example.org');
+      await becomes('the name in a new container', () => lookUp('portable', ['vault']), [vault]);
       expect(
         await lookUp('portable', ['vault', 'vault.backend', 'vault.example.org', 'www.example.org']),
       ).toEqual([vault, vault, vault, 'NXDOMAIN']);
@@ -272,7 +271,7 @@ describe.each(variants)(
           .filter({ hasText: 'UDP port 8472' })
           .waitFor();
         await fault.locator('.affected', { hasText: SERVICE }).waitFor();
-        await expect.poll(() => fault.count(), { timeout: 60_000 }).toBe(1);
+        await becomes('the number of faults', () => fault.count(), 1);
       });
     });
   },

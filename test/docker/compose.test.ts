@@ -9,7 +9,7 @@ import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
-import { eventually, until } from '../lab/eventually.ts';
+import { becomes, eventually, until } from '../lab/eventually.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
@@ -151,8 +151,9 @@ describe.each(variants)(
       await compose('staging@b', 'up --detach db');
       await reaches('staging', 'staging@b');
       expect(new Set(await reached('staging'))).toEqual(new Set(['staging@b', 'none']));
-      expect((await host('b').agent.reports('names-ambiguous')).text).toContain('db (prod, staging)');
-      expect((await host('b').agent.problemCodes()).includes('names-senders-unknown')).toBe(isBlind);
+      await host('b').agent.reports('names-ambiguous', 'db (prod, staging)');
+      if (isBlind) await host('b').agent.reports('names-senders-unknown');
+      else await host('b').agent.reportsNo('names-senders-unknown');
     });
 
     test('a multi-host project resolves its db on the other host, also by the project-qualified name', async () => {
@@ -171,9 +172,9 @@ describe.each(variants)(
     test("status reports an error if Docker's own DNS would return another project's db", async () => {
       await compose('staging@b', 'down');
       await compose('other@b', 'up --detach db');
-      expect(await host('b').agent.reports('names-conflict')).toMatchObject({
+      await host('b').agent.reports('names-conflict', {
         severity: 'error',
-        text: expect.stringContaining('"db" may resolve to other-db-1 for project prod'),
+        text: '"db" may resolve to other-db-1 for project prod',
       });
       await Promise.all(['other@b', 'prod@b'].map((owner) => compose(owner, 'down')));
     });
@@ -201,7 +202,7 @@ describe.each(variants)(
         'slow is gone',
         async () => (await host('b').agent.ask('names', { name: 'slow' })).length === 0,
       );
-      expect(await agent.ask('names', { name: 'db' })).toMatchObject([{ nodeName: 'b' }]);
+      await becomes('the name db on a', () => agent.ask('names', { name: 'db' }), [{ nodeName: 'b' }]);
     });
   },
 );

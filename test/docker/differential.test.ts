@@ -9,7 +9,7 @@ import { json } from 'node:stream/consumers';
 import { describe, expect, test } from 'vitest';
 import type { Named } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { CURRENT_COMPOSE } from '../support/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
@@ -224,8 +224,8 @@ describe.each(SETUPS)(
     });
 
     test('has its labelled container with host networking named in status', async () => {
-      const { problems } = await host('a').agent.status();
-      expect(problems.map(({ text }) => text)).toContainEqual(expect.stringContaining('outside-host'));
+      const problem = expect.objectContaining({ text: expect.stringContaining('outside-host') });
+      await host('a').agent.shows({ problems: expect.arrayContaining([problem]) });
     });
 
     test("has all of Docker's fields, with the same types", async () => {
@@ -243,11 +243,11 @@ describe.each(SETUPS)(
     test('gives Traefik the same routers, middlewares and services', async () => {
       const fromDocker = startTraefik(host('a'), docker);
       const fromOurs = startTraefik(host('b'), ours);
-      await passes('both have read their socket', async () => {
+      await passes('both have the same configuration', async () => {
         expect(await fromDocker()).toHaveProperty(['routers', 'list@docker']);
         expect(await fromOurs()).toHaveProperty(['routers', 'list@docker']);
+        expect(await fromOurs()).toEqual(await fromDocker());
       });
-      expect(await fromOurs()).toEqual(await fromDocker());
     });
 
     test('looks the same to docker-py', async () => {
@@ -266,7 +266,7 @@ describe.each(SETUPS)(
       const names = all.filter((name) => !LOCAL_NAMES.some((pattern) => pattern.test(name)));
       const expected = await lookUp('a', client, names);
       expect(expected).toMatchObject({ 'fixed-addresses': '10.6.1.200', 'on-private': '', 'on-second': '' });
-      expect(await lookUp('b', client, names)).toEqual(expected);
+      await becomes('the names on b', () => lookUp('b', client, names), expected);
     });
   },
 );

@@ -170,6 +170,12 @@ describe(`drain, TSFLANNEL_TEST_SEED=${SEED}`, () => {
       for (const on of ['b', 'c']) await host(on).shell('docker ps -aq | xargs -r docker rm -f');
       await Promise.all(servers.map(start));
       await passes('everything responds', async () => expect(await failures(running)).toEqual([]));
+      // Some containers have neither a name nor a port that could respond.
+      await passes('the agent knows all containers', async () => {
+        const { containers } = await agent.ask('applications', { withConnections: false });
+        const started = containers.filter((each) => each.node.name !== 'a' && each.state === 'running');
+        expect(namesOf(started)).toEqual(namesOf(running));
+      });
 
       const { missing = [], remaining } = await agent.ask('memberDrain', { node: null, drained: true });
       const listed = missing.flatMap(({ container, names, ports }) =>

@@ -9,7 +9,8 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { repositoryRoot } from '../lab/agent.ts';
 import type { Named } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, eventually, until } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { isBlocked } from '../lab/firewall/sockets.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
@@ -143,11 +144,9 @@ test('Traefik serves two applications through audit, suggestion, redeploy and en
     await follow('restricted.md', '--policy audit');
     const suggest = (): Promise<string> => shell('a', 'tsflannel connections --suggest');
     const label = { [ALLOW_FROM]: '*, blog/web:8000' };
-    await passes('the label is suggested', async () =>
-      expect(await suggest()).toContain(`${ALLOW_FROM}: "${label[ALLOW_FROM]}"`),
-    );
+    await becomes('the suggestion', suggest, containing(`${ALLOW_FROM}: "${label[ALLOW_FROM]}"`));
     await redeploy(label);
-    expect(await suggest()).toMatch(/^No label is missing/);
+    await becomes('the suggestion', suggest, /^No label is missing/);
     await follow('restricted.md', '--policy enforce');
     await redeploy({ ...label, version: '3' });
   } finally {

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { healthy } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes } from '../lab/eventually.ts';
 import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -30,8 +30,9 @@ describe.each(ENGINES)('Docker $version', (which) => {
     await healthy([agent]);
 
     await host.run(['nft', 'flush', 'ruleset']);
-    expect((await agent.reports('docker-rules-missing')).fix).toContain('Restart Docker');
-    expect((await agent.status()).health).toBe('degraded');
+    await agent.reports('docker-rules-missing', { fix: 'Restart Docker' });
+    await agent.shows({ health: 'degraded' });
+    await becomes('the chain FORWARD', () => host.run(['iptables', '-S', 'FORWARD']), /-j TSFLANNEL-ROUTING/);
     expect(await seenAs(web.namespace, db.address)).toBe(web.address);
     expect(await isBlocked(external, db.address)).toBe(true);
     await agent.restart();
@@ -41,9 +42,6 @@ describe.each(ENGINES)('Docker $version', (which) => {
     const restarted = await startEngine(host.netns, host.directory, flags, which);
     await restarted.runContainer('web', ['--network', 'app']);
     await agent.reports('containers-outside-lease');
-    await until(
-      'the problem is gone',
-      async () => !(await agent.problemCodes()).includes('docker-rules-missing'),
-    );
+    await agent.reportsNo('docker-rules-missing');
   });
 });

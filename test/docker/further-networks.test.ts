@@ -4,7 +4,8 @@
  */
 import { expect, test } from 'vitest';
 import type { Named } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
@@ -50,11 +51,7 @@ async function output(command: string): Promise<string> {
 }
 
 function says(command: string, words: string | RegExp): Promise<string> {
-  return eventually(command, async () => {
-    const text = await output(command);
-    expect(text).toMatch(words);
-    return text;
-  });
+  return becomes(command, () => output(command), containing(words));
 }
 
 test('--egress lists the containers of all hosts that still reach the LAN or their host', async () => {
@@ -67,7 +64,7 @@ test('--egress lists the containers of all hosts that still reach the LAN or the
     'HOW a shop-app reaches its host through shop_default c blog-app reaches the LAN through blog_default --';
   expect(await output('network update web --egress internet --timeout 60s')).toContain(rows);
   expect(await output('network inspect web')).toContain(rows);
-  expect((await host('a').agent.reports('egress-bypassed')).text).toMatch(/their host .* shop-app/);
+  await host('a').agent.reports('egress-bypassed', /their host .* shop-app/);
 
   for (const [on, client, target, expected] of [
     ['c', 'blog-app', ROUTER, 'router'],
@@ -84,10 +81,7 @@ test("a restricted named network in place of the project's own ends that", async
   await output('network create blog --egress internet --timeout 60s');
   await run('c', 'blog-app', ['web', 'blog']);
   expect(await responder('c', 'blog-app', ROUTER)).toBe('');
-  await until(
-    'the warning is gone',
-    async () => !(await host('c').agent.problemCodes()).includes('egress-bypassed'),
-  );
+  await host('c').agent.reportsNo('egress-bypassed');
 });
 
 test("a namesake that hides a project's own container is named, and not suggested as a permission", async () => {
@@ -96,13 +90,15 @@ test("a namesake that hides a project's own container is named, and not suggeste
   await run('a', 'wiki-redis', ['wiki_default']);
   await run('a', 'wiki-app', ['proxy', 'wiki_default']);
   await host('a').agent.reports('name-shadowed');
-  await says('network update proxy --policy audit --timeout 60s', 'instead of wiki-redis');
+  expect(await output('network update proxy --policy audit --timeout 60s')).toContain(
+    'instead of wiki-redis',
+  );
   expect(await responder('a', 'wiki-app', 'redis')).toBe('auth-redis@a');
   await says('why redis:80 --from wiki-app', /^works: .* leads to auth-redis, and not to .* wiki-redis/);
   expect(await says('connections --suggest', 'instead of wiki-redis')).not.toContain('allow-from');
 
   await output('network update proxy --policy enforce --timeout 60s');
-  const { fix } = await host('a').agent.reports('name-leads-to-forbidden');
+  const { fix } = await host('a').agent.reports('name-leads-to-forbidden', { fix: /Use \S+,/ });
   await says('why redis:80 --from wiki-app', fix);
   expect(await responder('a', 'wiki-app', /Use (\S+),/.exec(fix)?.[1] ?? '')).toBe('wiki-redis@a');
 });
@@ -164,8 +160,10 @@ test('a short name that hides replicas comes with the names that list all', asyn
   const [, ...names] = /use (\S+) or (\S+)\./.exec(advice) ?? [];
   expect(names).toHaveLength(2);
   for (const name of names) {
-    const response = await host('a').shell(`docker exec bus-nats nslookup -type=a ${name}.`);
-    expect(response.match(/Address: 10\./g)).toHaveLength(2);
+    await passes('the name has both replicas', async () => {
+      const response = await host('a').shell(`docker exec bus-nats nslookup -type=a ${name}.`);
+      expect(response.match(/Address: 10\./g)).toHaveLength(2);
+    });
     expect(await says(`why ${name}:80 --from bus-nats.a`, /^works/)).not.toContain('hides');
   }
 });

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { byName, type Named } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, eventually, passes, until } from '../lab/eventually.ts';
 import { listen, PORT } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -103,16 +103,15 @@ async function unlistedReaches(server: string, port: number): Promise<boolean> {
   return (await root('host-a').tryRun(argv)).code === 0;
 }
 
-/** Does what a reader does during a policy's audit, and resolves with what was suggested. */
-async function addSuggestedLabels(): Promise<string> {
+/** Does what a reader does during a policy's audit, once the suggestion is the expected one. */
+async function addSuggestedLabels(expected: string | RegExp): Promise<void> {
   await expectAllToWork();
-  const suggestion = await shell('host-a', SUGGEST);
+  const suggestion = await becomes('the suggestion', () => shell('host-a', SUGGEST), expected);
   await addToCompose(suggestion);
   for (const host of HOSTS) await shell(host, 'docker compose up --wait');
   await passes('nothing more is suggested', async () =>
     expect(await shell('host-a', SUGGEST)).toMatch(/^No label is missing/),
   );
-  return suggestion;
 }
 
 describe('the guides in sequence', () => {
@@ -258,7 +257,7 @@ describe('the guides in sequence', () => {
 
   step('restricted: the audit suggests the label that the guide shows, and enforce follows', async () => {
     await follow('restricted.md', '--policy audit');
-    expect(codeBlock('restricted.md', SUGGEST)).toBe(`host-a$ ${SUGGEST}\n${await addSuggestedLabels()}`);
+    await addSuggestedLabels(codeBlock('restricted.md', SUGGEST).replace(`host-a$ ${SUGGEST}\n`, ''));
     await follow('restricted.md', '--policy enforce');
   });
 
@@ -269,7 +268,7 @@ describe('the guides in sequence', () => {
     const options = '--network shop -p 81:80 -v $PWD/nginx.conf:/etc/nginx/conf.d/default.conf';
     await shell('host-c', `docker run -d --name nginx ${options} nginx:1`);
     addCheck('nginx from docker run', 'host-c', 'curl -fsS localhost:81', '"visit"');
-    await addSuggestedLabels();
+    await addSuggestedLabels(/nginx/);
     expect(await unlistedReaches('db', 5432)).toBe(true);
     await shell('host-a', enforce);
     checks.set('the policy denies', async () => expect(await unlistedReaches('db', 5432)).toBe(false));
@@ -280,8 +279,11 @@ describe('the guides in sequence', () => {
       codeBlock('egress.md', words).replace('web', 'shop').replace('blog,wiki', 'shop');
     await shell('host-a', forShop('--egress audit'));
     await expectAllToWork();
-    const suggestion = await shell('host-a', SUGGEST);
-    for (const host of HOSTS) expect(suggestion).toContain(`monitoring=${root(host).host.address}:9473`);
+    const suggestion = await eventually('an exception for each agent', async () => {
+      const text = await shell('host-a', SUGGEST);
+      for (const host of HOSTS) expect(text).toContain(`monitoring=${root(host).host.address}:9473`);
+      return text;
+    });
     await shell('host-a', `${/tsflannel network update .*/.exec(suggestion)}`);
     await listen(neighbour);
     expect(await unlistedReaches(neighbour.address, PORT)).toBe(true);

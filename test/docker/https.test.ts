@@ -8,7 +8,8 @@
  * test/vm/rented-server.test.ts has the encrypted way.
  */
 import { describe, expect, onTestFailed, test } from 'vitest';
-import { eventually, passes } from '../lab/eventually.ts';
+import { becomes, eventually, passes } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { listen } from '../lab/firewall/sockets.ts';
 import { Home } from '../lab/home.ts';
 import type { Host } from '../lab/lab.ts';
@@ -137,10 +138,13 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
     return (await home.tryRun(line.split(' '))).code === 0;
   }
 
-  /** The output as one line. */
-  async function why(target: string, from: string): Promise<string> {
-    const { stdout, stderr } = await home.tryRun(['tsflannel', 'why', target, '--from', from]);
-    return `${stdout}${stderr}`.replace(/\s+/g, ' ');
+  /** Waits until the output of `why`, as one line, has these words. */
+  async function whySays(target: string, from: string, words: string | RegExp): Promise<void> {
+    const read = async (): Promise<string> => {
+      const { stdout, stderr } = await home.tryRun(['tsflannel', 'why', target, '--from', from]);
+      return `${stdout}${stderr}`.replace(/\s+/g, ' ');
+    };
+    await becomes(`why ${target} --from ${from}`, read, containing(words));
   }
 
   test('why says that a second application is only partly confined, until it is listed', async () => {
@@ -150,10 +154,10 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
       false,
       true,
     ]);
-    expect(await why(target, 'wiki-app-1')).toMatch(/^cause: .* Project wiki is not in /);
+    await whySays(target, 'wiki-app-1', /^cause: .* Project wiki is not in /);
     await server.shell('tsflannel network update web --egress-projects blog,wiki');
     expect(await connects('wiki-db-1', target)).toBe(false);
-    expect(await why(target, 'wiki-app-1')).toMatch(/^cause: (?!.*stay open)/);
+    await whySays(target, 'wiki-app-1', /^cause: (?!.*stay open)/);
   });
 
   test('why shows no reply to a ping where only one port is permitted', async () => {
@@ -161,12 +165,12 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
     await server.shell(`tsflannel network update web --allow-to blog=${target}`);
     expect(await connects('blog-db-1', target)).toBe(true);
     await home.shell(`! docker exec blog-db-1 busybox ping -c 1 -W 1 ${printer.address}`);
-    expect(await why(target, 'blog-db-1')).toMatch(/^works: (?!.*reply)/);
-    expect(await why(printer.address, 'blog-db-1')).toContain('opens all ports');
+    await whySays(target, 'blog-db-1', /^works: (?!.*reply)/);
+    await whySays(printer.address, 'blog-db-1', 'opens all ports');
     const closed = `${printer.address}:8081`;
     await server.shell(`tsflannel network update web --allow-to blog=${closed}`);
     expect(await connects('blog-db-1', closed)).toBe(false);
-    expect(await why(closed, 'blog-db-1')).toMatch(/^cause: (?!.*reply)/);
+    await whySays(closed, 'blog-db-1', /^cause: (?!.*reply)/);
   });
 
   test("with the guide's exception, the application reaches its own site", async () => {
@@ -183,8 +187,12 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
       true,
       false,
     ]);
-    expect(await why(target, 'wiki-app-1')).toContain('no network in common');
-    expect(await home.shell('tsflannel connections --suggest')).toContain(`left out: wiki=${target} `);
+    await whySays(target, 'wiki-app-1', 'no network in common');
+    await becomes(
+      'the suggestion',
+      () => home.shell('tsflannel connections --suggest'),
+      containing(`left out: wiki=${target} `),
+    );
     expect(await home.shell('tsflannel connections wiki')).not.toContain(`wiki=${target}`);
     await server.shell(`tsflannel network update web --allow-to wiki=${target}`);
     expect(await connects('wiki-app-1', target)).toBe(false);
@@ -192,10 +200,10 @@ describe('HTTPS through a rented server', { timeout: 400_000 }, () => {
 
   test('why advises a full name for one that both applications have, and an address for a public one', async () => {
     const name = 'app.wiki.project.tsflannel.internal';
-    expect(await why('app:80', 'wiki-app-1')).toContain(`Use ${name},`);
+    await whySays('app:80', 'wiki-app-1', `Use ${name},`);
     await home.shell(`docker exec wiki-app-1 busybox nslookup -type=a ${name}`);
-    expect(await why(`${name}:80`, 'wiki-app-1')).toMatch(/^works/);
-    expect(await why('wiki.example.org:443', 'wiki-app-1')).toContain('give its address');
+    await whySays(`${name}:80`, 'wiki-app-1', /^works/);
+    await whySays('wiki.example.org:443', 'wiki-app-1', 'give its address');
     await home.shell('docker compose -p wiki down --timeout 0');
   });
 

@@ -497,11 +497,13 @@ describe('named networks on Docker 20.10 and 28', () => {
   });
 
   test('doctor finds no fault with the routes and containers of named networks', async () => {
-    const { problems, results } = await d.agent.doctor();
-    expect(results.flatMap(({ findings }) => findings).filter(({ text }) => text.includes('shop'))).toEqual(
-      [],
-    );
-    expect(problems.filter((problem) => /^D(01|04|17) /.test(problem))).toEqual([]);
+    await passes('doctor finds no fault', async () => {
+      const { problems, results } = await d.agent.doctor();
+      expect(results.flatMap(({ findings }) => findings).filter(({ text }) => text.includes('shop'))).toEqual(
+        [],
+      );
+      expect(problems.filter((problem) => /^D(01|04|17) /.test(problem))).toEqual([]);
+    });
   });
 
   test('host access opens a network to the programs of the chosen hosts, and to nobody else', async () => {

@@ -6,7 +6,6 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { Status } from '../../src/api/status.ts';
 import type { Agent } from '../lab/agent.ts';
 import { addIpv6, areWell, fourHosts, type Hosts, healthy, startCluster } from '../lab/cluster.ts';
 import type { RunResult } from '../lab/command.ts';
@@ -63,11 +62,6 @@ describe('a managed network for docker compose on real Docker daemons', () => {
   const apply = (agent: Agent): Promise<Applied> => agent.json<Applied>(['docker-opts', '--apply']);
   const service = (engine: Engine, name: string): Promise<DockerContainer> =>
     engine.runContainer(`shop-${name}-1`, ['--network', 'tsflannel', '--network-alias', name]);
-  const problem = (agent: Agent, code: string): Promise<Status['problems'][number]> =>
-    eventually(`the problem ${code}`, async () => {
-      const { problems } = await agent.status();
-      return problems.find((each) => each.code === code);
-    });
 
   async function expectAllTalk(): Promise<void> {
     const boxes = [webA, webB, boxD];
@@ -84,18 +78,19 @@ describe('a managed network for docker compose on real Docker daemons', () => {
       engineA.runContainer('plain'),
       engineA.runContainer('shop', ['--network', 'shop_default']),
     ]);
-    expect(await problem(a, 'docker0-outside-lease')).toMatchObject({
-      text: expect.stringContaining('plain'),
+    await a.reports('docker0-outside-lease', 'plain');
+    await a.reports('containers-outside-lease', {
+      text: /^1 container runs on other Docker networks \(shop_default\).* shop\.$/,
+      fix: 'docker-opts --apply',
     });
-    const { text, fix } = await problem(a, 'containers-outside-lease');
-    expect(text).toMatch(/^1 container runs on other Docker networks \(shop_default\).* shop\.$/);
-    expect(fix).toContain('docker-opts --apply');
     await healthy([a]);
-    const { code, stdout } = await a.cli(['status']);
-    expect([code, stdout]).toEqual([0, expect.stringContaining('docker-opts --apply')]);
+    await passes('status succeeds with the advice', async () => {
+      const { code, stdout } = await a.cli(['status']);
+      expect([code, stdout]).toEqual([0, expect.stringContaining('docker-opts --apply')]);
+    });
     await engineA.docker(['rm', '--force', 'plain', 'shop']);
     await engineA.docker(['network', 'rm', 'shop_default']);
-    await eventually('no problem', async () => ((await a.status()).problems.length === 0 ? true : undefined));
+    await a.reportsOnly([]);
   });
 
   test('docker-opts --apply creates the network once, without a Docker restart', async () => {
@@ -232,6 +227,6 @@ describe('a managed network for docker compose on real Docker daemons', () => {
     await expectAllTalk();
     expect(await isBlocked(externalHost, webB.address)).toBe(true);
     await healthy([b]);
-    await passes('b has no warning', async () => expect((await b.status()).problems).toEqual([]));
+    await b.reportsOnly([]);
   });
 });

@@ -7,7 +7,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { Named } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { dnsmasq } from '../support/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
@@ -65,11 +66,7 @@ async function output(command: string, on = 'a'): Promise<string> {
 }
 
 function says(command: string, words: string | RegExp, on = 'a'): Promise<string> {
-  return eventually(command, async () => {
-    const text = await output(command, on);
-    expect(text).toMatch(words);
-    return text;
-  });
+  return becomes(command, () => output(command, on), containing(words));
 }
 
 /** The command or line in quotes that begins with `start`; empty if there is none. */
@@ -77,18 +74,13 @@ function quoted(advice: string, start: string): string {
   return advice.split('"').find((part) => part.startsWith(start)) ?? '';
 }
 
-function clears(on: string, code: string): Promise<void> {
-  return until(`${code} is gone`, async () => !(await host(on).agent.problemCodes()).includes(code));
-}
-
 describe('refused connections', () => {
   test('are listed afterwards, with their service, but without the probes of why', async () => {
     await says('why store:83 --from api', 'It listens on 80.');
     for (const port of [81, 81, 81]) await connect('a', 'api', 'store', port);
     await connect('a', 'api', 'backend', 82);
-    const listed = await output('connections');
-    expect(listed).toMatch(/store@b 81\/tcp 3 refused/);
-    expect(listed).toMatch(/service backend 82\/tcp 1 refused/);
+    await says('connections', /store@b 81\/tcp 3 refused/);
+    const listed = await says('connections', /service backend 82\/tcp 1 refused/);
     expect(listed).not.toContain('83/tcp');
   });
 
@@ -97,6 +89,7 @@ describe('refused connections', () => {
     await run('c', 'caller', '--network shop');
     const words = `shy-${on} on ${on} listens on TCP port 80 only at 127.0.0.1`;
     await says(`why shy-${on}:80 --from api`, words);
+    await host('c').agent.prints(['names'], `shy-${on}`);
     await connect('c', 'caller', `shy-${on}`);
     await says('connections', words);
     await run(on, `shy-${on}`, '--network shop', 'httpd -f -p 0.0.0.0:80');
@@ -127,14 +120,14 @@ describe('a missing network', () => {
     await reaches('a', 'one-web1-1', 'db1');
     await up('b', 'one', 'db1', '', line);
     await reaches('a', 'one-web1-1', 'db1');
-    await clears('b', 'containers-outside-lease');
+    await host('b').agent.reportsNo('containers-outside-lease');
   });
 
   test('is reported for a private database only once its project spans hosts', async () => {
     await up('b', 'wiki', 'wiki-db');
     await says('status', 'wiki-wiki-db-1', 'b');
     await up('b', 'wiki', 'wiki-web', 'networks: [default, shop]', 'networks: {shop: {external: true}}');
-    await clears('b', 'containers-outside-lease');
+    await host('b').agent.reportsNo('containers-outside-lease');
     expect(await output('doctor', 'b')).not.toContain('wiki-wiki-db-1');
     await up('a', 'wiki', 'wiki-worker', '', ON_SHOP);
     expect(await connect('a', 'wiki-wiki-worker-1', 'wiki-db')).toContain('bad address');
@@ -210,7 +203,7 @@ describe('a missing network', () => {
     await host('b').shell(`docker rm -f twin-db; ${quoted(advice, 'docker network rm')}`);
     await passes('the network is back', () => run('b', 'twin-db', '--network twin'));
     await reaches('a', 'twin-web', 'twin-db');
-    await clears('b', 'network-name-taken');
+    await host('b').agent.reportsNo('network-name-taken');
   });
 });
 
@@ -335,7 +328,7 @@ describe('status', () => {
     await host('a').agent.reports(code);
     await run('a', 'job', right);
     await says('why job:80 --from job', /^works/);
-    await clears('a', code);
+    await host('a').agent.reportsNo(code);
   });
 
   test('warns of a name in two projects until one service is renamed', async () => {
@@ -346,7 +339,7 @@ describe('status', () => {
     await reaches('a', 'wiki-pages-1', 'cache.wiki.project.tsflannel.internal');
     await host('c').shell('docker compose down');
     await up('c', 'forum', 'forum-cache', '', ON_SHOP);
-    await clears('a', 'names-projects-merged');
+    await host('a').agent.reportsNo('names-projects-merged');
   });
 
   test('warns of a service in two projects on each host, until its replicas there say that it is shared', async () => {
@@ -354,10 +347,10 @@ describe('status', () => {
     await up('a', 'blue', 'blue', `labels: [${label}]`, ON_SHOP);
     await up('b', 'green', 'green', `labels: [${label}]`, ON_SHOP);
     await says('why app:80 --from api', 'several Compose projects');
-    const { fix } = await host('a').agent.reports('service-projects-merged');
+    const { fix } = await host('a').agent.reports('service-projects-merged', { fix: 'add the label ' });
     await up('a', 'blue', 'blue', `labels: [${label}, ${/add the label (\S+)/.exec(fix)?.[1]}]`, ON_SHOP);
     await host('b').agent.reports('service-projects-merged');
-    await clears('a', 'service-projects-merged');
+    await host('a').agent.reportsNo('service-projects-merged');
     await up('b', 'green', 'green', `labels: [${label}, io.tsflannel.shared-service=true]`, ON_SHOP);
     await says('why app:80 --from api', /^works(?!.*several Compose projects).*green-green-1/);
   });

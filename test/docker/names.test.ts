@@ -9,7 +9,8 @@ import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { byName, fourHosts, type Named, startCluster } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
+import { becomes, eventually } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { ENGINES, type Engine, startEngine } from '../support/docker-engine.ts';
@@ -128,7 +129,7 @@ describe.concurrent.each(NETWORKS)('containers on %s', (network) => {
     await engine.runContainer('inner', ['--network', 'own']);
     const ask = (name: string) =>
       engine.docker(['exec', 'inner', 'sh', '-c', `nslookup -type=a ${name}. || true`]);
-    expect(await ask('box-a.tsflannel.internal')).toContain(host('a').address);
+    await becomes('the full name', () => ask('box-a.tsflannel.internal'), containing(host('a').address));
     expect(await ask('www.example.org')).toContain('192.0.2.1');
     expect(await ask('box-a')).toContain('NXDOMAIN');
   });

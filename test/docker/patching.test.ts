@@ -5,7 +5,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { bootDockerHost } from '../support/booted-host.ts';
 import type { DebianRoot } from '../support/debian-root.ts';
@@ -109,9 +109,9 @@ describe('patching hosts behind nginx and Traefik', { timeout: 600_000 }, () => 
     await passes('the paths are down', async () =>
       expect(await a.shell('tsflannel status')).toMatch(new RegExp(`^${name} .* down`, 'm')),
     );
+    const words = new RegExp(`${name}\\b.* in maintenance`, 'i');
     for (const command of ['status', 'status --all', 'doctor', 'ps']) {
-      const output = await a.shell(`tsflannel ${command} 2>&1 || echo FAILED`);
-      expect.soft(output).toMatch(new RegExp(`${name}\\b.* in maintenance`, 'i'));
+      const output = await becomes(command, () => a.shell(`tsflannel ${command} 2>&1 || echo FAILED`), words);
       expect.soft(output).not.toMatch(/^FAILED$/m);
     }
   }
@@ -126,7 +126,7 @@ describe('patching hosts behind nginx and Traefik', { timeout: 600_000 }, () => 
         continue;
       }
       await reboot(root, () => showsMaintenance(name));
-      expect(await root.shell('tsflannel members')).toContain('(drained)');
+      await becomes('the members', () => root.shell('tsflannel members'), /\(drained\)/);
     }
     return printed;
   }

@@ -5,7 +5,7 @@
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
-import { eventually } from '../lab/eventually.ts';
+import { becomes, eventually } from '../lab/eventually.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
@@ -51,6 +51,7 @@ describe.each([
   const podman = (...args: readonly string[]): Promise<string> => root.run(['podman', ...args]);
   const status = async (): Promise<Status> =>
     JSON.parse((await root.tryRun(['tsflannel', 'status', '--json'])).stdout);
+  const hasNoProblem = (): Promise<Status> => becomes('the status', status, { problems: [] });
   const addressOf = (name: string): string => addresses.get(name) ?? '';
 
   async function runOnPodman(name: string, network: string, ...options: readonly string[]): Promise<void> {
@@ -129,7 +130,7 @@ describe.each([
     const inHex = Buffer.from(addressOf('p-web').split('.').map(Number).reverse()).toString('hex');
     expect(await connect('p-web', 'd-cache', 8)).toContain(inHex.toUpperCase());
     expect(await resolves('p-web', 'example.org')).toBe(true);
-    expect((await status()).problems).toEqual([]);
+    await hasNoProblem();
   });
 
   test('an external host reaches only the published port', async () => {
@@ -143,10 +144,11 @@ describe.each([
   test('a container on another Podman network gets no short names, and status names it in Podman terms', async () => {
     await podman('network', 'create', 'local');
     await runOnPodman('p-other', 'local');
-    const outside = await eventually('a warning', async () =>
-      (await status()).problems.find(({ code }) => code === 'containers-outside-lease'),
+    await becomes(
+      'the warning',
+      async () => (await status()).problems.find(({ code }) => code === 'containers-outside-lease'),
+      { text: /on other Podman networks \(local\)/ },
     );
-    expect(outside.text).toContain('on other Podman networks (local)');
     expect([await resolves('p-other', 'example.org'), await resolves('p-other', 'd-cache')]).toEqual([
       true,
       false,
@@ -196,7 +198,7 @@ describe.each([
       ['d-blog', 'p-shop'],
     ] as const)
       expect([from, to, await connect(from, addressOf(to))]).toEqual([from, to, '']);
-    expect((await status()).problems).toEqual([]);
+    await hasNoProblem();
   });
 
   test('an internal network spans both hosts and reaches no external host', async () => {
@@ -211,7 +213,7 @@ describe.each([
         '192.0.2.1',
       );
     expect([await ping('p-shop'), await ping('p-vault')]).toEqual([true, false]);
-    expect((await status()).problems).toEqual([]);
+    await hasNoProblem();
   });
 
   test('a pruned network returns, and a removed one goes', async () => {

@@ -3,7 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import { directPaths, routeHas, startCluster } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
 import { isBlocked } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -112,7 +112,11 @@ describe.each(ENGINES.filter(({ release }) => release !== 'trixie'))(
       expect((await request(site.client, c.host.address, 80))[0]).toBe('b');
       await c.engine.docker(['exec', 'web', 'touch', '/ready']);
       await isSeenAs(c, 'ready');
-      expect((await request(site.client, c.host.address, 80))[0]).toBe('c');
+      await becomes(
+        'the responding host',
+        async () => (await request(site.client, c.host.address, 80))[0],
+        'c',
+      );
     });
 
     test('a rolling redeploy over two targets fails no connection at any entry', async () => {

@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import type { Program } from '../lab/command.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { LEVEL_7_RELEASE, releasePath } from '../released/releases.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
@@ -33,6 +33,10 @@ const CLIENT = `
     console.log(String(response.status));
     await new Promise((resolve) => setTimeout(resolve, 50));
   }`;
+
+async function stores(root: DebianRoot, count: string): Promise<void> {
+  await becomes('the number of stored descriptors', () => root.unitProperty('NFileDescriptorStore'), count);
+}
 
 describe.each(ENGINES.filter(({ release }) => release !== 'trixie'))('Docker $version', (engine) => {
   let root: DebianRoot;
@@ -124,7 +128,7 @@ END
 
   test('an upgrade, which rewrites the unit, fails no request', async () => {
     expect(await replaceAgent('tsflannel service install')).toMatchObject({ failed: [] });
-    expect(await root.unitProperty('NFileDescriptorStore')).toBe('5');
+    await stores(root, '5');
   });
 
   test('a waiting query finds a container that has started while no agent ran, although Docker is slow', async () => {
@@ -165,7 +169,7 @@ END
     await passes('the backend resolves', async () =>
       expect(await lookUp('nginx', 'backend')).toContain('10.6.'),
     );
-    await until('the store is filled', async () => (await root.unitProperty('NFileDescriptorStore')) === '5');
+    await stores(root, '5');
     await root.shell(
       "sed -i 's|/usr/local/bin/swap ||' /etc/systemd/system/tsflannel.service; systemctl daemon-reload",
     );
@@ -173,7 +177,7 @@ END
 
   test.each(['down', 'leave --yes'])('%s leaves nothing in the store', async (command) => {
     await root.shell('systemctl start tsflannel');
-    await until('the store is filled', async () => (await root.unitProperty('NFileDescriptorStore')) === '5');
+    await stores(root, '5');
     await root.shell(`docker rm --force nginx; tsflannel ${command}`);
     await holdsNothing();
   });
@@ -207,10 +211,12 @@ describe('changing between 0.2.0 and this version', () => {
       (await root.shell('getent ahostsv4 a.tsflannel.internal')).split(' ')[0] ?? '';
     await root.shell(`${link(NEW)}; systemctl restart tsflannel`);
     expect(await resolved()).toBe(root.host.address);
-    await until('the store is filled', async () => (await root.unitProperty('NFileDescriptorStore')) === '5');
+    await stores(root, '5');
     await root.shell(`${link(OLD)}; ${changeUnit}; systemctl daemon-reload; systemctl restart tsflannel`);
     expect(await resolved()).toBe(root.host.address);
-    expect(await root.unitProperty('NFileDescriptorStore')).toBe(stored);
-    expect(JSON.parse(await root.shell('tsflannel status --json'))).toMatchObject({ problems: [] });
+    await stores(root, stored);
+    await becomes('the status', async () => JSON.parse(await root.shell('tsflannel status --json')), {
+      problems: [],
+    });
   });
 });

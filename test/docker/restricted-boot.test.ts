@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { run } from '../lab/command.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { allTraffic, type Peer, serve, surprises, type Trial } from '../lab/reachability.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -83,8 +83,14 @@ describe.each([
     await root.shell(runtime === 'docker' ? 'systemctl restart docker' : 'podman stop --all');
     const { inside, outside } = await startAll();
     await comesToHold([...inside, ...outside]);
-    expect(await root.shell(`${runtime} exec api-a /busybox nslookup -type=a store.`)).toContain('10.6.0.');
-    expect(await root.shell('tsflannel status --json')).not.toMatch(/arp-not-sent|not-admitted/);
+    await becomes(
+      'the service address',
+      () => root.shell(`${runtime} exec api-a /busybox nslookup -type=a store.`),
+      /10\.6\.0\./,
+    );
+    await passes('all containers are admitted', async () => {
+      expect(await root.shell('tsflannel status --json')).not.toMatch(/arp-not-sent|not-admitted/);
+    });
     await root.shell('systemctl stop tsflannel');
     expect(await surprises([...inside, ...outside])).toEqual([]);
   });
@@ -109,9 +115,11 @@ describe.each([
       for (const name of ['member', 'pooled'])
         await passes(`${name} is reached`, () => connect('backup', name));
       await expect(connect('api-a')).rejects.toThrow(/timed out/);
-      const status = await root.shell('tsflannel status --json');
-      expect(status).toContain('allow-from-bypassed');
-      expect(status).not.toMatch(/not-admitted|not-applied|not-shared/);
+      await passes('status names only the label', async () => {
+        const status = await root.shell('tsflannel status --json');
+        expect(status).toContain('allow-from-bypassed');
+        expect(status).not.toMatch(/not-admitted|not-applied|not-shared/);
+      });
       await root.shell('podman pod rm --force --time 0 cache');
     });
 

@@ -9,7 +9,8 @@ import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../src/api/status.ts';
 import { Agent } from '../lab/agent.ts';
 import { run } from '../lab/command.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { open } from '../lab/firewall/sockets.ts';
 import type { Host, Lab } from '../lab/lab.ts';
 import { serve, surprises, TRAFFIC, type Traffic, type Trial } from '../lab/reachability.ts';
@@ -30,6 +31,7 @@ import { ENGINES } from '../support/docker-engine.ts';
 import type { DebianRelease } from '../support/firewall-tools.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { installPodman } from '../support/podman.ts';
+import { allHostsRespond } from '../support/restricted.ts';
 
 const ROUTER = '10.99.1.1';
 const HOST = '10.99.1.11';
@@ -85,13 +87,16 @@ async function command(line: string, exitCode = 0): Promise<string> {
   return (stdout + stderr).replace(/\s+/g, ' ');
 }
 
-async function egressProblems(): Promise<string> {
-  const { problems }: { problems: Problem[] } = JSON.parse(
-    (await root.tryRun(['tsflannel', 'status', '--json'])).stdout,
-  );
-  return problems
-    .flatMap(({ code, text, fix }) => (code.startsWith('egress') ? `${text} ${fix}` : []))
-    .join('\n');
+/** Waits until the texts and fixes of the problems about egress match. The empty string stands for none. */
+async function egressProblemsAre(expected: string | RegExp): Promise<void> {
+  const read = async (): Promise<string> => {
+    const { stdout } = await root.tryRun(['tsflannel', 'status', '--json']);
+    const { problems }: { problems: Problem[] } = JSON.parse(stdout);
+    return problems
+      .flatMap(({ code, text, fix }) => (code.startsWith('egress') ? `${text} ${fix}` : []))
+      .join('\n');
+  };
+  await becomes('the problems about egress', read, expected);
 }
 
 function trial(
@@ -166,7 +171,10 @@ async function expectConfined({ hasAgent } = { hasAgent: true }): Promise<void> 
       INTERNET,
     );
   const byClusterName = 'docker exec nextcloud-app-1 /busybox nslookup -type=a b.tsflannel.internal.';
-  if (hasAgent) expect(await root.shell(byClusterName)).toContain(voter.host.address);
+  if (hasAgent) {
+    await becomes('a name of the cluster', () => root.shell(byClusterName), containing(voter.host.address));
+    await allHostsRespond(voter, 'web');
+  }
   for (const [from, address, port] of [
     [nas, HOST, 8080],
     [nas, HOST, 9000],
@@ -202,14 +210,14 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
   test('the command and status name the projects that are not listed', async () => {
     const listing = `tsflannel network update web --egress-projects ${PROJECTS}`;
     expect(await command('network update web --egress audit')).toContain(listing);
-    expect(await egressProblems()).toContain(listing);
+    await egressProblemsAre(containing(listing));
     expect(await command(`network update web --egress-projects ${PROJECTS},wikki`)).toContain(
       'project named wikki',
     );
     expect(await command(`network update web --egress-projects ${PROJECTS}`)).not.toMatch(
       /get past the restrictions of.*reaches|stay open/,
     );
-    expect(await egressProblems()).toBe('');
+    await egressProblemsAre('');
   });
 
   test('an audit drops nothing, and its suggestion outlasts a stopped agent', async () => {
@@ -232,10 +240,11 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
   test('enforcement closes all other ways, and why and connections name the entry', async () => {
     await command('network update web --egress internet');
     await expectConfined();
-    expect(await egressProblems()).toBe('');
+    await egressProblemsAre('');
     expect(await command(`why ${NAS}:5432 --from nextcloud-db-1`, 1)).toContain(`"nextcloud=${NAS}:5432"`);
     await command(`why ${NAS}:80 --from nextcloud-db-1`);
-    expect(await command('connections nextcloud-db-1 --json')).toContain(
+    await voter.prints(
+      ['connections', 'nextcloud-db-1', '--json'],
       `lacks the entry \\"nextcloud=${NAS}:5432`,
     );
   });
@@ -267,10 +276,8 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
       },
       networks: { default: adopted },
     });
-    await passes('the warning', async () =>
-      expect(await egressProblems()).toMatch(
-        /odd-host-1 \(through host\).*odd-lan-1 \(through odd_default\).*odd-plain-1 \(through bridge\)/,
-      ),
+    await egressProblemsAre(
+      /odd-host-1 \(through host\).*odd-lan-1 \(through odd_default\).*odd-plain-1 \(through bridge\)/,
     );
     await root.shell(`docker exec odd-lan-1 /busybox ping -c 1 10.98.0.1; ${compose('odd', 'down')}`);
   });
@@ -306,9 +313,7 @@ describe.each(SETUPS)('Docker %s with %s', { timeout: 500_000 }, (version, firew
     await root.shell(
       'systemctl stop docker; mv /var/lib/tsflannel/egress.json /root; systemctl start tsflannel',
     );
-    await passes('unsaved bridges are left alone', async () =>
-      expect(await egressProblems()).toContain('has not listed'),
-    );
+    await egressProblemsAre(/has not listed/);
     await root.shell(`
       systemctl stop tsflannel
       mv /root/egress.json /var/lib/tsflannel
@@ -378,6 +383,6 @@ describe('Podman', { timeout: 400_000 }, () => {
     expect(await command('network update web --egress-projects wiki', 1)).toContain(
       'does not support Podman',
     );
-    expect(await egressProblems()).toContain('the LAN is open to the networks of wiki');
+    await egressProblemsAre(/the LAN is open to the networks of wiki/);
   });
 });

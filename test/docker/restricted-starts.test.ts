@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { repositoryRoot } from '../lab/agent.ts';
 import type { Named } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { CURRENT_COMPOSE } from '../support/compose.ts';
@@ -100,17 +100,15 @@ describe.each(ENGINES)('starts on Docker $version', (engine) => {
     for (const name of ['second', 'third']) {
       await docker.runContainer(name, API);
       await reaches(name, 'db', 'staging-db-1');
-      expect((await agent.reports('container-stuck')).text).toContain('inspection of stuck');
+      await agent.reports('container-stuck', 'inspection of stuck');
       if (name === 'second') await agent.restart();
     }
-    expect((await agent.cli(['doctor', '--json'])).stdout).toContain('inspection of stuck');
+    await agent.prints(['doctor', '--json'], 'inspection of stuck');
 
     await router.run(['nft', 'delete table ip dead']);
     await host('a').shell('ss --kill -tn state syn-sent dport = :514');
     await start;
-    await passes('the warning is gone', async () =>
-      expect(await agent.problemCodes()).not.toContain('container-stuck'),
-    );
+    await agent.reportsNo('container-stuck');
   });
 
   test('a name leads to the one of two networks that permits the client', async () => {
@@ -118,7 +116,7 @@ describe.each(ENGINES)('starts on Docker $version', (engine) => {
       'tsflannel network create data --policy enforce --allow-from /for-data --timeout 60s',
     );
     await host('a').shell('tsflannel network update web --allow-from /for-web --timeout 60s');
-    expect((await host('b').agent.reports('allow-from-unmatched')).text).toContain('/for-web');
+    await host('b').agent.reports('allow-from-unmatched', '/for-web');
     await serve('both', ['--network=web']);
     await host('b').shell('docker network connect data both');
     for (const client of ['for-web', 'for-data']) {
@@ -126,7 +124,7 @@ describe.each(ENGINES)('starts on Docker $version', (engine) => {
       await host('a').shell(`docker network connect data ${client}`);
       await reaches(client, 'both', 'both');
     }
-    expect(await host('b').agent.problemCodes()).not.toContain('allow-from-unmatched');
+    await host('b').agent.reportsNo('allow-from-unmatched');
   });
 
   test('a former DNS server of the host stays permitted until its last container has restarted', async () => {
@@ -144,7 +142,7 @@ describe.each(ENGINES)('starts on Docker $version', (engine) => {
     await passes('the former server is closed', async () =>
       expect(await resolvers()).not.toMatch(/10\.99\.1\.1\b/),
     );
-    expect(await lookUp('first')).toContain('192.0.2.1');
+    await becomes('an external name', () => lookUp('first'), /192\.0\.2\.1/);
   });
 
   test('the DNS server of "dockerd --dns" is permitted', async () => {

@@ -8,7 +8,7 @@ import { describe, expect, test } from 'vitest';
 import { trafficText } from '../../src/api/denials.ts';
 import { healthy, type Named } from '../lab/cluster.ts';
 import { connectPair, Echo } from '../lab/echo.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
 import { isBlocked, open } from '../lab/firewall/sockets.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { allTraffic, type Peer, serve, surprises, type Trial } from '../lab/reachability.ts';
@@ -16,7 +16,16 @@ import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
 import { refuses, writeTools } from '../support/firewall-tools.ts';
-import { ALLOW_FROM, CAST, composeLabels, ENFORCE, labelOptions, matrix } from '../support/restricted.ts';
+import {
+  ALLOW_FROM,
+  allHostsRespond,
+  CAST,
+  composeLabels,
+  ENFORCE,
+  labelOptions,
+  matrix,
+} from '../support/restricted.ts';
+import { whySays } from '../support/why.ts';
 import { openUi, unfold } from '../ui/browser.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
@@ -73,27 +82,27 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
       `${from} reaches ${to}`,
       async () => !(await isBlocked(peer(from).namespace, peer(to).address, port)),
     );
-  /** Returns when all hosts have the rules for the present containers. */
-  const settle = async (): Promise<void> => {
-    for (const _ of ['announced', 'applied'])
-      await host('a').agent.ask('networkUpdate', { network: 'web', policy: 'enforce' });
-  };
-  const why = async (line: string): Promise<string> => {
-    const { conclusion } = JSON.parse(
-      (await host('a').agent.cli(['why', ...line.split(' '), '--json'])).stdout,
-    );
-    return `${conclusion.code}: ${conclusion.text}`;
-  };
+
+  /** Returns when all hosts have the rules for a network's containers. The policy is the one that it has. */
+  async function settle(policy: 'audit' | 'enforce', network = 'web', count = peers.size): Promise<void> {
+    const { agent } = host('a');
+    const known = async (): Promise<number> => {
+      const { permissions } = await agent.ask('networkInspect', { network });
+      return permissions.reduce((sum, { containers }) => sum + containers, 0);
+    };
+    await allHostsRespond(agent, network);
+    await becomes(`the number of containers on ${network}`, known, count);
+    for (const _ of ['announced', 'applied']) await agent.ask('networkUpdate', { network, policy });
+  }
 
   test('without the options there are no further tables, and status says that a label has no effect', async () => {
     expect(await host('a').shell('nft list tables')).not.toMatch(/policy|restricted/);
-    expect((await host('a').agent.reports('allow-from-bypassed')).text).toMatch(
-      /db-a .* web, which has no policy/,
-    );
+    await host('a').agent.reports('allow-from-bypassed', /db-a .* web, which has no policy/);
   });
 
   test('an audit drops nothing, and records exactly what would be dropped, also without an agent', async () => {
     await update('--policy audit --allow-from edge/traefik:80');
+    await settle('audit');
     await host('a').agent.kill();
     const trials = matrix([...peers.values()]);
     await holds(trials.map((trial) => ({ ...trial, passes: true })));
@@ -116,9 +125,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     test('the suggestion for a job outlasts the job, the reuse of its address, and the agent', async () => {
       const job = await start('job', 'a', composeLabels('ops', 'dump'));
       await connects('job', 'db-a', 5432);
-      await passes('why knows the job', async () =>
-        expect(await why('db-a:5432 --from job')).toMatch(/would drop .* ops\/dump/),
-      );
+      await whySays(host('a').agent, 'db-a:5432 --from job', /would drop .* ops\/dump/);
       await remove('job', 'a');
       expect((await start('other', 'a', {})).address).toBe(job.address);
       await host('a').agent.restart();
@@ -149,6 +156,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     });
 
   test('switching on keeps permitted connections, also one on which only the server sends, and cuts the others', async () => {
+    await allHostsRespond(host('a').agent, 'web');
     await update('--policy open');
     // The database may reach the API on all ports, but not the other way round.
     const pair = (from: string, to: string) =>
@@ -168,23 +176,29 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     'with br_netfilter at %i, the matrix holds by address and by service address',
     async (value) => {
       await setBrNetfilter(value);
-      const [service] = await host('a').agent.ask('names', { name: 'store' });
+      const [service] = await becomes('the service', () => host('a').agent.ask('names', { name: 'store' }), [
+        { kind: 'service' },
+      ]);
       const all = [...peers.values()];
       await holds(matrix(all, [...all, { name: 'db-service', address: service?.addresses[0] ?? '' }]));
     },
   );
 
   test('why, connections and inspect show the denial and the missing entry', async () => {
-    expect(await why('db-b:5432 --from blog-a')).toMatch(
+    await whySays(
+      host('a').agent,
+      'db-b:5432 --from blog-a',
       /^policy-denied: .* lacks the entry "blog\/web:5432"/,
     );
-    expect(await why('db-b:5432')).toMatch(/^works: .* --from/);
-    const { connections } = await host('a').agent.ask('applications', { withConnections: true });
-    const dropped = connections.find(
-      ({ client, server, port, outcome }) =>
-        client.name === 'blog-a' && server.name === 'proxy' && port === 80 && outcome === 'dropped',
-    );
-    expect(dropped?.cause?.fix).toContain('"*, blog/web:80"');
+    await whySays(host('a').agent, 'db-b:5432', /^works: .* --from/);
+    await passes('the denial is listed', async () => {
+      const { connections } = await host('a').agent.ask('applications', { withConnections: true });
+      const dropped = connections.find(
+        ({ client, server, port, outcome }) =>
+          client.name === 'blog-a' && server.name === 'proxy' && port === 80 && outcome === 'dropped',
+      );
+      expect(dropped?.cause?.fix).toContain('"*, blog/web:80"');
+    });
     expect(await host('a').shell('tsflannel network inspect web')).toMatch(
       /^shop\/db +2 +edge\/traefik:80\s+shop\/api:5432/m,
     );
@@ -273,7 +287,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     ]);
     await host('b').agent.agent();
     await connects('proxy', 'heir');
-    await settle();
+    await settle('enforce');
     await holds();
   });
 
@@ -293,6 +307,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     await router.ip('address add 192.0.2.129/25 dev eth0');
     for (const namespace of [router, host('b').agent.host]) await serve(namespace);
     const site = await start('site', 'b', {}, '--publish=8080:80');
+    await settle('enforce');
     const toPort = (address: string, passes: boolean, traffic: Trial['traffic'] = '80/tcp'): Trial => ({
       client: site,
       server: { name: address, address },
@@ -317,23 +332,23 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     expect(await host('b').shell(lookUp)).toMatch(
       new RegExp(`192\\.0\\.2\\..*${peer('proxy').address}`, 's'),
     );
-    expect(await why(`${ROUTER}:80 --from site`)).toMatch(/^egress-denied: /);
-    const { connections } = await host('a').agent.ask('applications', { withConnections: true });
-    expect(connections.map(({ cause }) => cause?.fix)).toContainEqual(
-      expect.stringContaining(`--allow-to ${ROUTER}:5432,${ROUTER}:80`),
-    );
+    await whySays(host('a').agent, `${ROUTER}:80 --from site`, /^egress-denied: /);
+    await passes('the exception is advised', async () => {
+      const { connections } = await host('a').agent.ask('applications', { withConnections: true });
+      expect(connections.map(({ cause }) => cause?.fix)).toContainEqual(
+        expect.stringContaining(`--allow-to ${ROUTER}:5432,${ROUTER}:80`),
+      );
+    });
   });
 
   if (LONG)
     test('status names a container that reaches the LAN through another network, or only its host', async () => {
       const { shell, agent } = host('b');
       await shell('docker network create own && docker network connect own backup');
-      expect((await agent.reports('egress-bypassed')).text).toContain('backup (through own)');
+      await agent.reports('egress-bypassed', 'backup (through own)');
       await shell('docker network disconnect own backup && docker network rm own');
       await shell('docker network create --internal own && docker network connect own backup');
-      await passes('the warning has changed', async () =>
-        expect((await agent.reports('egress-bypassed')).text).toContain('reach their host'),
-      );
+      await agent.reports('egress-bypassed', 'reach their host');
       await holds(allTraffic(peer('backup'), { name: 'the LAN', address: '192.0.2.129' }, false));
     });
 
@@ -345,6 +360,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
         nft: [refuses('tsf-clients-', 'Error: not on this host')],
       });
       await agent.restart();
+      await allHostsRespond(host('a').agent, 'web');
       const error = await host('a').agent.refused([
         'network',
         'update',
@@ -371,7 +387,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
       await host('a').shell(
         "nft 'delete table ip tsflannel-policy; delete table bridge tsflannel-restricted'",
       );
-      await settle();
+      await settle('enforce');
       await holds();
       await host('a').shell(`tsflannel network create back --internal ${ENFORCE.join(' ')} --timeout 60s`);
       const inside = await Promise.all(
@@ -384,7 +400,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
           return { ...container, name: name === 'backup' ? 'plain' : name };
         }),
       );
-      await settle();
+      await settle('enforce', 'back', CAST.length);
       await holds(matrix(inside));
       for (const { name, on } of CAST) await host(on).engine.docker(['rm', '--force', `in-${name}`]);
       await host('a').shell('tsflannel network rm back --timeout 60s');
@@ -396,6 +412,10 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
     await passes('the tables are gone', async () =>
       expect(await host('a').shell('nft list tables')).not.toMatch(/policy|restricted/),
     );
-    expect(await host('a').shell('cat /proc/sys/net/ipv4/conf/tsfl-*/proxy_arp_pvlan')).toBe('0\n');
+    await becomes(
+      'proxy_arp_pvlan',
+      () => host('a').shell('cat /proc/sys/net/ipv4/conf/tsfl-*/proxy_arp_pvlan'),
+      '0\n',
+    );
   });
 });

@@ -5,7 +5,8 @@
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 import type { Program } from '../lab/command.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, eventually, passes, until } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES, pathOf } from '../support/docker-engine.ts';
@@ -45,8 +46,16 @@ useLab(async (lab) => {
 const isActive = async (unit: string): Promise<boolean> =>
   (await root.tryRun(['systemctl', 'is-active', unit])).stdout === 'active\n';
 
-async function expectStored(count: number): Promise<void> {
-  expect(await root.unitProperty('NFileDescriptorStore')).toBe(`${count}`);
+async function stores(count: number): Promise<void> {
+  await becomes(
+    'the number of stored descriptors',
+    () => root.unitProperty('NFileDescriptorStore'),
+    `${count}`,
+  );
+}
+
+async function isLogged(options: string, text: string | RegExp): Promise<void> {
+  await becomes('the journal', () => root.shell(`journalctl --quiet ${options}`), containing(text));
 }
 
 /** The options that dockerd has beyond those of the distribution's unit; null if it does not run. */
@@ -65,7 +74,8 @@ test.each([
   ['restart', 'systemctl restart --no-block tsflannel'],
   ['crash', 'systemctl kill --kill-who=main --signal=KILL tsflannel'],
 ])('a DNS query that is sent once, between two agents, is answered after a %s', async (_, end) => {
-  await passes('the socket, the maps and the link are stored', () => expectStored(5));
+  // The socket, the maps and the link.
+  await stores(5);
   const { node } = JSON.parse(await root.shell('tsflannel status --json || true'));
   let client: Program | undefined;
   await root.betweenAgents(end, () => {
@@ -97,11 +107,7 @@ test('a frozen agent is killed without a core dump, and the next one reports a s
     pid=$(systemctl show --property=MainPID --value tsflannel)
     kill -STOP $pid
     NOTIFY_SOCKET=/run/systemd/notify systemd-notify --pid=$pid WATCHDOG_USEC=100000`);
-  await passes('systemd kills the agent', async () =>
-    expect(await root.shell('journalctl --quiet --unit=tsflannel')).toMatch(
-      /Watchdog timeout.*status=9\/KILL/s,
-    ),
-  );
+  await isLogged('--unit=tsflannel', /Watchdog timeout.*status=9\/KILL/s);
   await passes('the next agent warns', async () =>
     expect(await problems()).toContain("kept 0 of the agent's 5"),
   );
@@ -110,11 +116,11 @@ test('a frozen agent is killed without a core dump, and the next one reports a s
 
 test('turning DNS off, and stopping the service, leave nothing in the descriptor store', async () => {
   await root.shell('tsflannel config set Names=false');
-  await passes('the store is empty', () => expectStored(0));
+  await stores(0);
   await root.shell('tsflannel config set Names=true');
-  await passes('the store is filled', () => expectStored(5));
+  await stores(5);
   await root.shell('systemctl stop tsflannel');
-  await passes('the store is empty', () => expectStored(0));
+  await stores(0);
   expect(await root.unitProperty('Result')).toBe('success');
   await passes('the socket is closed', async () =>
     expect(await root.host.run(['cat', '/proc/net/netfilter/nfnetlink_log'])).toBe(''),
@@ -125,7 +131,7 @@ test("Docker starts on the host's subnet, and does not start a stopped agent", a
   await root.shell('systemctl stop tsflannel; systemctl restart docker');
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, false]);
   // Docker logs as dockerd, although a shell starts it.
-  expect(await root.shell('journalctl --quiet --identifier=dockerd')).toContain('API listen on ');
+  await isLogged('--identifier=dockerd', 'API listen on ');
 });
 
 test('the service has enough privileges to detect a running flanneld', async () => {
@@ -167,7 +173,7 @@ test("Docker keeps using the host's subnet after down, and after tsflannel is un
   await root.boot();
   expect([await docker(), await isActive('tsflannel')]).toEqual([ON_LEASE, false]);
   // systemd does not try to start the missing program every second.
-  expect(await root.shell('systemctl show --property=ActiveState --value tsflannel')).toBe('failed\n');
+  await becomes('the state of the service', () => root.unitProperty('ActiveState'), 'failed');
   await root.shell('mv /root/tsflannel /usr/local/bin/');
 });
 
@@ -269,11 +275,5 @@ test('a purge of the Debian package loads the same rules', async () => {
 test('a boot filter that cannot be loaded is logged as an error, and Docker starts', async () => {
   await root.shell(`rm /usr/sbin/nft; systemctl restart ${SNAP}; journalctl --sync`);
   expect(await isActive(SNAP)).toBe(true);
-  await eventually(
-    'the error is in the journal',
-    async () =>
-      (await root.shell('journalctl --quiet --priority=err')).match(
-        /Cannot load the nftables table tsflannel-networks/,
-      ) ?? undefined,
-  );
+  await isLogged('--priority=err', 'Cannot load the nftables table tsflannel-networks');
 });

@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { describe, expect, test } from 'vitest';
 import type { Named } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, eventually, passes, until } from '../lab/eventually.ts';
 import { bind, isBlocked, open } from '../lab/firewall/sockets.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -16,6 +16,7 @@ import { type DockerContainer, ENGINES } from '../support/docker-engine.ts';
 import { refuses, writeTools } from '../support/firewall-tools.ts';
 import { Load, request, writeShop } from '../support/shop.ts';
 import { surviveStraySegments } from '../support/stray-segment.ts';
+import { whySays } from '../support/why.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const HOSTS = ['a', 'b', 'c'];
@@ -50,13 +51,6 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
   const replicas = (): Promise<Namespace[]> =>
     Promise.all(HOSTS.map(async (on) => (await host(on).engine.container('shop-api-1')).namespace));
 
-  async function why(on: string, line: string): Promise<string> {
-    const { conclusion } = JSON.parse(
-      (await host(on).agent.cli(['why', ...line.split(' '), '--json'])).stdout,
-    );
-    return `${conclusion.code}: ${conclusion.text}`;
-  }
-
   /** Waits until `why` on host b, for the proxy, and `connections` on host a both give this cause for the proxy's `attempt`. */
   async function isDiagnosed(target: string, cause: RegExp, attempt: () => Promise<unknown>): Promise<void> {
     await passes(`connections says ${cause}`, async () => {
@@ -65,9 +59,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       const causes = connections.flatMap(({ cause }) => (cause ? `${cause.code}: ${cause.text}` : []));
       expect(causes).toContainEqual(expect.stringMatching(cause));
     });
-    await passes(`why says ${cause}`, async () =>
-      expect(await why('b', `${target} --from proxy`)).toMatch(cause),
-    );
+    await whySays(host('b').agent, `${target} --from proxy`, cause);
   }
 
   const lookUp = (names: string) => (): Promise<string> =>
@@ -113,7 +105,9 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       'backend',
       ...['', 'shop.', 'shop.project.'].map((part) => `backend.${part}tsflannel.internal`),
     ];
-    const found = await host('a').shell(`docker exec shop-proxy-1 getent hosts ${names.join(' ')}`);
+    const found = await eventually('the names', () =>
+      host('a').shell(`docker exec shop-proxy-1 getent hosts ${names.join(' ')}`),
+    );
     address = found.split(/\s/)[0] ?? '';
     expect([address, found.split(address).length - 1]).toEqual([
       expect.stringMatching(/^10\.6\.0\./),
@@ -160,7 +154,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       'why backend:3000',
     ])
       await passes(command, async () => expect(`${await shell(`tsflannel ${command}`)}\n`).toMatch(row));
-    expect(await agent.ask('names', { name: 'backend' })).toMatchObject([
+    await becomes('the name', () => agent.ask('names', { name: 'backend' }), [
       { kind: 'service', confirmed: true },
     ]);
     await passes('each replica has one line', async () => {
@@ -200,15 +194,13 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     const record = await host('a').shell('nft list set ip tsflannel-networks tsf-refusals');
     expect(record).toContain(`${proxy.address} . ${db.address} . 81`);
     await shell('docker pause db');
-    await passes('it is paused', async () =>
-      expect(await why('a', 'db')).toBe('container-paused: db on c is paused.'),
-    );
+    await whySays(host('a').agent, 'db', 'container-paused: db on c is paused.');
     await shell('docker kill db');
     const killed = /^container-stopped: db on c exited with code 137, \d+ \w+ ago/;
     await isDiagnosed('db:80', killed, lookUp('db'));
-    expect(await why('a', `${db.address}:80`)).toMatch(killed);
+    await whySays(host('a').agent, `${db.address}:80`, killed);
     for (const name of ['db.shop.network.tsflannel.internal', 'db.example.test']) {
-      expect(await why('a', `${name} --from proxy`)).toMatch(killed);
+      await whySays(host('a').agent, `${name} --from proxy`, killed);
     }
     await shell('docker rm db');
     await isDiagnosed('db:80', /^container-removed: db on c/, lookUp('db'));
@@ -241,8 +233,8 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
       expect(['bakend', 'db', 'loop', 'astray']).toEqual(
         expect.arrayContaining(connections.flatMap(({ lookup }) => lookup ?? [])),
       );
-      expect(await why('a', 'shop-api-1.c:3000 --from proxy')).toMatch(/^works/);
-      expect(await why('a', 'shop-api-1.c.:3000 --from unrelated')).toMatch(/^works/);
+      await whySays(host('a').agent, 'shop-api-1.c:3000 --from proxy', /^works/);
+      await whySays(host('a').agent, 'shop-api-1.c.:3000 --from unrelated', /^works/);
       await shell('docker rm -f astray');
     });
 
@@ -337,7 +329,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     await agent.host.ip('link set eth0 down');
     // A connection that has chosen the lost replica is given to another.
     expect(new Set((await responses(proxy.namespace, 20)).map(([name]) => name))).toEqual(new Set('a'));
-    expect(await table('a')).not.toContain(replica);
+    await passes('the replica is withdrawn', async () => expect(await table('a')).not.toContain(replica));
     if (LONG)
       await isDiagnosed(`${replica}:3000`, /^peer-silent: .*\bc\b/, () =>
         request(proxy.namespace, replica, 3000, 1_000),
@@ -392,8 +384,8 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
     );
     const listed = (): Promise<string> =>
       discover(a, `ps --filter label=prometheus.scrape --format '{{.Names}} {{.Ports}}' | sort`);
-    expect(await listed()).toBe('web-b 8080/tcp\nweb-c 8080/tcp\n');
-    expect((await a.agent.reports('labels-not-shared')).text).toContain('large');
+    await a.agent.reports('labels-not-shared', 'large');
+    await becomes('the list', listed, 'web-b 8080/tcp\nweb-c 8080/tcp\n');
     expect(await discover(a, 'inspect web-b')).toSatisfy(
       (json: string) => /other\.key/.test(json) && !/secret/.test(json),
     );

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import type { Named } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { DebianRoot } from '../support/debian-root.ts';
@@ -97,6 +97,7 @@ describe('a replica that outlives the agent, with live-restore under systemd', (
   test('stays in use when only the agent stops', async () => {
     await passes('it is listed', async () => expect(await listed()).toBe('web\n'));
     await root.shell('systemctl stop tsflannel');
+    await becomes('the name on b', () => peer.ask('names', { name: 'web' }), [{ confirmed: false }]);
     expect(await listed()).toBe('web\n');
     await root.shell('systemctl start tsflannel');
   });
@@ -107,6 +108,6 @@ describe('a replica that outlives the agent, with live-restore under systemd', (
       systemd-run --remain-after-exit -p ExecStop='/bin/sleep inf' -p TimeoutStopSec=infinity true
       systemctl start --no-block poweroff.target`);
     await passes('the agent has ended', async () => expect(await root.unitProperty('MainPID')).toBe('0'));
-    expect(await listed()).toBe('');
+    await becomes('the list', listed, '');
   });
 });

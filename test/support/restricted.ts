@@ -1,4 +1,6 @@
 /** Two projects, a proxy, a plain container and a `compose run` on three hosts, and who may reach whom. */
+import type { Agent } from '../lab/agent.ts';
+import { becomes } from '../lab/eventually.ts';
 import { type Peer, TRAFFIC, type Traffic, type Trial } from '../lab/reachability.ts';
 
 export const ALLOW_FROM = 'io.tsflannel.allow-from';
@@ -53,4 +55,13 @@ export function matrix(
         return TRAFFIC.map((traffic) => ({ client, server, traffic, passes: permitted.includes(traffic) }));
       }),
   );
+}
+
+/** Waits until a voter reaches every agent. `network update` skips a host that has not reconnected after a restart. */
+export async function allHostsRespond(voter: Agent, network: string): Promise<void> {
+  const unreachable = async (): Promise<readonly string[]> => {
+    const { hosts } = await voter.ask('networkInspect', { network });
+    return hosts.filter(({ state }) => state === 'unreachable').map(({ node }) => node.name);
+  };
+  await becomes('the hosts that are not responding', unreachable, []);
 }
