@@ -8,7 +8,7 @@ import { afterAll, expect, test } from 'vitest';
 import { bridgeOf } from '../../src/cluster/state/networks/named-network.ts';
 import { Agent } from '../lab/agent.ts';
 import { configFile, healthy } from '../lab/cluster.ts';
-import { eventually, passes } from '../lab/eventually.ts';
+import { becomes, eventually } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import type { Container, Lab } from '../lab/lab.ts';
 import { ping, reaches } from '../lab/probes.ts';
@@ -57,15 +57,12 @@ useLab(async (made) => {
     await agent.host.ip(/"ip (.*)"/.exec(fix)?.[1] ?? fix);
     await agent.join(token, [vps.host.address]);
   }
-  await passes('c reaches e through the relay', async () => {
-    const peer = (await c.status()).peers.find(({ name }) => name === 'e');
-    expect(peer).toMatchObject({ path: 'wireguard', mtu: RELAYED_MTU, wireguard: { relay: 'vps' } });
-  });
+  await c.showsPeer('e', { path: 'wireguard', mtu: RELAYED_MTU, wireguard: { relay: 'vps' } });
 });
 
 test('the cluster is healthy, and the relay carries IPv6', async () => {
   await healthy([vps, c, e]);
-  await reaches(c.host, (await e.status()).lease?.ipv6Subnet?.replace(/\/.*/, '') ?? '');
+  await reaches(c.host, e.subnets[1]?.replace(/\/.*/, '') ?? '');
 });
 
 test('a named network carries full-size packets through the relay, also to a service, and refuses larger ones', async () => {
@@ -82,7 +79,7 @@ test('a named network carries full-size packets through the relay, also to a ser
   const [from, to] = [await containerOn(c), await containerOn(e)];
   await reaches(from, to.address);
   const sized = (mtu: number) => ping(from, to.address, { size: mtu - 28, dontFragment: true });
-  expect(await sized(RELAYED_MTU)).toMatchObject({ received: 1 });
+  await becomes('a full-size ping', () => sized(RELAYED_MTU), { received: 1 });
   expect(await sized(RELAYED_MTU + 1)).toMatchObject({ received: 0 });
   await engines[1]?.runReplica('backend', 'back', to.address);
   const service = await eventually(
@@ -90,9 +87,11 @@ test('a named network carries full-size packets through the relay, also to a ser
     async () => (await c.ask('names', { name: 'backend' }))[0]?.addresses[0],
   );
   await reaches(from, service);
-  expect(await ping(from, service, { size: RELAYED_MTU - 28, dontFragment: true })).toMatchObject({
-    received: 1,
-  });
+  await becomes(
+    'a full-size ping of the service',
+    () => ping(from, service, { size: RELAYED_MTU - 28, dontFragment: true }),
+    { received: 1 },
+  );
 });
 
 test('a host that reboots without a quorum reaches the others again', async () => {

@@ -13,7 +13,7 @@ import type { UdpEndpoint } from '../../src/linux/desired-state.ts';
 import { NftTables } from '../../src/linux/firewall/nft-tables.ts';
 import { Agent } from '../lab/agent.ts';
 import { byName, configFile, containers, type Named, routed } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { passes, readOnce } from '../lab/eventually.ts';
 import { toolsOf } from '../lab/firewall/lab-firewall.ts';
 import { bind } from '../lab/firewall/sockets.ts';
 import { Home } from '../lab/home.ts';
@@ -52,11 +52,14 @@ function reported(
   other: string,
   expected: Partial<Record<keyof PeerStatus, unknown>>,
 ): Promise<void> {
-  const check = async (): Promise<void> => {
-    for (const [from, to] of orderedPairs([one, other]))
-      expect((await agent(from).status()).peers.find(({ name }) => name === to)).toMatchObject(expected);
-  };
-  return passes(`${one} and ${other} report ${JSON.stringify(expected)}`, check, PATIENCE_MS);
+  return passes(
+    `${one} and ${other} report ${JSON.stringify(expected)}`,
+    async () => {
+      for (const [from, to] of orderedPairs([one, other]))
+        expect((await agent(from).status()).peers.find(({ name }) => name === to)).toMatchObject(expected);
+    },
+    PATIENCE_MS,
+  );
 }
 
 /** The endpoint that one host's kernel has for another. */
@@ -100,7 +103,8 @@ test('hosts in one home use the direct path, and an equal address in another hom
 test('the direct path at home survives a restart while the other agent is stopped', async () => {
   const traffic = await startTraffic([[container('b'), container('c')]], { intervalMs: 50 });
   await agent('c').kill();
-  expect((await agent('c').doctor()).problems.filter((code) => /route|device/.test(code))).toEqual([]);
+  const { problems } = await readOnce(agent('c').doctor());
+  expect(problems.filter((code) => /route|device/.test(code))).toEqual([]);
   await agent('b').restart();
   await passes('b has adopted the path', async () =>
     expect((await agent('b').status()).peers).toContainEqual(

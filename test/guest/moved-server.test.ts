@@ -51,6 +51,7 @@ test('a machine that was given the address tells one in another home through the
     return peer?.path === 'wireguard' && peer.wireguard?.relay === null;
   });
   await site.move('203.0.113.30');
-  await nas.json(quotedCommand((await site.vps.reports('address-unconfirmed')).fix));
+  const { fix } = await site.vps.reports('address-unconfirmed', { fix: '203.0.113.30' });
+  await nas.json(quotedCommand(fix));
   await trafficIsBack();
 });

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { configFile, healthy } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { passes, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { dropOnHost } from '../lab/packet-drops.ts';
@@ -50,13 +50,12 @@ test('every command names the relay, and the cluster is healthy', async () => {
   await prints(c, 'why e', 'wireguard, relayed by vps', 'behind NAT');
   await prints(c, 'doctor', 'vps relays the traffic to e');
   await prints(vps, 'status --all', '1 relayed by vps');
-  expect((await vps.status()).relayedBytes).toBeGreaterThan(0);
+  await until('vps counts relayed bytes', async () => ((await vps.status()).relayedBytes ?? 0) > 0);
 });
 
 test("relaying continues after the relay's agent is killed", async () => {
-  const subnet = (await e.status()).lease?.subnet ?? '';
   await vps.kill();
-  await reaches(c.host, subnet.replace(/\/.*/, ''));
+  await reaches(c.host, e.tunnelAddress);
 });
 
 test('a relay that refuses is named as the cause', async () => {

@@ -45,6 +45,6 @@ test('sshd and nginx behind NAT log the client, and nothing leaves the home besi
 
   await vps.json('port add 80 2222:22 7000/udp --on vps --to nas --timeout 120s'.split(' '));
   await checkRealServers(site.client, vps.host, nas.host, servers);
-  expect(await vps.json(['why', 'vps:2222'])).toMatchObject({ conclusion: { kind: 'works' } });
+  await vps.prints(['why', 'vps:2222'], { conclusion: { kind: 'works' } });
   expect(await home.router.run(['nft', 'list table ip leaks'])).toContain('packets 0 ');
 });

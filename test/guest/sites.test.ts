@@ -11,7 +11,7 @@ import { expect, test } from 'vitest';
 import type { PeerStatus } from '../../src/api/status.ts';
 import { Agent } from '../lab/agent.ts';
 import { byName, configFile, containers, healthy, leaderOf, type Named, routed } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, eventually, passes, readOnce, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import type { Container, Host, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -87,7 +87,10 @@ function connected(one: string, other: string, via: string): Promise<void> {
 
 async function relayOf(from: string, to: string): Promise<string> {
   await connected(from, to, 'relay');
-  return (await peer(from, to))?.wireguard?.relay ?? '';
+  return await eventually(
+    `the relay from ${from} to ${to}`,
+    async () => (await peer(from, to))?.wireguard?.relay ?? undefined,
+  );
 }
 
 /** Waits until the containers of each pair reach each other, and prints how long that took. */
@@ -116,13 +119,16 @@ test('each pair of hosts takes the best path, and the cluster is healthy', async
 
 test('all containers exchange full-size packets in both families', async () => {
   for (const [from, to] of orderedPairs(HOSTS)) {
-    const mtu = (await peer(from, to))?.mtu ?? 0;
     const isRelayed = [from, to].includes('e') && ![from, to].some((name) => name < 'c');
-    expect(mtu, `${from} to ${to}`).toBe(isRelayed ? 1376 : 1440);
+    const mtu = isRelayed ? 1376 : 1440;
+    await becomes(`the path from ${from} to ${to}`, () => peer(from, to), { mtu });
     for (const address of container(to).addresses) {
       const size = mtu - (address.includes(':') ? 48 : 28);
-      const { ttl } = await ping(container(from), address, { size, dontFragment: true });
-      expect(ttl, `${from} to ${address}`).toBe(62);
+      await becomes(
+        `a ping from ${from} to ${address}`,
+        () => ping(container(from), address, { size, dontFragment: true }),
+        { ttl: 62 },
+      );
     }
   }
 });
@@ -148,12 +154,18 @@ test('a TCP stream passes the relay, which sees only ciphertext', async () => {
 });
 
 test('hosts behind NAT do not vote, and every host sees all others', async () => {
-  const learners = (await agent('a').members()).filter(({ role }) => role === 'learner');
+  const learners = (await readOnce(agent('a').members())).filter(({ role }) => role === 'learner');
   expect(learners.map(({ name }) => name)).toEqual(expect.arrayContaining(['c', 'd', 'e']));
-  const { code, stdout } = await agent('e').cli(['status', '--all']);
-  expect([code, stdout]).toEqual([0, expect.not.stringMatching(/unreachable|not responding/)]);
-  expect((await agent('c').cli(['paths'])).stdout).toContain(`relay`);
-  expect((await agent('c').doctor()).problems.filter((code) => !code.endsWith('voter-alone'))).toEqual([]);
+  await passes('e sees all hosts', async () => {
+    const { code, stdout } = await agent('e').cli(['status', '--all']);
+    expect([code, stdout]).toEqual([0, expect.not.stringMatching(/unreachable|not responding/)]);
+  });
+  await agent('c').prints(['paths'], 'relay');
+  await becomes(
+    'the findings of doctor',
+    async () => (await agent('c').doctor()).problems.filter((code) => !code.endsWith('voter-alone')),
+    [],
+  );
 });
 
 test('a relay that dies is replaced', async () => {
@@ -254,7 +266,7 @@ test('hosts behind NAT follow the log after the leader is lost', async () => {
   await recovery('a lost leader', orderedPairs(['c', 'e']));
   const next = await leaderOf([agent('a'), agent('b'), third]);
   await passes('a change is committed', () => next.createToken());
-  const { raft } = await next.status();
+  const { raft } = await readOnce(next.status());
   // A further election may follow the first.
   const survivors = ['a', 'b', 'g'].filter((name) => name !== leader.host.name);
   for (const name of ['c', 'd', 'e'])

@@ -1,7 +1,7 @@
 /** A cluster of three servers on one LAN, each with another version of Docker. */
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { ENGINES } from '../support/docker-engine.ts';
 import { History } from './history.ts';
@@ -63,11 +63,8 @@ export async function connected(site: Site, sinceMs: number): Promise<void> {
 export async function recovered(site: Site, sinceMs: number): Promise<void> {
   await connected(site, sinceMs);
   for (const server of site.servers) {
-    const hasLeader = async (): Promise<void> => {
-      const { raft } = await server.status();
-      expect(raft).toMatchObject({ voters: site.voters.length, leader: expect.anything() });
-    };
-    await passes(`${server.name} has a leader`, hasLeader, RECOVERY_MS);
+    const raft = { voters: site.voters.length, leader: expect.anything() };
+    await becomes(`the status of ${server.name}`, () => server.status(), { raft }, RECOVERY_MS);
   }
 }
 

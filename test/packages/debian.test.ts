@@ -7,7 +7,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { Status } from '../../src/api/status.ts';
 import { Agent, type InitResult } from '../lab/agent.ts';
 import { tryRun } from '../lab/command.ts';
-import { eventually } from '../lab/eventually.ts';
+import { becomes, eventually } from '../lab/eventually.ts';
+import type { Expected } from '../lab/expected.ts';
 import type { Host } from '../lab/lab.ts';
 import { RunningPing } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -49,7 +50,11 @@ describe.concurrent('the Debian package', () => {
   });
 
   const install = (): Promise<string> => root.shell('dpkg --install /root/tsflannel_*.deb 2>&1');
-  const status = async (): Promise<Status> => JSON.parse(await root.run(['tsflannel', 'status', '--json']));
+  /** Waits until the host is healthy, which it is not before it has connected to the other one. */
+  const healthyStatus = (): Promise<Status> =>
+    becomes<Status>('the status', async () => JSON.parse(await root.run(['tsflannel', 'status', '--json'])), {
+      health: 'healthy',
+    });
   const unit = async (verb: string): Promise<string> =>
     (await root.tryRun(['systemctl', verb, 'tsflannel'])).stdout.trim();
   /** Our routes, devices, routing rules, addresses and firewall rules; empty if there are none. */
@@ -114,19 +119,18 @@ describe.concurrent('the Debian package', () => {
       '/usr/lib/tsflannel/bin/node\n',
     );
     await b.join(init.token, [root.host.address]);
-    // The host that has just joined is not connected at once.
-    await eventually('both are well', async () => ((await status()).health === 'healthy' ? true : undefined));
+    await healthyStatus();
   });
 
   test.sequential('an upgrade restarts the agent, and no packet is lost meanwhile', async () => {
-    const { lease } = await status();
+    const { lease } = await healthyStatus();
     const pid = await root.shell('cat /run/tsflannel/agent.pid');
     const ping = new RunningPing(b.host, lease?.subnet?.replace('/24', '') ?? '');
     await ping.answered(1);
     await root.shell('echo TSFLANNEL_LOG_LEVEL=info >>/etc/default/tsflannel');
     await install();
     expect(await root.shell('cat /run/tsflannel/agent.pid')).not.toBe(pid);
-    expect((await status()).lease).toMatchObject({ subnet: lease?.subnet });
+    expect((await healthyStatus()).lease).toMatchObject({ subnet: lease?.subnet });
     const { sent, received } = await ping.stop();
     expect(received).toBe(sent);
     expect(await root.shell('tail -n 1 /etc/default/tsflannel')).toBe('TSFLANNEL_LOG_LEVEL=info\n');
@@ -140,7 +144,7 @@ describe.concurrent('the Debian package', () => {
   const firewalldService = '/etc/firewalld/services/tsflannel.xml';
 
   test.sequential('removal stops the agent but keeps its data and container networking, and a reinstall resumes', async () => {
-    const { lease } = await status();
+    const { lease } = await healthyStatus();
     await root.shell(`
       mkdir -p ${dirname(DROP_IN)} /etc/firewalld/zones
       echo '<zone><service name="tsflannel"/></zone>' >/etc/firewalld/zones/public.xml
@@ -154,7 +158,7 @@ describe.concurrent('the Debian package', () => {
     expect(await root.shell('ls /var/lib/tsflannel')).toContain('cluster.json');
     expect(await kernelState()).toContain(b.subnet);
     await install();
-    expect((await status()).lease).toMatchObject({ subnet: lease?.subnet });
+    expect((await healthyStatus()).lease).toMatchObject({ subnet: lease?.subnet });
     expect((await root.tryRun(['ls', firewalldService])).code).not.toBe(0);
     await root.run(['rm', '/etc/firewalld/zones/public.xml']);
   });
@@ -212,7 +216,8 @@ describe.concurrent('the container image', () => {
     ];
   }
 
-  async function start(words: readonly string[]): Promise<Status> {
+  /** Resolves with the agent's status once that matches. */
+  async function start(words: readonly string[], expected: Expected<Status>): Promise<Status> {
     const since = `${Date.now() / 1000}`;
     await engine.docker(['run', '-d', '--name', 'tsflannel', ...options(), 'tsflannel', ...words]);
     const events = host.start([
@@ -228,7 +233,9 @@ describe.concurrent('the container image', () => {
     const event = await events.line(/^(die|health_status: healthy)$/);
     await events.stop();
     if (event === 'die') throw new Error(await engine.docker(['logs', 'tsflannel']));
-    return JSON.parse(await engine.docker(['exec', 'tsflannel', 'tsflannel', 'status', '--json']));
+    const status = async (): Promise<Status> =>
+      JSON.parse(await engine.docker(['exec', 'tsflannel', 'tsflannel', 'status', '--json']));
+    return await becomes('the status', status, expected);
   }
 
   test.sequential('builds offline from a base image that has its dependencies', async () => {
@@ -251,8 +258,7 @@ describe.concurrent('the container image', () => {
   });
 
   test.sequential("creates a cluster with the compose file's privileges, and keeps its lease when recreated", async () => {
-    const first = await start(['init', '--iface', 'eth0']);
-    expect(first).toMatchObject({ health: 'healthy', problems: [], version });
+    const first = await start(['init', '--iface', 'eth0'], { health: 'healthy', problems: [], version });
     const logs = ['docker', '--host', engine.socket, 'logs', 'tsflannel'];
     await eventually('the agent sees the engine', async () =>
       /Connected to Docker \S+ at \/run\/docker\.sock/.test((await tryRun(logs)).stderr) ? true : undefined,
@@ -261,7 +267,7 @@ describe.concurrent('the container image', () => {
     expect(await host.sysctl('net.ipv4.ip_forward')).toBe('1');
     await engine.docker(['stop', 'tsflannel']);
     await engine.docker(['rm', 'tsflannel']);
-    const second = await start([]);
+    const second = await start([], { health: 'healthy' });
     expect(second.lease).toMatchObject({ subnet: first.lease?.subnet });
     await engine.docker(['rm', '--force', 'tsflannel']);
   });

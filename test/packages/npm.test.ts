@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Agent, type InitResult } from '../lab/agent.ts';
 import { type RunOptions, run } from '../lab/command.ts';
+import { becomes } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { commitTree, installNode, installNpm, pack, pinnedNodes, repository } from '../support/packages.ts';
@@ -47,8 +48,9 @@ describe('the npm tarball', () => {
         env: { ...agent.env, ...env },
       });
       await agent.ready<InitResult>(program);
-      const status = await host.run(['tsflannel', 'status', '--json'], { env: { ...agent.env, ...env } });
-      expect(JSON.parse(status)).toMatchObject({ health: 'healthy', version });
+      const status = (): Promise<string> =>
+        host.run(['tsflannel', 'status', '--json'], { env: { ...agent.env, ...env } });
+      await becomes('the status', async () => JSON.parse(await status()), { health: 'healthy', version });
       await host.run(['tsflannel', 'down', '--purge', '--yes'], { env: { ...agent.env, ...env } });
       expect(await host.ip('route show proto 139')).toBe('');
     },

@@ -14,7 +14,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { releaseUnderTest } from '../released/releases.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
-import { commits, documentedCheck, exchange } from './rolling.ts';
+import { commits, documentedCheck, exchange, hasInstalledSnapshot } from './rolling.ts';
 
 const RESOLVER = '10.99.1.1';
 const DNS_SERVER = join(import.meta.dirname, '../../dist/test/support/dns-server.js');
@@ -183,11 +183,13 @@ describe('an upgrade of a cluster with container names', () => {
     for (let count = 0; count < 220; count++) await b.createToken();
     const c = await agentOn(hosts.c, released.executable);
     await c.join(token, [hosts.b.address], ['--learner', '--healthz-port', '9100']);
-    const metrics = await hosts.c.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:9100/metrics']);
-    expect(metrics).toMatch(/^tsflannel_raft_snapshots_total\{origin="leader"\} [1-9]/m);
+    await hasInstalledSnapshot(c);
     await commits([a, b, c]);
-    expect(await namesOn(c)).toEqual(await namesOn(a));
+    await passes('c has the names of a', async () => expect(await namesOn(c)).toEqual(await namesOn(a)));
     await c.json(['leave', '--yes']);
+    await passes('a has forgotten c', async () =>
+      expect(await a.json(['names'])).not.toContainEqual(expect.objectContaining({ nodeName: 'c' })),
+    );
   });
 
   test("the last hosts start from the previous release's Raft snapshot without losing DNS records", async () => {
@@ -195,7 +197,7 @@ describe('an upgrade of a cluster with container names', () => {
     for (const agent of [d, a]) await exchange(agent, executable());
     await commits([a, b, d]);
     await resolveEachOther();
-    expect(await namesOn(a)).toEqual(before);
+    await passes('a has all names', async () => expect(await namesOn(a)).toEqual(before));
   });
 
   test('down restores the settings that the release had saved in the run directory', async () => {

@@ -50,7 +50,7 @@ useLab(async (made) => {
 
 test('a host that 0.2.0 has left without rules heals when it is upgraded', async () => {
   const { id } = await eventually('the network', async () => (await b.ask('networkList', {})).data[0]);
-  expect((await a.reports('firewall-refused')).text).toContain('unexpected vxlan');
+  await a.reports('firewall-refused', 'unexpected vxlan');
   await a.stop();
   await a.host.run(['sh', '-c', 'nft flush ruleset; sysctl -q net.ipv4.ip_forward=0']);
   await a.start(['agent']).line(/unexpected vxlan/);
@@ -122,7 +122,7 @@ test('a service waits for the last upgrade, while names keep resolving, and keep
   await engine.runReplica('backend', 'shop', shopA.address);
   const addressOf = (agent: Agent, name: string): Promise<string> =>
     eventually(name, async () => (await agent.ask('names', { name }))[0]?.addresses[0]);
-  expect((await a.reports('service-label-unusable')).text).toContain('older version');
+  await a.reports('service-label-unusable', 'older version');
   expect(await addressOf(b, 'backend-1')).toBe(shopA.address);
 
   await exchange(b, executable());

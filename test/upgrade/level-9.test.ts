@@ -30,16 +30,20 @@ useLab(async (lab) => {
   await a.init(['--iface', 'eth0']);
 });
 
-async function recordOf({ host }: Agent) {
-  const { data } = await a.ask('snapshotSave', {});
-  const state = decodeState(Buffer.from(canonicalJson(data.state)));
-  return [...(state?.members.values() ?? [])].find(({ name }) => name === host.name);
+/** Waits until the cluster state on host a has these fields for a member. */
+function isRecorded({ host }: Agent, expected: object): Promise<void> {
+  return passes(`the record of ${host.name}`, async () => {
+    const { data } = await a.ask('snapshotSave', {});
+    const state = decodeState(Buffer.from(canonicalJson(data.state)));
+    const members = [...(state?.members.values() ?? [])];
+    expect(members.find(({ name }) => name === host.name)).toMatchObject(expected);
+  });
 }
 
 test('a host with 0.4.0 joins with a binding token, and is bound', async () => {
   const { token } = await a.json<CreatedToken>(CREATE);
   await b.join(token, [a.host.address]);
-  expect(await recordOf(b)).toMatchObject({ wantsVoter: false });
+  await isRecorded(b, { wantsVoter: false });
   expect((await a.cli(CREATE)).stderr).toBe('');
 });
 
@@ -57,9 +61,7 @@ test('a host with 0.4.0 joins a recovered cluster, and keeps its drain and its b
   const { token } = await a.json<NewEpoch>(['recover', '--force-new-cluster', '--yes']);
   await a.agent();
   await b.join(token, [a.host.address]);
-  await passes('the record of b', async () =>
-    expect(await recordOf(b)).toMatchObject({ wantsVoter: false, drained: true }),
-  );
+  await isRecorded(b, { wantsVoter: false, drained: true });
 });
 
 test('token create names the older hosts that may become the leader', async () => {
@@ -75,7 +77,7 @@ test('after a downgrade of the leader, a newer host binds itself', async () => {
   await exchange(a, released.executable);
   await commits([a, b, c]);
   await d.join(token, [a.host.address]);
-  expect(await recordOf(d)).toMatchObject({ wantsVoter: false });
+  await isRecorded(d, { wantsVoter: false });
 });
 
 test('a bound host asks to stay a learner in an epoch that has forgotten its role', async () => {
@@ -83,5 +85,5 @@ test('a bound host asks to stay a learner in an epoch that has forgotten its rol
   const { token } = await a.json<NewEpoch>(['recover', '--force-new-cluster', '--yes']);
   await a.agent();
   await d.join(token, [a.host.address]);
-  expect(await recordOf(d)).toMatchObject({ wantsVoter: false });
+  await isRecorded(d, { wantsVoter: false });
 });

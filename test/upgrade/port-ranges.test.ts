@@ -2,14 +2,14 @@
 import { afterAll, expect, test } from 'vitest';
 import type { Applications } from '../../src/api/applications.ts';
 import { executable } from '../lab/agent.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { type Peer, serve, surprises, TRAFFIC, type Traffic, type Trial } from '../lab/reachability.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { LEVEL_9_RELEASE } from '../released/releases.ts';
 import { refuses, writeTools } from '../support/firewall-tools.ts';
 import { type LightContainer, LightHost } from '../support/light-containers.ts';
-import { ALLOW_FROM, composeLabels } from '../support/restricted.ts';
+import { ALLOW_FROM, allHostsRespond, composeLabels } from '../support/restricted.ts';
 import { exchange } from './rolling.ts';
 
 const UPDATE = ['network', 'update', 'web', '--timeout=60s'];
@@ -65,7 +65,7 @@ async function problems(): Promise<string> {
 
 test("a label's range waits for the older host, and its other entries work", async () => {
   await comesToPermit(client, server, ['80/tcp', 'ping']);
-  await passes('the warning', async () => expect(await problems()).toContain('The port ranges in the label'));
+  await becomes('the problems', problems, /The port ranges in the label/);
 });
 
 test('the older host can read a denial by that label', async () => {
@@ -73,8 +73,10 @@ test('the older host can read a denial by that label', async () => {
   newer.start(neighbour.entry);
   await comesToPermit(server, neighbour, ['ping']);
   await comesToPermit(neighbour, server, []);
-  const { denials } = await older.agent.json<Applications>(['connections']);
-  expect(denials).toContainEqual(expect.objectContaining({ client: 'shop/cron', server: 'shop/db' }));
+  await passes('the denial is listed', async () => {
+    const { denials } = await older.agent.json<Applications>(['connections']);
+    expect(denials).toContainEqual(expect.objectContaining({ client: 'shop/cron', server: 'shop/db' }));
+  });
 });
 
 test('the range works once the last host is upgraded', async () => {
@@ -100,16 +102,17 @@ test('the command and status say that the LAN is open until refused rules load',
   await newer.agent.stop();
   refuse('tsf-limit-');
   await newer.agent.agent();
+  await allHostsRespond(older.agent, 'web');
   expect((await older.agent.refused([...UPDATE, '--egress-projects=shop'])).text).toContain(
     'the LAN is open',
   );
-  expect(await problems()).toContain('the LAN is open');
+  await becomes('the problems', problems, /the LAN is open/);
   refuse('^never$');
   await passes('the rules load', async () => expect(await problems()).not.toContain('the LAN is open'));
 
   refuse('tsf-leaving-');
   await older.agent.refused([...UPDATE, '--no-allow-to']);
-  expect(await problems()).toContain('the LAN is open');
+  await becomes('the problems', problems, /the LAN is open/);
 });
 
 test('only one network can list a project', async () => {

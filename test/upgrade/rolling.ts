@@ -5,7 +5,7 @@ import { expect } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import { leaderOf } from '../lab/cluster.ts';
 import type { RunResult } from '../lab/command.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes, until } from '../lab/eventually.ts';
 import { pathIn } from '../lab/namespace.ts';
 
 /** Restarts an agent with the program at `path`, as a package manager does. */
@@ -25,6 +25,17 @@ export async function commits(agents: readonly Agent[]): Promise<void> {
       `entry ${committed} on ${agent.host.name}`,
       async () => ((await agent.status()).raft.appliedIndex ?? 0) >= committed,
     );
+}
+
+/** Waits until the metrics on port 9100 count a snapshot from the leader. */
+export async function hasInstalledSnapshot({ host }: Agent): Promise<void> {
+  const metrics = (): Promise<string> =>
+    host.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:9100/metrics']);
+  await becomes(
+    `the metrics of ${host.name}`,
+    metrics,
+    /^tsflannel_raft_snapshots_total\{origin="leader"\} [1-9]/m,
+  );
 }
 
 /** The commands of a labelled block in docs/guides/upgrading.md. */

@@ -13,7 +13,7 @@ import { ping, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { releaseUnderTest } from '../released/releases.ts';
-import { commits, documentedCheck, exchange } from './rolling.ts';
+import { commits, documentedCheck, exchange, hasInstalledSnapshot } from './rolling.ts';
 
 const released = await unpackReleasedBuild(releaseUnderTest());
 afterAll(() => released[Symbol.asyncDispose]());
@@ -71,7 +71,7 @@ describe('an upgrade, host by host', () => {
     const inspect = ['snapshot', 'inspect', file];
     expect(await fresh.json(inspect)).toEqual(await agents[0].json(inspect));
     const { clusterId } = await fresh.json<{ clusterId: string }>(['snapshot', 'restore', file]);
-    expect(clusterId).toBe((await agents[0].status()).cluster.id);
+    await agents[0].shows({ cluster: { id: clusterId } });
     expect((await fresh.cli(['down', '--purge', '--yes'])).code).toBe(0);
   });
 
@@ -95,11 +95,9 @@ describe('an upgrade, host by host', () => {
     await hosts.d.ip('route flush proto 139');
     d.executable = executable();
     await d.agent();
-    expect([d.subnet, await d.problemCodes()]).toEqual([
-      subnets[2],
-      expect.arrayContaining(['database-damaged']),
-    ]);
+    expect(d.subnet).toBe(subnets[2]);
     expect(await ping(box('d'), box('a').address)).toMatchObject({ received: 1 });
+    await d.reports('database-damaged');
     for (const agent of [a, b]) await agent.agent();
     await voters(agents, 3);
   });
@@ -134,8 +132,7 @@ describe('an upgrade, host by host', () => {
     for (let count = 0; count < 220; count++) await b.createToken();
     d.executable = released.executable;
     await d.join(token, [hosts.b.address], ['--learner', '--healthz-port', '9100']);
-    const metrics = await hosts.d.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:9100/metrics']);
-    expect(metrics).toMatch(/^tsflannel_raft_snapshots_total\{origin="leader"\} [1-9]/m);
+    await hasInstalledSnapshot(d);
     await exchange(b, released.executable);
     // The late host has taken the vote of d, so it may lead now.
     await commits([a, b, d, late]);

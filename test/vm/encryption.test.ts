@@ -1,8 +1,8 @@
 /** Encryption on a kernel that has WireGuard, with the three hosts of hosts.sh. Each test begins where the last one ended. */
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
-import type { PeerStatus, Status } from '../../src/api/status.ts';
-import { eventually } from '../lab/eventually.ts';
+import type { PeerStatus } from '../../src/api/status.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { repository } from '../support/packages.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
@@ -29,14 +29,14 @@ async function configure(keys: object) {
   return await json('a', 'config set network.json');
 }
 
+/** Repeats a read-only command on host a until its JSON document matches. */
+async function prints(command: string, expected: object): Promise<void> {
+  await becomes(`tsflannel ${command}`, () => json('a', command), expected, SLOW_MS);
+}
+
 /** Waits until host a has these paths to b and c. */
-function pathsAre(...paths: string[]): Promise<Status> {
-  const ask = async () => {
-    const status: Status = await json('a', 'status');
-    expect(status.peers.map(({ path }) => path)).toEqual(paths);
-    return status;
-  };
-  return eventually(`the paths ${paths}`, ask, SLOW_MS);
+function pathsAre(...paths: string[]): Promise<void> {
+  return prints('status', { peers: paths.map((path) => ({ path })) });
 }
 
 testsAreSteps();
@@ -84,8 +84,8 @@ test('hosts whose kernel has no WireGuard are named before anything changes', as
 
 test('config set encrypts a running network: containers stay connected, and only WireGuard is on the wire', async () => {
   expect(await configure(ENCRYPTED)).toMatchObject({ revision: 2 });
-  const { peers } = await pathsAre('wireguard', 'wireguard');
-  expect(peers.map(({ mtu }) => mtu)).toEqual([1440, 1440]);
+  const peer = { path: 'wireguard', mtu: 1440 };
+  await prints('status', { peers: [peer, peer] });
   await connectionLives('encrypted');
   const packets = await onTheWire('all_talk');
   expect(packets.length).toBeGreaterThan(24);
@@ -102,12 +102,11 @@ test('large packets, long TCP streams and host traffic pass encrypted, and why a
     await on cb sh -c 'ss -ltn | grep :5201'
     on ca timeout 60 iperf3 --client fd05:0:0:2::2 --bytes 2M`);
   for (const address of ['10.5.3.2', 'fd05:0:0:2::2'])
-    expect((await json('a', `why ${address}`)).conclusion).toMatchObject({
-      kind: 'works',
-      text: expect.stringContaining('Path: wireguard'),
-    });
-  const checks: { findings: object[] }[] = await json('a', 'doctor');
-  expect(checks.flatMap(({ findings }) => findings)).toMatchObject([{ code: 'voter-alone' }]);
+    await prints(`why ${address}`, { conclusion: { kind: 'works', text: /Path: wireguard/ } });
+  await passes('doctor has one finding', async () => {
+    const checks: { findings: object[] }[] = await json('a', 'doctor');
+    expect(checks.flatMap(({ findings }) => findings)).toMatchObject([{ code: 'voter-alone' }]);
+  });
 });
 
 test("a peer cannot use another host's addresses, and nobody gets in without the tunnel", async () => {
@@ -134,16 +133,8 @@ test('a blocked WireGuard port is reported, and traffic does not fall back to cl
     `on wire nft 'table bridge swallow { chain forward { type filter hook forward priority filter; udp dport 51820 drop; }; }'`,
   );
   await pathsAre('down', 'wireguard');
-  // Unlike `status`, `why` waits until both hosts have been examined.
-  const { conclusion } = await json('a', 'why 10.5.2.2');
-  const { problems } = await json('a', 'status');
-  expect(problems).toMatchObject([
-    { code: 'peer-down', fix: expect.stringContaining('Open UDP port 51820') },
-  ]);
-  expect(conclusion).toMatchObject({
-    code: 'network-drops',
-    fix: expect.stringContaining('51820'),
-  });
+  await prints('why 10.5.2.2', { conclusion: { code: 'network-drops', fix: /51820/ } });
+  await prints('status', { problems: [{ code: 'peer-down', fix: /Open UDP port 51820/ }] });
   expect(clearText(await onTheWire('unanswered ca 10.5.2.2'))).toEqual([]);
   await shell('on wire nft delete table bridge swallow');
   await pathsAre('wireguard', 'wireguard');
@@ -204,7 +195,9 @@ test("rekey replaces a host's key without breaking an open connection", async ()
   await shell(`await on a sh -c 'wg show flannel-wg peers | grep -F ${publicKey}'`);
   await connectionLives('rekeyed');
   expect(await shell('on c wg show flannel-wg public-key')).toBe(`${publicKey}\n`);
-  expect(await shell('on a wg show flannel-wg peers')).not.toContain(before);
+  await passes('a has dropped the former key', async () => {
+    expect(await shell('on a wg show flannel-wg peers')).not.toContain(before);
+  });
 });
 
 test('a host without its agent stays connected and encrypted, and blocks a change that it would miss', async () => {
@@ -219,8 +212,8 @@ test('a host without its agent stays connected and encrypted, and blocks a chang
 test('with "sites" only packets that leave the L2 are encrypted, here over IPv6 and with a preshared key', async () => {
   const WireGuard = { Mode: 'ipv6', ListenPort: 51821, PSK, PersistentKeepaliveInterval: 25 };
   expect(JSON.stringify(await configure({ Encryption: 'sites', WireGuard }))).not.toContain(PSK);
-  const { peers } = await pathsAre('direct', 'wireguard');
-  expect(peers[1]).toMatchObject({ mtu: 1420, wireguard: { endpoint: '[2001:db8:2::3]:51821' } });
+  const tunnel = { path: 'wireguard', mtu: 1420, wireguard: { endpoint: '[2001:db8:2::3]:51821' } };
+  await prints('status', { peers: [{ path: 'direct' }, tunnel] });
   await connectionLives('sites');
   const clear = clearText(await onTheWire('all_talk')).join('\n');
   expect(clear).toContain('10.5.1.2 > 10.5.2.2');
@@ -233,7 +226,8 @@ test('encryption can be turned off without breaking an open connection', async (
   await configure({});
   await pathsAre('direct', 'vxlan');
   await connectionLives('clear');
-  expect(await shell('all_talk; ip -n a link show type wireguard')).toBe('');
+  await shell('all_talk');
+  await becomes('the WireGuard devices', () => shell('ip -n a link show type wireguard'), '', SLOW_MS);
 });
 
 test('a host with plain wg and the settings of "paths --json" is reached like any other', async () => {

@@ -6,7 +6,7 @@
 
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
-import { eventually } from '../lab/eventually.ts';
+import { becomes, eventually } from '../lab/eventually.ts';
 import { repository } from '../support/packages.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
@@ -107,7 +107,12 @@ test('the host works after a reboot with iptables-legacy', async () => {
   await machine.reboot();
   await allIsWell();
   await agentCameFirst();
-  expect(await shell('iptables-legacy -S DOCKER-USER')).toContain('-j TSFLANNEL-FORWARD');
+  await becomes(
+    'the chain DOCKER-USER',
+    () => shell('iptables-legacy -S DOCKER-USER'),
+    /-j TSFLANNEL-FORWARD/,
+    SLOW_MS,
+  );
 });
 
 test('the host recovers from a reboot with no network for the first minute', async () => {

@@ -1,8 +1,9 @@
 import { once } from 'node:events';
 import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { becomes } from '../eventually.ts';
 import { bind } from '../firewall/sockets.ts';
-import { KernelWatch, ping, RunningPing, traceroute } from '../probes.ts';
+import { KernelWatch, ping, RunningPing, reaches, traceroute } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
 import { type ContainerHost, programAll, threeHosts } from './data-plane.ts';
 import { configureAtOnce } from './hosts.ts';
@@ -29,6 +30,10 @@ describe('two hosts on one L2 and one behind a router', () => {
     await programAll([a, b, d], backend);
     for (const { reconciler } of [a, b, d])
       expect(reconciler.stats).toMatchObject({ desired: 2, installed: 2, foreign: [] });
+  }
+
+  async function hasNoProblem(): Promise<void> {
+    await becomes('the problems of a', () => a.problems, [], 20_000);
   }
 
   async function expectAllReach(): Promise<void> {
@@ -99,9 +104,8 @@ describe('two hosts on one L2 and one behind a router', () => {
     ],
   ])('%s: the agent repairs it', async (_, commands) => {
     await a.repairedAfter(() => a.host.configure(commands));
-    expect(a.problems).toEqual([]);
-    for (const to of ['10.5.2.2', '10.5.4.2'])
-      expect(await ping(a.container, to)).toMatchObject({ received: 1 });
+    await hasNoProblem();
+    for (const to of ['10.5.2.2', '10.5.4.2']) await reaches(a.container, to);
   });
 
   test('reconciling a correct kernel state changes nothing', async () => {
@@ -176,7 +180,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     expect(await ping(a.container, '10.5.2.2')).toMatchObject({ received: 1 });
     expect(await a.host.ip('-d address show dev flannel.1')).toBe(before);
     await a.repairedAfter(() => a.host.ip('link delete flannel.1'));
-    expect(a.problems).toEqual([]);
+    await hasNoProblem();
     await expectAllReach();
   });
 
@@ -199,7 +203,7 @@ describe('two hosts on one L2 and one behind a router', () => {
     } finally {
       await once(holder.close(), 'close');
     }
-    await expect.poll(() => a.problems, { timeout: 20_000 }).toEqual([]);
+    await hasNoProblem();
     await expectAllReach();
   });
 

@@ -6,7 +6,7 @@
 import { afterAll, describe, expect, test } from 'vitest';
 import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { nodeIdOf } from '../../support/leases.ts';
-import { eventually } from '../eventually.ts';
+import { eventually, passes } from '../eventually.ts';
 import type { Host } from '../lab.ts';
 import { ping, traceroute } from '../probes.ts';
 import { useLab } from '../use-lab.ts';
@@ -40,9 +40,11 @@ describe('programs that work against the agent', () => {
     const program = a.host.start(['sh', '-c', `while :; do ${harm}; sleep 0.02; done`]);
     await eventually('the fight is reported', () => (codes().includes('contested') ? true : undefined));
     await program.stop('SIGKILL');
-    await eventually('all is there', async () => ((await a.difference()).length === 0 ? true : undefined));
-    expect(await a.host.ip('route show proto 139')).toMatch(/10\.5\.2\.0\/24 via 10\.99\.1\.12 dev eth0/);
-    expect(await a.host.ip('link show flannel.1')).toContain(vtepMac(nodeIdOf(1)));
+    await passes('the state is complete', async () => {
+      expect(await a.difference()).toEqual([]);
+      expect(await a.host.ip('route show proto 139')).toMatch(/10\.5\.2\.0\/24 via 10\.99\.1\.12 dev eth0/);
+      expect(await a.host.ip('link show flannel.1')).toContain(vtepMac(nodeIdOf(1)));
+    });
   });
 
   test('a DHCP client on the tunnel keeps its address, and so does tsflannel', async () => {
