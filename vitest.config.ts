@@ -1,6 +1,8 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config';
+import { longOnlyPatterns } from './test/long/piece.ts';
+import { PIECES } from './test/long/pieces.ts';
 import { PROGRAM, previousRelease } from './test/released/previous.ts';
 import {
   LEVEL_6_RELEASE,
@@ -31,7 +33,7 @@ const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrd
 
 /** Tests of modules with real processes, sockets or timers. They take seconds each, so `npm run unit` leaves them out. */
 const INTEGRATION = [
-  'test/unit/{loader,node-version,summary-reporter,cli/process,raft/package}.test.ts',
+  'test/unit/{loader,long-pieces,node-version,summary-reporter,cli/process,raft/package}.test.ts',
   'test/unit/raft/transport/{hostile,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
   'test/released/{surface,log}.test.ts',
 ];
@@ -44,37 +46,8 @@ const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: tru
   .map((name) => `test/unit/${name}`)
   .filter((path) => readFileSync(`${import.meta.dirname}/${path}`, 'utf8').includes('vi.mock('));
 
-/** Scenarios for the long run. Each varies one that runs daily; docs/internals/testing.md says which. */
-const RARE_SCENARIOS = [
-  'address-change',
-  'advice',
-  'beside-k3s',
-  'causes',
-  'clones',
-  'cluster-time',
-  'damaged-database',
-  'dial-out-hosts',
-  'disk-faults',
-  'exhaustion',
-  'fast-path-differential',
-  'feature-levels',
-  'first-contact',
-  'hostile-traffic',
-  'learner-tokens',
-  'lost-server',
-  'members',
-  'migrating',
-  'mixed-mtu',
-  'nat-sites',
-  'network-commands',
-  'refused-rules',
-  'renumbering',
-  'two-interfaces',
-  'udp-blocked',
-  'dropped-pings',
-  'why',
-  'wide-network',
-];
+/** The files that this run leaves out. The guest runs whichever file it is given. */
+const LONG_ONLY = IS_LONG || IS_GUEST ? [] : longOnlyPatterns(PIECES);
 
 /** With extra certificates every start of Node reads all public CAs, which only tests that install packages need. */
 const OFFLINE = { NODE_EXTRA_CA_CERTS: '' };
@@ -90,11 +63,6 @@ const SHARED_TRANSFORMS: Options = {
   experimental: { fsModuleCache: true, fsModuleCachePath: 'node_modules/.vite/modules' },
 };
 
-/** The paths of these files of a layer, for its `exclude`. The long run excludes none, and test/long.sh finds them. */
-function longOnly(layer: string, ...names: readonly string[]): string[] {
-  return IS_LONG ? [] : names.map((name) => `test/${layer}/${name}.test.ts`);
-}
-
 /** One layer of tests, by default those in the folder of its name. Its files share processes, which load the source once. */
 function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
   const include = [`test/${name}/**/*.test.ts`];
@@ -108,6 +76,7 @@ function project(name: string, timeoutMs: number, options: Options): TestProject
       hookTimeout: timeoutMs,
       ...SHARED_TRANSFORMS,
       ...options,
+      exclude: [...LONG_ONLY, ...(options.exclude ?? [])],
     },
   };
 }
@@ -143,12 +112,8 @@ export default defineConfig({
         include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/rulesets/golden.test.ts'],
         exclude: [...MOCKING, ...INTEGRATION],
       }),
-      project('packages', 600_000, {
-        ...THEN,
-        env: {},
-        exclude: longOnly('packages', 'archive', 'debian', 'npm', 'over-ssh'),
-      }),
-      ...RELEASES.map((release) =>
+      project('packages', 600_000, { ...THEN, env: {} }),
+      ...(IS_LONG ? RELEASES : [PREVIOUS_RELEASE]).map((release) =>
         project(`upgrade-${release}`, 180_000, {
           ...THEN,
           include: [
@@ -158,56 +123,22 @@ export default defineConfig({
             ...(release === LEVEL_8_RELEASE ? ['test/upgrade/level-8.test.ts'] : []),
             ...(release === LEVEL_9_RELEASE ? ['test/upgrade/{level-9,port-ranges}.test.ts'] : []),
           ],
-          exclude:
-            release === PREVIOUS_RELEASE
-              ? longOnly('upgrade', 'level-*', 'port-ranges')
-              : longOnly('upgrade', '*'),
           env: { ...OFFLINE, TSFLANNEL_TEST_RELEASE: release },
         }),
       ),
       project('sim', 600_000, { ...THEN, include: ['test/{sim,mutants}/**/*.test.ts'] }),
-      project('docker', 180_000, {
-        ...THEN,
-        exclude: longOnly(
-          'docker',
-          'clustered*',
-          'compose',
-          'differential',
-          'drain',
-          'examples',
-          'failover',
-          'flush',
-          'further-networks',
-          'guides*',
-          'https*',
-          'managed-network',
-          'mistakes',
-          'names',
-          'outages',
-          'patching',
-          'podman',
-          'ports',
-          'ports-firewalls',
-          'restarts',
-          'restricted-*',
-          'traefik',
-          'stopped-docker',
-          'stopping',
-        ),
-      }),
+      project('docker', 180_000, THEN),
       project('scenarios', 180_000, {
         ...THEN,
         include: ['test/scenarios/**/*.test.ts', 'test/released/documents.test.ts'],
-        exclude: longOnly('scenarios', ...RARE_SCENARIOS),
       }),
-      project('linearizability', 600_000, { ...THEN, exclude: longOnly('linearizability', 'disks') }),
+      project('linearizability', 600_000, THEN),
       project('ui', 60_000, THEN),
       project('storage', 600_000, THEN),
       project('fuzz', 600_000, THEN),
       project('lab', 60_000, {
         ...THEN,
         include: ['test/lab/**/*.test.ts', 'test/rulesets/load.test.ts'],
-        exclude: longOnly('lab', 'demo', 'lab'),
       }),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('maintenance', 600_000, THEN)] : []),

@@ -1,5 +1,5 @@
-# Sourced by verify.sh and demo.sh: prepares a Debian machine that has Node, so that both can run. Installs missing
-# packages and replaces none.
+# Sourced by verify.sh, demo.sh and test/long.sh: prepares a Debian machine that has Node, so that they can run. Installs
+# missing packages and replaces none.
 
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$repository"
@@ -111,6 +111,28 @@ need_tools() {
   need_programs "${lab_tools[@]}" traceroute:traceroute "$@" || return
   is_static_busybox || apt_install busybox-static
 }
+
+# The programs that tests start, apart from Docker and the browser.
+need_test_programs() {
+  need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool \
+    dnsmasq:dnsmasq-base mkfs.ext4:e2fsprogs musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
+}
+
+need_browser() { need_programs chromium:chromium; }
+
+# Everything for tests whose hosts are namespaces.
+need_lab() { need_test_machine && need_empty_top_cgroup && need_test_programs && need_debian_firewalls; }
+
+# What a lab also needs for real containers.
+need_docker() { need_engine && need_debian_engines && need_debian_compose && need_debian_nginx; }
+
+# The User-Mode Linux of test/guest/run.sh, and the programs that only its tests start.
+guest_kernel=/var/cache/tsflannel-guest
+
+need_guest() { test/guest/build-kernel.sh "$guest_kernel" && need_tools wg:wireguard-tools tcpdump:tcpdump; }
+
+# The disk image of test/vm/machine.ts. The script installs QEMU too.
+need_vm_image() { need_test_machine && test/vm/build-image.sh /var/cache/tsflannel-vm; }
 
 # Installs Debian's Docker unless the machine has one. From Debian 13 on, the client is a package of its own.
 need_engine() {

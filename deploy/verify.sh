@@ -28,8 +28,8 @@ prepare_full_run() {
   # Downloads mostly wait, so the build runs beside them.
   build_and_lint &
   local building=$!
-  need_tools curl:curl systemd-analyze:systemd groff:groff-base zsh:zsh fish:fish iperf3:iperf3 ethtool:ethtool \
-    dnsmasq:dnsmasq-base chromium:chromium musl-gcc:musl-tools /usr/lib/cni/bridge:containernetworking-plugins
+  need_test_programs
+  need_browser
   need_engine
   need_debian_firewalls &
   local unpacking=$!

@@ -15,6 +15,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
       - id: list
         shell: bash
         run: test/long.sh --list | jq -rRn '"pieces=\([inputs])"' >>"$GITHUB_OUTPUT"
@@ -37,7 +40,5 @@ jobs:
           docker cp "$(docker create traefik:3):/usr/local/bin/traefik" out/traefik
       - uses: ./.github/actions/in-debian
         with:
-          # verify.sh installs what the tests need.
           run: |
-            deploy/verify.sh --full --project unit
             TSFLANNEL_TEST_TRAEFIK=$PWD/out/traefik TSFLANNEL_TEST_COMPOSE=$PWD/out/docker-compose test/long.sh ${{ matrix.piece }}

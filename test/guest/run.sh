@@ -9,9 +9,7 @@ set -euo pipefail
 [ $# -gt 0 ] || { echo "usage: test/guest/run.sh COMMAND..." >&2; exit 2; }
 directory=$PWD
 . "$(dirname "$0")/../../deploy/prepare.sh"
-kernel=/var/cache/tsflannel-guest
-test/guest/build-kernel.sh "$kernel"
-need_tools wg:wireguard-tools tcpdump:tcpdump
+need_guest
 
 # The guest writes the command's exit code here.
 shared=$(mktemp -d)
@@ -41,7 +39,7 @@ chmod +x "$shared/init"
 # guest switches between processes here, which is quickest on one core and with priority over other work.
 setpriv --pdeathsig TERM setsid taskset --cpu-list $((RANDOM % $(nproc))) nice -n -10 \
   sh -c '[ ! -e /proc/self/autogroup ] || echo -10 >/proc/self/autogroup; exec "$@"' sh \
-  "$kernel/linux" mem=3G rootfstype=hostfs ro init="$shared/init" uml_dir="$shared" con=null con0=null,fd:1 \
+  "$guest_kernel/linux" mem=3G rootfstype=hostfs ro init="$shared/init" uml_dir="$shared" con=null con0=null,fd:1 \
   </dev/null >"$shared/console" 2>&1 &
 tail --follow --lines +1 --sleep-interval 0.2 --pid $! "$shared/output"
 [ -s "$shared/code" ] || { tail --lines 40 "$shared/console" >&2; fail "The guest ended before its command did."; }

@@ -1,0 +1,97 @@
+/** The table of the long run agrees with the test files, with vitest.config.ts and with deploy/prepare.sh. */
+import { execFile } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
+import { join, relative } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+import { describe, expect, test } from 'vitest';
+import { filesOf, type Piece, pathOf, type TestName, testFiles } from '../long/piece.ts';
+import { PIECES } from '../long/pieces.ts';
+
+const root = fileURLToPath(new URL('../../', import.meta.url));
+const files = testFiles(root);
+
+function filesNamed(name: TestName): readonly string[] {
+  return files.filter((file) => file.startsWith(pathOf(name)));
+}
+
+const longOnly = PIECES.flatMap((piece) => Object.keys(piece.longOnly ?? {})).flatMap(filesNamed);
+const regular = files.filter((file) => !longOnly.includes(file));
+
+/** The files that Vitest finds with these variables. */
+async function listedByVitest(variables: Readonly<Record<string, string>>): Promise<readonly string[]> {
+  const words = ['node_modules/vitest/vitest.mjs', 'list', '--filesOnly', '--json'];
+  const env = { PATH: process.env['PATH'], ...variables };
+  const { stdout } = await promisify(execFile)(process.execPath, words, { cwd: root, env });
+  const listed: readonly { readonly file: string }[] = JSON.parse(stdout);
+  return [...new Set(listed.map(({ file }) => relative(root, file)))].sort();
+}
+
+describe('the files of a piece', () => {
+  const rest: Piece = { name: 'rest', description: '', files: ['a/'] };
+  const nested: Piece = { name: 'nested', description: '', files: ['a/b/'] };
+  const named: Piece = { name: 'named', description: '', longOnly: { 'a/b/port': [] } };
+  const again: Piece = { name: 'again', description: '', repeats: ['a/one'] };
+  const samples = ['a/one', 'a/b/port', 'a/b/ports', 'ab/other'].map(pathOf);
+
+  test.each([
+    ['exclude those that another piece names, but not those that it repeats', rest, ['a/one']],
+    ['include a file whose name only begins like that of another piece', nested, ['a/b/ports']],
+    ['include its long-only files', named, ['a/b/port']],
+    ['include those that it repeats', again, ['a/one']],
+  ])('%s', (_, piece, expected) => {
+    expect(filesOf(piece, [rest, nested, named, again], samples)).toEqual(expected.map(pathOf));
+  });
+});
+
+test('the regular suite has every file that is not marked as long-only, and no other', async () => {
+  expect(await listedByVitest({})).toEqual(regular);
+});
+
+test('every test file is in a project of the long run', async () => {
+  expect(await listedByVitest({ TSFLANNEL_TEST_LONG: '1', TSFLANNEL_TEST_GUEST: '1' })).toEqual(files);
+});
+
+test('every test file is in a piece, so that no long-only file or step is left out', () => {
+  const inPieces = new Set(PIECES.flatMap((piece) => filesOf(piece, PIECES, files)));
+  expect(files.filter((file) => !inPieces.has(file))).toEqual([]);
+});
+
+test('every piece has its own name and at least one file, without which Vitest would run all', () => {
+  const names = PIECES.map(({ name }) => name);
+  expect(names).toEqual([...new Set(names)]);
+  expect(PIECES.filter((piece) => filesOf(piece, PIECES, files).length === 0)).toEqual([]);
+});
+
+test('no path of a test file contains another, which Vitest would select with it', () => {
+  expect(files.filter((file) => files.some((other) => other !== file && file.includes(other)))).toEqual([]);
+});
+
+test('every file, folder and wrapper in the table exists', () => {
+  const names = PIECES.flatMap((piece) => [
+    ...(piece.files ?? []),
+    ...(piece.repeats ?? []),
+    ...Object.keys(piece.longOnly ?? {}),
+  ]);
+  expect(names.filter((name) => filesNamed(name).length === 0)).toEqual([]);
+  const wrappers = PIECES.flatMap(({ wrapper }) => wrapper ?? []);
+  expect(wrappers.filter((wrapper) => !existsSync(join(root, wrapper)))).toEqual([]);
+});
+
+test('every test that stands for a long-only file is in the regular suite', () => {
+  const names = PIECES.flatMap((piece) => Object.values(piece.longOnly ?? {}).flat());
+  expect(names.filter((name) => !filesNamed(name).some((file) => regular.includes(file)))).toEqual([]);
+});
+
+test('long-only steps are listed with the piece that runs their file', () => {
+  const misplaced = PIECES.flatMap((piece) =>
+    Object.keys(piece.longSteps ?? {}).filter((name) => !filesOf(piece, PIECES, files).includes(pathOf(name))),
+  );
+  expect(misplaced).toEqual([]);
+});
+
+test('every need is a function of deploy/prepare.sh', () => {
+  const script = readFileSync(join(root, 'deploy/prepare.sh'), 'utf8');
+  const needs = PIECES.flatMap((piece) => piece.needs ?? []);
+  expect(needs.filter((need) => !script.includes(`\n${need}() {`))).toEqual([]);
+});
