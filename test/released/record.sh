@@ -1,5 +1,5 @@
 #!/bin/sh
-# `npm run released`: records the checked-out commit as a release, in releases/COMMIT: its program, and what the tests
+# `npm run released`: records the checked-out commit as a release, in releases/VERSION: its program, and what the tests
 # of this folder find in it. The tests of test/released and test/upgrade then cover that release too. Needs root.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -7,9 +7,11 @@ if ! git diff --quiet HEAD -- src raft deploy package.json; then
   echo 'The program has uncommitted changes. Commit them first.' >&2
   exit 1
 fi
-release=$(git rev-parse --short=7 HEAD)
-if ! grep -q "'$release'" test/released/releases.ts; then
-  echo "Add $release to RELEASES in test/released/releases.ts, and run this again before you commit." >&2
+release=$(node -p 'require("./package.json").version')
+# With the commit in the entry, a later commit of the same version cannot overwrite a baseline by mistake.
+entry="'$release': '$(git rev-parse --short=7 HEAD)'"
+if ! grep -qF "$entry" test/released/releases.ts; then
+  echo "Add $entry to RECORDED_COMMITS in test/released/releases.ts, and run this again before you commit." >&2
   exit 1
 fi
 folder=test/released/releases/$release

@@ -1,30 +1,35 @@
-/** The releases that this build must stay compatible with. Each has a folder in `releases/`, named after its commit. */
+/** The releases that this build must stay compatible with. Each has a folder in `releases/`, named after its version. */
 import { fileURLToPath } from 'node:url';
 
 const DIRECTORY = fileURLToPath(new URL('releases/', import.meta.url));
 
-/** The only release of feature level 5: it has neither container names nor encryption. */
-export const FIRST_RELEASE = '08b84b3';
-/** 0.1.0, the only release of feature level 6. */
-export const LEVEL_6_RELEASE = '7afa099';
-/** 0.2.0, the first release of feature level 7: it has named networks. */
-export const LEVEL_7_RELEASE = '6bb5e76';
-/** 0.3.0, the only release of feature level 8: it has services. */
-export const LEVEL_8_RELEASE = '77e1247';
-/** 0.4.0, the only release of feature level 9: it has restricted networks and drains. */
-export const LEVEL_9_RELEASE = 'f979119';
-/** 0.5.0, the first release of feature level 10: it has forwarded ports and confined projects. */
-export const LEVEL_10_RELEASE = 'b645ce8';
+/** The commit from which each baseline was recorded, oldest first. Two builds have the version 0.1.0. */
+const RECORDED_COMMITS = {
+  '0.1.0-level-5': '08b84b3',
+  '0.1.0-level-6': '7afa099',
+  '0.2.0': '6bb5e76',
+  '0.3.0': '77e1247', // released as 754c115
+  '0.4.0': 'f979119', // released as 0c77887
+  '0.5.0': 'b645ce8', // released as 93e6d85
+};
+
+type Release = keyof typeof RECORDED_COMMITS;
 
 /** Oldest first. */
-export const RELEASES: readonly string[] = [
-  FIRST_RELEASE,
-  LEVEL_6_RELEASE,
-  LEVEL_7_RELEASE,
-  LEVEL_8_RELEASE,
-  LEVEL_9_RELEASE,
-  LEVEL_10_RELEASE,
-];
+export const RELEASES: readonly string[] = Object.keys(RECORDED_COMMITS);
+
+/** The only release of feature level 5: it has neither container names nor encryption. */
+export const FIRST_RELEASE: Release = '0.1.0-level-5';
+/** The only release of feature level 6. */
+export const LEVEL_6_RELEASE: Release = '0.1.0-level-6';
+/** The first release of feature level 7: it has named networks. */
+export const LEVEL_7_RELEASE: Release = '0.2.0';
+/** The only release of feature level 8: it has services. */
+export const LEVEL_8_RELEASE: Release = '0.3.0';
+/** The only release of feature level 9: it has restricted networks and drains. */
+export const LEVEL_9_RELEASE: Release = '0.4.0';
+/** The first release of feature level 10: it has forwarded ports and confined projects. */
+export const LEVEL_10_RELEASE: Release = '0.5.0';
 
 export function releasePath(release: string, file: string): string {
   return `${DIRECTORY}${release}/${file}`;

@@ -10,6 +10,7 @@ import { Home } from '../lab/home.ts';
 import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
+import { LEVEL_6_RELEASE } from '../released/releases.ts';
 
 /** Creates the internet, and returns functions that add a host with the public address 10.99.0.`number`. */
 async function internet(lab: Lab) {
@@ -119,7 +120,7 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
         behindNat('c', 13),
         behindNat('d', 14),
       ]);
-      await using released = await unpackReleasedBuild('7afa099');
+      await using released = await unpackReleasedBuild(LEVEL_6_RELEASE);
       for (const agent of [a, c, d]) agent.executable = released.executable;
       ({ token } = await a.init(['--peers', '10.99.0.11,10.99.0.13,10.99.0.14']));
       await Promise.all([c, d].map((agent) => agent.join(token, [a.host.address])));

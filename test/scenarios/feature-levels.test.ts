@@ -6,11 +6,12 @@ import { passes, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
+import { LEVEL_6_RELEASE, LEVEL_7_RELEASE } from '../released/releases.ts';
 import { exchange } from '../upgrade/rolling.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
-const level6 = await unpackReleasedBuild('7afa099');
+const level6 = await unpackReleasedBuild(LEVEL_6_RELEASE);
 afterAll(() => level6[Symbol.asyncDispose]());
 
 const create = (agent: Agent): Promise<object> =>
@@ -86,7 +87,7 @@ describe('the first named network of a cluster with one voter', () => {
 
 if (LONG)
   describe('a host that was switched off before the other voters joined', async () => {
-    const level7 = await unpackReleasedBuild('6bb5e76');
+    const level7 = await unpackReleasedBuild(LEVEL_7_RELEASE);
     afterAll(() => level7[Symbol.asyncDispose]());
     let a: Agent;
     let b: Agent;

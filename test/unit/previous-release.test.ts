@@ -7,6 +7,11 @@ test('every recorded release is listed', () => {
   expect(RELEASES.toSorted()).toEqual(readdirSync(new URL('../released/releases', import.meta.url)).sort());
 });
 
+test.each(RELEASES)('the baseline %s is named after the version of its build', (release) => {
+  const { version } = JSON.parse(releasedFile(release, 'package.json'));
+  expect(release.replace(/-level-\d+$/, '')).toBe(version);
+});
+
 test('the regular suite upgrades from the newest release only once the program has changed', () => {
   const [before = '', newest = ''] = RELEASES.slice(-2);
   const program = releasedFile(newest, PROGRAM);
