@@ -6,7 +6,13 @@ const VITEST = ['node_modules/.bin/vitest', 'run'];
 /** The summary reporter fails a run with a skipped test. */
 const REPORTERS = ['--reporter=default', '--reporter=./test/support/summary-reporter.ts'];
 
-function describe({ name, description, needs = [], longOnly = {}, longSteps = {} }: Piece): readonly string[] {
+function describe({
+  name,
+  description,
+  needs = [],
+  longOnly = {},
+  longSteps = {},
+}: Piece): readonly string[] {
   const lines = [`${name}: ${description}`];
   if (needs.length > 0) lines.push(`  needs: ${needs.join(', ')}`);
   for (const [file, regular] of Object.entries(longOnly)) {
@@ -30,7 +36,8 @@ function command(piece: Piece): readonly string[] {
 function linesFor(query: string | undefined, name: string | undefined): readonly string[] {
   if (query === 'names') return PIECES.map((piece) => piece.name);
   const piece = PIECES.find((each) => each.name === name);
-  if (piece === undefined) throw new Error(`There is no piece "${name}". List them with: test/long.sh --list`);
+  if (piece === undefined)
+    throw new Error(`There is no piece "${name}". List them with: test/long.sh --list`);
   if (query === 'describe') return describe(piece);
   if (query === 'needs') return piece.needs ?? [];
   if (query === 'command') return command(piece);

@@ -100,7 +100,8 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'differential',
-    description: "Docker's socket and DNS against tsflannel's, with two versions of Compose, Traefik and docker-py",
+    description:
+      "Docker's socket and DNS against tsflannel's, with two versions of Compose, Traefik and docker-py",
     longOnly: { 'docker/differential': ['unit/services/discovery/'] },
     needs: ['need_lab', 'need_docker', 'need_docker_py', 'need_traefik', 'need_current_compose'],
   },
@@ -118,19 +119,22 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'restarts',
-    description: 'nginx through 20 restarts and 20 kills of the agent, and a downgrade; needs an idle machine',
+    description:
+      'nginx through 20 restarts and 20 kills of the agent, and a downgrade; needs an idle machine',
     longOnly: { 'docker/restarts': ['docker/service'] },
     needs: ['need_lab', 'need_docker'],
   },
   {
     name: 'ports',
-    description: 'forwarded ports to sshd and nginx, with ufw and firewalld; redeploys and reboots under load',
+    description:
+      'forwarded ports to sshd and nginx, with ufw and firewalld; redeploys and reboots under load',
     longOnly: { 'docker/ports': ['scenarios/ports'], 'docker/ports-firewalls': ['scenarios/ports'] },
     needs: ['need_lab', 'need_docker', 'need_debian_ssh', 'need_ufw', 'need_firewalld'],
   },
   {
     name: 'restricted',
-    description: '150 random policies instead of 8, Docker 20.10, Podman, confined projects, starts and reboots',
+    description:
+      '150 random policies instead of 8, Docker 20.10, Podman, confined projects, starts and reboots',
     files: ['docker/restricted', 'lab/firewall/policy'],
     longOnly: {
       'docker/restricted-boot': ['docker/restricted'],
@@ -194,7 +198,11 @@ export const PIECES: readonly Piece[] = [
     name: 'first-contact',
     description: 'init and join when interrupted, concurrent or in the background',
     longOnly: {
-      'scenarios/first-contact': ['scenarios/unattended', 'scenarios/user-scenario', 'unit/agent/first-start'],
+      'scenarios/first-contact': [
+        'scenarios/unattended',
+        'scenarios/user-scenario',
+        'unit/agent/first-start',
+      ],
     },
     needs: ['need_lab'],
   },
@@ -230,7 +238,8 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'maintenance',
-    description: 'no request reaches the wrong application during 110 faults on hosts with systemd and Docker',
+    description:
+      'no request reaches the wrong application during 110 faults on hosts with systemd and Docker',
     longOnly: { 'maintenance/': ['sim/catalog'] },
     needs: ['need_lab', 'need_docker'],
   },

@@ -85,7 +85,9 @@ test('every test that stands for a long-only file is in the regular suite', () =
 
 test('long-only steps are listed with the piece that runs their file', () => {
   const misplaced = PIECES.flatMap((piece) =>
-    Object.keys(piece.longSteps ?? {}).filter((name) => !filesOf(piece, PIECES, files).includes(pathOf(name))),
+    Object.keys(piece.longSteps ?? {}).filter(
+      (name) => !filesOf(piece, PIECES, files).includes(pathOf(name)),
+    ),
   );
   expect(misplaced).toEqual([]);
 });
