@@ -147,14 +147,18 @@ test('collects the JSON output of commands that change the cluster', async () =>
   await does('a', 'snapshot inspect /root/state');
 });
 
-test("collects the names and fields of the agent's files", () => {
+test("collects the names and fields of the agent's files", async () => {
   const { directory } = machine('a').host;
   const read = (path: string): string => readFileSync(join(directory, path), 'utf8');
   const fieldsOf = (path: string): readonly string[] => Object.keys(JSON.parse(read(path))).sort();
-  today['/var/lib/tsflannel'] = readdirSync(join(directory, 'var-lib/tsflannel')).sort();
+  const list = (name: string, path: string): Promise<void> =>
+    settled(name, async () => {
+      today[name] = readdirSync(join(directory, path)).sort();
+    });
+  await list('/var/lib/tsflannel', 'var-lib/tsflannel');
   for (const name of ['identity.json', 'cluster.json', 'agent.json', 'dataplane.json'])
     today[name] = fieldsOf(`var-lib/tsflannel/${name}`);
-  today['/run/tsflannel'] = readdirSync(join(directory, 'run/tsflannel')).sort();
+  await list('/run/tsflannel', 'run/tsflannel');
   today['found.json'] = fieldsOf('run/tsflannel/found.json');
   const variables = read('run/flannel/subnet.env').trim().split('\n');
   today['/run/flannel/subnet.env'] = shapeOf(Object.fromEntries(variables.map((line) => line.split('='))));

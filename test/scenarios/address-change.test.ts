@@ -11,7 +11,7 @@ import {
   startVoters,
   unrouted,
 } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes, readOnce } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { orderedPairs, ping, reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -46,16 +46,15 @@ test('the cluster follows a host that changes its address on the same L2', async
   await move(hosts.c, '10.99.1.13', '10.99.1.23');
   await routesMove(subnet, '10.99.1.23', [hosts.a, hosts.b]);
   await reaches(box('a'), box('c').address);
-  expect(await ping(box('c'), box('b').address)).toMatchObject({ received: 1, ttl: 62 });
+  await becomes('a ping from c to b', () => ping(box('c'), box('b').address), { received: 1, ttl: 62 });
   expect(agent('c').subnet).toBe(subnet);
-  expect((await agent('c').status()).node.publicIp).toBe('10.99.1.23');
-  expect((await agent('c').status()).lease?.subnet).toBe(subnet);
+  await agent('c').shows({ node: { publicIp: '10.99.1.23' }, lease: { subnet } });
 });
 
 test('the cluster follows a leader that changes its address', async () => {
   const leader = await leaderOf(['a', 'b', 'c'].map(agent));
   const { host, subnet } = leader;
-  const { publicIp } = (await leader.status()).node;
+  const { publicIp } = (await readOnce(leader.status())).node;
   const others = [hosts.a, hosts.b, hosts.c].filter((other) => other !== host);
   await move(host, publicIp ?? '', '10.99.1.31');
   await routesMove(subnet, '10.99.1.31', others);
@@ -79,8 +78,8 @@ test('after all hosts change address at once, giving one host a new contact reun
   for (const one of agents) await one.ask('wait', { target: 'quorum' });
   for (const [from, to] of orderedPairs(['a', 'b', 'c'])) await reaches(box(from), box(to).address);
   expect(agents.map(({ subnet }) => subnet)).toEqual(subnets);
-  const addresses = (await agent('b').members()).map(({ publicIp }) => publicIp).sort();
-  expect(addresses).toEqual(['10.99.1.40', '10.99.1.41', '10.99.1.42']);
+  const addresses = async () => (await agent('b').members()).map(({ publicIp }) => publicIp).sort();
+  await becomes('the addresses of the members', addresses, ['10.99.1.40', '10.99.1.41', '10.99.1.42']);
 });
 
 test("when a host takes a powered-off member's address, that member's packets are not sent to it", async () => {
@@ -90,9 +89,10 @@ test("when a host takes a powered-off member's address, that member's packets ar
   await routesMove(agent('c').subnet, '10.99.1.41', [hosts.a]);
   await reaches(box('a'), box('c').address);
   await unrouted(hosts.a, agent('b').subnet);
-  expect((await agent('a').reports('peer-down')).text).toContain('last address now belongs to another host');
-  expect((await agent('a').members()).find(({ name }) => name === 'b')?.publicIp).toBeNull();
-  expect((await agent('a').status()).peers.find(({ name }) => name === 'b')?.publicIp).toBeNull();
+  await agent('a').reports('peer-down', 'last address now belongs to another host');
+  const member = async () => (await agent('a').members()).find(({ name }) => name === 'b');
+  await becomes('the member b', member, { publicIp: null });
+  await agent('a').showsPeer('b', { publicIp: null });
   await passes('the firewall follows the routes', async () =>
     expect(await hosts.a.run(['nft', 'list', 'set', 'ip', 'tsflannel', 'tsf-members'])).toContain(
       '{ 10.99.1.40, 10.99.1.41 }',

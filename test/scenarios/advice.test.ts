@@ -6,7 +6,7 @@
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { configFile } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { dropOnHost } from '../lab/packet-drops.ts';
@@ -80,7 +80,7 @@ test('join behind NAT ends with the port to forward and the command to encrypt',
 });
 
 test('config set names the hosts that it has disconnected, the cause, and the command that undoes it', async () => {
-  await until('the path is up', async () => (await vps.status()).peers[0]?.path === 'vxlan');
+  await vps.showsPeer('nas', { path: 'vxlan' });
   const { code, stdout } = await vps.cli(['config', 'set', 'Backend.Port=4789']);
   expect(code).toBe(0);
   expect(stdout).toContain('cannot reach each other between nas and vps');
@@ -93,22 +93,19 @@ test('config set names the hosts that it has disconnected, the cause, and the co
 test('an MTU black hole is named in place of a missing voter, and the printed command ends it', async () => {
   await dropOnHost(internet, 'forward', ['meta length > 1400']);
   await nas.restart();
-  const { text, fix } = await nas.reports('mtu-stall');
-  expect(text).toMatch(/longer than 1[34]\d\d bytes/);
-  await passes('the missing voter is explained', async () => {
-    const { problems } = await nas.status();
-    expect(problems.find(({ code }) => code === 'no-quorum')?.explainedBy).toBe('mtu-stall');
-  });
+  const { fix } = await nas.reports('mtu-stall', /longer than 1[34]\d\d bytes/);
+  await nas.reports('no-quorum', { explainedBy: 'mtu-stall' });
   await nas.host.run(commandIn(fix, 'ip link set'));
-  await until('nas has a leader', async () => (await nas.status()).raft.leader !== null);
+  await nas.shows({ raft: { leader: { name: 'vps' } } });
 });
 
 test('a learner sends a change to a voter only while that voter is reachable', async () => {
-  expect((await nas.refused(['token', 'create'])).fix).toBe('Run the command on vps.');
+  const refusal = () => nas.refused(['token', 'create']);
+  await becomes('the error on nas', refusal, { fix: 'Run the command on vps.' });
   await vps.stop();
-  await passes('nas knows that vps is gone', async () => {
-    const { exitCode, fix } = await nas.refused(['token', 'create']);
-    expect([exitCode, fix]).toEqual([6, expect.stringMatching(/No voter is reachable.* on vps .*recover/)]);
+  await becomes('the error on nas', refusal, {
+    exitCode: 6,
+    fix: /No voter is reachable.* on vps .*recover/,
   });
   await vps.agent();
   await vps.createToken();

@@ -15,7 +15,7 @@ import {
   startVoters,
   voters,
 } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, readOnce, until } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { KernelWatch, orderedPairs, ping, RunningPing, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -109,8 +109,10 @@ describe('agent failure', () => {
     await victim.agent();
     // The next test compares routes, so the agent must be through both changes, which it learns only now.
     const applied = async (one: Agent) => (await one.status()).raft.appliedIndex ?? 0;
-    const index = await applied(other);
+    const index = await readOnce(applied(other));
     await until('the agent has caught up', async () => (await applied(victim)) >= index);
+    await victim.ask('resync', {});
+    await directPaths([victim]);
   });
 
   test('a restarted agent applies the changes that it missed', async () => {
@@ -120,9 +122,7 @@ describe('agent failure', () => {
     const right = await victim.host.ip('route show proto 139');
     await victim.host.ip(`route delete ${agent('a').subnet} proto 139`);
     await victim.agent();
-    await passes('the routes are as before', async () =>
-      expect(await victim.host.ip('route show proto 139')).toBe(right),
-    );
+    await becomes('the routes', () => victim.host.ip('route show proto 139'), right);
   });
 
   test('a deleted route and VXLAN device are fully restored', async () => {

@@ -1,7 +1,7 @@
 /** The backend `alloc`: leases and subnet.env for another program's data plane, and no tsflannel state in the kernel. */
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { fourHosts, type Hosts, healthy } from '../lab/cluster.ts';
+import { fourHosts, type Hosts } from '../lab/cluster.ts';
 import type { Host } from '../lab/lab.ts';
 import { KernelWatch } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -31,9 +31,11 @@ test('with the alloc backend, two hosts get leases and subnet.env, and their ker
   await second.join(token, [a.address]);
   expect(await watch.stop()).toEqual([]);
   expect(await firewall(a)).toEqual(before);
-  await healthy([first]);
-  const { health, problems, lease, peers } = await first.status();
-  expect([health, problems, peers.length]).toEqual(['healthy', [], 1]);
-  expect(first.subnet).toBe(lease?.subnet);
+  await first.shows({
+    health: 'healthy',
+    problems: [],
+    lease: { subnet: first.subnet },
+    peers: [{ name: 'b' }],
+  });
   expect(second.subnet).not.toBe(first.subnet);
 });

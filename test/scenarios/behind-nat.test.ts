@@ -67,8 +67,8 @@ test('hosts join although they share a public address, or a local one', async ()
   await joined.until(() => joined.stdout.includes(ENCRYPT) || undefined, 'it advised encryption', 90_000);
   await leasedAt({ c: '192.0.2.10', d: '192.0.2.10', e: '192.0.2.20' });
   await reaches(a, c);
-  expect((await e.status()).node).toMatchObject({ publicIp: '192.0.2.20', behindNat: true });
-  expect((await a.cli(['members'])).stdout).toMatch(/ d +192\.0\.2\.10 \(NAT\)/);
+  await e.shows({ node: { publicIp: '192.0.2.20', behindNat: true } });
+  await a.prints(['members'], / d +192\.0\.2\.10 \(NAT\)/);
   await passes('a knows that e does not relay', async () => {
     const cache = await readLeaseCache(join(a.dataDir, LEASE_CACHE_FILE));
     const refusing = cache?.snapshot.peers.filter(({ attributes }) => attributes.noRelay);
@@ -79,7 +79,7 @@ test('hosts join although they share a public address, or a local one', async ()
 test('a clone is refused behind the same router, and in another home where it has the same local address', async () => {
   copy(c, clone);
   expect((await clone.refused(['agent'])).text).toContain('original host is running');
-  expect((await a.reports('copy-refused')).text).toContain('host c was started at 192.0.2.10');
+  await a.reports('copy-refused', 'host c was started at 192.0.2.10');
   await e.stop();
   copy(c, e);
   expect((await e.refused(['agent'])).text).toContain('original host is running');

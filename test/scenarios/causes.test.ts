@@ -11,7 +11,8 @@ import type { Conclusion } from '../../src/api/why.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { configFile, containers, healthy, type Named, routed } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
+import { containing, type Expected } from '../lab/expected.ts';
 import type { Container, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { dropOnHost, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
@@ -61,14 +62,14 @@ async function why(agent: Agent, target: string): Promise<Conclusion> {
   return answer.conclusion;
 }
 
-/** Waits until `why` on this host reaches a conclusion with this code about the other host's container. */
-function concludes(agent: Agent, code: string, port?: number): Promise<Conclusion> {
-  const ip = toIp(box(agent === a ? 'b' : 'a').address);
-  return eventually(`why on ${agent.host.name} says ${code}`, async () => {
-    const { conclusion } = await agent.ask('why', { ip, from: null, ...(port && { port }) });
-    expect(conclusion.code, conclusion.text).toBe(code);
-    return conclusion;
-  });
+/** Waits until `why` on this host reaches such a conclusion about the other host's container. */
+function concludes(agent: Agent, expected: Expected<Conclusion>, port?: number): Promise<Conclusion> {
+  const params = { ip: toIp(box(agent === a ? 'b' : 'a').address), from: null, ...(port && { port }) };
+  return becomes(
+    `why on ${agent.host.name}`,
+    async () => (await agent.ask('why', params)).conclusion,
+    expected,
+  );
 }
 
 /** Waits until `status` has one error, in the words of the conclusion. */
@@ -105,15 +106,16 @@ test('a join through a switch without jumbo frames names the MTU that works', as
 
 test('unencrypted traffic between public addresses gets one warning, which fails no command and can be accepted', async () => {
   await healthy([a, b]);
-  const { fix } = await a.reports('unencrypted-traffic');
+  await a.reports('unencrypted-traffic', { fix: 'AllowUnencrypted=true' });
   await b.reports('unencrypted-traffic');
-  const [all, doctor] = await Promise.all([a.cli(['status', '--all']), a.doctor()]);
-  expect([all.code, all.stdout.match(/public addresses/g)?.length]).toEqual([0, 1]);
-  expect(doctor).toMatchObject({ exit: 0, problems: ['D06 unencrypted-traffic'] });
-  expect(fix).toContain('AllowUnencrypted=true');
+  await passes('status and doctor warn once', async () => {
+    const [all, doctor] = await Promise.all([a.cli(['status', '--all']), a.doctor()]);
+    expect([all.code, all.stdout.match(/public addresses/g)?.length]).toEqual([0, 1]);
+    expect(doctor).toMatchObject({ exit: 0, problems: ['D06 unencrypted-traffic'] });
+  });
   const { config } = (await a.ask('configGet', {})).data;
   await a.json(['config', 'set', configFile(a.host, { ...config, AllowUnencrypted: true })]);
-  await until('the warning is gone', async () => !(await b.problemCodes()).includes('unencrypted-traffic'));
+  await b.reportsNo('unencrypted-traffic');
 });
 
 test('why takes container and host names, and tells an open, a closed and a filtered port apart', async () => {
@@ -121,21 +123,20 @@ test('why takes container and host names, and tells an open, a closed and a filt
   engine.containers = [{ Id: 'id', Names: ['/db'], networks: ['n'], address: box('b').address }];
   engine.emit({ Type: 'container', Action: 'start' });
   await until('a knows db', async () => (await a.ask('names', { name: 'db' })).length > 0);
-  expect(await why(a, 'b')).toMatchObject({ code: 'works', text: expect.stringContaining(b.tunnelAddress) });
-  await concludes(a, 'port-closed', 5432);
+  await becomes('why b', () => why(a, 'b'), { code: 'works', text: containing(b.tunnelAddress) });
+  await concludes(a, { code: 'port-closed' }, 5432);
   await listenTcp(box('b'), 5432);
-  expect(await why(a, 'db:5432')).toMatchObject({
-    code: 'works',
-    text: expect.stringContaining('port 5432'),
-  });
+  await becomes('why db:5432', () => why(a, 'db:5432'), { code: 'works', text: /port 5432/ });
 
   // A rejected connection looks like a closed port to the client.
   await sh(
     b.host,
     `nft 'table ip db { chain c { type filter hook forward priority 5; tcp dport 5000-6000 reject with tcp reset; }; }'`,
   );
-  expect((await concludes(a, 'firewall-there', 5432)).text).toContain(
-    'blocks TCP port 5432: nft ip db: tcp dport 5000-6000',
+  await concludes(
+    a,
+    { code: 'firewall-there', text: /blocks TCP port 5432: nft ip db: tcp dport 5000-6000/ },
+    5432,
   );
   await sh(b.host, 'nft delete table ip db');
   expect(await connectTcp(box('a'), box('b').address, 5432)).toBe(box('a').address);
@@ -153,10 +154,10 @@ test('an INPUT policy that drops the tunnel is named alike by status, doctor and
     b.host,
     `${accepts.map((match) => `iptables -w -A INPUT ${match} -j ACCEPT`).join(';')}; iptables -w -P INPUT DROP`,
   );
-  const conclusion = await concludes(b, 'firewall-here');
-  expect(conclusion.text).toBe(
-    'A firewall rule on b drops incoming VXLAN packets (UDP port 8472): iptables -t filter -P INPUT DROP',
-  );
+  const conclusion = await concludes(b, {
+    code: 'firewall-here',
+    text: 'A firewall rule on b drops incoming VXLAN packets (UDP port 8472): iptables -t filter -P INPUT DROP',
+  });
   await Promise.all([statusAgrees(a, conclusion), statusAgrees(b, conclusion)]);
   await passes('doctor and why NAME agree', async () => {
     const [byName, { results }] = await Promise.all([why(a, 'db'), b.doctor()]);
@@ -176,8 +177,10 @@ test('a tunnel port that the network blocks in one direction is not reported as 
     'forward',
     TUNNEL_FRAMES.map((match) => `ip daddr ${a.host.address} ${match}`),
   );
-  const conclusion = await concludes(a, 'network-drops');
-  expect(conclusion.fix).toContain('Open UDP port 8472 in both directions');
+  const conclusion = await concludes(a, {
+    code: 'network-drops',
+    fix: /Open UDP port 8472 in both directions/,
+  });
   await statusAgrees(a, conclusion);
   await open();
   await trafficReturns();
@@ -185,12 +188,14 @@ test('a tunnel port that the network blocks in one direction is not reported as 
 
 test("a learner's stopped agent is a problem of status --all, and why NAME says that it needs an agent", async () => {
   await b.stop();
-  const [all, error] = await Promise.all([a.cli(['status', '--all']), b.refused(['why', 'db'])]);
-  expect(all.code).toBe(3);
-  expect(all.stdout.replace(/\s+/g, ' ')).toMatch(
-    /agent on b is not responding.*containers are reachable.*Start the agent on b/,
-  );
-  expect(error.exitCode).toBe(5);
+  await passes('status --all names the agent', async () => {
+    const all = await a.cli(['status', '--all']);
+    expect(all.code).toBe(3);
+    expect(all.stdout.replace(/\s+/g, ' ')).toMatch(
+      /agent on b is not responding.*containers are reachable.*Start the agent on b/,
+    );
+  });
+  expect((await b.refused(['why', 'db'])).exitCode).toBe(5);
   await b.agent();
   await until('the cluster is healthy', async () => (await a.cli(['status', '--all'])).code === 0);
 });
@@ -204,13 +209,17 @@ test('a host whose router translates its address is told the address to announce
     `chain hide { type filter hook prerouting priority -300; ip daddr ${b.host.address} drop; }`,
   ];
   await router.run(['nft', `table ip home { ${chains.join('; ')}; }`]);
-  const conclusion = await concludes(b, 'wrong-address');
-  expect(conclusion.text).toContain('Host b announces the address 198.51.100.10, but is seen at 192.0.2.77');
+  const conclusion = await concludes(b, {
+    code: 'wrong-address',
+    text: containing('Host b announces the address 198.51.100.10, but is seen at 192.0.2.77'),
+  });
   await statusAgrees(a, conclusion);
   await b.restart(quoted(conclusion.fix).split(' '));
 
-  const { fix } = await concludes(a, 'network-drops');
-  expect(quoted(fix)).toBe('tsflannel config set Encryption=wireguard');
+  const { fix } = await concludes(a, {
+    code: 'network-drops',
+    fix: /^[^"]*"tsflannel config set Encryption=wireguard"/,
+  });
   const [, port, from, to] = /forward UDP port (\d+) from (\S+) to (\S+)\./.exec(fix) ?? [];
   await sh(router, `nft add rule ip home in ip daddr ${from} udp dport ${port} dnat to ${to}`);
   await trafficReturns();
@@ -222,8 +231,7 @@ test('a public address mixed with a private one is named, with the --iface to us
   await dropOnHost(router, 'forward', ['ip saddr 10.0.0.0/24']);
   await b.agent(['--iface', '10.0.0.2', '--public-ip', '10.0.0.2']);
   // Which host is asked to change depends on which of them has connected to the other.
-  const { fix } = await concludes(b, 'wrong-address');
-  expect(quoted(fix)).toMatch(/^--iface /);
+  const { fix } = await concludes(b, { code: 'wrong-address', fix: /^[^"]*"--iface / });
   await (fix.startsWith('Restart the agent on a ') ? a : b).restart(quoted(fix).split(' '));
   await trafficReturns();
 });

@@ -24,7 +24,7 @@ import {
   routed,
   startVoters,
 } from '../lab/cluster.ts';
-import { eventually, until } from '../lab/eventually.ts';
+import { becomes, eventually, until } from '../lab/eventually.ts';
 import type { Host, Lab } from '../lab/lab.ts';
 import { startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -109,7 +109,10 @@ describe('after a voter is removed', () => {
       [hosts.a, hosts.d],
       [hosts.b, hosts.d],
     ] as const;
-    const before = await Promise.all(pairs.map(([one, other]) => connections(one, other)));
+    const before = await eventually('every pair has a session', async () => {
+      const found = await Promise.all(pairs.map(([one, other]) => connections(one, other)));
+      return found.every((sessions) => sessions.length > 0) ? found : undefined;
+    });
     const processes = staying.map(({ program }) => program.pid);
 
     await cluster.agent('a').json(['member', 'remove', 'c']);
@@ -124,10 +127,11 @@ describe('after a voter is removed', () => {
     expect(staying.map(({ program }) => [program.pid, program.running])).toEqual(
       processes.map((pid) => [pid, true]),
     );
-    for (const agent of staying) {
-      const { nodeCert, caCert: ca } = membership(agent);
-      expect(new X509Certificate(nodeCert).verify(new X509Certificate(ca).publicKey)).toBe(true);
-    }
+    for (const agent of staying)
+      await until(`${agent.host.name} has a certificate from the new CA`, () => {
+        const { nodeCert, caCert: ca } = membership(agent);
+        return new X509Certificate(nodeCert).verify(new X509Certificate(ca).publicKey);
+      });
   });
 
   test('its keys can impersonate the cluster to a token from before the removal, but not to a newer one', async () => {
@@ -197,6 +201,8 @@ describe('after a voter is removed', () => {
       'it has a new certificate',
       async () => Date.parse(new X509Certificate(membership(learner).nodeCert).validTo) > Date.now(),
     );
-    expect((await learner.doctor()).problems).not.toContain('D20 certificate-old');
+    await becomes('doctor', () => learner.doctor(), {
+      problems: expect.not.arrayContaining(['D20 certificate-old']),
+    });
   });
 });

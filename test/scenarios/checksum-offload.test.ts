@@ -7,7 +7,7 @@ import { describe, expect, test } from 'vitest';
 import { ipToBytes, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, routed } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes, readOnce, until } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -61,7 +61,7 @@ describe('two hosts with a tunnel between them', () => {
 
   test('broken checksum offload is detected and turned off', async () => {
     await b.reports('checksum-offload-broken');
-    expect(await offload(hosts.b)).toBe(false);
+    await becomes('the offload of b', () => offload(hosts.b), false);
     expect(await matched(hosts.a)).toBeGreaterThan(0);
     // The SYN that was lost before arrives now. Ping is not affected either way.
     expect(await ping(hosts.b, a.tunnelAddress)).toMatchObject({ received: 1 });
@@ -77,7 +77,8 @@ describe('two hosts with a tunnel between them', () => {
   test('offload stays on when a firewall drops the test SYN', async () => {
     await until('a has asked, with offload and without', async () => (await matched(hosts.b)) >= 3);
     await until('the offload of a is as it was', async () => await offload(hosts.a));
-    expect(await a.problemCodes()).not.toContain('checksum-offload-broken');
+    const { problems } = await readOnce(a.status());
+    expect(problems.map(({ code }) => code)).not.toContain('checksum-offload-broken');
   });
 
   test('offload is turned off again on a recreated device', async () => {

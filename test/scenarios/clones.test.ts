@@ -44,9 +44,7 @@ test('the clone of a running learner is refused, and both other hosts report it'
   copy(b);
   expect(await startClone()).toMatch(/original host is running.*down --purge/);
   for (const agent of [a, b])
-    expect((await agent.reports('copy-refused')).text).toContain(
-      `host b was started at ${clone.host.address}`,
-    );
+    await agent.reports('copy-refused', `host b was started at ${clone.host.address}`);
 });
 
 test('a rejected clone stays rejected while the original is switched off', async () => {
@@ -75,10 +73,7 @@ test('a clone is refused while only the agent of the original is stopped', async
 test('a copy of a host takes over once the original is switched off', async () => {
   await b.host.ip('link set eth0 down');
   await clone.agent();
-  await until(
-    'a knows the new address',
-    async () => (await a.status()).peers[0]?.publicIp === clone.host.address,
-  );
+  await a.showsPeer('b', { publicIp: clone.host.address });
   expect(clone.subnet).toBe(b.subnet);
   await until(
     'a reports no copy',
@@ -93,7 +88,7 @@ test('the only voter advertises its new address in invitations, even if no membe
     `address delete ${a.host.address}/24 dev eth0`,
     'address add 10.99.1.21/24 dev eth0',
   ]);
-  expect((await a.reports('address-unconfirmed')).fix).toContain('tsflannel member rm');
+  await a.reports('address-unconfirmed', { fix: 'tsflannel member rm' });
   expect(await a.json(['token', 'create'])).toMatchObject({
     joinCommand: expect.stringMatching(/ 10\.99\.1\.21$/),
   });

@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import type { LeasePeriodEntry, TokenEntry } from '../../src/api/answers.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, type Hosts, leaderOf, startCluster, startVoters } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { passes, readOnce, until } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 const HOUR_MS = 3_600_000;
@@ -23,12 +23,14 @@ function wasDown({ dataDir }: Agent, wallMs: number): void {
   writeFileSync(path, JSON.stringify({ ...file, boot, wallMs: file.wallMs - wallMs }));
 }
 
-/** Checks how long ago the first host got its subnet, according to this agent. */
-async function expectAge(agent: Agent, ageMs: number): Promise<void> {
-  const history = await agent.json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']);
-  const shownMs = Date.now() - Date.parse(history.at(-1)?.from ?? '');
-  expect(shownMs).toBeGreaterThan(ageMs);
-  expect(shownMs).toBeLessThan(ageMs + TOLERANCE_MS);
+/** Waits until this agent says that the first host got its subnet so long ago. The cluster time never goes back. */
+function expectAge(agent: Agent, ageMs: number): Promise<void> {
+  return passes('the age of the first lease', async () => {
+    const history = await agent.json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']);
+    const shownMs = Date.now() - Date.parse(history.at(-1)?.from ?? '');
+    expect(shownMs).toBeGreaterThan(ageMs);
+    expect(shownMs).toBeLessThan(ageMs + TOLERANCE_MS);
+  });
 }
 
 async function isListed(agent: Agent, token: string): Promise<boolean> {
@@ -108,7 +110,11 @@ describe('among three voters', () => {
     await until('all leases are renewed', async () =>
       (await leader.leases()).every(({ expiresAt }) => Date.parse(expiresAt ?? '') > Date.now()),
     );
-    expect((await leader.leases()).map(({ state }) => state)).toEqual(['active', 'active', 'active']);
+    expect((await readOnce(leader.leases())).map(({ state }) => state)).toEqual([
+      'active',
+      'active',
+      'active',
+    ]);
 
     // A host that reboots with a wrong clock does not move the time of a running cluster, not even as its leader.
     wasDown(c, 500 * HOUR_MS);

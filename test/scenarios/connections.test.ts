@@ -14,7 +14,7 @@ import {
   type Hosts,
   routed,
 } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { isBlocked, listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Container } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -105,8 +105,8 @@ describe('connections', () => {
   });
 
   test("tsflannel's own traffic and the probes of why are left out", async () => {
-    const { conclusion } = await a.ask('why', { ip: toIp(server.address), from: null, port: 8003 });
-    expect(conclusion.code).toBe('works');
+    const why = () => a.ask('why', { ip: toIp(server.address), from: null, port: 8003 });
+    await becomes('why', why, { conclusion: { code: 'works' } });
     await seenAs(hosts.a, server.address, 8004);
     await shows(a, [0, 8003, 8004], [`host a > container ${server.address} 8004 established 1`]);
     const { connections } = await look(a);
@@ -117,9 +117,11 @@ describe('connections', () => {
     await listen(hosts.c, [9000]);
     await seenAs(client, hosts.c.address, 9000);
     await shows(a, [9000], [`container ${client.address} > external ${hosts.c.address} 9000 established 1`]);
-    const { connections, restricted, hosts: seen } = await look(d);
+    const { connections } = await becomes('the view of d', () => look(d), {
+      restricted: true,
+      hosts: [{ state: 'ok' }, { state: 'ok' }],
+    });
     expect(connections.filter(({ port }) => port === 9000)).toEqual([]);
-    expect([restricted, ...seen.map(({ state }) => state)]).toEqual([true, 'ok', 'ok']);
   });
 });
 
@@ -128,13 +130,11 @@ describe('diagnoses of another host', () => {
     const { stdout } = await a.cli(['doctor', '--host', 'd', '--json']);
     const checks: readonly ReportedCheck[] = JSON.parse(stdout);
     expect(checks.find(({ code }) => code === 'D01')).toMatchObject({ state: 'ok', done: [] });
-    const { facts, conclusion } = await a.ask('hostWhy', {
-      node: 'd',
-      ip: toIp(client.address),
-      from: toIp(server.address),
-      port: 7003,
+    const params = { node: 'd', ip: toIp(client.address), from: toIp(server.address), port: 7003 };
+    await becomes('why on d', () => a.ask('hostWhy', params), {
+      facts: { host: 'd' },
+      conclusion: { code: 'port-closed' },
     });
-    expect([facts.host, conclusion.code]).toEqual(['d', 'port-closed']);
   });
 
   test('a learner may not', async () => {
@@ -167,15 +167,11 @@ test('a learner lists the containers on cluster networks without images, and kee
     (await on.ask('applications', { withConnections: false })).containers.map(
       ({ name, service, image, stale }) => `${name} ${service} ${image}${stale ? ' stale' : ''}`,
     );
-  await passes('the voter', async () =>
-    expect(await listed(a)).toEqual(['shop-web-1 web nginx', 'vault null vault']),
-  );
-  await passes('the learner', async () => expect(await listed(d)).toEqual(['shop-web-1 web null']));
+  await becomes('the list of the voter', () => listed(a), ['shop-web-1 web nginx', 'vault null vault']);
+  await becomes('the list of the learner', () => listed(d), ['shop-web-1 web null']);
   await a.kill();
-  await passes('a is unreachable', async () =>
-    expect(await listed(d)).toEqual(['shop-web-1 web null stale']),
-  );
-  expect((await look(d)).hosts[0]).toMatchObject({
+  await becomes('the list of the learner', () => listed(d), ['shop-web-1 web null stale']);
+  await becomes('host a in the view of d', async () => (await look(d)).hosts[0], {
     name: 'a',
     state: 'unreachable',
     lastSeen: expect.any(String),

@@ -14,7 +14,7 @@ import {
   startVoters,
   voters,
 } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes, readOnce, until } from '../lab/eventually.ts';
 import type { Container } from '../lab/lab.ts';
 import { orderedPairs, ping, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -64,7 +64,7 @@ describe('one of three voters', () => {
   async function comesBack(name: string, damage: (agent: Agent) => void): Promise<void> {
     const victim = agent(name);
     const { subnet } = victim;
-    const { node } = await victim.status();
+    const { node } = await readOnce(victim.status());
     const other = agents.find((one) => one !== victim)?.host.name ?? '';
     const traffic = await startTraffic(orderedPairs([box(name), box(other)]));
     await victim.kill();
@@ -77,11 +77,10 @@ describe('one of three voters', () => {
     });
     await voters(agents, 3);
     expect(await traffic.lost()).toBe(0);
-    expect([victim.subnet, (await victim.status()).node.id]).toEqual([subnet, node.id]);
-    expect((await victim.members()).find((member) => member.name === name)).toMatchObject({
-      id: node.id,
-      role: 'voter',
-    });
+    expect(victim.subnet).toBe(subnet);
+    await victim.shows({ node: { id: node.id } });
+    const member = async () => (await victim.members()).find((one) => one.name === name);
+    await becomes(`the member ${name}`, member, { id: node.id, role: 'voter' });
   }
 
   test('recovers from a corrupt database, and quarantines the damaged files', async () => {
@@ -116,7 +115,7 @@ describe('one of three voters', () => {
     expect(await program.exited).toBe(6);
     expect(program.stderr).toMatch(/rolled back or copied/);
     expect(await ping(box('b'), box('a').address)).toMatchObject({ received: 1 });
-    expect(await agent('a').memberNames()).toEqual(['a', 'b', 'c']);
+    expect(await readOnce(agent('a').memberNames())).toEqual(['a', 'b', 'c']);
   });
 });
 
@@ -139,7 +138,7 @@ describe('the only voter', () => {
     flipBytes(victim);
     await victim.agent();
     expect(victim.subnet).toBe(subnet);
-    expect(await victim.problemCodes()).toContain('database-damaged');
+    await victim.reports('database-damaged');
     const error = await victim.refused(['token', 'create']);
     expect(error).toMatchObject({ code: 'raft-not-running', exitCode: 1 });
     expect(error.fix).toMatch(/snapshot restore.*recover --force-new-cluster/);

@@ -3,6 +3,7 @@
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { type RunResult, run, tryRun } from '../lab/command.ts';
+import { becomes } from '../lab/eventually.ts';
 
 const script = fileURLToPath(new URL('../../dist/test/demo/demo.js', import.meta.url));
 
@@ -43,8 +44,10 @@ describe('the demo', () => {
       expect([code, stdout]).toEqual([0, expect.not.stringContaining('of a Docker engine')]);
       const [, enter = '', directory = ''] = /((\/\S+)\/enter) a tsflannel status/.exec(stdout) ?? [];
       try {
-        const status = await tryRun([enter, 'd', 'tsflannel', 'status', '--json']);
-        expect([status.code, JSON.parse(status.stdout)]).toMatchObject([0, { health: 'healthy' }]);
+        await becomes('the status of d', () => tryRun([enter, 'd', 'tsflannel', 'status', '--json']), {
+          code: 0,
+          stdout: /"health": ?"healthy"/,
+        });
       } finally {
         await run([`${directory}/remove`]);
       }

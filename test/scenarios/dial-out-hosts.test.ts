@@ -5,7 +5,7 @@
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { voters } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, passes, readOnce, until } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import type { Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -56,16 +56,11 @@ describe('a cluster with hosts behind two routers', () => {
   });
 
   test('hosts named by --peers do not vote if nobody can connect to them, and are told why', async () => {
-    const [{ pending }, { raft, problems }] = await Promise.all([
-      a.ask('memberRole', { node: 'c', role: 'voter' }),
-      eventually('both are reported', async () => {
-        const status = await d.status();
-        return status.raft.ineligible?.length === 2 ? status : undefined;
-      }),
-    ]);
+    const { pending } = await a.ask('memberRole', { node: 'c', role: 'voter' });
     expect(pending).toContain('until a can connect to it. Open TCP and UDP port 6473 of 10.99.0.13');
-    expect(raft).toMatchObject({ voters: 1, failureTolerance: 0 });
-    expect(problems.map(({ text }) => text)).toContain(
+    await d.shows({ raft: { voters: 1, failureTolerance: 0, ineligible: [{}, {}] } });
+    await d.reports(
+      'promotion-blocked',
       'Host d remains a learner because a cannot connect to it at 10.99.0.14 port 6473.',
     );
   });
@@ -74,9 +69,8 @@ describe('a cluster with hosts behind two routers', () => {
     await d.kill();
     await cloud.forward(6473, e.host);
     await Promise.all(['b', 'e'].map((node) => a.ask('memberRole', { node, role: 'voter' })));
-    await until('c knows three voters', async () => (await voterNames(c)).length === 3);
-    expect(await voterNames(c)).toEqual(['a', 'b', 'e']);
-    await until('one voter may fail', async () => (await c.status()).raft.failureTolerance === 1);
+    await becomes('the voters on c', () => voterNames(c), ['a', 'b', 'e']);
+    await c.shows({ raft: { failureTolerance: 1 } });
   });
 
   test('a host that dials out follows the next leader when the first is lost', async () => {
@@ -84,7 +78,7 @@ describe('a cluster with hosts behind two routers', () => {
     await until('c follows', async () =>
       (await c.members()).some(({ name, leader }) => leader && name !== 'a'),
     );
-    expect((await c.status()).raft.failureTolerance).toBe(0);
+    await c.shows({ raft: { failureTolerance: 0 } });
   });
 
   test('a host that was off finds the leader, although the only voter that it knows is gone', async () => {
@@ -93,12 +87,10 @@ describe('a cluster with hosts behind two routers', () => {
   });
 
   test('hosts behind different routers get the status of each other', async () => {
-    const id = (await c.members()).find(({ name }) => name === 'd')?.id ?? '';
-    const status = await eventually(
-      'd responds',
-      async () => (await c.ask('hostStatus', { id })).status ?? undefined,
-    );
-    expect(status.node.name).toBe('d');
+    const { id } = (await readOnce(d.status())).node;
+    await becomes('the status of d on c', () => c.ask('hostStatus', { id }), {
+      status: { node: { name: 'd' } },
+    });
   });
 
   test('a host that dials out can leave', async () => {
@@ -137,7 +129,7 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
         (await a.members()).some(({ name, leader }) => leader && name === 'a'),
       );
       await d.reports('voter-accepts-nobody');
-      expect((await a.status()).raft).toMatchObject({ voters: 3, failureTolerance: 0 });
+      await a.shows({ raft: { voters: 3, failureTolerance: 0 } });
     });
 
     test('a host that accepts connections replaces one of them', async () => {

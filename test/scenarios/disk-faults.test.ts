@@ -7,7 +7,7 @@ import { shownProblems } from '../../src/api/problems/explain.ts';
 import type { Agent } from '../lab/agent.ts';
 import { type Cluster, fourHosts, healthy, routed, startVoters } from '../lab/cluster.ts';
 import { Disk } from '../lab/disk.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes, readOnce } from '../lab/eventually.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
 import { LEVEL_8_RELEASE } from '../released/releases.ts';
@@ -36,10 +36,16 @@ describe('three voters, of which b has a faulty disk', () => {
       ]);
       expect(raft.failureTolerance).toBe(0);
     });
-    const own = await b.status();
-    expect(shownProblems(own.problems).map((problem) => problem.code)).toEqual([code]);
-    expect((await a.ask('hostStatus', { id: own.node.id })).status?.node.name).toBe('b');
-    expect((await b.ask('hostStatus', { id: (await a.status()).node.id })).status?.node.name).toBe('a');
+    await becomes('the problems of b', async () => shownProblems((await b.status()).problems), [{ code }]);
+    for (const [from, to] of [
+      [a, b],
+      [b, a],
+    ] as const) {
+      const { id, name } = (await readOnce(to.status())).node;
+      await becomes(`the status of ${name} on ${from.host.name}`, () => from.ask('hostStatus', { id }), {
+        status: { node: { name } },
+      });
+    }
     expect((await c.refused(['leave', '--yes'])).code).toBe('costs-the-quorum');
   }
 
@@ -65,8 +71,10 @@ describe('three voters, of which b has a faulty disk', () => {
     await disk.stall();
     await a.createToken();
     await isInTouchButCannotVote('writes to the disk hang', 'disk-stalled');
-    expect(await b.host.run(['curl', '-sf', '127.0.0.1:9473/metrics'])).toContain(
-      '\ntsflannel_disk_stalled 1',
+    await becomes(
+      'the metrics',
+      () => b.host.run(['curl', '-sf', '127.0.0.1:9473/metrics']),
+      /^tsflannel_disk_stalled 1/m,
     );
     await b.host.ip(`route del ${a.subnet}`);
     await b.host.run(['nft', 'flush ruleset']);
@@ -84,7 +92,7 @@ describe('three voters, of which b has a faulty disk', () => {
     await disk.fill();
     await passes('b fails to write', async () => {
       await a.createToken();
-      expect(await b.problemCodes()).toContain('disk-unwritable');
+      expect((await b.status()).problems.map(({ code }) => code)).toContain('disk-unwritable');
     });
     await isInTouchButCannotVote('the disk is full', 'disk-unwritable');
     await b.stop();
@@ -98,9 +106,7 @@ describe('three voters, of which b has a faulty disk', () => {
     c.executable = old.executable;
     await c.restart();
     await c.createToken();
-    const { raft, problems } = await c.status();
-    expect(raft.failureTolerance).toBe(0);
-    expect(problems.map(({ code }) => code)).toEqual(['voter-missing']);
+    await c.shows({ raft: { failureTolerance: 0 }, problems: [{ code: 'voter-missing' }] });
     expect((await c.refused(['leave', '--yes'])).code).toBe('costs-the-quorum');
     disk.free();
     await healthy(cluster.agents);

@@ -95,7 +95,7 @@ describe.each(Object.entries(LONG ? ALL : EVERYDAY))('with the tools of %s', (_,
       for (const family of ['ip', 'ip6']) await nft(`list table ${family} tsflannel`);
     });
     await pingsByName();
-    expect(await a.agent.problemCodes()).not.toContain('firewall-refused');
+    await a.agent.reportsNo('firewall-refused');
 
     await hosts.a.ip('link delete docker0');
     await a.agent.json(['down', '--yes']);

@@ -14,7 +14,7 @@ import {
 } from '../../src/cluster/state/leases/lease-cache.ts';
 import { Agent } from '../lab/agent.ts';
 import { areWell, directPaths, fourHosts, type Hosts, healthy, startVoters } from '../lab/cluster.ts';
-import { eventually, until } from '../lab/eventually.ts';
+import { eventually, passes, until } from '../lab/eventually.ts';
 import { dropOnHost, dropOnSwitch } from '../lab/packet-drops.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { configOf } from '../unit/cluster/state/samples.ts';
@@ -35,22 +35,25 @@ describe('doctor on three hosts', () => {
     [a, b] = [cluster.agent('a'), cluster.agent('b')];
   });
 
-  /** Waits until the doctor finds these problems and says `text`; resolves with the text of all findings. */
-  async function names(agent: Agent, wanted: readonly string[], text = ''): Promise<string> {
-    return await eventually(`${wanted.join(', ')} on ${agent.host.name}`, async () => {
+  /** Waits until the doctor finds these problems, and its findings have all these texts. */
+  function names(
+    agent: Agent,
+    wanted: readonly string[],
+    texts: readonly (string | RegExp)[] = [],
+  ): Promise<void> {
+    return passes(`doctor on ${agent.host.name}`, async () => {
       const { problems, results, exit } = await agent.doctor();
       const told = results.flatMap(({ findings }) => findings.map((finding) => finding.text)).join('\n');
-      if (!wanted.every((each) => problems.includes(each)) || !told.includes(text)) return undefined;
+      expect(problems).toEqual(expect.arrayContaining([...wanted]));
+      for (const text of texts) expect(told).toMatch(text);
       expect(exit).toBe(3);
-      return told;
     });
   }
 
   test('passes on every healthy host', async () => {
     await directPaths(agents);
     await areWell(agents);
-    const { stdout } = await a.cli(['doctor']);
-    expect(stdout).toMatch(/^\d+ ok\n/);
+    const stdout = await a.prints(['doctor'], /^\d+ ok\n/);
     expect(stdout).toContain('\nD15 Docker subnet skipped: Docker is not running on this host\n');
   });
 
@@ -73,21 +76,21 @@ describe('doctor on three hosts', () => {
       const { peers } = await a.status();
       return peers.every(({ direct, vxlan }) => direct?.state === 'dead' || vxlan?.state === 'dead');
     });
-    const told = await names(a, [
+    const problems = [
       'D01 foreign-route',
       'D04 foreign-drop',
       'D05 direct-dead',
       'D06 vxlan-dead',
       'D10 udp-blocked',
       'D11 tcp-blocked',
-    ]);
-    expect(told).toContain(`override 1 of tsflannel's 2 routes: ${b.subnet}.`);
-    expect(told).toContain('nft inet faults: ip daddr 10.5.0.0/16 drop');
-    expect(told).toContain('The direct path to b carries no container traffic');
-    expect(told).toContain('The tunnel to c carries no packets');
-    expect(told).toContain(
+    ];
+    await names(a, problems, [
+      `override 1 of tsflannel's 2 routes: ${b.subnet}.`,
+      'nft inet faults: ip daddr 10.5.0.0/16 drop',
+      'The direct path to b carries no container traffic',
+      'The tunnel to c carries no packets',
       'TCP port 6473 is blocked between this host and b (10.99.1.12), although that host is up.',
-    );
+    ]);
     await a.host.ip(`route delete ${b.subnet} via 10.99.1.1 proto static`);
     for (const heal of heals) await heal();
     await areWell([a]);
@@ -182,7 +185,7 @@ describe('doctor on three hosts', () => {
     await a.host.sysctl('net.ipv4.conf.all.rp_filter', 1);
     await a.host.sysctl('net.ipv4.conf.eth0.rp_filter', 0);
     await a.host.sysctl('net.ipv4.ip_forward', 0);
-    const told = await names(a, [
+    const drift = [
       'D01 route-missing',
       'D01 stale-route',
       'D03 device-missing',
@@ -194,8 +197,8 @@ describe('doctor on three hosts', () => {
       'D13 data-dir-open',
       'D16 subnet-file-missing',
       'D23 agent-not-running',
-    ]);
-    expect(told).toMatch(new RegExp(`routes are not in the kernel: .*${b.subnet}`));
+    ];
+    await names(a, drift, [new RegExp(`routes are not in the kernel: .*${b.subnet}`)]);
 
     const { results, problems } = await a.doctor(['--fix']);
     const done = results.flatMap((result) => result.done.map((sentence) => `${result.code} ${sentence}`));
@@ -235,9 +238,7 @@ describe('doctor on three hosts', () => {
       `link set flannel.1 alias tsflannel:${'0'.repeat(32)}`,
       'route add 10.5.9.0/24 via 10.99.2.1 proto 139 metric 6473',
     ]);
-    expect(await names(d, ['D17 left-behind'])).toContain(
-      'still has 1 route, device flannel.1 of an earlier membership',
-    );
+    await names(d, ['D17 left-behind'], ['still has 1 route, device flannel.1 of an earlier membership']);
     await d.host.configure(['link delete flannel.1', 'route delete 10.5.9.0/24 proto 139']);
     await areWell([d]);
   });
@@ -249,7 +250,7 @@ describe('doctor on three hosts', () => {
       await names(
         a,
         ['D11 host-unreached', 'D18 no-quorum', 'D22 peer-down'],
-        'Host b (10.99.1.12) is not responding',
+        ['Host b (10.99.1.12) is not responding'],
       );
       for (const name of ['b-eth0', 'c-eth0']) await hosts.near.ip(`link set ${name} up`);
       await healthy([a]);

@@ -16,7 +16,6 @@ import {
   routeHas,
   startCluster,
 } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
 import type { Container } from '../lab/lab.ts';
 import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
 import { orderedPairs, ping } from '../lab/probes.ts';
@@ -79,7 +78,7 @@ describe('two hosts on one L2', () => {
     const other = path === 'direct' ? 'vxlan' : 'direct';
     const peers = [{ path, [path]: { state: 'proven' }, [other]: { state: 'dead' } }];
     for (const [from, to] of orderedPairs([a, b])) {
-      await passes(`only ${path} is up`, async () => expect(await from.status()).toMatchObject({ peers }));
+      await from.shows({ peers });
       for (const subnet of to.subnets) {
         const tunnel = subnet.includes(':') ? 'flannel-v6.1' : 'flannel.1';
         await routeHas(from.host, subnet, `dev ${path === 'direct' ? 'eth0' : tunnel}`);
@@ -98,11 +97,11 @@ describe('two hosts on one L2', () => {
   ])('use the tunnel behind a source check if %s', async (_, onA, onB) => {
     await startWith(onA, onB, CONTAINER_FRAMES);
     await expectTrafficBy('vxlan');
-    expect((await a.cli(['why', 'b'])).stdout).toContain('Host b is reachable. Path: vxlan.');
+    await a.prints(['why', 'b'], 'Host b is reachable. Path: vxlan.');
   });
 
   test('show that pings are dropped, and list no probe as a connection', async () => {
-    expect((await a.cli(['paths'])).stdout).toContain('pings are dropped');
+    await a.prints(['paths'], 'pings are dropped');
     const { code, stdout } = await a.cli(['connections']);
     expect([code, stdout]).toEqual([0, expect.not.stringContaining('/udp')]);
   });
@@ -128,25 +127,19 @@ describe('two hosts on one L2', () => {
 
   test("find a path's MTU, and leave it when it fails", async () => {
     await startWith(SYSCTL, SYSCTL, ['ip saddr 10.5.0.0/16 ip length > 1400']);
-    await passes('the MTU is found', async () =>
-      expect(await a.status()).toMatchObject({ peers: [{ path: 'direct', mtu: 1400 }] }),
-    );
+    await a.shows({ peers: [{ path: 'direct', mtu: 1400 }] });
     await dropInNetwork(CONTAINER_FRAMES);
     await expectTrafficBy('vxlan');
   });
 
   test('blame the tunnel port if agent probes are lost too', async () => {
     await dropInNetwork([...CONTAINER_FRAMES, ...TUNNEL_FRAMES]);
-    await passes('why names the port', async () =>
-      expect((await a.cli(['why', 'b'])).stdout).toContain('Open UDP port 8472'),
-    );
+    await a.prints(['why', 'b'], 'Open UDP port 8472');
   });
 
   test('blame no port if a host lets no probe out', async () => {
     await startWith(OPEN, firewall('output', 'ip daddr 10.5.0.0/16 drop'), []);
-    await passes('why says what is unknown', async () =>
-      expect((await a.cli(['why', 'b'])).stdout).toContain('The pings that verify paths between a and b'),
-    );
+    await a.prints(['why', 'b'], 'The pings that verify paths between a and b');
     await routeHas(hosts.a, b.subnet, 'dev eth0');
   });
 });

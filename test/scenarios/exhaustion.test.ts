@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { type Cluster, fourHosts, type Hosts, routed, routeHas, startCluster } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { readOnce, until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { KernelWatch } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -42,7 +42,7 @@ describe('a network of four subnets, the first of which is never assigned', () =
     expect(error.fix).not.toBe('');
     expect(existsSync(late.subnetFile)).toBe(false);
     expect(await hosts.d.ip('route show proto 139')).toBe('');
-    expect(await cluster.agent('a').memberNames()).not.toContain('d');
+    expect(await readOnce(cluster.agent('a').memberNames())).not.toContain('d');
   });
 
   test('the cluster keeps working, and a released subnet goes to the next host', async () => {
@@ -65,14 +65,11 @@ describe('a network of four subnets, the first of which is never assigned', () =
     expect(heir.subnet).toBe(subnet);
     const watch = await KernelWatch.start(hosts.b);
     await displaced.agent();
-    await displaced.reports('displaced');
     const text = `docker0 on this host uses ${subnet}, which was reassigned to c while this host was offline.`;
-    expect((await displaced.status()).problems).toMatchObject([
-      { text, fix: expect.stringContaining('ip link delete docker0') },
-    ]);
+    await displaced.shows({ problems: [{ code: 'displaced', text, fix: /ip link delete docker0/ }] });
     expect(await watch.stop()).toEqual([]);
     await routeHas(hosts.a, subnet, `via ${hosts.c.address}`);
-    const leases = await a.leases();
+    const leases = await readOnce(a.leases());
     expect(leases.map(({ nodeName }) => nodeName).sort()).toEqual(['a', 'c', 'd']);
   });
 

@@ -20,7 +20,7 @@ import {
   routeHas,
 } from '../lab/cluster.ts';
 import { connectPair, Echo, type EchoOptions } from '../lab/echo.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, eventually, passes, readOnce, until } from '../lab/eventually.ts';
 import {
   addAdminTable,
   becomesFast,
@@ -116,7 +116,7 @@ describe('the fast path', () => {
   const fastPackets = async (): Promise<number> => (await a.status()).fastPath?.fastPackets ?? 0;
   /** Repeats `send` until the fast path carries some of its packets. */
   async function sendUntilFast(send: () => Promise<void>): Promise<void> {
-    const before = await fastPackets();
+    const before = await readOnce(fastPackets());
     await until('packets take the fast path', async () => {
       await send();
       return (await fastPackets()) > before + 20;
@@ -141,13 +141,17 @@ describe('the fast path', () => {
   );
 
   test('status and metrics count the packets of both paths', async () => {
-    const { fastPath, problems } = await a.status();
-    expect(problems.filter(({ code }) => /fast-path|firewall|foreign/.test(code))).toEqual([]);
-    expect(fastPath?.interfaces.toSorted()).toEqual(['eth0', 'flannel-v6.1', 'flannel.1', await veth()]);
-    expect(Math.min(fastPath?.fastPackets ?? 0, fastPath?.ordinaryPackets ?? 0)).toBeGreaterThan(10);
-    expect((await a.cli(['status'])).stdout).toMatch(/fast path +\d+% of \d+ packets/);
-    const metrics = await hosts.a.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:8099/metrics']);
-    expect(metrics).toContain(`tsflannel_fast_path_packets_total{path="fast"} ${fastPath?.fastPackets}\n`);
+    const interfaces = ['eth0', 'flannel-v6.1', 'flannel.1', await veth()];
+    // The last packets of the connections before may still be counted between the two reads.
+    await passes('status and metrics agree', async () => {
+      const { fastPath, problems } = await a.status();
+      expect(problems.filter(({ code }) => /fast-path|firewall|foreign/.test(code))).toEqual([]);
+      expect(fastPath?.interfaces.toSorted()).toEqual(interfaces);
+      expect(Math.min(fastPath?.fastPackets ?? 0, fastPath?.ordinaryPackets ?? 0)).toBeGreaterThan(10);
+      const metrics = await hosts.a.run(['curl', '-s', '--noproxy', '*', 'http://127.0.0.1:8099/metrics']);
+      expect(metrics).toContain(`tsflannel_fast_path_packets_total{path="fast"} ${fastPath?.fastPackets}\n`);
+    });
+    await a.prints(['status'], /fast path +\d+% of \d+ packets/);
   });
 
   test.each([
@@ -162,12 +166,12 @@ describe('the fast path', () => {
       const count = 100;
       using connections = new BusyConnections(box('a'), box(peer), to, count);
       const filteredBefore = await filteredSoFar(hosts.a);
-      const shownBefore = await ordinaryPackets();
+      const shownBefore = await readOnce(ordinaryPackets());
       const startMs = performance.now();
       connections.exchange(40);
       const renewals = Math.floor((performance.now() - startMs) / VERDICT_MS);
       const ordinary = (await filteredSoFar(hosts.a)) - filteredBefore;
-      const shown = (await ordinaryPackets()) - shownBefore;
+      const shown = (await readOnce(ordinaryPackets())) - shownBefore;
       expect(ordinary / count, 'of 80 packets on each connection').toBeLessThan(20 + 4 * renewals);
       expect(shown / ordinary).toBeCloseTo(1, 1);
     },
@@ -231,11 +235,11 @@ describe('the fast path', () => {
 
   test('a connection that has not passed the rules in one direction is not cached in the other', async () => {
     await using _ = await rule('late', `ip saddr ${box('b').address} drop`);
-    const before = await fastPackets();
+    const before = await readOnce(fastPackets());
     using echo = await toB({ protocol: 'udp' });
     for (let sent = 0; sent < 3 * ECHOES_TO_QUALIFY; sent += 9)
       await Promise.all(Array.from({ length: 9 }, () => echo.echoes(0)));
-    expect(await fastPackets()).toBe(before);
+    expect(await readOnce(fastPackets())).toBe(before);
   });
 
   test.each(
@@ -389,9 +393,7 @@ describe('the fast path', () => {
     const name = device === 'veth' ? await veth() : device;
     using echo = await fastToB();
     await tc(`qdisc add dev ${name} ${qdisc}`);
-    await passes(`${name} is skipped`, async () =>
-      expect((await a.status()).fastPath?.skipped).toEqual([{ name, reason: `has the qdisc ${kind}` }]),
-    );
+    await a.shows({ fastPath: { skipped: [{ name, reason: `has the qdisc ${kind}` }] } });
     expect(await staysOrdinary(hosts.a, echo)).toBe(true);
     await tc(`qdisc delete dev ${name} ${parent}`);
   });
@@ -484,10 +486,8 @@ describe('the fast path', () => {
 
   test('an agent without the fast path removes what a killed agent has left', async () => {
     await a.agent(['--fast-path=false']);
-    await passes('the filters are gone', async () =>
-      expect(await tc('filter show dev eth0 egress')).toBe(''),
-    );
-    expect(await suspended()).toEqual(['0', '0']);
+    await becomes('the filters', () => tc('filter show dev eth0 egress'), '');
+    await becomes('the sysctls', suspended, ['0', '0']);
     await finishAfterKill();
     await a.kill();
   });

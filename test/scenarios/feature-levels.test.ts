@@ -144,6 +144,6 @@ if (LONG)
       await hasSeen(a, b);
       await b.stop();
       await c.join(token, [a.host.address]);
-      expect((await c.status()).node).toMatchObject({ behindNat: true });
+      await c.shows({ node: { behindNat: true } });
     });
   });

@@ -7,7 +7,7 @@ import { Agent, type InitResult } from '../lab/agent.ts';
 import { fourHosts, type Hosts, routed } from '../lab/cluster.ts';
 import { hasEnded } from '../lab/command.ts';
 import { Echo } from '../lab/echo.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes, readOnce, until } from '../lab/eventually.ts';
 import { listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -43,8 +43,8 @@ describe('init and join', () => {
       await b.kill();
       await b.join(token, [hosts.a.address]);
       await routed([a, b]);
-      expect(await a.leases()).toHaveLength(2);
-      expect(await a.members()).toHaveLength(2);
+      expect(await readOnce(a.leases())).toHaveLength(2);
+      expect(await readOnce(a.members())).toHaveLength(2);
       expect((await b.cli(['leave', '--yes'])).code).toBe(0);
       rmSync(b.subnetFile, { force: true });
     }
@@ -77,6 +77,7 @@ describe('init and join', () => {
     await hosts.router.ip('address add 10.5.0.51/32 dev lo');
     using _ = await Echo.open(hosts.b, hosts.router, '10.5.0.51');
     await b.join(token, [hosts.a.address]);
+    await becomes('the output of join', () => b.program.stderr, /a connection with /);
     const named = new Set(b.program.stderr.match(/(?<=a connection with )[\d.]*\d/g));
     await hosts.router.ip('address delete 10.5.0.51/32 dev lo');
     for (const agent of [a, b]) await forget(agent);
@@ -93,13 +94,13 @@ describe('init and join', () => {
     expect(result.joinCommand).toContain(result.token);
     const pid = Number(readFileSync(join(a.runDir, 'agent.pid'), 'utf8'));
     expect(hasEnded(pid)).toBe(false);
-    expect((await a.cli(['status'])).code).toBe(0);
+    expect((await readOnce(a.cli(['status']))).code).toBe(0);
     expect(statSync(a.dataDir).mode & 0o777).toBe(0o700);
     expect(statSync(join(a.runDir, 'agent.sock')).mode & 0o777).toBe(0o600);
     expect(statSync(a.subnetFile).mode & 0o777).toBe(0o644);
     process.kill(pid, 'SIGTERM');
     await until('the agent has ended', () => hasEnded(pid));
-    expect((await a.cli(['status'])).code).toBe(5);
+    expect((await readOnce(a.cli(['status']))).code).toBe(5);
   });
 
   test('agent --detach restarts the agent, and status --wait lease works without an agent', async () => {

@@ -42,6 +42,6 @@ test('concurrent config set commands keep all their keys, and status explains a 
     Backend: { VNI: 2, Port: 4789 },
   });
 
-  expect(await a.status()).toMatchObject({ encryption: 'none' });
-  expect((await a.cli(['status'])).stdout).toMatch(/^traffic +not encrypted$[\s\S]*takes three hosts/m);
+  await a.shows({ encryption: 'none' });
+  await a.prints(['status'], /^traffic +not encrypted$[\s\S]*takes three hosts/m);
 });

@@ -2,7 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -50,10 +50,12 @@ describe("on a host where another program uses tsflannel's addresses and device 
   });
 
   test('the foreign route stays, and it is reported', async () => {
-    expect((await a.reports('foreign-route')).fix).not.toBe('');
-    expect((await a.cli(['status'])).code).toBe(3);
-    const routes = await a.json<readonly { dst: string; state: string }[]>(['routes']);
-    expect(routes.filter(({ dst }) => dst === SUBNET).map(({ state }) => state)).toContain('foreign');
+    await a.reports('foreign-route', { fix: /\S/ });
+    await becomes('status', () => a.cli(['status']), { code: 3 });
+    await a.prints(
+      ['routes'],
+      expect.arrayContaining([expect.objectContaining({ dst: SUBNET, state: 'foreign' })]),
+    );
     expect(await foreign()).toEqual(before);
   });
 
@@ -62,7 +64,8 @@ describe("on a host where another program uses tsflannel's addresses and device 
     await a.agent();
     expect(await foreign()).toEqual(before);
     await b.cli(['leave', '--yes']);
-    await until('the lease is gone', async () => (await a.leases()).length === 1);
+    await becomes('the leases', () => a.leases(), [{ nodeName: 'a' }]);
+    await a.ask('resync', {});
     expect(await foreign()).toEqual(before);
   });
 

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import { containers, directPaths, healthy, type Named, startCluster } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { passes, readOnce } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -28,19 +28,12 @@ useLab(async (lab) => {
   box = await containers(lab, cluster.agents);
 });
 
-/** Waits until the agent of b uses this interface, and resolves with the address that it announces. */
-const uses = (iface: string): Promise<string | null> =>
-  eventually(`b uses ${iface}`, async () => {
-    const { node } = await b.status();
-    return node.iface === iface ? node.publicIp : undefined;
-  });
-
 const talk = (): Promise<void> => reaches(box('a'), box('b').address);
 
 /** Waits until the agent has seen all changes so far: gives the link another MTU, and waits until the agent knows it. */
 async function seen(mtu: number): Promise<void> {
   await host.ip(`link set eth0 mtu ${mtu}`);
-  await until('the agent knows the MTU', async () => (await b.status()).lease?.mtu === mtu);
+  await b.shows({ lease: { mtu } });
 }
 
 test('VPN and source-based routing tables do not divert container traffic', async () => {
@@ -61,26 +54,25 @@ test("adding a second address, or re-adding the host's own, changes nothing", as
   await host.ip('address add 192.168.50.5/24 dev eth0');
   await host.ip('address add 10.99.1.100/32 dev eth0');
   await seen(1490);
-  expect((await b.status()).node.publicIp).toBe(OWN);
+  expect((await readOnce(b.status())).node.publicIp).toBe(OWN);
   await host.ip(`address delete ${OWN}/24 dev eth0`);
   await seen(1480);
-  expect((await b.status()).node.publicIp).not.toBe(OWN);
+  await b.shows({ node: { publicIp: expect.not.stringContaining(OWN) } });
   await host.configure([`address add ${OWN}/24 dev eth0`, 'route replace default via 10.99.1.1']);
   await seen(1470);
-  expect((await b.status()).node.publicIp).toBe(OWN);
+  await b.shows({ node: { publicIp: OWN } });
   // A start prefers the address of the stored lease. The MTU shows that the lease is the newest, not the first.
   await passes('the lease on disk is up to date', async () => {
     const { body } = JSON.parse(readFileSync(join(b.dataDir, 'dataplane.json'), 'utf8'));
     expect(body.snapshot.own.attributes).toMatchObject({ publicIp: OWN, linkMtu: 1470 });
   });
   await b.restart();
-  expect((await b.status()).node.publicIp).toBe(OWN);
+  expect((await readOnce(b.status())).node.publicIp).toBe(OWN);
   await talk();
 });
 
 test('a link-local address is used only during a DHCP outage', async () => {
-  const announces = (ip: string) =>
-    until(`b announces ${ip}`, async () => (await b.status()).node.publicIp === ip);
+  const announces = (publicIp: string) => b.shows({ node: { publicIp } });
   await host.configure(['address flush dev eth0', 'address add 169.254.7.7/16 dev eth0 scope link']);
   await announces('169.254.7.7');
   await host.ip('address add 10.99.1.44/24 dev eth0');
@@ -97,11 +89,10 @@ test('a link-local address is used only during a DHCP outage', async () => {
 test('a mistyped --iface is not stored when the start fails', async () => {
   await b.stop();
   b.start(['agent', '--iface', 'eht0']);
-  expect(await eventually('the agent waits for its interface', () => b.status())).toMatchObject({
-    ready: false,
-  });
+  await b.reports('no-interface', 'eht0');
+  await b.shows({ ready: false });
   await b.restart();
-  expect(await uses('eth0')).toBe(OWN);
+  await b.shows({ node: { iface: 'eth0', publicIp: OWN } });
 });
 
 test('an interface that has another name after a restart is found again', async () => {
@@ -113,7 +104,7 @@ test('an interface that has another name after a restart is found again', async 
     'route replace default via 10.99.1.1',
   ]);
   await b.agent();
-  expect(await uses('lan0')).toBe(OWN);
+  await b.shows({ node: { iface: 'lan0', publicIp: OWN } });
   await talk();
 });
 
@@ -126,7 +117,7 @@ test('the agent follows its interface when that is added to a bridge', async () 
     'link set br0 up',
     'route replace default via 10.99.1.1',
   ]);
-  expect(await uses('br0')).toBe('10.99.1.22');
+  await b.shows({ node: { iface: 'br0', publicIp: '10.99.1.22' } });
   await talk();
   await healthy([a]);
 });

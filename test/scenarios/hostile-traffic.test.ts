@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { Agent, repositoryRoot } from '../lab/agent.ts';
 import { type Cluster, fourHosts, healthy, startVoters } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { readOnce, until } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -102,7 +102,7 @@ describe('hostile traffic from a non-member on the L2', () => {
     for (const agent of cluster.agents) {
       const target = agent.host.address;
       await attack(program(`warm-up ${target}`, target, count));
-      const termsBefore = await terms();
+      const termsBefore = await readOnce(terms());
       const before = residentBytes(agent);
       await attack(program(`seed ${target}`, target, count));
       expect(agent.program.running).toBe(true);
@@ -110,21 +110,21 @@ describe('hostile traffic from a non-member on the L2', () => {
         `${agent.host.name} is small again`,
         () => residentBytes(agent) - before <= GROWTH_BYTES_MAX,
       );
-      expect(await terms()).toEqual(termsBefore);
+      expect(await readOnce(terms())).toEqual(termsBefore);
     }
   });
 
   test('during a flood of wrong tokens from ten addresses, a valid join succeeds and the leader stays', async () => {
     const a = cluster.agent('a');
     await a.ask('transferLeader', { node: 'a' });
-    const { term } = (await a.status()).raft;
+    const { term } = (await readOnce(a.status())).raft;
     await nonMember.configure(Array.from({ length: 10 }, (_, n) => `address add 10.99.1.7${n}/24 dev eth0`));
     const tokenId = cluster.token.split('.')[1] ?? '';
     const flood = nonMember.start([process.execPath, '-e', wrongSecrets(a.host.address, tokenId)]);
     await flood.line(/too-many/);
     const joiner = new Agent(late);
     await joiner.join(cluster.token, [a.host.address], ['--timeout', '60s']);
-    expect((await a.status()).raft).toMatchObject({ term, role: 'leader' });
+    expect((await readOnce(a.status())).raft).toMatchObject({ term, role: 'leader' });
     await flood.stop('SIGKILL');
     expect(a.program.stderr.match(/join-refused/g)?.length, 'lines in the log').toBeLessThan(30);
   });

@@ -19,7 +19,7 @@ import {
   unrouted,
   voters,
 } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes, until } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { connectTcp, listenTcp, ping, reaches, unreachedPairs } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -39,6 +39,9 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
     cluster = await startVoters([hosts.a, hosts.b, hosts.d], ['--config', config]);
     box = await containers(lab, cluster.agents);
     await directPaths(cluster.agents);
+    // Each family has probes of its own, and `status` describes a peer by its IPv4 path.
+    await routeHas(hosts.a, ipv6Subnet('b'), 'dev eth0');
+    await routeHas(hosts.b, ipv6Subnet('a'), 'dev eth0');
     externalHost = await lab.host('outsider', { l2: hosts.near, address: '2001:db8:1::66/64' });
   });
 
@@ -53,10 +56,12 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
     ]);
     expect(new Set(cluster.agents.map(({ host }) => ipv6Subnet(host.name))).size).toBe(3);
     await healthy(cluster.agents);
-    const { lease, peers, node } = await agent('a').status();
-    expect([lease?.subnet, lease?.ipv6Subnet]).toEqual(agent('a').subnets);
-    expect([node.publicIp, node.publicIpv6]).toEqual(['10.99.1.11', '2001:db8:1::11']);
-    expect(peers.map(({ ipv6Subnet: subnet }) => subnet).sort()).toEqual(['b', 'd'].map(ipv6Subnet).sort());
+    await agent('a').shows({
+      lease: { subnet: agent('a').subnet, ipv6Subnet: ipv6Subnet('a') },
+      node: { publicIp: '10.99.1.11', publicIpv6: '2001:db8:1::11' },
+      peers: [{}, {}],
+    });
+    for (const name of ['b', 'd']) await agent('a').showsPeer(name, { ipv6Subnet: ipv6Subnet(name) });
   });
 
   test('routes are direct on the L2, and lead through a device of their own to the host behind the router', async () => {
@@ -96,7 +101,7 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
 
   test("after a link flap, tsflannel's state is restored, and missing host configuration is reported", async () => {
     await hosts.b.configure(['link set eth0 down', 'link set eth0 up']);
-    expect((await agent('b').reports('no-address')).text).toContain('eth0 has no IPv6 address');
+    await agent('b').reports('no-address', 'eth0 has no IPv6 address');
     expect(await hosts.b.ip('address show dev flannel-v6.1'), 'stays').toContain(
       ipv6Subnet('b').replace('/64', '/128'),
     );
@@ -171,8 +176,11 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
     test('become a cluster of voters over IPv6', async () => {
       await voters(cluster.agents, 3);
       expect(cluster.joinCommand).toMatch(/ 2001:db8:1::11$/);
-      const members = await cluster.agent('b').members();
-      expect(members.map(({ publicIp }) => publicIp)).toEqual([null, null, null]);
+      await becomes(
+        'the members on b',
+        () => cluster.agent('b').members(),
+        Array(3).fill({ publicIp: null }),
+      );
     });
 
     test('give their containers subnets and reach all of them, directly and through the tunnel', async () => {

@@ -14,7 +14,7 @@ import {
   startVoters,
   unrouted,
 } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { readOnce } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -78,8 +78,8 @@ describe('leave and down', () => {
     expect(await kernelOf(hosts.d)).toEqual(untouched);
     const a = cluster.agent('a');
     await unrouted(hosts.a, subnet);
-    expect(await a.memberNames()).not.toContain('d');
-    expect((await a.leases()).map((lease) => lease.subnet)).not.toContain(subnet);
+    await a.hasMembers(['a', 'b', 'c']);
+    expect((await readOnce(a.leases())).map((lease) => lease.subnet)).not.toContain(subnet);
   });
 
   test('a host that has left can join again', async () => {
@@ -137,7 +137,7 @@ describe('leave and down', () => {
 
   test('leave exits 4 without a quorum', async () => {
     await cluster.agent('a').kill();
-    await until('b has no quorum', async () => (await cluster.agent('b').status()).health === 'no-quorum');
+    await cluster.agent('b').shows({ health: 'no-quorum' });
     const error = await cluster.agent('b').refused(['leave', '--yes', '--timeout', '2s']);
     expect(error).toMatchObject({ exitCode: 4 });
     await cluster.agent('c').agent();

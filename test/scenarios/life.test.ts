@@ -15,7 +15,6 @@ import {
   directPaths,
   fourHosts,
   type Hosts,
-  healthy,
   type Named,
   routed,
   routeHas,
@@ -23,7 +22,7 @@ import {
   unrouted,
 } from '../lab/cluster.ts';
 import type { RunOptions } from '../lab/command.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, readOnce, until } from '../lab/eventually.ts';
 import type { Container } from '../lab/lab.ts';
 import { orderedPairs, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -66,6 +65,15 @@ function clock(shiftMs: number): RunOptions {
 const YEAR_MS = 365 * 86_400_000;
 
 const leases = (name = 'a'): Promise<readonly LeaseEntry[]> => agent(name).leases();
+
+/** Waits until this host lists a lease with these fields. */
+async function hasLease(name: string, fields: object): Promise<void> {
+  await becomes(
+    `the leases on ${name}`,
+    () => leases(name),
+    expect.arrayContaining([expect.objectContaining(fields)]),
+  );
+}
 
 /** Waits until the routes between all hosts use this device. */
 async function allBy(device: string): Promise<void> {
@@ -117,12 +125,10 @@ describe('changing the configuration of a running network', () => {
   });
 
   test('is recorded in the history with time, host and content, also on a learner, and can be rolled back', async () => {
-    const history = await agent('b').json<{ revision: number; by: { name: string }; changes: object[] }[]>([
-      'config',
-      'history',
-    ]);
-    expect(history.map(({ revision }) => revision)).toEqual([3, 2, 1]);
-    expect(history[0]).toMatchObject({ by: { name: 'a' } });
+    const history = await agent('b').prints<{ changes: object[] }[]>(
+      ['config', 'history'],
+      [{ revision: 3, by: { name: 'a' } }, { revision: 2 }, { revision: 1 }],
+    );
     expect(history[0]?.changes).toContainEqual({ key: 'Backend.VNI', from: 1, to: 7 });
     expect(await agent('a').refused(['config', 'rollback', '9'])).toMatchObject({
       code: 'no-such-revision',
@@ -143,8 +149,7 @@ describe('a host that has to move to another subnet', () => {
     expect(moved).toMatchObject([{ node: { name: 'a' }, subnets: [first['a']] }]);
     await until('subnet.env has another subnet', async () => agent('a').subnet !== first['a']);
     await routed(cluster.agents);
-    const states = (await leases()).filter(({ nodeName }) => nodeName === 'a');
-    expect(states).toContainEqual(expect.objectContaining({ subnet: first['a'], state: 'draining' }));
+    await hasLease('a', { subnet: first['a'] ?? '', nodeName: 'a', state: 'draining' });
     await allReach();
     expect(await traffic.lost(), 'while it moved').toBe(0);
     await hosts.a.ip('link delete docker0');
@@ -156,9 +161,11 @@ describe('a host that has to move to another subnet', () => {
   });
 
   test('is recorded in the history, which shows the holder of a subnet at any time', async () => {
-    const history = await agent('c').json<LeasePeriodEntry[]>(['leases', '--history', first['a'] ?? '']);
-    expect(history).toMatchObject([{ nodeName: 'a', until: expect.any(String) }]);
-    const before = await agent('c').json<LeasePeriodEntry[]>(['leases', '--at', begun]);
+    await agent('c').prints(
+      ['leases', '--history', first['a'] ?? ''],
+      [{ nodeName: 'a', until: expect.any(String) }],
+    );
+    const before = await readOnce(agent('c').json<LeasePeriodEntry[]>(['leases', '--at', begun]));
     expect(before.map(({ subnet, nodeName }) => [nodeName, subnet]).sort()).toEqual(
       Object.entries(first).sort(),
     );
@@ -167,11 +174,7 @@ describe('a host that has to move to another subnet', () => {
 
 test('a renamed host has its new name on all hosts, even if its clock says 1970', async () => {
   await agent('c').restart(['--name', 'carol'], clock(-Date.now()));
-  for (const name of ['a', 'b'])
-    await until(`${name} knows it`, async () => {
-      const names = await agent(name).memberNames();
-      return names.includes('carol') && !names.includes('c');
-    });
+  for (const name of ['a', 'b']) await agent(name).hasMembers(['a', 'b', 'carol']);
 });
 
 describe('reserving and reassigning subnets', () => {
@@ -181,11 +184,7 @@ describe('reserving and reassigning subnets', () => {
       node: { name: 'b' },
       holds: first['b'],
     });
-    await passes('a learner knows the reservation', async () =>
-      expect(await leases('c')).toContainEqual(
-        expect.objectContaining({ subnet, nodeName: 'b', state: 'reserved' }),
-      ),
-    );
+    await hasLease('c', { subnet, nodeName: 'b', state: 'reserved' });
     expect(await agent('a').refused(['lease', 'reserve', subnet, 'carol'])).toMatchObject({
       exitCode: 7,
       text: `Subnet ${subnet} overlaps ${subnet}, which is reserved for host b.`,
@@ -216,7 +215,7 @@ describe('reserving and reassigning subnets', () => {
 
 test('without a quorum the history can still be read', async () => {
   await agent('a').stop();
-  const history = await agent('b').json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']);
+  const history = await readOnce(agent('b').json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']));
   expect(history.length).toBeGreaterThan(3);
   expect(await agent('b').json<object[]>(['config', 'history'])).toHaveLength(5);
   await agent('a').agent([], clock(YEAR_MS));
@@ -224,25 +223,26 @@ test('without a quorum the history can still be read', async () => {
 });
 
 test('a leader whose clock is a year ahead expires nothing and disconnects no host', async () => {
-  const tenures = await agent('a').json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']);
+  const tenures = await readOnce(agent('a').json<LeasePeriodEntry[]>(['leases', '--history', '10.5.0.0/16']));
   expect(tenures[0]).toMatchObject({ until: null });
-  const states = (await leases('b')).filter(({ state }) => state !== 'reserved').map(({ state }) => state);
+  const states = (await readOnce(leases('b')))
+    .filter(({ state }) => state !== 'reserved')
+    .map(({ state }) => state);
   expect(states).toEqual(['active', 'active', 'active']);
   expect(await agent('a').json<object[]>(['token', 'list'])).toHaveLength(1);
-  await healthy([agent('c')]);
-  await passes('c has no warning', async () => expect((await agent('c').status()).problems).toEqual([]));
+  await agent('c').shows({ health: 'healthy', problems: [] });
 });
 
 describe('a host that was removed from the cluster', () => {
   test('is notified, and leave cleans it up and releases its retained subnet', async () => {
     await agent('a').json(['member', 'remove', 'carol']);
-    expect((await agent('c').reports('removed')).fix).toContain('tsflannel leave');
+    await agent('c').reports('removed', { fix: 'tsflannel leave' });
     const { subnet } = agent('c');
-    expect(await leases()).toContainEqual(
+    expect(await readOnce(leases())).toContainEqual(
       expect.objectContaining({ subnet, nodeName: 'carol', state: 'absent' }),
     );
     expect(await agent('c').json(['leave', '--yes'])).toMatchObject({ subnet });
-    expect((await leases()).map((lease) => lease.subnet)).not.toContain(subnet);
+    expect((await readOnce(leases())).map((lease) => lease.subnet)).not.toContain(subnet);
     expect(await hosts.c.ip('route show proto 139')).toBe('');
   });
 
@@ -256,6 +256,6 @@ describe('a host that was removed from the cluster', () => {
     const again = new Agent(hosts.b);
     // The token is the one that init printed, and both clocks are wrong: by its own clock the host's certificate is not valid yet.
     await again.join(cluster.token, [hosts.a.address], [], clock(-Date.now()));
-    expect(await agent('a').memberNames()).toEqual(['a', 'b']);
+    expect(await readOnce(agent('a').memberNames())).toEqual(['a', 'b']);
   });
 });

@@ -3,7 +3,7 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Agent, InitResult } from '../lab/agent.ts';
-import { until } from '../lab/eventually.ts';
+import { readOnce, until } from '../lab/eventually.ts';
 import { ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { quotedCommand, type RentedServer, rentedServer, SERVER_NAME } from '../support/rented-server.ts';
@@ -37,8 +37,9 @@ async function routesTo(address: string): Promise<void> {
     );
 }
 
+/** Waits until a host has a subnet and a slice of the named network, and resolves with both. */
 async function addressesOf(agent: Agent): Promise<readonly unknown[]> {
-  const { lease, networks } = await agent.status();
+  const { lease, networks } = await agent.shows({ lease: { subnet: /\d/ }, networks: [{ slice: /\d/ }] });
   return [lease?.subnet, networks?.[0]?.slice];
 }
 
@@ -61,16 +62,16 @@ test('machines at home follow the DNS name to a new address, also one that joine
   await site.move('203.0.113.20');
   await pi.reports('no-quorum');
   await site.publish('203.0.113.20');
-  await until('pi has a leader', async () => (await pi.status()).raft.leader !== null);
+  await pi.shows({ raft: { leader: { name: 'vps' } } });
   await nas.agent();
   await routesTo('203.0.113.20');
 });
 
 test('with an outdated name, both sides print a command, and one machine that runs it tells the other through their tunnel', async () => {
   await site.move('203.0.113.30');
-  const own = quotedCommand((await nas.reports('no-quorum')).fix);
-  expect((await nas.status()).raft.leader).toBeNull();
-  const command = quotedCommand((await vps.reports('address-unconfirmed')).fix);
+  const own = quotedCommand((await nas.reports('no-quorum', { fix: 'NEW-ADDRESS' })).fix);
+  expect((await readOnce(nas.status())).raft.leader).toBeNull();
+  const command = quotedCommand((await vps.reports('address-unconfirmed', { fix: '203.0.113.30' })).fix);
   expect(command).toEqual(own.map((word) => word.replace('NEW-ADDRESS', '203.0.113.30')));
   expect(await nas.refused(['agent', '--contact', '203.0.113.99'])).toMatchObject({ code: 'nobody-listens' });
   expect(await nas.json(command)).toEqual({ name: 'vps' });
@@ -90,7 +91,6 @@ async function restoreOn(
 
 test('hosts that joined after the snapshot keep their subnets and slices, in whatever order they return', async () => {
   const before = await Promise.all([nas, pi].map(addressesOf));
-  expect(before.flat()).not.toContain(undefined);
   await Promise.all([vps.kill(), nas.stop(), pi.stop()]);
   await restoreOn(site.spare, ['snapshot', 'restore', early], [pi, nas]);
   expect(await Promise.all([nas, pi].map(addressesOf))).toEqual(before);
@@ -116,5 +116,5 @@ test('after recover at home, the advice still leads to a server', async () => {
   await nas.json(quotedCommand(save).with(-1, file));
   await nas.stop();
   await restoreOn(site.spare, quotedCommand(restore).with(-1, file), [nas]);
-  expect(await site.spare.memberNames()).toEqual(['nas', 'spare']);
+  await site.spare.hasMembers(['nas', 'spare']);
 });

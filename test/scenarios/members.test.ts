@@ -12,7 +12,7 @@ import {
   startVoters,
   voters,
 } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes, passes, readOnce, until } from '../lab/eventually.ts';
 import type { Container, Lab } from '../lab/lab.ts';
 import { ping, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -35,9 +35,17 @@ async function voterNames(): Promise<readonly string[]> {
   return members.flatMap(({ name, role }) => (role === 'voter' ? [name] : [])).sort();
 }
 
+function hasThreeVotersWith(name: string): Promise<void> {
+  return passes(`${name} is one of three voters`, async () => {
+    const names = await voterNames();
+    expect(names).toHaveLength(3);
+    expect(names).toContain(name);
+  });
+}
+
 /** A voter that does not lead. */
 async function someFollower(): Promise<Agent> {
-  const members = await (await leaderOf(agents)).members();
+  const members = await readOnce((await leaderOf(agents)).members());
   return agent(members.find(({ role, leader }) => role === 'voter' && !leader)?.name ?? '');
 }
 
@@ -50,7 +58,7 @@ describe('votes and leadership', () => {
     const writes = Promise.all([1, 2, 3].map(() => follower.createToken()));
     expect(await follower.json(['member', 'transfer-leader', name])).toMatchObject({ leader: { name } });
     await writes;
-    expect((await leaderOf(agents)).host.name).toBe(name);
+    await follower.shows({ raft: { role: 'leader' } });
     expect(await follower.json(['member', 'transfer-leader', name]), 'again').toMatchObject({
       leader: { name },
     });
@@ -60,7 +68,7 @@ describe('votes and leadership', () => {
     const before = await leaderOf(agents);
     const { leader } = await before.json<{ leader: { name: string } }>(['member', 'transfer-leader']);
     expect(leader.name).not.toBe(before.host.name);
-    expect((await leaderOf(agents)).host.name).toBe(leader.name);
+    await agent(leader.name).shows({ raft: { role: 'leader' } });
   });
 
   test('a transfer to a learner exits 1, and a change requested by a learner exits 6', async () => {
@@ -79,7 +87,7 @@ describe('votes and leadership', () => {
   test('an unknown host exits 1, and an id prefix identifies a host', async () => {
     const leader = await leaderOf(agents);
     expect(await leader.refused(['member', 'promote', 'nobody'])).toMatchObject({ exitCode: 1 });
-    const ids = (await leader.members()).map(({ id }) => id);
+    const ids = (await readOnce(leader.members())).map(({ id }) => id);
     const [first = ''] = ids;
     expect(await leader.json(['member', 'promote', first.slice(0, 12)])).toMatchObject({
       node: { id: first },
@@ -93,19 +101,18 @@ describe('votes and leadership', () => {
     const demoted = await agent('a').json(['member', 'demote', follower.host.name]);
     expect(demoted).toMatchObject({ role: 'learner', pending: null });
     const expected = ['a', 'b', 'c', 'd'].filter((name) => name !== follower.host.name);
-    expect(await voterNames()).toEqual(expected);
+    await becomes('the voters', voterNames, expected);
   });
 
   test('a demoted leader transfers leadership first', async () => {
     const leader = await leaderOf(agents);
-    const members = await leader.members();
+    const members = await readOnce(leader.members());
     const learner = members.find(({ role }) => role === 'learner')?.name ?? '';
     await leader.json(['member', 'promote', learner]);
     const changed = await leader.json(['member', 'demote', leader.host.name]);
     expect(changed).toMatchObject({ role: 'learner', pending: null });
     expect((await leaderOf(agents)).host.name).not.toBe(leader.host.name);
-    expect(await voterNames()).toHaveLength(3);
-    expect(await voterNames()).toContain(learner);
+    await hasThreeVotersWith(learner);
   });
 
   test('demoting a voter without a replacement exits 1 and says what to add', async () => {
@@ -113,7 +120,7 @@ describe('votes and leadership', () => {
     const error = await leader.refused(['member', 'demote', leader.host.name]);
     expect(error).toMatchObject({ code: 'too-few-voters', exitCode: 1 });
     expect(error.fix).toMatch(/token create --role voter/);
-    expect(await voterNames()).toHaveLength(3);
+    expect(await readOnce(voterNames())).toHaveLength(3);
   });
 
   test("--wait quorum contacts the voters instead of trusting the leader's cached state", async () => {
@@ -155,22 +162,21 @@ describe('removing hosts', () => {
     const traffic = await startTraffic([[box(leader.host.name), box(name)]]);
     await dead.kill();
     expect(await leader.json(['member', 'remove', name])).toMatchObject({ subnet, released: false });
-    const leases = await leader.leases();
+    const leases = await readOnce(leader.leases());
     expect(leases.find((lease) => lease.subnet === subnet)).toMatchObject({ state: 'absent' });
-    expect(await leader.memberNames()).not.toContain(name);
-    const { term } = (await leader.status()).raft;
+    expect(await readOnce(leader.memberNames())).not.toContain(name);
+    const { term } = (await readOnce(leader.status())).raft;
     await dead.agent();
     expect(dead.subnet).toBe(subnet);
     expect((await dead.cli(['status', '--wait', 'quorum', '--timeout', '3s'])).code).toBe(4);
-    expect((await leader.status()).raft).toMatchObject({ term, role: 'leader' });
+    expect((await readOnce(leader.status())).raft).toMatchObject({ term, role: 'leader' });
     await leader.createToken();
     expect(await traffic.lost()).toBe(0);
     await dead.stop();
   });
 
   test('a learner replaces the removed voter', async () => {
-    await until('three voters', async () => (await voterNames()).length === 3);
-    expect(await voterNames()).toContain('d');
+    await hasThreeVotersWith('d');
   });
 
   test('removing the leader from another host elects a new one, and --yes releases its subnet', async () => {
@@ -184,8 +190,8 @@ describe('removing hosts', () => {
       async () => (await other.status()).raft.leader?.name !== leader.host.name,
     );
     await other.createToken();
-    const leases = await other.leases();
-    expect(leases.map((lease) => lease.subnet)).not.toContain(subnet);
+    const leased = async () => (await other.leases()).map((lease) => lease.subnet);
+    await becomes('the leased subnets', leased, expect.not.arrayContaining([subnet]));
     expect(await ping(other.host, leader.host.address)).toMatchObject({ received: 1 });
   });
 });

@@ -8,8 +8,8 @@ import { chmodSync, copyFileSync, readdirSync, readFileSync, writeFileSync } fro
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { addIpv6, fourHosts, routed } from '../lab/cluster.ts';
-import { eventually, passes } from '../lab/eventually.ts';
+import { addIpv6, fourHosts, routed, routeHas } from '../lab/cluster.ts';
+import { becomes, eventually, passes } from '../lab/eventually.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import { orderedPairs, startTraffic, type Traffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -264,7 +264,7 @@ describe('migration from flannel with direct routes and a tunnel', () => {
   test('hosts migrate one by one without losing container packets', async () => {
     const before = await Promise.all(all.map(foreign));
     const { token } = await a.agent.init(['--import-flannel', dump, '--ip-masq']);
-    expect(await leasesOf(a)).toEqual([
+    await becomes('the leases', () => leasesOf(a), [
       '10.5.11.0/24 a active',
       `10.5.140.0/24 ${d.host.address} reserved`,
       `10.5.72.0/24 ${b.host.address} reserved`,
@@ -282,7 +282,7 @@ describe('migration from flannel with direct routes and a tunnel', () => {
   test('restarting an agent after the migration changes nothing', async () => {
     await d.agent.restart();
     expect(await d.host.ip('link show flannel.1')).toContain(d.mac);
-    expect((await leasesOf(d)).length).toBe(3);
+    await becomes('the number of leases', async () => (await leasesOf(d)).length, 3);
   });
 });
 
@@ -317,9 +317,7 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
         const paths = peers.map(({ name, path }) => `${name} ${path}`);
         expect([health, ...paths]).toEqual(['healthy', `${b.host.address} unproven`]);
       });
-      expect(await a.host.ip('route show 10.5.72.0/24')).toContain(
-        `via ${b.host.address} dev eth0 proto 139`,
-      );
+      await routeHas(a.host, '10.5.72.0/24', `via ${b.host.address} dev eth0`);
       await b.agent.join(token, [a.host.address], ['--adopt-flannel']);
       // The tunnel must not be used even for a moment, because host a may not accept its packets yet.
       expect(b.agent.program.stderr).not.toContain('its route is vxlan');

@@ -12,10 +12,10 @@ import {
   directPaths,
   joinCluster,
   type Named,
-  routeHas,
+  ownRoute,
   startVoters,
 } from '../lab/cluster.ts';
-import { passes } from '../lab/eventually.ts';
+import { passes, readOnce } from '../lab/eventually.ts';
 import type { Container, L2 } from '../lab/lab.ts';
 import { orderedPairs, ping } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -105,12 +105,16 @@ describe('jumbo frames on some hosts', () => {
   test("containers keep their host's link MTU, and routes carry any lower path MTU", async () => {
     expect(agents.map((one) => one.subnetEnv()?.['FLANNEL_MTU'])).toEqual(['9000', '1500', '1500', '9000']);
     for (const to of ['small', 'port', 'away'])
-      await routeHas(agent('big').host, agent(to).subnet, `mtu ${await pathMtu('big', to)}`);
+      await passes(`the route to ${to} has the path MTU`, async () =>
+        expect(await ownRoute(agent('big').host, agent(to).subnet)).toContain(
+          ` mtu ${await pathMtu('big', to)} `,
+        ),
+      );
   });
 
   test("a packet of the full path MTU arrives with Don't Fragment set", async () => {
     for (const [from, to] of PAIRS) {
-      const size = (await pathMtu(from, to)) - HEADERS;
+      const size = (await readOnce(pathMtu(from, to))) - HEADERS;
       const { received } = await ping(box(from), box(to).address, { size, dontFragment: true });
       expect(received, `${size} bytes from ${from} to ${to}`).toBe(1);
     }
@@ -119,7 +123,7 @@ describe('jumbo frames on some hosts', () => {
   test.each(['small', 'port'])(
     'an oversized packet to %s gets an ICMP error with the path MTU, which the sender caches',
     async (to) => {
-      const mtu = await pathMtu('big', to);
+      const mtu = await readOnce(pathMtu('big', to));
       expect(await longPing('big', to, 'do')).toContain(`(mtu = ${mtu})`);
       expect(await box('big').ip(`route get ${box(to).address}`)).toContain(`mtu ${mtu}`);
     },

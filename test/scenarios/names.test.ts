@@ -7,7 +7,7 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
-import { eventually, until } from '../lab/eventually.ts';
+import { becomes, eventually, until } from '../lab/eventually.ts';
 import type { Container, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -128,7 +128,7 @@ describe('container DNS', () => {
   /** Another address in the subnet of a host. */
   const addressOn = (host: 0 | 1, last: number): string => boxes[host].address.replace(/\d+$/, String(last));
 
-  /** Waits until the container of host a finds a name, and resolves with the addresses. */
+  /** Waits until the container of host a finds a name, and resolves with the addresses. The first ones must be right. */
   const known = (name: string): Promise<string> =>
     eventually(`${name} is known`, async () => (await resolve(boxes[0], name)) || undefined);
 
@@ -151,9 +151,9 @@ describe('container DNS', () => {
     expect(await resolve(other, 'www.example.org')).toBe('192.0.2.1');
     begin(1, { name: 'box1', address: other.address.replace(/\d+$/, '99') });
     await until('both', async () => (await resolve(box, 'box1')).split(' ').length === 2);
-    expect((await resolve(other, 'box1')).split(' ')[0]).toMatch(/\.99$/);
+    await becomes('the addresses of box1 on b', () => resolve(other, 'box1'), /^\S+\.99 /);
     expect(await resolve(other, 'BOX1.A.TSFLANNEL.INTERNAL')).toBe(box.address);
-    expect((await agents[0].cli(['names', 'box2'])).stdout).toContain(other.address);
+    await agents[0].prints(['names', 'box2'], other.address);
   });
 
   test('works with busybox and both Node resolvers', async () => {
@@ -184,7 +184,7 @@ describe('container DNS', () => {
     for (let last = 100; last < 250; last++)
       begin(1, { name: `api-${last}`, address: addressOn(1, last) }, 'api');
     await known('api-249');
-    expect(await query(boxes[0], RESOLVER, 'api')).toBe('0 150');
+    await becomes('the response for api', () => query(boxes[0], RESOLVER, 'api'), '0 150');
   });
 
   test('does not delay external queries, even if the agent hangs', async () => {
@@ -224,7 +224,7 @@ describe('container DNS', () => {
     const [a, b] = agents;
     begin(0, { name: 'nas', address: addressOn(0, 96) });
     expect(await known('nas')).toBe(addressOn(0, 96));
-    expect((await a.reports('names-shadow-lan')).text).toContain('nas (nas.lan)');
+    await a.reports('names-shadow-lan', 'nas (nas.lan)');
     await until('nas is known on b', async () => (await resolve(boxes[1], 'nas')) === addressOn(0, 96));
     // Host b runs its own resolver, which knows "nas" and the address of host a.
     expect(await resolve(b.host, 'nas.')).toBe('192.0.2.1');
@@ -256,9 +256,7 @@ describe('container DNS', () => {
     await known('blog-web-1');
     await known('mail');
     expect(await resolve(client, 'mail')).toBe(addressOn(1, 95));
-    expect((await agent.reports('names-cross-project')).text).toContain(
-      'blog-web-1 uses "mail" of project infra',
-    );
+    await agent.reports('names-cross-project', 'blog-web-1 uses "mail" of project infra');
     const config = { Network: '10.5.0.0/16', Backend: { Type: 'host-gw' }, CrossProjectNames: false };
     await agent.ask('configSet', { config, yes: false });
     await until('mail is withheld', async () => (await resolve(client, 'mail')) === '');
@@ -321,13 +319,15 @@ describe('container DNS', () => {
     });
     agent.host.resolvConf(`search example.org\nnameserver ${RESOLVER}\n`);
     engine.emit({ Type: 'container', Action: 'start' });
-    expect((await agent.reports('names-wildcard-search')).text).toContain('example.org');
+    await agent.reports('names-wildcard-search', 'example.org');
     const rule = ['OUTPUT', '-p', 'udp', '--dport', '53', '-d', RESOLVER, '-j', 'DROP'];
     await agent.host.run(['iptables', '-I', ...rule]);
     await agent.ask('names', { name: 'plain' });
     expect(await known('plain.a')).toBe(addressOn(0, 93));
     expect(await resolve(boxes[0], 'www.example.org')).toBe('192.0.2.1');
-    expect((await agent.doctor()).problems).toContain('D24 names-resolver-closed');
+    await becomes('doctor', () => agent.doctor(), {
+      problems: expect.arrayContaining(['D24 names-resolver-closed']),
+    });
     await agent.host.run(['iptables', '-D', ...rule]);
   });
 
@@ -337,7 +337,7 @@ describe('container DNS', () => {
     await until('box2 is confirmed', async () => (await isConfirmed()) === true);
     await peer.kill();
     await until('box2 is unconfirmed', async () => (await isConfirmed()) === false);
-    expect((await own.cli(['names', 'box2'])).stdout).toContain('agent on b is unreachable');
+    await own.prints(['names', 'box2'], 'agent on b is unreachable');
     await peer.agent();
   });
 

@@ -8,7 +8,7 @@
 import { expect, test } from 'vitest';
 import type { Member } from '../../src/api/answers.ts';
 import { Agent } from '../lab/agent.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { Home } from '../lab/home.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -63,7 +63,9 @@ test('a neighbour with --public-ip joins and reconnects by local addresses, with
   await hasQuorum(b);
   await recorded('b', { publicIp: '192.0.2.31', localAddress: '10.0.0.6' });
   await recorded('a', { publicIp: cloud.publicIp, behindNat: true });
-  expect((await b.doctor()).problems.filter((code) => /tcp-blocked|host-unreached/.test(code))).toEqual([]);
+  await becomes('doctor', () => b.doctor(), {
+    problems: expect.not.arrayContaining([expect.stringMatching(/tcp-blocked|host-unreached/)]),
+  });
 });
 
 test('a laptop moves from a public address to a home and back, changing its interface', async () => {
@@ -87,9 +89,7 @@ test('status names the new address of a host whose --public-ip no longer holds, 
   await c.restart(['--iface', 'eth0', '--public-ip', home.publicIp]);
   await recorded('c', { publicIp: '192.0.2.10', behindNat: false });
   await home.changeAddress('192.0.2.77');
-  const { text, fix } = await c.reports('public-ip-outdated');
-  expect(text).toContain('see it at 192.0.2.77');
-  expect(fix).toContain('"--public-ip="');
+  await c.reports('public-ip-outdated', { text: 'see it at 192.0.2.77', fix: '"--public-ip="' });
   await c.restart(['--public-ip=']);
   await recorded('c', { publicIp: '192.0.2.77', behindNat: true });
 });

@@ -9,7 +9,7 @@ import { toCidr } from '../../src/lib/net/cidr.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
 import { Echo } from '../lab/echo.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, readOnce, until } from '../lab/eventually.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -69,7 +69,8 @@ describe('tsflannel network', () => {
     expect(inDocker(dockerA, 'back')).toMatchObject({ IPAM: { Config: [{ IPRange: '10.6.1.0/24' }] } });
     expect([code, stdout]).toEqual([0, expect.stringContaining('(10.6.0.0/16), ready on 2 of 3 hosts')]);
     expect(stderr).toMatch(/not ready on c: Docker is not running.*--dns\s+10\.6\.0\.1/s);
-    expect((await b.cli(['status'])).stdout).toMatch(
+    await b.prints(
+      ['status'],
       /back +10\.6\.0\.0\/16 +10\.6\.2\.0\/24 +10\.6\.2\.1 +ready.*--dns\s+10\.6\.0\.1/s,
     );
     expect(await a.refused(['network', 'create', 'back'])).toMatchObject({
@@ -147,7 +148,7 @@ describe('tsflannel network', () => {
     );
     await c.host.ip('route delete 10.11.200.0/24 table 52');
     await c.host.ip('route delete 10.5.200.0/24');
-    await until('the warnings are gone', async () => !(await c.problemCodes()).includes('range-in-use'));
+    await c.reportsNo('range-in-use');
   });
 
   if (LONG)
@@ -157,9 +158,7 @@ describe('tsflannel network', () => {
       await c.stop();
       await a.ask('networkCreate', { name: 'cuts', subnet: toCidr('172.29.0.0/20'), internal: false });
       await c.agent();
-      expect((await c.reports('range-in-use')).text).toContain(
-        'network cuts overlaps a connection with 172.29.0.50',
-      );
+      await c.reports('range-in-use', 'network cuts overlaps a connection with 172.29.0.50');
       await remove('cuts');
     });
 
@@ -168,11 +167,7 @@ describe('tsflannel network', () => {
     await nft(
       'table inet own { chain forward { type filter hook forward priority 0; policy drop; ip daddr 10.5.0.0/16 accept; }; }',
     );
-    await passes('the report has the current ranges', async () =>
-      expect((await b.reports('forwarding-blocked')).text).toMatch(
-        /policy drop.* in 10.6.0.0\/16, 10.11.0.0\/16\./,
-      ),
-    );
+    await b.reports('forwarding-blocked', /policy drop.* in 10.6.0.0\/16, 10.11.0.0\/16\./);
     await nft('delete table inet own');
   });
 
@@ -181,17 +176,22 @@ describe('tsflannel network', () => {
       [a, dockerA, b],
       [b, dockerB, c],
     ] as const;
+    const leaks: string[] = [];
     for (const [owner, engine, learner] of hosts) {
       engine.networks.push({ Id: 'private-net', Name: 'private-net', Driver: 'bridge' });
       attach(engine, 'payroll-db', 'private-net', true);
       notify(engine);
       await owner.reports('containers-outside-lease');
-      const { id } = (await owner.status()).node;
+      const { id } = (await readOnce(owner.status())).node;
       const seenBy = async (agent: Agent): Promise<string> =>
         JSON.stringify(await agent.ask('hostStatus', { id }));
-      expect(await seenBy(a)).toMatch(/private-net.*payroll-db/);
-      expect(await seenBy(learner)).toContain('containers-outside-lease');
-      expect(await seenBy(learner)).not.toMatch(/private-net|payroll-db/);
+      await becomes('the view of the voter', () => seenBy(a), /private-net.*payroll-db/);
+      await until('the learner sees the problem', async () => {
+        const seen = await seenBy(learner);
+        if (/private-net|payroll-db/.test(seen)) leaks.push(seen);
+        return seen.includes('containers-outside-lease');
+      });
+      expect(leaks).toEqual([]);
       engine.networks.pop();
       engine.containers = [];
       notify(engine);
@@ -256,8 +256,8 @@ describe('tsflannel network', () => {
       response.writeHead(403).end(JSON.stringify({ message: 'network race has active endpoints' }));
     });
     expect(states(await remove('race'))).toBe('a removed, b removing, c removed');
-    expect((await b.reports('network-removal-blocked')).text).toContain('late');
-    expect((await listed('race'))?.removingOn).toEqual(['b']);
+    await b.reports('network-removal-blocked', 'late');
+    await becomes('the network race', () => listed('race'), { removingOn: ['b'] });
     dockerB.containers = [];
     notify(dockerB);
     await until('race is gone', async () => (await listed('race')) === undefined);
@@ -297,7 +297,7 @@ describe('tsflannel network', () => {
     );
     expect(states(await remove('next', true))).toBe('a removed, b removing, c removed');
     await b.reports('network-removal-needs-docker');
-    expect((await listed('next'))?.removingOn).toEqual(['b']);
+    await becomes('the network next', () => listed('next'), { removingOn: ['b'] });
     await dockerB.listen();
     await until('next is gone', async () => (await listed('next')) === undefined);
     expect(inDocker(dockerB, 'next')).toBeUndefined();

@@ -9,7 +9,7 @@ import { describe, expect, test } from 'vitest';
 import { DOMAIN } from '../../src/config/domain.ts';
 import { byName, type Named } from '../lab/cluster.ts';
 import { hasEnded } from '../lab/command.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, readOnce, until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { Machine } from '../lab/machine.ts';
 import { startTraffic } from '../lab/probes.ts';
@@ -29,6 +29,12 @@ const createToken = (one: Machine) => one.ask('tokenCreate', { role: 'learner', 
 const memberNames = async (one: Machine) =>
   (await one.ask('members', {})).data.map(({ name }) => name).sort();
 const leasedSubnets = async (one: Machine) => (await one.ask('leases', {})).data.map(({ subnet }) => subnet);
+
+/** Waits until the members that a machine knows are the hosts with these letters. */
+async function hasMembers(one: Machine, letters: readonly string[]): Promise<void> {
+  const names = letters.map((letter) => `host-${letter}`);
+  await becomes(`the members on ${one.name}`, () => memberNames(one), names);
+}
 
 describe('a cluster of five', () => {
   let lab: Lab;
@@ -64,29 +70,31 @@ describe('a cluster of five', () => {
   });
 
   test('an agent serves Prometheus metrics', async () => {
-    const { stdout, code } = await machine('host-a').type('curl -sf http://127.0.0.1:9473/metrics');
-    expect(code).toBe(0);
-    const found = readExposition(stdout);
-    const value = (name: string, labels: Readonly<Record<string, string>> = {}): number | undefined =>
-      found
-        .get(name)
-        ?.samples.find((one) => Object.entries(labels).every(([key, text]) => one.labels[key] === text))
-        ?.value;
-    expect(value('tsflannel_ready')).toBe(1);
-    expect(value('tsflannel_raft_members', { role: 'voter' })).toBe(5);
-    expect(value('tsflannel_leases', { state: 'active' })).toBe(5);
-    expect(value('tsflannel_subnets_free', { family: 'ipv4' })).toBe(255 - 5);
-    expect(found.get('tsflannel_path_state')?.samples).toHaveLength(4 * 5);
-    expect(value('tsflannel_routes', { state: 'desired' })).toBe(4);
-    for (const name of [
-      'tsflannel_raft_proposals_total',
-      'tsflannel_raft_leader_changes_total',
-      'tsflannel_raft_transport_bytes_total',
-      'process_cpu_seconds_total',
-      'process_open_fds',
-    ])
-      expect([name, value(name)]).toEqual([name, expect.any(Number)]);
-    expect(value('process_resident_memory_bytes')).toBeGreaterThan(20e6);
+    await passes('the metrics', async () => {
+      const { stdout, code } = await machine('host-a').type('curl -sf http://127.0.0.1:9473/metrics');
+      expect(code).toBe(0);
+      const found = readExposition(stdout);
+      const value = (name: string, labels: Readonly<Record<string, string>> = {}): number | undefined =>
+        found
+          .get(name)
+          ?.samples.find((one) => Object.entries(labels).every(([key, text]) => one.labels[key] === text))
+          ?.value;
+      expect(value('tsflannel_ready')).toBe(1);
+      expect(value('tsflannel_raft_members', { role: 'voter' })).toBe(5);
+      expect(value('tsflannel_leases', { state: 'active' })).toBe(5);
+      expect(value('tsflannel_subnets_free', { family: 'ipv4' })).toBe(255 - 5);
+      expect(found.get('tsflannel_path_state')?.samples).toHaveLength(4 * 5);
+      expect(value('tsflannel_routes', { state: 'desired' })).toBe(4);
+      for (const name of [
+        'tsflannel_raft_proposals_total',
+        'tsflannel_raft_leader_changes_total',
+        'tsflannel_raft_transport_bytes_total',
+        'process_cpu_seconds_total',
+        'process_open_fds',
+      ])
+        expect([name, value(name)]).toEqual([name, expect.any(Number)]);
+      expect(value('process_resident_memory_bytes')).toBeGreaterThan(20e6);
+    });
   });
 
   test("an agent's log level can be changed at runtime", async () => {
@@ -159,11 +167,13 @@ describe('a cluster of five', () => {
     await isNamedBy(machine('host-a'), 'the disk is full');
     const missed = await createToken(machine('host-a'));
     await typed('The disk is full');
-    expect((await one.ask('tokenList', {})).data.map(({ id }) => id)).toContain(missed.id);
+    await passes('host-b has caught up', async () => {
+      expect((await one.ask('tokenList', {})).data.map(({ id }) => id)).toContain(missed.id);
+      const { raft, problems } = await one.status();
+      expect(raft.voters).toBe(5);
+      expect(problems.map(({ code }) => code)).not.toContain('disk-unwritable');
+    });
     expect(one.subnet).toBe(subnet);
-    const { raft, problems } = await one.status();
-    expect(raft.voters).toBe(5);
-    expect(problems.map(({ code }) => code)).not.toContain('disk-unwritable');
   });
 
   test('on a failing, read-only disk, the agent names the cause, and recovers after the repair', async () => {
@@ -172,11 +182,15 @@ describe('a cluster of five', () => {
       'echo 1 >/sys/fs/ext4/$(basename $(findmnt -no SOURCE /var/lib/tsflannel))/trigger_fs_error',
     );
     await failsToWrite(one, machine('host-a'), 'the file system is read-only');
-    expect(one.log()).toMatch(/has stopped: cannot write the Raft database .*[Rr]ead-only file system/);
+    await becomes(
+      'the log',
+      () => one.log(),
+      /has stopped: cannot write the Raft database .*[Rr]ead-only file system/,
+    );
     expect(await one.sh('systemctl restart tsflannel')).toMatch(/file\s+system\s+is\s+read-only/);
     await isNamedBy(machine('host-a'), 'the file system is read-only');
     await typed('The file system is read-only');
-    expect((await one.status()).raft.voters).toBe(5);
+    await becomes('the status of host-b', () => one.status(), { raft: { voters: 5 } });
   });
 
   test('a data directory copied to a second host is rejected there, and the original keeps running', async () => {
@@ -189,7 +203,7 @@ describe('a cluster of five', () => {
     const { code, stderr } = await second.type('tsflannel agent');
     expect([code, stderr]).toEqual([6, expect.stringMatching(/rolled back or copied/)]);
     await typed('A data directory was copied to a second host');
-    expect(await memberNames(machine('host-a'))).toHaveLength(6);
+    await hasMembers(machine('host-a'), [...VOTERS, 'f']);
     expect(original.subnet).not.toBe(second.subnet);
   });
 
@@ -199,8 +213,8 @@ describe('a cluster of five', () => {
     await dead.cut();
     const printed = await typed('A host dies permanently');
     expect(printed.at(-1)).toContain(`host-f is removed, and ${subnet} is free`);
-    expect(await memberNames(machine('host-a'))).toHaveLength(5);
-    expect(await leasedSubnets(machine('host-a'))).not.toContain(subnet);
+    await hasMembers(machine('host-a'), VOTERS);
+    await becomes('the leases', () => leasedSubnets(machine('host-a')), expect.not.arrayContaining([subnet]));
   });
 
   test('after losing three of five hosts, the cluster recovers from the longest log with containers connected', async () => {
@@ -218,10 +232,10 @@ describe('a cluster of five', () => {
     const printed = await typed('The quorum is lost permanently');
     const [ofC = 0, ofD = 0] = printed.map((text) => Number(/, index (\d+)$/m.exec(text)?.[1]));
     expect(ofC).toBeGreaterThan(ofD);
-    expect(await leasedSubnets(c)).toContain(subnet);
+    expect(await readOnce(leasedSubnets(c))).toContain(subnet);
     expect(await traffic.lost()).toBe(0);
     expect(printed.at(-1)).toMatch(/host-c/);
-    expect(await memberNames(c)).toEqual(['host-c', 'host-d']);
+    await hasMembers(c, ['c', 'd']);
     expect(subnets()).toEqual(before);
   });
 

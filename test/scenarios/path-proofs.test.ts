@@ -3,7 +3,7 @@
  * are rules on the switch or on a host. Pings show what happens to packets, and `status` what the agents make of it.
  */
 import { describe, expect, test } from 'vitest';
-import type { PeerStatus } from '../../src/api/status.ts';
+import type { PathState, PeerStatus } from '../../src/api/status.ts';
 import type { Agent } from '../lab/agent.ts';
 import {
   addIpv6,
@@ -18,7 +18,8 @@ import {
   routeHas,
   startCluster,
 } from '../lab/cluster.ts';
-import { eventually, passes, until } from '../lab/eventually.ts';
+import { passes, readOnce, until } from '../lab/eventually.ts';
+import type { Expected } from '../lab/expected.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { CONTAINER_FRAMES, dropOnHost, dropOnSwitch, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
 import { orderedPairs, ping, startTraffic } from '../lab/probes.ts';
@@ -50,15 +51,13 @@ describe('two hosts on one L2 and one behind a router', () => {
     return peer;
   }
 
-  const reached = (from: Agent, name: string, path: string): Promise<PeerStatus> =>
-    eventually(
-      `the path from ${from.host.name} to ${name} is ${path}`,
-      async () => {
-        const found = await pathTo(from, name);
-        return found.path === path ? found : undefined;
-      },
-      90_000,
-    );
+  /** Waits until an agent uses this path to a host, and shows these details about it. */
+  const reached = (
+    from: Agent,
+    name: string,
+    path: PathState,
+    details: Expected<PeerStatus> = {},
+  ): Promise<void> => from.showsPeer(name, { path, ...details }, 90_000);
 
   /** The IPv4 route of a to the containers of b. */
   const route = (): Promise<string> => ownRoute(hosts.a, b.subnet);
@@ -78,24 +77,17 @@ describe('two hosts on one L2 and one behind a router', () => {
 
   test('converge to direct paths on the L2 and VXLAN across the router, and show both paths', async () => {
     for (const agent of agents) expect((await agent.cli(['status', '--wait', 'direct'])).code).toBe(0);
-    const near = await eventually('both paths are proven at full length', async () => {
-      const path = await pathTo(a, 'b');
-      return path.direct?.mtu === 1500 && path.vxlan?.mtu === 1450 ? path : undefined;
-    });
-    expect(near).toMatchObject({
-      path: 'direct',
+    await reached(a, 'b', 'direct', {
       mtu: 1500,
       reason: null,
-      direct: { state: 'proven' },
+      direct: { state: 'proven', mtu: 1500 },
+      vxlan: { state: 'proven', mtu: 1450 },
+    });
+    await a.prints(['paths', 'b'], [{ name: 'b', path: 'direct' }]);
+    await reached(a, 'd', 'vxlan', {
+      direct: { state: 'impossible', reason: '10.99.2.14 is behind the router 10.99.1.1' },
       vxlan: { state: 'proven' },
     });
-    expect(await a.json(['paths', 'b'])).toMatchObject([{ name: 'b', path: 'direct' }]);
-    const far = await reached(a, 'd', 'vxlan');
-    expect(far.direct).toMatchObject({
-      state: 'impossible',
-      reason: '10.99.2.14 is behind the router 10.99.1.1',
-    });
-    expect(far.vxlan?.state).toBe('proven');
   });
 
   test('IPv4 needs no routing rule, and no sysctl for marks', async () => {
@@ -153,8 +145,10 @@ describe('two hosts on one L2 and one behind a router', () => {
   test('a black-holed direct path fails over to VXLAN, and is restored without packet loss', async () => {
     const outage = await startTraffic([[box('a'), box('b')]]);
     const heal = await dropOnSwitch(hosts.near, CONTAINER_FRAMES);
-    const left = await reached(a, 'b', 'vxlan');
-    expect(left).toMatchObject({ reason: 'the direct path stopped responding', direct: { state: 'dead' } });
+    await reached(a, 'b', 'vxlan', {
+      reason: 'the direct path stopped responding',
+      direct: { state: 'dead' },
+    });
     await reached(b, 'a', 'vxlan');
     await routedBy('flannel-v6.1', 1);
     expect(await outage.lost()).toBeGreaterThan(0);
@@ -171,19 +165,19 @@ describe('two hosts on one L2 and one behind a router', () => {
     await b.kill();
     const before = await echoReplies(hosts.a);
     await until('answers of a host without an agent', async () => (await echoReplies(hosts.a)) > before + 15);
-    expect(await pathTo(a, 'b')).toMatchObject({ path: 'direct', direct: { state: 'proven' } });
+    expect(await readOnce(pathTo(a, 'b'))).toMatchObject({ path: 'direct', direct: { state: 'proven' } });
     await b.agent();
     await reached(b, 'a', 'direct');
   });
 
   test('a blocked tunnel does not affect a working direct path', async () => {
     const heal = await dropOnSwitch(hosts.near, TUNNEL_FRAMES);
-    const loss = (await pathTo(a, 'b')).vxlan?.loss;
+    const loss = (await readOnce(pathTo(a, 'b'))).vxlan?.loss;
     await until(
       'a probe in the tunnel is lost',
       async () => ((await pathTo(a, 'b')).vxlan?.loss ?? 0) > (loss ?? 0),
     );
-    expect(await pathTo(a, 'b')).toMatchObject({ path: 'direct', direct: { state: 'proven' } });
+    expect(await readOnce(pathTo(a, 'b'))).toMatchObject({ path: 'direct', direct: { state: 'proven' } });
     expect(await route()).toContain(' dev eth0 ');
     await heal();
   });
@@ -191,18 +185,10 @@ describe('two hosts on one L2 and one behind a router', () => {
   test('when all paths fail, the last route is kept and the path is reported as down', async () => {
     const heal = await dropOnSwitch(hosts.near, [...CONTAINER_FRAMES, ...TUNNEL_FRAMES]);
     // While only one family is down, the reason names that family.
-    await passes('both families are down', async () =>
-      expect(await pathTo(a, 'b')).toMatchObject({
-        path: 'down',
-        reason: 'no path responds to probes any more',
-      }),
-    );
+    await reached(a, 'b', 'down', { reason: 'no path responds to probes any more' });
     expect(await route()).toContain(' dev eth0 ');
-    const { health, problems } = await a.status();
-    expect([health, problems.map(({ code }) => code)]).toEqual([
-      'degraded',
-      expect.arrayContaining(['peer-down']),
-    ]);
+    await a.reports('peer-down');
+    await a.shows({ health: 'degraded' });
     await heal();
     await reached(a, 'b', 'direct');
     await reached(b, 'a', 'direct');
@@ -212,20 +198,15 @@ describe('two hosts on one L2 and one behind a router', () => {
     const traffic = await startTraffic([[box('a'), box('b')]]);
     // This drops pings and their replies, which are for the host itself, and no packet of a container.
     const heal = await dropOnHost(hosts.b, 'input', ['ip protocol icmp']);
-    await passes('the agents verify the path', async () =>
-      expect(await pathTo(a, 'b')).toMatchObject({ path: 'direct', direct: { dropsPings: true } }),
-    );
+    await reached(a, 'b', 'direct', { direct: { dropsPings: true } });
     await b.stop();
     await reached(a, 'b', 'unproven');
     await a.restart();
-    await passes('probes were lost on both paths', async () =>
-      expect(await pathTo(a, 'b')).toMatchObject({
-        path: 'unproven',
-        reason: 'no probe has ever had a reply; a packet filter may drop them',
-        direct: { state: 'dead' },
-        vxlan: { state: 'dead' },
-      }),
-    );
+    await reached(a, 'b', 'unproven', {
+      reason: 'no probe has ever had a reply; a packet filter may drop them',
+      direct: { state: 'dead' },
+      vxlan: { state: 'dead' },
+    });
     expect(await route()).toContain(' dev eth0 ');
     expect(await traffic.lost()).toBe(0);
     await heal();
@@ -239,11 +220,10 @@ describe('two hosts on one L2 and one behind a router', () => {
     const heal = await dropOnSwitch(hosts.near, CONTAINER_FRAMES);
     await dropOnHost(hosts.b, 'input', ['icmp type echo-request']);
     await a.agent();
-    const path = await reached(a, 'b', 'vxlan');
+    await reached(a, 'b', 'vxlan', { vxlan: { state: 'proven' } });
     await routedBy('flannel.1', 0);
     await reached(b, 'a', 'vxlan');
     expect(await ping(box('a'), box('b').address)).toMatchObject({ received: 1 });
-    expect(path.vxlan?.state).toBe('proven');
     await heal();
   });
 });

@@ -5,7 +5,8 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { routed } from '../lab/cluster.ts';
 import { udpPacket } from '../lab/crafted-packets.ts';
-import { passes } from '../lab/eventually.ts';
+import { becomes, eventually, passes } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import { bind, isBlocked, listen, open, seenAs } from '../lab/firewall/sockets.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -78,6 +79,8 @@ afterAll(async () => {
 const shell = (on: Namespace, line: string): Promise<string> => on.run(['sh', '-ec', line]);
 const printed = async (agent: Publisher, line: string): Promise<string> =>
   (await agent.cli(line.split(' '))).stdout.replace(/\s+/g, ' ');
+const prints = (agent: Publisher, line: string, expected: string | RegExp): Promise<string> =>
+  becomes(`tsflannel ${line}`, () => printed(agent, line), containing(expected));
 const flowReaches = (name: string): Promise<void> =>
   passes(`the UDP flow reaches ${name}`, async () =>
     expect(await askUdp(flow, ENTRY, 7000)).toBe(`${name} ${CLIENT}`),
@@ -142,11 +145,13 @@ test("the hosts and their containers reach the port, with the entry's address", 
 });
 
 test('why, status and doctor agree with real connections', async () => {
-  expect(await printed(b, 'why a:2222')).toMatch(/^works: a forwards 2222:7000\/tcp to b/);
-  expect(await printed(b, `why ${ENTRY}:7001`)).toMatch(/^cause: .* No running container on b/);
-  expect(await printed(a, 'status')).toMatch(/1 of 1 installed.*7001\/tcp not served/);
-  expect((await a.reports('port-not-served')).text).toContain('7001/tcp');
-  expect((await b.doctor()).problems.filter((code) => /route|device|rule-|neighbour/.test(code))).toEqual([]);
+  await prints(b, 'why a:2222', /^works: a forwards 2222:7000\/tcp to b/);
+  await prints(b, `why ${ENTRY}:7001`, /^cause: .* No running container on b/);
+  await prints(a, 'status', /1 of 1 installed.*7001\/tcp not served/);
+  await a.reports('port-not-served', '7001/tcp');
+  await becomes('doctor', () => b.doctor(), {
+    problems: expect.not.arrayContaining([expect.stringMatching(/route|device|rule-|neighbour/)]),
+  });
 });
 
 test('a container with its stop signal gets no new connection, and keeps its flows', async () => {
@@ -343,7 +348,7 @@ test('a restart keeps the device, and a target restores all its state without a 
     'ip link delete flannel-ports; nft delete table ip tsflannel-transit; ip rule delete priority 63',
   );
   await b.agent();
-  expect(await seenAs(site.client, ENTRY, 7000)).toBe(CLIENT);
+  expect(await eventually('a connection', () => seenAs(site.client, ENTRY, 7000))).toBe(CLIENT);
   const device = await a.host.ip('link show flannel-ports');
   await a.agent();
   await a.ask('resync', {});
@@ -375,13 +380,13 @@ if (IS_LONG) {
     );
     // A forwarded connection of a target would have the entry's address.
     expect(await seenAs(b.host, c.host.address, 7100)).toBe(b.host.address);
-    expect((await c.reports('port-clash')).text).toContain('The host keeps');
+    await c.reports('port-clash', 'The host keeps');
   });
 
   test('a named entry goes on forwarding when a program listens later, and warns', async () => {
     await a.json('port add 7100 --on a --to b'.split(' '));
     await listen(a.host, [7100]);
-    expect((await a.reports('port-clash')).text).toContain('reach the target instead');
+    await a.reports('port-clash', 'reach the target instead');
     expect(await seenAs(b.host, ENTRY, 7100)).toBe(ENTRY);
   });
 
@@ -394,7 +399,7 @@ if (IS_LONG) {
     b.report('start');
     await shell(c.host, `iptables -I INPUT -s ${a.tunnelAddress} -p udp --dport 8472 -j DROP`);
     await flowReaches('bc');
-    expect(await printed(a, 'port ls')).toContain('Host c does not respond through the tunnel');
+    await prints(a, 'port ls', 'Host c does not respond through the tunnel');
   });
 
   test('an entry restores forwarding without a quorum', async () => {
@@ -414,8 +419,8 @@ if (IS_LONG) {
     c.host.useTools(`${c.host.directory}/refusing`);
     writeTools(c.host.tools, { nft: [refuses('tsflannel-transit', 'Error: not on this host')] });
     await c.agent();
-    expect((await c.reports('ports-not-forwarded')).text).toContain('not on this host');
-    expect(await c.host.ip('link')).not.toContain('flannel-ports');
+    await c.reports('ports-not-forwarded', 'not on this host');
+    await becomes('the devices of c', () => c.host.ip('link'), expect.not.stringContaining('flannel-ports'));
     await routed([a, b, c]);
     writeTools(c.host.tools, {});
     await c.restart();
@@ -424,7 +429,7 @@ if (IS_LONG) {
 
   test('leave and down leave nothing behind', async () => {
     await b.json(['leave', '--yes']);
-    expect(await printed(a, 'port ls')).toContain('All its targets have left the cluster.');
+    await prints(a, 'port ls', 'All its targets have left the cluster.');
     await c.json(['down', '--yes']);
     for (const { host } of [b, c])
       expect((await kernelState(host)).join('\n')).not.toMatch(/flannel-(ports|transit)|247\.|0x2000/i);

@@ -13,7 +13,7 @@ import {
   routeHas,
   startVoters,
 } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { readOnce } from '../lab/eventually.ts';
 import type { Container, Host, L2 } from '../lab/lab.ts';
 import { CONTAINER_FRAMES, dropOnSwitch } from '../lab/packet-drops.ts';
 import { KernelWatch, ping, reaches, startTraffic, type Traffic } from '../lab/probes.ts';
@@ -47,8 +47,8 @@ describe('two of three voters are killed', () => {
 
   test('status says no quorum and names who is missing, with exit code 4', async () => {
     // A follower notices by its election timeout, a leader by the answers that it does not get.
-    await until('the survivor knows', async () => (await survivor.status()).health === 'no-quorum');
-    const answer = await survivor.cli(['status']);
+    await survivor.reports('no-quorum', /\b(a, b|b, a)\b/);
+    const answer = await readOnce(survivor.cli(['status']));
     expect(answer.code).toBe(4);
     const { code, stdout } = await survivor.cli(['status', '--wait', 'quorum', '--timeout', '1s']);
     expect(code).toBe(4);
@@ -65,8 +65,8 @@ describe('two of three voters are killed', () => {
   });
 
   test('members, leases and routes can still be read from local state', async () => {
-    expect(await survivor.json(['members'])).toHaveLength(3);
-    expect(await survivor.json<unknown[]>(['leases'])).toHaveLength(3);
+    await survivor.prints(['members'], [{ name: 'a' }, { name: 'b' }, { name: 'c' }]);
+    await survivor.prints(['leases'], [{}, {}, {}]);
     expect(await survivor.json<unknown[]>(['routes'])).not.toHaveLength(0);
   });
 

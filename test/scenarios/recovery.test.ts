@@ -9,14 +9,14 @@ import {
   fourHosts,
   type Hosts,
   joinCluster,
-  leaderOf,
   routed,
   startCluster,
   startVoters,
   voters,
 } from '../lab/cluster.ts';
+import { becomes, readOnce } from '../lab/eventually.ts';
 import type { Container } from '../lab/lab.ts';
-import { ping, startTraffic, type Traffic } from '../lab/probes.ts';
+import { ping, reaches, startTraffic, type Traffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 interface NewEpoch {
@@ -56,7 +56,10 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
   let boxes: (name: string) => Container;
   let traffic: Traffic;
   const before = new Map<Agent, object>();
-  const idAndSubnet = async (agent: Agent) => ({ id: (await agent.status()).node.id, subnet: agent.subnet });
+  const idAndSubnet = async (agent: Agent) => ({
+    id: (await readOnce(agent.status())).node.id,
+    subnet: agent.subnet,
+  });
 
   useLab(async (lab) => {
     hosts = await fourHosts(lab);
@@ -108,11 +111,10 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     made = await recover(c);
     expect(made).toMatchObject({ epoch: 2, clusterId: (await survey(d)).clusterId });
     await c.agent();
-    await leaderOf([c]);
-    expect((await c.status()).raft).toMatchObject({ role: 'leader', voters: 1, learners: 0 });
+    await c.shows({ raft: { role: 'leader', voters: 1, learners: 0 } });
     expect(await idAndSubnet(c)).toEqual(before.get(c));
-    expect(await c.memberNames()).toEqual(['c']);
-    expect(await c.leases()).toHaveLength(4);
+    await c.hasMembers(['c']);
+    expect(await readOnce(c.leases())).toHaveLength(4);
     expect(
       readdirSync(c.dataDir)
         .filter((name) => /^(raft|ca)\b/.test(name))
@@ -134,7 +136,7 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     await d.join(made.token, [hosts.c.address]);
     expect(await idAndSubnet(d)).toEqual(before.get(d));
     expect(epochOf(d)).toBe(2);
-    expect(await c.memberNames()).toEqual(['c', 'd']);
+    await c.hasMembers(['c', 'd']);
     await routed([c, d]);
   });
 
@@ -143,16 +145,16 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
   });
 
   test('old members that return with their old data form a separate cluster and cause no disruption', async () => {
-    const { term } = (await c.status()).raft;
+    await d.shows({ raft: { leader: { name: 'c' } } });
+    const { term } = (await c.shows({ raft: { voters: 1, learners: 1 } })).raft;
     for (const agent of [a, b]) await agent.agent();
     await voters([a, b], 3);
     // The two have a quorum of the old epoch, and keep dialling the others.
     await a.createToken();
-    const told = await a.reports('newer-epoch');
-    expect(told.text).toMatch(/\b[cd] is in epoch 2, this host is in epoch 1/);
-    expect((await c.status()).raft).toMatchObject({ role: 'leader', term, voters: 1, learners: 1 });
-    expect(await c.memberNames()).toEqual(['c', 'd']);
-    expect((await d.status()).raft).toMatchObject({ term, leader: { name: 'c' } });
+    await a.reports('newer-epoch', /\b[cd] is in epoch 2, this host is in epoch 1/);
+    expect((await readOnce(c.status())).raft).toMatchObject({ role: 'leader', term, voters: 1, learners: 1 });
+    expect(await readOnce(c.memberNames())).toEqual(['c', 'd']);
+    expect((await readOnce(d.status())).raft).toMatchObject({ term, leader: { name: 'c' } });
     expect(await ping(boxes('d'), boxes('a').address)).toMatchObject({ received: 1 });
   });
 
@@ -175,9 +177,9 @@ describe('two of three voters are lost, a voter and a learner survive', () => {
     expect(await idAndSubnet(a)).toEqual(before.get(a));
     await voters([a, b, c], 3);
     await routed([a, b, c, d]);
-    expect(await c.leases()).toHaveLength(4);
-    expect(await a.problemCodes()).not.toContain('newer-epoch');
-    expect(await ping(boxes('c'), boxes('a').address)).toMatchObject({ received: 1 });
+    expect(await readOnce(c.leases())).toHaveLength(4);
+    await a.reportsNo('newer-epoch');
+    await reaches(boxes('c'), boxes('a').address);
   });
 });
 
@@ -203,8 +205,7 @@ if (LONG)
       expect((await recover(survivor)).epoch).toBe(2);
       await survivor.agent();
       expect(survivor.subnet).toBe(subnet);
-      await leaderOf([survivor]);
-      expect((await survivor.status()).raft).toMatchObject({ role: 'leader', voters: 1 });
+      await survivor.shows({ raft: { role: 'leader', voters: 1 } });
     });
 
     test('a new host joins and gets a subnet that was never used', async () => {
@@ -324,10 +325,14 @@ if (LONG)
       const made = await a.json<NewEpoch>(['snapshot', 'restore', file, '--yes']);
       expect(made).toMatchObject({ clusterId, epoch: 2 });
       await a.agent();
-      expect((await a.status()).lease?.subnet).toBe(subnet);
+      await a.shows({ lease: { subnet } });
       const { members } = await a.json<Survey>(['snapshot', 'inspect', file]);
-      expect(await a.members()).toMatchObject(members.filter(({ name }) => name === 'a'));
-      expect(await a.leases()).toHaveLength(2);
+      await becomes(
+        'the members',
+        () => a.members(),
+        members.filter(({ name }) => name === 'a'),
+      );
+      expect(await readOnce(a.leases())).toHaveLength(2);
     });
 
     test('restored on two hosts gives clusters that cannot merge (exit 7) until one starts a newer epoch', async () => {

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { type Cluster, configFile, fourHosts, type Hosts, startVoters } from '../lab/cluster.ts';
+import { readOnce } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { KernelWatch, listenTcp } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -214,9 +215,9 @@ describe('errors with a running cluster', () => {
 
   test('a second init on a member exits 7 and does not disturb the running agent', async () => {
     const a = cluster.agent('a');
-    const before = await a.status();
+    const before = await readOnce(a.status());
     await refuses(a, 7, ['init']);
-    const after = await a.status();
+    const after = await readOnce(a.status());
     expect([after.node.id, after.cluster.id, after.raft.term]).toEqual([
       before.node.id,
       before.cluster.id,

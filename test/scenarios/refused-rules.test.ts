@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { healthy, routed } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes, until } from '../lab/eventually.ts';
 import { arrives } from '../lab/firewall/sockets.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
@@ -48,13 +48,18 @@ function refuse(pattern: string | null): void {
   writeTools(a.host.tools, { release: 'trixie', nft: [refuses(pattern ?? '^never$', COMPLAINT)] });
 }
 
-/** Restarts the agent of host a without its rules. Resolves to the problems that quote nft. */
-async function reboot(): Promise<readonly string[]> {
+/** Restarts the agent of host a without its rules. */
+async function reboot(): Promise<void> {
   await a.stop();
   await a.host.run(['nft', 'flush ruleset']);
   await a.agent();
-  const { problems } = await a.status();
-  return problems.map(({ text }) => text).filter((text) => text.includes(COMPLAINT));
+}
+
+/** Waits until exactly these problems of host a quote nft. */
+async function quotesNft(expected: readonly RegExp[]): Promise<void> {
+  const texts = async (): Promise<readonly string[]> =>
+    (await a.status()).problems.map(({ text }) => text).filter((text) => text.includes(COMPLAINT));
+  await becomes('the problems that quote nft', texts, expected);
 }
 
 const resolves = async (): Promise<boolean> =>
@@ -68,7 +73,7 @@ test('network create fails with the error of the host that refuses the isolation
   expect(error.text).toMatch(
     new RegExp(`shop was created, but does not work on a\\. .*named networks.*${COMPLAINT}`),
   );
-  expect((await a.status()).health).toBe('degraded');
+  await a.shows({ health: 'degraded' });
   await reaches(boxB, boxA.address);
 });
 
@@ -79,7 +84,8 @@ test('after a reboot that host is ready with everything else, and the network is
     address: '10.6.1.2/16',
     gateway: '10.6.1.1/16',
   });
-  expect(await reboot()).toEqual([expect.stringContaining('isolate named networks')]);
+  await reboot();
+  await quotesNft([/isolate named networks/]);
   await reaches(boxB, boxA.address);
   await until('DNS works', resolves);
   expect(await shopRoutes()).toBe('');
@@ -112,7 +118,8 @@ test.each(['flush ruleset', 'flush table ip tsflannel-networks'])(
 
 test("without the main table the agent is ready and takes commands, and the host accepts nobody's VXLAN", async () => {
   refuse('^table ip tsflannel [{]');
-  expect(await reboot()).toEqual([expect.stringContaining('container network')]);
+  await reboot();
+  await quotesNft([/container network/]);
   await a.createToken();
   await until('DNS works', resolves);
   await passes('the tunnel is gone', async () => expect(await a.host.ip('link show type vxlan')).toBe(''));
@@ -128,19 +135,21 @@ test("without the main table the agent is ready and takes commands, and the host
 
 test('without the DNS table everything else works, and DNS returns by itself', async () => {
   refuse('^table ip tsflannel-names [{]');
-  expect(await reboot()).toEqual([expect.stringContaining('cannot resolve the names')]);
+  await reboot();
+  await quotesNft([/cannot resolve the names/]);
   await reaches(boxB, boxA.address);
   refuse(null);
   await until('DNS works', resolves);
-  await until('the problem is gone', async () => !(await a.problemCodes()).includes('names-unavailable'));
+  await a.reportsNo('names-unavailable');
 });
 
 test("DNS diverts the host's queries by NAT only for as long as nft refuses to rewrite them", async () => {
   const table = (): Promise<string> => a.host.run(['nft', 'list table ip tsflannel-names']);
   refuse('daddr set 127');
-  expect(await reboot()).toEqual([]);
-  expect(await table()).toContain('redirect');
+  await reboot();
+  await becomes('the DNS table', table, /redirect/);
   await until('DNS works', resolves);
+  await quotesNft([]);
   refuse(null);
   await passes('the NAT rule is gone', async () => expect(await table()).not.toContain('redirect'));
 });

@@ -54,7 +54,7 @@ test('after a change of network, containers stay reachable at their old addresse
       await passes(`${address} sees the container of a`, async () => {
         expect(await connectTcp(box('a'), address, PORT)).toBe(box('a').addresses[family]);
       });
-  expect(await cluster.agent('a').json(['why', box('d').address])).toMatchObject({
+  await cluster.agent('a').prints(['why', box('d').address], {
     conclusion: { kind: 'works' },
   });
 });

@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { containers, directPaths, fourHosts, type Hosts, type Named, routed } from '../lab/cluster.ts';
+import { becomes } from '../lab/eventually.ts';
 import type { Container, Lab } from '../lab/lab.ts';
 import { ping, reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -78,7 +79,7 @@ describe('the agent running as a service', () => {
     box = await containers(lab, [a, b, c]);
     expect(await ping(box('c'), box('a').address)).toMatchObject({ received: 1, ttl: 62 });
     expect(joiner.running).toBe(true);
-    expect((await c.cli(['status'])).code).toBe(0);
+    await becomes('status', () => c.cli(['status']), { code: 0 });
   });
 
   test('warns about --fast-path without CAP_BPF, and still forwards', async () => {
@@ -86,10 +87,7 @@ describe('the agent running as a service', () => {
     const withoutBpf = CAPABILITIES.map((option) => option.replace(',+bpf', ''));
     const command = ['setpriv', ...withoutBpf, ...a.commandLine(['agent', '--json', '--fast-path'])];
     await a.ready(hosts.a.start(command, { env: a.env }));
-    expect(await a.reports('fast-path-unavailable')).toMatchObject({
-      severity: 'warning',
-      fix: expect.stringContaining('--fast-path=false'),
-    });
+    await a.reports('fast-path-unavailable', { severity: 'warning', fix: '--fast-path=false' });
     await reaches(box('a'), box('b').address);
   });
 });

@@ -43,8 +43,8 @@ function isRemembered(): boolean {
 test("a host whose source MAC differs from ARP's gets a direct path that loses no packets", async () => {
   // The path may also be direct for a moment before b's firewall knows a MAC, so the status alone proves nothing.
   await until('b has found the cause', isRemembered);
+  await until('the firewall of b accepts any MAC', acceptsAnyMac);
   await directPaths([a, b]);
-  expect(await acceptsAnyMac()).toBe(true);
   expect(await ping(box('a'), box('b').address, { count: 20, intervalMs: 10 })).toMatchObject({
     received: 20,
   });

@@ -1,7 +1,7 @@
 /** A firewall between the hosts that lets TCP through and UDP not: the cluster works, says so, and gets over it. */
 import { describe, expect, test } from 'vitest';
 import { type Cluster, fourHosts, leaderOf, startVoters } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { dropOnHost, type Heal } from '../lab/packet-drops.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -18,8 +18,11 @@ describe('three hosts between which UDP is blocked', () => {
   test('become a cluster of three voters, and a change is committed', async () => {
     const leader = await leaderOf(cluster.agents);
     await leader.createToken();
-    const counters = await leader.host.run(['nft', 'list table inet faults']);
-    expect(counters).toMatch(/counter packets [1-9]/);
+    await becomes(
+      'the dropped packets',
+      () => leader.host.run(['nft', 'list table inet faults']),
+      /counter packets [1-9]/,
+    );
   });
 
   test('each report the unreachable peers and the port, and stay healthy', async () => {
@@ -37,8 +40,12 @@ describe('three hosts between which UDP is blocked', () => {
 
   test("doctor names each host's own rule", async () => {
     for (const agent of cluster.agents) {
-      const { stdout } = await agent.cli(['doctor']);
-      expect(stdout.replace(/\s+/g, ' ')).toMatch(/rule on this host blocks UDP port 6473.* udp dport 6473/);
+      const printed = async (): Promise<string> => (await agent.cli(['doctor'])).stdout.replace(/\s+/g, ' ');
+      await becomes(
+        `doctor on ${agent.host.name}`,
+        printed,
+        /rule on this host blocks UDP port 6473.* udp dport 6473/,
+      );
     }
   });
 
@@ -52,10 +59,6 @@ describe('three hosts between which UDP is blocked', () => {
 
   test('clear the warning once UDP is unblocked', async () => {
     for (const heal of heals) await heal();
-    for (const agent of cluster.agents)
-      await until(
-        `nothing blocked on ${agent.host.name}`,
-        async () => (await agent.problemCodes()).length === 0,
-      );
+    for (const agent of cluster.agents) await agent.reportsOnly([]);
   });
 });

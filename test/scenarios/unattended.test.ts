@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Changed } from '../../src/api/changed.ts';
 import { Agent, type InitResult } from '../lab/agent.ts';
+import { readOnce } from '../lab/eventually.ts';
 import { Lab } from '../lab/lab.ts';
 
 async function twoHosts(lab: Lab): Promise<{ a: Agent; b: Agent; file: string; token: string }> {
@@ -61,7 +62,7 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
     const second: InitResult = await a.init(['--credentials', file]);
     expect(second.clusterId).not.toBe(first.clusterId);
     expect(await b.refused(joining)).toMatchObject({ code: 'in-another-cluster', exitCode: 7 });
-    expect(await a.memberNames()).toEqual(['a']);
+    expect(await readOnce(a.memberNames())).toEqual(['a']);
   });
 
 if (process.env['TSFLANNEL_TEST_LONG'] === '1')
@@ -93,7 +94,7 @@ if (process.env['TSFLANNEL_TEST_LONG'] === '1')
     expect(await a.refused(['network', 'create', 'web'])).toMatchObject({ code: 'network-exists' });
     const listed = [{ name: 'web', policy: 'enforce', egress: 'all' }];
     expect(await b.json(['network', 'ls'])).toMatchObject(listed);
-    expect((await b.status()).networks).toMatchObject(listed);
+    expect((await readOnce(b.status())).networks).toMatchObject(listed);
 
     await changes('network create back --internal');
     expect((await a.cli(['network', 'ls'])).stdout).toMatch(/back .* open +none$/m);

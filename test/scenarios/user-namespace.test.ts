@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import type { Program } from '../lab/command.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { passes } from '../lab/eventually.ts';
 import { Host, type Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
@@ -80,7 +80,7 @@ afterAll(() => agent?.kill());
 
 test("the firewall's rules are installed", async () => {
   expect(await agent.host.run(['nft', 'list chain ip tsflannel tsf-input'])).toContain('udp dport 8472');
-  expect(await agent.problemCodes()).not.toContain('firewall-refused');
+  await agent.reportsNo('firewall-refused');
 });
 
 test('containers resolve the names of the cluster', async () => {
@@ -88,7 +88,7 @@ test('containers resolve the names of the cluster', async () => {
   await passes('the lookup', async () =>
     expect(await container.run([process.execPath, '-e', LOOK_UP, NAME])).toMatch(/^10\.\S+\n$/),
   );
-  await until('no problem with DNS', async () => !(await agent.problemCodes()).includes('names-unavailable'));
+  await agent.reportsNo('names-unavailable');
 });
 
 test("the host's own programs do too, and their other queries still reach the resolver", async () => {

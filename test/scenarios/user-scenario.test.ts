@@ -7,6 +7,8 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { byName, containers, directPaths, healthy, type Named, routed, voters } from '../lab/cluster.ts';
+import { becomes } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import { orderedPairs, ping, traceroute, unreachedPairs } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -41,7 +43,6 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
   let agent: Named<Agent>;
   let one: Agent;
   let two: Agent;
-  let screen = '';
   let box: Named<Container>;
 
   useLab(async (made) => {
@@ -63,13 +64,13 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
     for (const joiner of [one, two]) joiner.start(words);
     for (const joiner of [one, two]) await joiner.program.line(/^written .*subnet\.env/);
     await one.json(['status', '--wait', 'ready']);
-    screen = `${one.program.stdout}${one.program.stderr}`;
     await routed(agents);
   });
 
-  test('the startup output summarises the key facts', () => {
+  test('the startup output summarises the key facts', async () => {
+    const screen = (): string => `${one.program.stdout}${one.program.stderr}`;
     for (const fact of ['enp0s3', '192.168.19.121', '10.2.0.0/16', type, one.subnet, one.subnetFile])
-      expect(screen).toContain(fact);
+      await becomes('the output of join', screen, containing(fact));
   });
 
   test('every host has a /24 between 10.2.1.0 and 10.2.255.0, and they differ', () => {
@@ -135,9 +136,7 @@ describe.each(backends)('the user scenario with $type', ({ type, mtu }) => {
   test('the three hosts named by --peers are the voters, and all is healthy', async () => {
     await voters(agents, 3);
     await healthy([one]);
-    const members = await one.members();
-    expect(members.map(({ role }) => role)).toEqual(['voter', 'voter', 'voter']);
-    const { code } = await one.cli(['status']);
-    expect(code).toBe(0);
+    await becomes('the members', () => one.members(), Array(3).fill({ role: 'voter' }));
+    await becomes('status', () => one.cli(['status']), { code: 0 });
   });
 });

@@ -4,7 +4,7 @@ import { afterAll, expect, onTestFinished, test } from 'vitest';
 import type { Applications } from '../../src/api/applications.ts';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, voters } from '../lab/cluster.ts';
-import { passes, until } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { open } from '../lab/firewall/sockets.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { unpackReleasedBuild } from '../released/build.ts';
@@ -65,14 +65,15 @@ test('where no list can travel, only the containers that have kept their address
 });
 
 test('status, why and connections explain the drops, and suggest no label', async () => {
-  const { text } = await b.reports('containers-unconfirmed');
-  expect(text).toContain('cuts blog-b, shop-b off from the containers on d');
-  expect(await why()).toContain('a new address that host d has not confirmed');
-  const { connections, denials = [] } = await b.json<Applications>(['connections']);
-  const dropped = connections.filter(
-    ({ client, cause }) => client.name === 'blog-b' && cause?.code === 'container-unconfirmed',
-  );
-  expect(dropped).not.toEqual([]);
+  await b.reports('containers-unconfirmed', 'cuts blog-b, shop-b off from the containers on d');
+  await becomes('why', why, /a new address that host d has not confirmed/);
+  const dropped = expect.objectContaining({
+    client: expect.objectContaining({ name: 'blog-b' }),
+    cause: expect.objectContaining({ code: 'container-unconfirmed' }),
+  });
+  const { denials = [] } = await b.prints<Applications>(['connections'], {
+    connections: expect.arrayContaining([dropped]),
+  });
   expect(denials.filter(({ client, server }) => client === server)).toEqual([]);
 });
 
@@ -81,8 +82,9 @@ test('the learners exchange their lists through the tunnel, and then all project
   await site.connects(PROJECTS);
   await site.swap();
   await site.connects(PROJECTS);
-  expect(await agentsConnectedTo(b)).toContain(d.tunnelAddress);
-  expect((await b.problemCodes()).filter((code) => code.startsWith('containers-'))).toEqual([]);
+  await becomes('the sessions of b', () => agentsConnectedTo(b), expect.arrayContaining([d.tunnelAddress]));
+  const aboutContainers = expect.objectContaining({ code: expect.stringMatching(/^containers-/) });
+  await b.shows({ problems: expect.not.arrayContaining([aboutContainers]) });
 });
 
 if (LONG) {
@@ -132,7 +134,7 @@ if (LONG) {
     await d.reports('containers-unconfirmed');
     await b.reports('containers-stale');
     await site.connects(['steady']);
-    expect.soft(await why()).toMatch(/^unknown: .*gets no updates about the containers on d/);
+    await becomes('why', why, /^unknown: .*gets no updates about the containers on d/);
     await filterInput('');
     await site.connects(PROJECTS);
     await restartVoter();
@@ -165,7 +167,7 @@ if (LONG) {
     await passes('d leads', () => d.ask('transferLeader', { node: 'd' }));
     await a.stop();
     await b.agent();
-    await until('b follows d', async () => (await b.status()).raft?.leader?.name === 'd');
+    await b.shows({ raft: { leader: { name: 'd' } } });
     await site.swap();
     await site.connects(PROJECTS);
   });

@@ -1,10 +1,11 @@
 /** Two hosts reach each other only by the interface `vpn0`. Their default routes lead to separate LANs. */
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, test } from 'vitest';
+import { test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { containers, type Named, routed } from '../lab/cluster.ts';
-import { until } from '../lab/eventually.ts';
+import { becomes, until } from '../lab/eventually.ts';
+import { containing } from '../lab/expected.ts';
 import type { Container, L2 } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -47,20 +48,17 @@ async function stopVpn({ host }: Agent): Promise<void> {
 /** Waits until the other host knows this one at the address, and their containers reach each other. */
 async function isReachedAt(agent: Agent, address: string): Promise<void> {
   const other = agent === a ? b : a;
-  await until(`${other.host.name} knows the address ${address}`, async () => {
-    return (await other.status()).peers[0]?.publicIp === address;
-  });
+  await other.showsPeer(agent.host.name, { publicIp: address });
   await reaches(box('a'), box('b').address);
-  await until(
-    `${agent.host.name} uses ${address}`,
-    async () => (await agent.status()).node.publicIp === address,
-  );
+  await agent.shows({ node: { publicIp: address } });
 }
 
 test('a host waits for its VPN to restart, and says so', async () => {
   await stopVpn(b);
-  expect((await b.reports('no-interface')).text).toContain('Waiting for interface vpn0 (100.64.0.2)');
-  expect((await b.problemCodes())[0]).toBe('no-interface');
+  await becomes('the first problem of b', async () => (await b.status()).problems[0], {
+    code: 'no-interface',
+    text: containing('Waiting for interface vpn0 (100.64.0.2)'),
+  });
   await startVpn(b, '100.64.0.2');
   await isReachedAt(b, '100.64.0.2');
 });
@@ -69,7 +67,7 @@ test('the only voter starts before its VPN, lets Docker start, and announces the
   await a.stop();
   await stopVpn(a);
   await a.agent();
-  expect(await a.status()).toMatchObject({ ready: false, node: { iface: null } });
+  await a.shows({ ready: false, node: { iface: null } });
   await startVpn(a, '100.64.0.11');
   await isReachedAt(a, '100.64.0.11');
 });

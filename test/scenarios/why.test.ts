@@ -7,7 +7,7 @@ import type { NetworkStatus, WhyAnswer } from '../../src/api/answers.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import type { Agent } from '../lab/agent.ts';
 import { containers, directPaths, fourHosts, type Hosts, type Named, startCluster } from '../lab/cluster.ts';
-import { eventually, passes } from '../lab/eventually.ts';
+import { becomes, eventually, passes } from '../lab/eventually.ts';
 import type { Container } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { CONTAINER_FRAMES, dropOnSwitch, TUNNEL_FRAMES } from '../lab/packet-drops.ts';
@@ -78,8 +78,9 @@ describe('the why command', () => {
       there: { kind: 'view', view: { presence: 'answers', in: { ruling: { verdict: 'pass' } } } },
       ping: { answered: true },
     });
-    const far = await why('a', box('d').address);
-    expect(far.conclusion).toMatchObject({ code: 'works', text: expect.stringContaining('Path: vxlan') });
+    await becomes('why for d', () => why('a', box('d').address), {
+      conclusion: { code: 'works', text: /Path: vxlan/ },
+    });
     const text = await agent('a').cli(['why', box('b').address]);
     expect(text.stdout.split('\n').length).toBeLessThan(25);
   });
@@ -92,9 +93,7 @@ describe('the why command', () => {
     onTestFinished(async () => void (await hosts.b.run(['sh', '-ec', `${asAgent} umount ${files}_count`])));
     const { conclusion } = await seen('a', box('b').address, 'conntrack-full');
     expect(conclusion.text).toContain('table of b is full');
-    expect((await agent('b').status()).problems).toContainEqual(
-      expect.objectContaining({ code: 'conntrack-full', severity: 'error' }),
-    );
+    await agent('b').reports('conntrack-full', { severity: 'error' });
   });
 
   test('explains external, unassigned and local addresses', async () => {
@@ -174,16 +173,16 @@ describe('the why command', () => {
   });
 
   test("status --all shows every host's own view, even from one learner to another", async () => {
-    for (const from of ['a', 'b'] as const) {
+    const pathsSeenBy = async (from: string): Promise<object> => {
       const { stdout } = await agent(from).cli(['status', '--all', '--json']);
       const { hosts: found }: NetworkStatus = JSON.parse(stdout);
-      const paths = found.map(({ name, status }) => [name, status?.peers.map(({ path }) => path)]);
-      expect(Object.fromEntries(paths)).toEqual({
-        a: ['direct', 'vxlan'],
-        b: ['direct', 'vxlan'],
-        d: ['vxlan', 'vxlan'],
-      });
-    }
+      return Object.fromEntries(
+        found.map(({ name, status }) => [name, status?.peers.map(({ path }) => path)]),
+      );
+    };
+    const paths = { a: ['direct', 'vxlan'], b: ['direct', 'vxlan'], d: ['vxlan', 'vxlan'] };
+    for (const from of ['a', 'b'])
+      await passes(`status --all on ${from}`, async () => expect(await pathsSeenBy(from)).toEqual(paths));
   });
 
   test('ping says which path was taken', async () => {
