@@ -29,7 +29,7 @@ import { agentProbeSockets } from '../dataplane/paths/agent-probes.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { type ProcessLog, reportTo } from '../lib/log.ts';
 import { OnDemand } from '../lib/on-demand.ts';
-import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
+import type { HostKernel, System } from '../linux/system.ts';
 import { defaultRouteProblems } from '../runtime/containers/default-route.ts';
 import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/engine/engine-socket.ts';
 import { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
@@ -78,7 +78,8 @@ export class Agent implements RunningAgent {
   readonly stopped: Promise<ExitCode>;
   readonly options: AgentOptions;
   readonly nodeId: NodeId;
-  readonly kernel: NetlinkKernel;
+  readonly system: System;
+  readonly kernel: HostKernel;
   readonly watcher: InterfaceWatcher;
   readonly keys: WireguardKeys;
   readonly log: ProcessLog;
@@ -129,7 +130,7 @@ export class Agent implements RunningAgent {
         { err: error },
       );
     });
-    if (serviceRuntime(process.env) !== null)
+    if (serviceRuntime(resources.system.environment) !== null)
       await updateBootFilters().catch((err: unknown) => {
         log.warn('boot-filter-outdated', 'Cannot update the boot filter in /etc/systemd/system.', { err });
       });
@@ -144,12 +145,13 @@ export class Agent implements RunningAgent {
   }
 
   private constructor(resources: HostResources, member: StartedMember, keys: WireguardKeys) {
-    const { options, kernel, watcher, firewall, start } = resources;
+    const { system, options, kernel, watcher, firewall, start } = resources;
     const { dataDir, log } = start;
     const { nodeId } = member.identity;
     this.#resources = this.#parts.add(resources);
     this.options = options;
     this.nodeId = nodeId;
+    this.system = system;
     this.kernel = kernel;
     this.watcher = watcher;
     this.resolvers = resources.resolvers;
@@ -182,7 +184,8 @@ export class Agent implements RunningAgent {
       tables: this.#resources.tables,
       agent: options,
       subnetFileCopy: files.subnetFileCopy,
-      agentProbeSockets,
+      openProbeSocket: system.openProbeSocket,
+      agentProbeSockets: agentProbeSockets(system),
       log,
       onChange: () => {
         this.services?.refresh();
@@ -193,10 +196,10 @@ export class Agent implements RunningAgent {
     this.dataPlane = dataPlane;
     // `status` reads its problems together with its state.
     this.#parts.add({ close: () => dataPlane[Symbol.asyncDispose]() });
-    this.#hostChecks = this.#parts.add(new HostChecks({ dataPlane, port: options.port, log }));
-    this.#parts.add(new RangeWatch(kernel, dataPlane, log));
+    this.#hostChecks = this.#parts.add(new HostChecks({ system, dataPlane, port: options.port, log }));
+    this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
     const engine = new EngineWatcher({
-      socket: () => engineSocket(process.env),
+      socket: () => engineSocket(system.environment, system.root),
       log,
       onChange: () => {
         dataPlane.setEngine(engine.state);
@@ -239,7 +242,7 @@ export class Agent implements RunningAgent {
       new ManagedNetworkKeeper({
         engine,
         spec: () => managedNetworkSpec(dataPlane, options.ipMasq),
-        unit: () => new DockerUnit(),
+        unit: () => new DockerUnit(system.root),
         markerPath: files.managedNetwork,
         log,
       }),
@@ -460,7 +463,8 @@ export class Agent implements RunningAgent {
     if (failure !== null) return [engineFailure(failure)];
     const network = containerNetwork(this.dataPlane.snapshot);
     if (state === null || network === null) return [];
-    const isFilteredAtBoot = !isStartedBySystemd(process.env) || new BootFilter().exists();
+    const { environment, root } = this.system;
+    const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilter(root).exists();
     const docker = { networks: state.networks, containers: this.engine.containers };
     const wanted = {
       ...network,

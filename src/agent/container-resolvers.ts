@@ -2,6 +2,7 @@
  * Tracks the DNS servers that `--egress internet` has to permit. resolvers.json in the run directory passes them on to
  * the next agent, and exists while a container runs on a named network or a confined bridge.
  */
+
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { NamedNetwork } from '../cluster/state/networks/named-network.ts';
@@ -13,6 +14,7 @@ import type { Log } from '../lib/log.ts';
 import type { Ip } from '../lib/net/ip.ts';
 import { canonicalJson, parseJsonBytes, unlessMalformed } from '../lib/strict-json.ts';
 import { Worker } from '../lib/worker.ts';
+import { HostFiles } from '../linux/foreign-files.ts';
 import type { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
 import { readDaemonArguments } from '../runtime/startup/daemon-arguments.ts';
 import type { Catalog } from '../services/catalog/catalog.ts';
@@ -38,6 +40,7 @@ interface Sources {
 const FILE_BYTES_MAX: number = 16 << 20;
 
 export class ContainerResolvers implements AsyncDisposable {
+  readonly #root: string;
   readonly #path: string;
   readonly #worker: Worker;
   #sources: Sources | null = null;
@@ -49,14 +52,15 @@ export class ContainerResolvers implements AsyncDisposable {
   #argumentsOf: EngineWatcher['client'] = null;
 
   /** A file that cannot be read counts as missing. */
-  static async open(runDir: string, log: Log): Promise<ContainerResolvers> {
+  static async open(root: string, runDir: string, log: Log): Promise<ContainerResolvers> {
     const path = join(runDir, 'resolvers.json');
     const bytes = await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined);
     const saved = bytes && unlessMalformed(() => resolverHistory(parseJsonBytes(bytes, FILE_BYTES_MAX)));
-    return new ContainerResolvers(path, saved ?? null, log);
+    return new ContainerResolvers(root, path, saved ?? null, log);
   }
 
-  private constructor(path: string, saved: ResolverHistory | null, log: Log) {
+  private constructor(root: string, path: string, saved: ResolverHistory | null, log: Log) {
+    this.#root = root;
     this.#path = path;
     this.#saved = saved;
     this.#history = saved ?? NO_HISTORY;
@@ -106,7 +110,7 @@ export class ContainerResolvers implements AsyncDisposable {
     const isInformed = engine?.isCurrent && (engine.client === null || engine.client === this.#argumentsOf);
     const local = isInformed ? this.#sources?.catalog()?.local : null;
     const running = local?.filter(({ isRunning }) => isRunning) ?? null;
-    const configured = readAllResolvers(this.#daemonArguments);
+    const configured = readAllResolvers(this.#root, this.#daemonArguments);
     this.#history = reuse(this.#history, withObservation(this.#history, configured, running));
   }
 
@@ -131,7 +135,7 @@ export class ContainerResolvers implements AsyncDisposable {
     const isStarting = client === null && !engine.isCurrent;
     if (!isStarting && (client === null || client === this.#argumentsOf)) return;
     const before = this.#daemonArguments;
-    this.#daemonArguments = reuse(before, await readDaemonArguments());
+    this.#daemonArguments = reuse(before, await readDaemonArguments(new HostFiles(this.#root)));
     this.#argumentsOf = client;
     if (this.#daemonArguments !== before) onChange();
   }

@@ -11,7 +11,6 @@ import type { NodeId } from '../cluster/state/members/node-id.ts';
 import { messageOf } from '../lib/errors.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Kernel } from '../linux/kernel.ts';
-import { isShuttingDown } from '../linux/system-state.ts';
 import { Balancer } from '../services/addresses/balancer.ts';
 import { type Announcement, Announcer } from '../services/announce/announcer.ts';
 import { IDENTITY_ANNOUNCEMENT } from '../services/announce/identity-announcement.ts';
@@ -57,7 +56,7 @@ export class ContainerServices {
   readonly #nameAnnouncer: Announcer;
 
   constructor(agent: RunningAgent, lists: ListExchange, resources: HostResources) {
-    const { kernel, tables, urgentTables, start } = resources;
+    const { system, kernel, tables, urgentTables, start } = resources;
     const { nodeId, log, options, dataPlane, engine } = agent;
     this.#agent = agent;
     this.#lists = lists;
@@ -66,6 +65,7 @@ export class ContainerServices {
       replica: () => agent.connectedReplica,
       lists,
       engine,
+      system,
       dataPlane,
       wantsDns: options.names,
       responds: (host, signal) => this.#responds(host, signal),
@@ -90,6 +90,7 @@ export class ContainerServices {
       announced: agent.connectedReplica?.state?.names.get(nodeId) ?? [],
       engine,
       tables,
+      system,
       awaitsAddress: (name) => this.#awaitsAddress(name),
       log,
     });
@@ -99,11 +100,17 @@ export class ContainerServices {
       agentPort: options.port,
       dataPlane,
       kernel,
+      system,
       tables: urgentTables,
       log,
     });
-    this.#balancer = new Balancer({ tables: urgentTables, log });
-    this.enforcer = new Enforcer({ tables: urgentTables, denialFile: dataFiles(start.dataDir).denials, log });
+    this.#balancer = new Balancer({ tables: urgentTables, system, log });
+    this.enforcer = new Enforcer({
+      tables: urgentTables,
+      system,
+      denialFile: dataFiles(start.dataDir).denials,
+      log,
+    });
     this.lastLists = new LastListKeeper({
       nodeId,
       directory: dataFiles(start.dataDir).lastLists,
@@ -187,7 +194,7 @@ export class ContainerServices {
       ({ isRunning, networks }) => isRunning && networks.length > 0,
     );
     const isTarget = Boolean(this.catalog.own?.publications.length);
-    if (!(hasContainers || isTarget) || !(await isShuttingDown())) return;
+    if (!(hasContainers || isTarget) || !(await this.#agent.system.isShuttingDown())) return;
     this.#keeper.withdrawLocal();
     await delay(LAST_LIST_MS);
   }

@@ -13,9 +13,11 @@ import { HostSettingsWatch } from '../diagnose/host/settings-watch.ts';
 import type { Log } from '../lib/log.ts';
 import { cidrBase } from '../lib/net/cidr.ts';
 import { ipFamily } from '../lib/net/ip.ts';
-import { Ethtool } from '../linux/netlink/ethtool.ts';
+import { HostFiles } from '../linux/foreign-files.ts';
+import type { System } from '../linux/system.ts';
 
 export interface HostChecksOptions {
+  readonly system: System;
   readonly dataPlane: DataPlane;
   /** The port on which the agents talk to each other. */
   readonly port: number;
@@ -32,16 +34,26 @@ export class HostChecks {
   readonly #options: HostChecksOptions;
   readonly #hostSettings: HostSettingsWatch;
   readonly #limits: LimitsWatch;
-  readonly #ethtool = Ethtool.open();
+  readonly #ethtool: Disposable;
   readonly #checksums: ChecksumWatch;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: HostChecksOptions) {
-    const { log } = options;
+    const { system, log } = options;
+    const ethtool = system.openEthtool();
     this.#options = options;
-    this.#hostSettings = new HostSettingsWatch({ needs: () => this.#needs(), log });
-    this.#limits = new LimitsWatch(log);
-    this.#checksums = new ChecksumWatch({ offload: this.#ethtool, answersSyn, log });
+    this.#ethtool = ethtool;
+    this.#hostSettings = new HostSettingsWatch({
+      needs: () => this.#needs(),
+      files: new HostFiles(system.root),
+      log,
+    });
+    this.#limits = new LimitsWatch(system, log);
+    this.#checksums = new ChecksumWatch({
+      offload: ethtool,
+      answersSyn: (from, to, signal) => answersSyn(system, from, to, signal),
+      log,
+    });
   }
 
   get problems(): readonly Problem[] {

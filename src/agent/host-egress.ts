@@ -8,14 +8,18 @@ import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import type { RunningAgent } from './operations/operation.ts';
 
-export function startEgressKeeper(agent: RunningAgent, { urgentTables, start }: HostResources): EgressKeeper {
-  const runtime = serviceRuntime(process.env);
+export function startEgressKeeper(
+  agent: RunningAgent,
+  { system, urgentTables, start }: HostResources,
+): EgressKeeper {
+  const runtime = serviceRuntime(system.environment);
   return new EgressKeeper({
     engine: agent.engine,
     snapshot: () => agent.dataPlane.snapshot,
     surroundings: () => hostSurroundings(agent),
     tables: urgentTables,
-    bootFilter: runtime && new NetworksBootFilter('/', runtime).projects,
+    system,
+    bootFilter: runtime && new NetworksBootFilter(system.root, runtime).projects,
     path: dataFiles(start.dataDir).egress,
     log: agent.log,
   });

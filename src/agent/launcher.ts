@@ -16,6 +16,8 @@ import { willBeExposed } from '../diagnose/peers/exposure.ts';
 import { TsflannelError } from '../lib/errors.ts';
 import { cidrFamily } from '../lib/net/cidr.ts';
 import { FAMILIES, parseIp } from '../lib/net/ip.ts';
+import { HostFiles } from '../linux/foreign-files.ts';
+import { LINUX, type System } from '../linux/system.ts';
 import { Agent } from './agent.ts';
 import type { InitReady, Launcher, Ready, Running, StartOptions } from './control/local-api.ts';
 import { onDisk } from './disk-fault.ts';
@@ -31,50 +33,55 @@ import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
 
 const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
 
-export const launcher: Launcher = {
-  check: (options) => onDisk(options.dataDir, checkInit(options)),
-  init: (options) =>
-    launch(options, initHints(options), async (resources) => {
-      const founder = await initCluster(resources, options);
-      const agent = await Agent.start(resources, founder).catch(async (error: unknown) => {
-        await founder.undo?.();
-        throw error;
-      });
-      return running(agent, async () =>
-        withFirewallSteps(agent, announce(agent, resources, founder.token ?? (await anotherToken(agent)))),
+/** Starts agents on this host, or on a simulated one. */
+export function createLauncher(system: System = LINUX): Launcher {
+  return {
+    check: (options) => onDisk(options.dataDir, checkInit(system, options)),
+    init: (options) =>
+      launch(system, options, initHints(options), async (resources) => {
+        const founder = await initCluster(resources, options);
+        const agent = await Agent.start(resources, founder).catch(async (error: unknown) => {
+          await founder.undo?.();
+          throw error;
+        });
+        return running(agent, async () =>
+          withFirewallSteps(agent, announce(agent, resources, founder.token ?? (await anotherToken(agent)))),
+        );
+      }),
+    join: async (options) => {
+      const token = requireToken(options.token);
+      const contacts = await resolveEndpoints(options.contacts.map(endpointOf));
+      return await launch(
+        system,
+        options,
+        { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
+        async (resources) => {
+          const agent = await Agent.start(resources, await joinExisting(resources, options, token, contacts));
+          return running(agent, () => withFirewallSteps(agent, ready(agent, resources)));
+        },
       );
-    }),
-  join: async (options) => {
-    const token = requireToken(options.token);
-    const contacts = await resolveEndpoints(options.contacts.map(endpointOf));
-    return await launch(
-      options,
-      { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
-      async (resources) => {
-        const agent = await Agent.start(resources, await joinExisting(resources, options, token, contacts));
-        return running(agent, () => withFirewallSteps(agent, ready(agent, resources)));
-      },
-    );
-  },
-  agent: (options) =>
-    launch(options, NO_HINTS, async (resources) => {
-      const stored = requireMember(await loadLife(options.dataDir));
-      const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
-      const agent = await Agent.start(resources, member);
-      return running(agent, () => ready(agent, resources));
-    }),
-};
+    },
+    agent: (options) =>
+      launch(system, options, NO_HINTS, async (resources) => {
+        const stored = requireMember(await loadLife(options.dataDir));
+        const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
+        const agent = await Agent.start(resources, member);
+        return running(agent, () => ready(agent, resources));
+      }),
+  };
+}
 
 /**
  * Opens the host's resources and calls `start` with them. Closes them if `start` fails; otherwise the agent closes them
  * when it stops.
  */
 async function launch<R>(
+  system: System,
   options: StartOptions,
   hints: InterfaceHints,
   start: (resources: HostResources) => Promise<R>,
 ): Promise<R> {
-  const resources = await onDisk(options.dataDir, openHostResources(options, hints));
+  const resources = await onDisk(options.dataDir, openHostResources(system, options, hints));
   try {
     return await onDisk(options.dataDir, start(resources));
   } catch (error) {
@@ -113,13 +120,19 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   };
 }
 
-async function withFirewallSteps<R extends Ready>({ dataPlane, options }: Agent, report: R): Promise<R> {
+async function withFirewallSteps<R extends Ready>(
+  { system, dataPlane, options }: Agent,
+  report: R,
+): Promise<R> {
   const { host, snapshot } = dataPlane;
   if (host === null || snapshot?.own == null) return report;
   const needs = hostNeeds(snapshot, host.iface, [], options.port);
   const [subnet] = subnetsOf(snapshot.own);
   if (needs === null || subnet === undefined) return report;
-  return { ...report, firewallSteps: await readFirewallSteps(needs, subnet) };
+  return {
+    ...report,
+    firewallSteps: await readFirewallSteps(needs, subnet, new HostFiles(system.root), system.exec),
+  };
 }
 
 function awaitsPromotion({ replica, nodeId }: Agent): boolean {

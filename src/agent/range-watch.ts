@@ -2,6 +2,7 @@
  * Checks whether the cluster's ranges hide anything that this host needs, and keeps the warnings for `status`. A range was
  * free on the hosts that responded when it was chosen, but hosts, VPNs and DNS servers come later. It changes nothing.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
@@ -18,10 +19,10 @@ import { type Cidr, cidrContains, cidrFamily } from '../lib/net/cidr.ts';
 import { commonPrefix } from '../lib/net/cidr-set.ts';
 import { FAMILIES, type Ip } from '../lib/net/ip.ts';
 import { Worker } from '../lib/worker.ts';
-import { openConnections, peersOf } from '../linux/connection-peers.ts';
+import { peersOf } from '../linux/connection-peers.ts';
 import type { ActualRoute } from '../linux/kernel.ts';
-import type { NetlinkKernel } from '../linux/netlink/kernel.ts';
 import { ROUTE_PROTOCOL } from '../linux/ownership.ts';
+import type { HostKernel, System } from '../linux/system.ts';
 import { readAllResolvers } from '../services/dns/upstream/resolver-settings.ts';
 
 /** The kernel sends no events for a VPN's own routing table, and none exist for DNS servers. */
@@ -31,7 +32,8 @@ const SETTLE_MS = 1_000;
 const PAUSE_FACTOR = 200;
 
 export class RangeWatch {
-  readonly #kernel: NetlinkKernel;
+  readonly #system: System;
+  readonly #kernel: HostKernel;
   readonly #dataPlane: DataPlane;
   readonly #log: ProblemLog;
   readonly #worker: Worker;
@@ -42,7 +44,8 @@ export class RangeWatch {
   /** The ranges in which no connection was found. A range prevents new ones, so they need no second search. */
   #searched: readonly Cidr[] = [];
 
-  constructor(kernel: NetlinkKernel, dataPlane: DataPlane, log: Log) {
+  constructor(system: System, kernel: HostKernel, dataPlane: DataPlane, log: Log) {
+    this.#system = system;
     this.#kernel = kernel;
     this.#dataPlane = dataPlane;
     this.#log = new ProblemLog(log);
@@ -80,7 +83,7 @@ export class RangeWatch {
     const { addresses } = await this.#kernel.interfaces();
     this.#problems = rangeOverlaps(ranges, {
       occupied: occupiedRanges({ addresses, foreign }),
-      resolvers: readAllResolvers(),
+      resolvers: readAllResolvers(this.#system.root),
       peers: await this.#hiddenPeers(ranges, new Set(addresses.map(({ ip }) => ip))),
     });
     this.#log.update(this.#problems);
@@ -102,7 +105,7 @@ export class RangeWatch {
     const all = ranges.map(({ range }) => range);
     if (isDeepStrictEqual(all, this.#searched)) return [];
     // Containers of other hosts can connect to this host's address within their range.
-    const hidden = await openConnections(own, ({ local, peer }) =>
+    const hidden = await this.#system.openConnections(own, ({ local, peer }) =>
       ranges.some((one) => isHidden(one, peer) && !cidrContains(one.range, local)),
     );
     this.#searched = hidden.length === 0 ? all : [];

@@ -17,7 +17,7 @@ import type { Problem } from '../api/status.ts';
 import { deadline } from '../lib/deadline.ts';
 import type { Log } from '../lib/log.ts';
 import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
-import { pingOnce } from '../linux/icmp/ping.ts';
+import type { pingOnce } from '../linux/icmp/ping.ts';
 import { proveIdentity, provesIdentity } from './admission/join-proofs.ts';
 import { keyOf } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
@@ -102,12 +102,14 @@ interface Copy {
 /** Responds to `presence` requests, and remembers the copies that they have revealed. */
 export class PresenceServer {
   readonly #replica: Responder;
+  readonly #ping: typeof pingOnce;
   readonly #log: Log;
   /** The last copy of each member. */
   readonly #copies = new Map<NodeId, Copy>();
 
-  constructor(replica: Responder, log: Log) {
+  constructor(replica: Responder, ping: typeof pingOnce, log: Log) {
     this.#replica = replica;
+    this.#ping = ping;
     this.#log = log;
   }
 
@@ -140,7 +142,7 @@ export class PresenceServer {
       replica.reachesAgent(member.replicaId)
         ? replica.ask(member.replicaId, { method: 'probe' }, deadline(RESPONSE_MS))
         : undefined,
-      pingsSubnet && isSubnetUp(state, replica.identity.nodeId, nodeId),
+      pingsSubnet && isSubnetUp(this.#ping, state, replica.identity.nodeId, nodeId),
     ]);
     if (response !== undefined) return 'agent';
     return isUp ? 'subnet' : 'nothing';
@@ -155,14 +157,19 @@ export class PresenceServer {
 }
 
 /** True if the kernel of host `to` responds at the base address of its subnet, which it does without its agent too. */
-async function isSubnetUp(state: ClusterState, from: NodeId, to: NodeId): Promise<boolean> {
+async function isSubnetUp(
+  ping: typeof pingOnce,
+  state: ClusterState,
+  from: NodeId,
+  to: NodeId,
+): Promise<boolean> {
   const [own, other] = [ownLease(state, from), ownLease(state, to)];
   if (own === undefined || other === undefined || state.config.Backend.Type === 'alloc') return false;
   const subnet = leaseKey(other);
   const source = subnetOf(own, cidrFamily(subnet));
   if (source === null) return false;
   const timing = { waitMs: RESPONSE_MS, signal: deadline(RESPONSE_MS) };
-  const { kind } = await pingOnce({
+  const { kind } = await ping({
     source: cidrBase(source),
     to: cidrBase(subnet),
     length: null,

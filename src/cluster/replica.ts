@@ -18,6 +18,7 @@ import {
 import type { NodeRef } from '../api/status.ts';
 import { untilAborted } from '../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../lib/errors.ts';
+import { pingOnce } from '../linux/icmp/ping.ts';
 import { Credentials, type ShownCertificates } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
 import { ClusterClock } from './cluster-clock.ts';
@@ -53,6 +54,8 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly diskFault?: string;
   /** A halted replica that has the port. It is closed as late as possible, and only if the storage loads. */
   readonly predecessor?: Replica | null;
+  /** Tests whether the subnet of a host that may be a copy is still up. */
+  readonly pingOnce?: typeof pingOnce;
   /** Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. */
   readonly onFatal: (error: Error) => void;
 }
@@ -172,7 +175,7 @@ export class Replica implements AsyncDisposable {
     this.clock = new ClusterClock(this, reading, log);
     this.levels = new MemberLevels(this, options.membership.levels);
     this.leadership = new Leadership(node, this, log);
-    this.presence = new PresenceServer(this, log);
+    this.presence = new PresenceServer(this, options.pingOnce ?? pingOnce, log);
     this.#server = new RpcServer(this, options);
     this.sessions.onChange((peer) => void this.levels.probe(peer));
   }

@@ -159,6 +159,7 @@ class SimulatedAgent {
       (announcement) => new Announcer({ nodeId, replica, announcement, onError }),
     );
     this.keeper = new CatalogKeeper({
+      system: { root: '/', networkInterfaces: () => ({}) },
       nodeId,
       replica,
       lists: this.#lists,

@@ -14,8 +14,7 @@ import { FlowTable, type HostAddresses } from '../../diagnose/connections/flow-t
 import { deadline, untilAborted } from '../../lib/deadline.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { KernelError } from '../../linux/kernel.ts';
-import { scanConntrack, UnrepliedEnds } from '../../linux/netlink/conntrack-table.ts';
-import { procSysctls } from '../../linux/sysctl.ts';
+import type { System } from '../../linux/system.ts';
 import { entriesAtLevel } from '../../services/catalog/port-ranges.ts';
 import type { RunningAgent } from '../operations/operation.ts';
 import { listenersAt } from '../operations/reports/listeners.ts';
@@ -41,7 +40,7 @@ const STILL_READING: FlowReport = {
 export class FlowReader implements Disposable {
   readonly #agent: RunningAgent;
   readonly #closing = new AbortController();
-  #deleted: UnrepliedEnds | null = null;
+  #deleted: ReturnType<System['watchUnrepliedEnds']> | null = null;
   /** The refused connections that are still shown. Their ages count from the start of the last read. */
   #refused: readonly Flow[] = [];
   #agedAtMs = performance.now();
@@ -103,15 +102,16 @@ export class FlowReader implements Disposable {
 
   async #read(): Promise<FlowReport> {
     const { signal } = this.#closing;
+    const { system } = this.#agent;
     let table: FlowTable | null = null;
     try {
       const flows = new FlowTable(await hostAddresses(this.#agent));
       table = flows;
-      const { drops, isComplete } = readDrops();
+      const { drops, isComplete } = readDrops(system);
       for (const drop of drops) flows.addDrop(drop);
       const hasAllRefusals = signal.aborted || this.#addRefused(flows);
-      for (const attempt of readUnserved()) flows.addDrop(attempt, 'refused');
-      const hasAllEntries = await scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
+      for (const attempt of readUnserved(system)) flows.addDrop(attempt, 'refused');
+      const hasAllEntries = await system.scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
       const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
       const denied = this.#agent.services?.enforcer.denials.report() ?? { denials: [], isComplete: true };
       const egress = this.#agent.egress.report();
@@ -142,9 +142,10 @@ export class FlowReader implements Disposable {
       const ageSeconds = (flow.ageSeconds ?? 0) + seconds;
       if (ageSeconds < FAILURE_SECONDS) table.addFlow({ ...flow, ageSeconds });
     }
-    const earlier = this.#deleted === null ? readRefusals() : [];
+    const { system } = this.#agent;
+    const earlier = this.#deleted === null ? readRefusals(system) : [];
     for (const attempt of earlier) table.addDrop(attempt, 'refused');
-    this.#deleted ??= new UnrepliedEnds();
+    this.#deleted ??= system.watchUnrepliedEnds();
     const isComplete = this.#deleted.take((entry) => table.addDeleted(entry), DELETED_MAX);
     this.#refused = table.flows.filter(({ outcome }) => outcome === 'refused');
     return isComplete;
@@ -174,17 +175,18 @@ function reportOf(table: FlowTable | null, isComplete: boolean, warnings: readon
 }
 
 /** Whether this host has containers that share a bridge, and conntrack does not see the traffic between them. */
-async function hidesBridgeTraffic({ engine, dataPlane }: RunningAgent): Promise<boolean> {
+async function hidesBridgeTraffic({ system, engine, dataPlane }: RunningAgent): Promise<boolean> {
   const routed = dataPlane.networks.list.flatMap(({ network, bridge }) =>
     network.policy === 'enforce' ? bridge : [],
   );
   const isShared = engine.state?.networks.some(
     ({ device, containers }) => device !== null && !routed.includes(device) && containers.length > 1,
   );
-  return isShared === true && (await procSysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
+  return isShared === true && (await system.sysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
 }
 
 async function hostAddresses({
+  system,
   dataPlane,
   engine,
   kernel,
@@ -202,7 +204,7 @@ async function hostAddresses({
   const tunnelPort = snapshot && tunnelOf(snapshot.config)?.port;
   const agentPorts = [...(replica?.state?.members.values() ?? [])].map(({ port }) => port);
   const timeout = async (name: string, byDefault: number): Promise<number> =>
-    Number((await procSysctls.read(`net/netfilter/nf_conntrack_${name}`)) ?? byDefault);
+    Number((await system.sysctls.read(`net/netfilter/nf_conntrack_${name}`)) ?? byDefault);
   return {
     book: new AddressBook(snapshot),
     own: (await kernel.interfaces()).addresses.map(({ ip }) => ip),

@@ -27,8 +27,6 @@ import { deadline } from '../../lib/deadline.ts';
 import { reportTo } from '../../lib/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
-import { advertiseAddress } from '../../linux/icmp/neighbour-advertisement.ts';
-import { refreshArp } from '../../linux/netlink/neighbour-refresh.ts';
 import { markAsCopy, markedCopy, subnetInUse } from './copy-marker.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
@@ -201,8 +199,8 @@ export class CopyCheck implements AsyncDisposable {
 
   /** Without this, responses go to the machine that had this host's address before. */
   async #refreshArp(): Promise<void> {
-    const { selection } = this.#options.resources.watcher;
-    if (selection !== null) await refreshArp(selection.host.index);
+    const { system, watcher } = this.#options.resources;
+    if (watcher.selection !== null) await system.refreshArp(watcher.selection.host.index);
   }
 
   /** The same for a new IPv6 address. Only in the first round, because every machine on the link receives it. */
@@ -214,7 +212,7 @@ export class CopyCheck implements AsyncDisposable {
     const { address6, index } = selection.host;
     if (announced === null || announced === selection.publicIpv6 || address6 === null) return;
     const mac = (await resources.kernel.read()).links.find((link) => link.index === index)?.mac ?? null;
-    if (mac !== null) advertiseAddress(address6, mac, index);
+    if (mac !== null) resources.system.advertiseAddress(address6, mac, index);
   }
 
   /**

@@ -5,7 +5,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
-import { openConnections, peersOf } from '../../linux/connection-peers.ts';
+import { peersOf } from '../../linux/connection-peers.ts';
 import type { HostResources } from './host-resources.ts';
 
 export type WarnOfCuts = (config: NetworkConfig) => Promise<void>;
@@ -14,10 +14,10 @@ export type WarnOfCuts = (config: NetworkConfig) => Promise<void>;
  * Begins the search, and returns the function to call once the network is known. The kernel walks its whole hash tables
  * even on an idle host, so callers begin before they wait for the disk.
  */
-export function searchConnections({ start, options, watcher }: HostResources): WarnOfCuts {
+export function searchConnections({ system, start, options, watcher }: HostResources): WarnOfCuts {
   // After a takeover, flannel's routes have long been there.
   if (options.adoptFlannel) return async () => undefined;
-  const search = openConnections(watcher.addresses);
+  const search = system.openConnections(watcher.addresses);
   search.catch(() => undefined); // a rejection before the caller waits would end the process
   return async ({ Network: range, Backend }) => {
     if (range === undefined || Backend.Type === 'alloc') return;

@@ -24,8 +24,8 @@ import type { Link } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
 import type { ActualState } from '../../linux/kernel.ts';
-import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
 import { isAdoptable, isAdoptableWireguard } from '../../linux/ownership.ts';
+import type { HostKernel } from '../../linux/system.ts';
 import { readSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
 import { dataFiles } from './data-directory.ts';
@@ -37,7 +37,7 @@ import type { TakenDevices } from './self-description.ts';
 const PORTS_TRIED = 32;
 
 /** For each kind of tunnel, a check that throws TsflannelError if this host cannot have it on a port. */
-const TUNNEL_CHECKS: Record<TunnelKind, ((kernel: NetlinkKernel, port: number) => Promise<void>) | null> = {
+const TUNNEL_CHECKS: Record<TunnelKind, ((kernel: HostKernel, port: number) => Promise<void>) | null> = {
   // VXLAN devices are checked by `deviceConflict`, because they may be taken over from flannel.
   vxlan: null,
   async wireguard(kernel, port) {
@@ -112,7 +112,7 @@ export function agentPortConflict(config: NetworkConfig, port: number): UserErro
 }
 
 /** The ranges of the container network in which this host has addresses or routes of other programs. */
-export async function rangesInUse(kernel: NetlinkKernel, config: NetworkConfig): Promise<readonly Cidr[]> {
+export async function rangesInUse(kernel: HostKernel, config: NetworkConfig): Promise<readonly Cidr[]> {
   const actual = await kernel.read();
   const used: (readonly Cidr[])[] = [];
   for (const network of [config.Network, config.IPv6Network])
@@ -124,7 +124,7 @@ export async function rangesInUse(kernel: NetlinkKernel, config: NetworkConfig):
 /** Replaces the advice of a conflict if a part of the network is free on this host. */
 async function adviseNarrowing(
   conflict: UserError,
-  kernel: NetlinkKernel,
+  kernel: HostKernel,
   config: NetworkConfig,
   leases: readonly Lease[],
 ): Promise<UserError> {
@@ -186,7 +186,7 @@ export interface WireguardCheck extends PortUse {
 }
 
 /** Checks whether this host can use WireGuard on a port. Loads the kernel module, and changes nothing else. */
-export async function checkWireguard(kernel: NetlinkKernel, port: number): Promise<WireguardCheck> {
+export async function checkWireguard(kernel: HostKernel, port: number): Promise<WireguardCheck> {
   const { links, wireguard } = await kernel.read();
   const holder = links.find(({ name }) => name === WIREGUARD_DEVICE);
   if (holder !== undefined && !isAdoptableWireguard(holder, wireguard)) return { obstacle: 'name-in-use' };
@@ -196,7 +196,7 @@ export async function checkWireguard(kernel: NetlinkKernel, port: number): Promi
 }
 
 /** `ss` shows no program for the port of a WireGuard device, so the devices are asked. */
-async function portUse(kernel: NetlinkKernel, links: readonly Link[], port: number): Promise<PortUse> {
+async function portUse(kernel: HostKernel, links: readonly Link[], port: number): Promise<PortUse> {
   let freePort = port === WIREGUARD_PORT ? port + 1 : WIREGUARD_PORT;
   while (freePort < WIREGUARD_PORT + PORTS_TRIED && (await isTaken(freePort))) freePort++;
   for (const { name, kind } of links)

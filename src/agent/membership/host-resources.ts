@@ -24,14 +24,10 @@ import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
-import { hasNetworkAdmin } from '../../linux/capabilities.ts';
-import { type Exec, exec } from '../../linux/firewall/exec.ts';
-import { NftSession } from '../../linux/firewall/nft-session.ts';
+import type { Exec } from '../../linux/firewall/exec.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
-import { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
-import { NetlinkKernel } from '../../linux/netlink/kernel.ts';
-import { NftablesCounters } from '../../linux/netlink/nftables.ts';
-import { procSysctls } from '../../linux/sysctl.ts';
+import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
 import { SERVICES_TABLE } from '../../services/addresses/balancing-table.ts';
 import { POLICY_TABLE } from '../../services/policy/attempt-record.ts';
@@ -42,9 +38,10 @@ import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
 
 export interface HostResources extends FormerPlace, AsyncDisposable {
+  readonly system: System;
   readonly start: StartOptions;
   readonly options: AgentOptions;
-  readonly kernel: NetlinkKernel;
+  readonly kernel: HostKernel;
   readonly watcher: InterfaceWatcher;
   readonly firewall: Firewall;
   readonly tables: NftTables;
@@ -66,20 +63,24 @@ export interface HostResources extends FormerPlace, AsyncDisposable {
  * Opens the resources that an agent needs. Throws TsflannelError: missing privilege (exit 1), invalid options (exit 2),
  * or a data directory that is in use or belongs to another program (exit 7).
  */
-export async function openHostResources(start: StartOptions, hints: InterfaceHints): Promise<HostResources> {
+export async function openHostResources(
+  system: System,
+  start: StartOptions,
+  hints: InterfaceHints,
+): Promise<HostResources> {
   const { log, dataDir, flags } = start;
-  await requireNetworkAdmin();
+  await requireNetworkAdmin(system);
   await requireOwnDirectory(dataDir);
   const cleanup = new Cleanup();
   try {
     cleanup.add(await lockDirectory(dataDir));
-    const kernel = cleanup.add(NetlinkKernel.open());
+    const kernel = cleanup.add(system.openKernel());
     const files = dataFiles(dataDir);
     const stored = await readAgentOptions(files.options);
     const { options, raw } = orThrow(resolveAgentOptions({ flags, stored, hostName: hostname() }));
-    const watch = cleanup.add(RulesetWatch.open());
-    const resolvers = cleanup.add(await ContainerResolvers.open(start.runDir, log));
-    const firewall = openFirewall(start, options, kernel, watch, resolvers, cleanup);
+    const watch = cleanup.add(system.openRulesetWatch());
+    const resolvers = cleanup.add(await ContainerResolvers.open(system.root, start.runDir, log));
+    const firewall = openFirewall(system, start, options, kernel, watch, resolvers, cleanup);
     const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
     const own = leases?.own ?? null;
     const known = await readLastInterface(dataDir, options, leases);
@@ -89,6 +90,7 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
     const watcher = cleanup.add(await InterfaceWatcher.start({ ...hints, kernel, options, last, log }));
     const { addresses } = await kernel.read();
     return {
+      system,
       start,
       options,
       kernel,
@@ -100,8 +102,8 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
       tables: firewall.tables,
       urgentTables: firewall.urgentTables,
       resolvers,
-      fastPath: new FastPath(firewall.tables, watch, start.runDir),
-      macStore: new Records(foundFile(start.runDir), procSysctls),
+      fastPath: new FastPath(firewall.tables, watch, start.runDir, system),
+      macStore: new Records(foundFile(start.runDir), system.sysctls),
       disqualification: new AbortController(),
       saveOptions: async () => {
         await writeAgentOptions(files.options, raw);
@@ -120,19 +122,20 @@ export async function openHostResources(start: StartOptions, hints: InterfaceHin
  * reported where the firewall is used.
  */
 function openFirewall(
+  system: System,
   { log, runDir }: StartOptions,
   options: AgentOptions,
-  kernel: NetlinkKernel,
-  watch: RulesetWatch,
+  kernel: HostKernel,
+  watch: RuleChanges,
   resolvers: ContainerResolvers,
   cleanup: Cleanup,
 ): HostFirewall {
   const onFailure = (reason: string): void =>
     log.warn('nft-session-failed', `Running a separate process for each firewall command: ${reason}.`);
-  const runtime = serviceRuntime(process.env);
-  const usual = cleanup.add(new NftSession(exec, ['nft'], onFailure));
+  const runtime = serviceRuntime(system.environment);
+  const usual = cleanup.add(system.openNftSession(onFailure));
   // Its process starts with the first policy or service.
-  const urgent = cleanup.add(new NftSession(exec, ['nft'], onFailure));
+  const urgent = cleanup.add(system.openNftSession(onFailure));
   const inSession: Exec = (argv, input) => {
     const subject = input?.split('\n', 1)[0] ?? argv.join(' ');
     const isUrgent = [POLICY_TABLE, SERVICES_TABLE, EGRESS_TABLE].some((table) => subject.includes(table));
@@ -141,12 +144,14 @@ function openFirewall(
   const firewall = new HostFirewall({
     foundFile: foundFile(runDir),
     watch,
-    counters: cleanup.add(NftablesCounters.open()),
+    counters: cleanup.add(system.openCounters()),
     exec: inSession,
+    sysctls: system.sysctls,
+    broadcastArp: system.broadcastArp,
     interfaces: () => kernel.interfaces(),
     resolvers: () => resolvers.permitted(),
     adoptsFlannel: options.adoptFlannel,
-    ...(runtime !== null && { bootFilter: new NetworksBootFilter('/', runtime) }),
+    ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
   });
   cleanup.add(firewall.tables.keepRepaired());
   cleanup.add(firewall.urgentTables.keepRepaired());
@@ -156,8 +161,8 @@ function openFirewall(
 }
 
 /** Throws TsflannelError (exit 1) without CAP_NET_ADMIN. */
-async function requireNetworkAdmin(): Promise<void> {
-  if (await hasNetworkAdmin()) return;
+async function requireNetworkAdmin(system: System): Promise<void> {
+  if (await system.hasNetworkAdmin()) return;
   throw TsflannelError.of(
     'no-capability',
     EXIT.failed,

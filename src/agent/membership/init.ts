@@ -3,6 +3,7 @@
  * the agent's port, makes sure that no host in `--peers` has a cluster or is creating one, then writes the first entry
  * of the log. A refusal puts the data directory back as it was. An interrupted `init` can be repeated.
  */
+
 import { randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
@@ -32,6 +33,7 @@ import type { InterfaceHints } from '../../dataplane/interface/interface-watcher
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, hostCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import type { System } from '../../linux/system.ts';
 import type { InitCheck, InitOptions } from '../control/local-api.ts';
 import { searchConnections } from './cut-connections.ts';
 import { databasePath, forgetMembership, loadLife } from './data-directory.ts';
@@ -49,12 +51,12 @@ export const FOUNDING_MS = 30_000;
 /**
  * Checks whether this host could found a cluster. If the check had to create the data directory, it removes it again.
  */
-export async function checkInit(options: InitOptions): Promise<InitCheck> {
+export async function checkInit(system: System, options: InitOptions): Promise<InitCheck> {
   const isNew = !existsSync(options.dataDir);
   let addresses: readonly Ip[] = [];
   let previousSubnets: readonly Cidr[] = [];
   try {
-    await using resources = await openHostResources(options, initHints(options));
+    await using resources = await openHostResources(system, options, initHints(options));
     const { publicIp, publicIpv6 } = resources.watcher.require();
     addresses = [publicIp, publicIpv6].filter((ip) => ip !== null);
     previousSubnets = resources.previous.of(options.network);

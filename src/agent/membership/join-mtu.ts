@@ -2,13 +2,14 @@
  * Explains a join that timed out because the network silently drops long packets, as a switch without jumbo frames does.
  * The TCP connection then opens, and stalls at the first long message.
  */
+
 import type { Endpoint } from '../../../raft/index.ts';
 import { mtuTooLarge } from '../../api/problems/peer-fault.ts';
 import { type HostInterface, hostAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
-import { pingOnce } from '../../linux/icmp/ping.ts';
+import type { System } from '../../linux/system.ts';
 
 const PING_MS = 500;
 /** A length counts as too long only if this many pings of that length are all lost. */
@@ -20,6 +21,7 @@ const STEPS = 10;
 
 /** Returns `error` with the MTU as its explanation if pings confirm that, and unchanged otherwise. */
 export async function explainByMtu(
+  system: Pick<System, 'pingOnce'>,
   error: unknown,
   host: HostInterface | undefined,
   [contact]: readonly Endpoint[],
@@ -30,7 +32,7 @@ export async function explainByMtu(
   const source = to && hostAddress(host, ipFamily(to));
   const isTimeout = refusal.exitCode === EXIT.timeout || refusal.exitCode === EXIT.noQuorum;
   if (!isTimeout || to === undefined || source == null) return error;
-  const pathMtu = await measurePathMtu(source, to, host.mtu);
+  const pathMtu = await measurePathMtu(system, source, to, host.mtu);
   if (pathMtu === null) return error;
   const { text, fix } = mtuTooLarge({ iface: host.iface, linkMtu: host.mtu, pathMtu, to });
   const explained = { text: `${refusal.text} ${text}`, fix: `${fix} Then run the same command again.` };
@@ -38,7 +40,12 @@ export async function explainByMtu(
 }
 
 /** The longest packet that gets a reply; null if longer ones are not silently lost, or pings get no reply at all. */
-async function measurePathMtu(source: Ip, to: Ip, linkMtu: number): Promise<number | null> {
+async function measurePathMtu(
+  { pingOnce }: Pick<System, 'pingOnce'>,
+  source: Ip,
+  to: Ip,
+  linkMtu: number,
+): Promise<number | null> {
   const isLost = async (length: number): Promise<boolean> => {
     const ping = () => pingOnce({ source, to, length, waitMs: PING_MS, signal: deadline(2 * PING_MS) });
     const results = await Promise.all(Array.from({ length: PINGS }, ping));

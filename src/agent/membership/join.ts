@@ -89,7 +89,7 @@ export async function joinExisting(
       ? joinAsNew(join, identity, step.requestId)
       : joinNewerEpoch(join, step));
   } catch (error) {
-    throw await explainByMtu(error, resources.watcher.selection?.host, contacts);
+    throw await explainByMtu(resources.system, error, resources.watcher.selection?.host, contacts);
   }
 }
 

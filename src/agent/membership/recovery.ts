@@ -39,6 +39,7 @@ import { networkFamilies } from '../../config/network-config.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
+import { LINUX } from '../../linux/system.ts';
 import type {
   Directories,
   NewEpoch,
@@ -164,7 +165,7 @@ async function restoreEffects({ dataDir }: Directories, { state }: SnapshotFile)
 async function restore(options: RestoreOptions): Promise<NewEpoch> {
   const { dataDir, snapshot } = options;
   const { state, term } = snapshot;
-  await using resources = await openHostResources(options, {
+  await using resources = await openHostResources(LINUX, options, {
     joins: null,
     peers: state.peers,
     families: networkFamilies(state.config),

@@ -3,7 +3,8 @@
  * disk error a running agent waits for the disk; after other errors the process ends. If other hosts have seen this replica acknowledge
  * writes that its disk no longer has, the data directory was rolled back or copied, and no agent may run from it.
  */
-import { chmod, mkdir, readFile } from 'node:fs/promises';
+
+import { chmod, mkdir } from 'node:fs/promises';
 import {
   type Endpoint,
   type InitialState,
@@ -16,7 +17,8 @@ import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
 import { Replica, type ReplicaOptions } from '../../cluster/replica.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import { type Ip, ipFamily, toIp } from '../../lib/net/ip.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import { ANY_IPV4 } from '../../linux/listen-address.ts';
 import { type DiskFault, diskFault } from '../disk-fault.ts';
 import { loadClock } from './clock-file.ts';
 import { mayBeCopy } from './copy-check.ts';
@@ -25,11 +27,6 @@ import { databasePath } from './data-directory.ts';
 import type { HostResources } from './host-resources.ts';
 import type { StoredMember } from './life.ts';
 import { readOnlyDatabase } from './read-only-database.ts';
-
-const BIND_V6_ONLY = '/proc/sys/net/ipv6/bindv6only';
-/** The replica listens on all interfaces, because the addresses of a running host may change. */
-const ANY_IPV4 = toIp('0.0.0.0');
-const ANY_IPV6 = toIp('::');
 
 /** A host that is a member, with the result of starting its replica: all that the agent needs to run. */
 export interface StartedMember extends StoredMember {
@@ -123,7 +120,7 @@ interface ReplicaStart extends StoredMember, Pick<ReplicaOptions, 'diskFault' | 
 
 /** Starts this host's replica, and closes the storage if that fails. Rejects as Replica.start does. */
 export async function startReplica(resources: HostResources, replica: ReplicaStart): Promise<Replica> {
-  const { options, watcher, start } = resources;
+  const { options, watcher, start, system } = resources;
   const { log, dataDir } = start;
   const own = watcher.selection === null ? null : controlAddress(watcher.selection, 4);
   const address = replica.address ?? own ?? ANY_IPV4;
@@ -132,9 +129,10 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       caKey: null,
       founding: null,
       ...replica,
-      bind: { host: await wildcard(address), port: options.port },
+      bind: { host: await system.listenAddress(address), port: options.port },
       address,
       log,
+      pingOnce: system.pingOnce,
       loadClock: () => loadClock(dataDir, replica.membership.clusterId),
       onFatal: (error) => {
         log.error('replica-failed', `The Raft replica of this host has stopped: ${error.message}.`, {
@@ -152,16 +150,6 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
     await replica.storage.close();
     throw error;
   }
-}
-
-/**
- * The wildcard address to listen on. `::` receives IPv4 packets as well, so it is used unless the kernel has no IPv6,
- * or `bindv6only` is set and this host's address is IPv4.
- */
-async function wildcard(own: Ip): Promise<Ip> {
-  const isApart = await readFile(BIND_V6_ONLY, 'utf8').catch(() => null); // there is no such file without IPv6
-  if (isApart === null) return ANY_IPV4;
-  return isApart.trim() === '1' && ipFamily(own) === 4 ? ANY_IPV4 : ANY_IPV6;
 }
 
 function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {

@@ -24,7 +24,7 @@ import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { OnDemand } from '../../lib/on-demand.ts';
-import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
@@ -47,7 +47,8 @@ export interface RunningAgent {
   readonly connectedReplica: Replica | null;
   readonly dataPlane: DataPlane;
   readonly networks: DockerNetworks;
-  readonly kernel: NetlinkKernel;
+  readonly system: System;
+  readonly kernel: HostKernel;
   readonly keys: WireguardKeys;
   readonly watcher: InterfaceWatcher;
   /** The catalog of containers; null before it is built. */

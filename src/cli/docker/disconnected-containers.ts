@@ -2,6 +2,7 @@
  * Warnings for commands that disconnect containers from those of other hosts. A user at a terminal is asked first; a
  * script is informed afterwards, in the text output and in the JSON field `cutOff`.
  */
+import { networkInterfaces } from 'node:os';
 import type { PeerStatus } from '../../api/status.ts';
 import { isPathUp } from '../../api/status.ts';
 import { LEASE_BRIDGES } from '../../runtime/names.ts';
@@ -59,9 +60,10 @@ export async function ownContainers(context: Context): Promise<readonly Disconne
   );
   const { network, ipv6Network } = parseSubnetFile(text);
   const ranges = [network, ipv6Network].filter((one) => one !== null);
-  const inSubnet = await Promise.all(LEASE_BRIDGES.map((bridge) => leaseContainers(ranges, [bridge])));
+  const host = { root: '/', networkInterfaces };
+  const inSubnet = await Promise.all(LEASE_BRIDGES.map((bridge) => leaseContainers(host, ranges, [bridge])));
   // A host that has left has no subnet.env, and the networks that it kept are disconnected already.
-  const named = network === null ? [] : await namedNetworkContainers();
+  const named = network === null ? [] : await namedNetworkContainers(host);
   return [...inSubnet.filter((found) => found !== null), ...named].map(({ subnet, count }) => ({
     subnet,
     containers: count,

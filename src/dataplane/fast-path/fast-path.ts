@@ -5,7 +5,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { type NftTables, setOrThrow } from '../../linux/firewall/nft-tables.ts';
 import type { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
-import { removeAllFilters } from '../../linux/tc-filters.ts';
+import type { System } from '../../linux/system.ts';
 import type { FirewallConfig } from '../firewall/rules/config.ts';
 import type { HostState, RunningFastPath } from './running-fast-path.ts';
 import { WindowChecks } from './window-checks.ts';
@@ -18,13 +18,14 @@ type Watch = Pick<RulesetWatch, 'onChange'>;
 export class FastPath {
   readonly #host: HostState;
   readonly #watch: Watch;
+  readonly #system: Pick<System, 'removeAllFilters'>;
   #hasRemovedLeftovers = false;
   #running: RunningFastPath | null = null;
   #unsubscribe: (() => void) | null = null;
   /** Why the fast path is wanted but off. */
   #refusal: { readonly problem: Problem; readonly retryAtMs: number } | null = null;
 
-  constructor(tables: NftTables, watch: Watch, runDir: string) {
+  constructor(tables: NftTables, watch: Watch, runDir: string, system: Pick<System, 'removeAllFilters'>) {
     this.#host = {
       // Earlier versions also had tables of the family netdev.
       tables: {
@@ -34,6 +35,7 @@ export class FastPath {
       windowChecks: new WindowChecks(runDir),
     };
     this.#watch = watch;
+    this.#system = system;
   }
 
   get problems(): readonly Problem[] {
@@ -71,7 +73,7 @@ export class FastPath {
     for (const claim of Object.values(this.#host.tables)) await setOrThrow(claim, []);
     // A killed agent's filters forward nothing, so a failure to remove them is not worth a retry.
     this.#hasRemovedLeftovers = true;
-    await removeAllFilters();
+    await this.#system.removeAllFilters();
   }
 
   async #start(): Promise<RunningFastPath | string> {

@@ -9,10 +9,11 @@ import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import { serial } from '../../lib/serial.ts';
+import { broadcastArp } from '../../linux/arp.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import { NftTables } from '../../linux/firewall/nft-tables.ts';
 import { retryPauseMs } from '../../linux/firewall/retry-pause.ts';
-import type { RulesetWatch } from '../../linux/firewall/ruleset-watch.ts';
+import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../linux/firewall/tool-cache.ts';
 import type { NftablesCounters } from '../../linux/netlink/nftables.ts';
 import {
@@ -58,11 +59,11 @@ interface HostFirewallOptions {
   /** The path of found.json. observed.json is kept beside it. */
   readonly foundFile: string;
   /** Detects changes to firewall rules. If null, every `apply` runs nft and iptables-save to read the rules. */
-  readonly watch: RulesetWatch | null;
+  readonly watch: RuleChanges | null;
   /** Whether to remove the rules that flannel left, once ours are in place. */
   readonly adoptsFlannel?: boolean;
   /** Reads how many packets have left for each peer. Null if `carried` is never called. */
-  readonly counters: NftablesCounters | null;
+  readonly counters: Pick<NftablesCounters, 'read'> | null;
   /** Reads the interfaces of this host. */
   readonly interfaces: () => Promise<HostInterfaces>;
   /** Reads the DNS servers that containers get. */
@@ -72,6 +73,7 @@ interface HostFirewallOptions {
   /** Runs the tools; by default each as a new process in this network namespace. */
   readonly exec?: Exec;
   readonly sysctls?: Sysctls;
+  readonly broadcastArp?: typeof broadcastArp;
 }
 
 /** A pass that found nothing to repair. Until the configuration or a rule changes, the rules need not be read again. */
@@ -95,10 +97,10 @@ export class HostFirewall implements Firewall {
   readonly #records: Records;
   readonly #settings: KernelSettings;
   readonly #sysctls: Sysctls;
-  readonly #watch: RulesetWatch | null;
+  readonly #watch: RuleChanges | null;
   readonly #families: Readonly<Record<Family, FamilyFirewall>>;
   readonly #isolation: Isolation;
-  readonly #counters: NftablesCounters | null;
+  readonly #counters: Pick<NftablesCounters, 'read'> | null;
   readonly #interfaces: HostFirewallOptions['interfaces'];
   readonly #resolvers: () => readonly Ip[];
   readonly #adoptsFlannel: boolean;
@@ -138,7 +140,11 @@ export class HostFirewall implements Firewall {
     this.#interfaces = options.interfaces;
     this.#resolvers = options.resolvers ?? (() => []);
     this.#adoptsFlannel = options.adoptsFlannel === true;
-    this.#isolation = new Isolation(tables, this.#sysctls, options.bootFilter ?? null);
+    this.#isolation = new Isolation(
+      tables,
+      { sysctls: this.#sysctls, broadcastArp: options.broadcastArp ?? broadcastArp },
+      options.bootFilter ?? null,
+    );
     this.#families = {
       4: new FamilyFirewall(run, tables, 4, watch),
       6: new FamilyFirewall(run, tables, 6, watch),

@@ -5,13 +5,14 @@
  *
  * This class sends them, replies to those of peers, and passes replies on.
  */
+
 import { TokenBuckets } from '../../../raft/token-bucket.ts';
 import { readDatagram, writeUdp } from '../../lib/net/datagram.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
-import { openUdpSender, type UdpSender } from '../../linux/icmp/probe-socket.ts';
+import type { UdpSender } from '../../linux/icmp/probe-socket.ts';
 import { KernelError } from '../../linux/kernel.ts';
-import { PacketLog } from '../../linux/netlink/packet-log.ts';
 import { AGENT_PROBES, PROBE_ROUTING, type ProbeRouting } from '../../linux/probe-routing.ts';
+import type { System } from '../../linux/system.ts';
 import { type AgentProbe, decodeAgentProbe, encodeAgentProbe } from './agent-probe-codec.ts';
 
 /** The limit for replies to one peer, which is twice what its `ProbeBudget` allows it to send. */
@@ -23,18 +24,21 @@ export interface AgentProbeSockets {
   openSender(source: Ip, routing: ProbeRouting): UdpSender | null;
 }
 
-/** The sockets in the network namespace of this process. */
-export const agentProbeSockets: AgentProbeSockets = {
-  listen(onPacket) {
-    try {
-      return new PacketLog(AGENT_PROBES.logGroup, ({ bytes }) => onPacket(bytes), null);
-    } catch (error) {
-      if (error instanceof KernelError) return null;
-      throw error;
-    }
-  },
-  openSender: openUdpSender,
-};
+export function agentProbeSockets(
+  system: Pick<System, 'openPacketLog' | 'openUdpSender'>,
+): AgentProbeSockets {
+  return {
+    listen(onPacket) {
+      try {
+        return system.openPacketLog(AGENT_PROBES.logGroup, ({ bytes }) => onPacket(bytes), null);
+      } catch (error) {
+        if (error instanceof KernelError) return null;
+        throw error;
+      }
+    },
+    openSender: system.openUdpSender,
+  };
+}
 
 export class AgentProbes implements Disposable {
   readonly #sockets: AgentProbeSockets;

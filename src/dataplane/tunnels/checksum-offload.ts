@@ -14,7 +14,7 @@ import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import { probePort } from '../../linux/tcp-probe.ts';
+import type { System } from '../../linux/system.ts';
 
 /** How many peers get a test SYN at once while the offload is still on. One reply proves that the offload works. */
 const PEERS_ASKED_FIRST = 3;
@@ -153,7 +153,12 @@ const CLOSED_PORT_MAX = 65_535;
  * because only packets that the kernel builds leave their checksum to the device. Never rejects; resolves to false if
  * aborted.
  */
-export async function answersSyn(from: Ip, to: Ip, signal: AbortSignal): Promise<boolean> {
+export async function answersSyn(
+  { probePort }: Pick<System, 'probePort'>,
+  from: Ip,
+  to: Ip,
+  signal: AbortSignal,
+): Promise<boolean> {
   const port = CLOSED_PORT_MIN + Math.floor(Math.random() * (CLOSED_PORT_MAX - CLOSED_PORT_MIN));
   return (await probePort({ source: from, to, port }, deadline(ANSWER_MS_MAX, signal))) !== 'filtered';
 }

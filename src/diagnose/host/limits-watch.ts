@@ -2,13 +2,14 @@
  * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd never
  * acknowledges a descriptor, so its count is queried once after each change.
  */
+
 import { problem } from '../../api/problems/catalogue.ts';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Log } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { readConntrackUsage } from '../../linux/conntrack-usage.ts';
 import { descriptorStore, queryStore } from '../../linux/descriptor-store.ts';
+import type { System } from '../../linux/system.ts';
 import { conntrackProblems } from './conntrack.ts';
 
 const CHECK_MS = 30_000;
@@ -16,12 +17,14 @@ const CHECK_MS = 30_000;
 const SETTLE_MS = 1_000;
 
 export class LimitsWatch {
+  readonly #system: Pick<System, 'readConntrackUsage'>;
   readonly #log: ProblemLog;
   readonly #worker: Worker;
   #hasStoreChanged = true;
   #storeProblems: readonly Problem[] = [];
 
-  constructor(log: Log) {
+  constructor(system: Pick<System, 'readConntrackUsage'>, log: Log) {
+    this.#system = system;
     this.#log = new ProblemLog(log);
     const onError = (error: unknown): never => {
       throw error;
@@ -35,7 +38,7 @@ export class LimitsWatch {
 
   /** Reads conntrack again, because its table can fill within seconds. */
   get problems(): readonly Problem[] {
-    return [...conntrackProblems(readConntrackUsage()), ...this.#storeProblems];
+    return [...conntrackProblems(this.#system.readConntrackUsage()), ...this.#storeProblems];
   }
 
   async close(): Promise<void> {

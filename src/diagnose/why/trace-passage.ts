@@ -1,4 +1,5 @@
 /** Looks up in this host's routes and firewall rules what becomes of a container's first packet. Sends nothing. */
+
 import { type Evaluation, sendable } from '../../api/why.ts';
 import {
   dockerTranslation,
@@ -7,8 +8,7 @@ import {
   type Ruleset,
 } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
-import { ForwardingLookup } from '../../linux/netlink/forwarding-lookup.ts';
-import { procSysctls } from '../../linux/sysctl.ts';
+import type { System } from '../../linux/system.ts';
 import type { Route, Topology } from '../topology/topology.ts';
 import type { Passage } from './passage.ts';
 import { headersOf, readRules } from './trace.ts';
@@ -28,20 +28,24 @@ export interface PassageQuery {
 }
 
 /** Returns an errno if the kernel does not route the packet. Throws KernelError. */
-export async function tracePassage(topology: Topology, query: PassageQuery): Promise<Passage | string> {
+export async function tracePassage(
+  system: System,
+  topology: Topology,
+  query: PassageQuery,
+): Promise<Passage | string> {
   const { route, bridge, ip, port } = query;
   // Such packets never leave the container.
   if (ip === route.source) return { route, kind: 'bridged', receiver: route.endpoint, firewall: UNFILTERED };
-  using kernel = ForwardingLookup.open();
+  using kernel = system.openForwardingLookup();
   const found = await kernel.forwarded(await kernel.links(), route.source, ip, bridge);
   if (typeof found === 'string') return found;
-  const rules = await readRules(ip);
+  const rules = await readRules(system, ip);
   const [header] = headersOf({ src: route.source, dst: ip, isTunnelled: false, ...(port && { port }) });
   const packet: Packet = { ...header, in: bridge, out: found.iface };
   if (found.type === 'local') return { route, ...toHost(topology, rules, packet) };
 
   const isBridged = found.iface === bridge;
-  const isFiltered = !isBridged || (await procSysctls.read(BRIDGE_FILTER[ipFamily(ip)])) === '1';
+  const isFiltered = !isBridged || (await system.sysctls.read(BRIDGE_FILTER[ipFamily(ip)])) === '1';
   const firewall =
     rules === null ? UNREAD : sendable(evaluatePacket(rules, ['prerouting', 'forward'], packet));
   return {

@@ -22,16 +22,15 @@ import {
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
-import { readConntrackUsage } from '../../linux/conntrack-usage.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
-import { exec } from '../../linux/firewall/exec.ts';
-import { pingOnce } from '../../linux/icmp/ping.ts';
-import { ForwardingLookup, type HostLinks } from '../../linux/netlink/forwarding-lookup.ts';
+import type { ForwardingLookup, HostLinks } from '../../linux/netlink/forwarding-lookup.ts';
 import { ROUTE_METRIC, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
-import { FORWARDING, procSysctls } from '../../linux/sysctl.ts';
+import { FORWARDING } from '../../linux/sysctl.ts';
+import type { System } from '../../linux/system.ts';
 
 /** The name, lease and interfaces of this host. */
 export interface TracedHost {
+  readonly system: System;
   readonly host: string;
   /** The host's subnet in the address family of the traced packets, or its slice of their named network. */
   readonly lease: Cidr;
@@ -54,35 +53,35 @@ const EPHEMERAL_PORT = 45_000;
 interface Host extends TracedHost {
   readonly links: HostLinks;
   readonly rules: Ruleset | null;
-  readonly kernel: ForwardingLookup;
+  readonly kernel: Pick<ForwardingLookup, 'forwarded' | 'neighbour'>;
   readonly bridge: string | null;
 }
 
 /** Examines how this host treats the packets of the query. Throws a KernelError if a lookup fails. */
 export async function tracePackets(parts: TracedHost, query: PacketQuery): Promise<HostView> {
   const { src, dst, isTunnelled, port, seenAt } = query;
-  using kernel = ForwardingLookup.open();
-  const { lease, uplink } = parts;
+  const { system, lease, uplink } = parts;
+  using kernel = system.openForwardingLookup();
   const isSource = cidrContains(lease, src);
   const own = isSource ? src : dst;
   const links = await kernel.links();
   const bridge = bridgeOf(links, lease, parts);
   // Pings first, so that the kernel resolves the neighbour entry whose state is read later.
   const presence = await presenceOf({ ...parts, kernel, links }, bridge, own);
-  const rules = await readRules(own);
+  const rules = await readRules(system, own);
   const host: Host = { ...parts, links, rules, kernel, bridge };
   const link = (name: string | null): HostView['uplink'] => {
     const found = links.links.find((each) => each.name === name);
     return found === undefined ? null : { name: found.name, up: found.up, mtu: found.mtu };
   };
   const [request, reply] = headersOf(query);
-  const conntrack = readConntrackUsage();
+  const conntrack = system.readConntrackUsage();
   return {
     host: parts.host,
     uplink: link(uplink),
     bridge: link(bridge),
-    forwarding: (await procSysctls.read(FORWARDING[ipFamily(own)])) === '1',
-    rpFilter: uplink === null ? null : await rpFilterOf(own, uplink),
+    forwarding: (await system.sysctls.read(FORWARDING[ipFamily(own)])) === '1',
+    rpFilter: uplink === null ? null : await rpFilterOf(system, own, uplink),
     out: await trace(host, isSource ? request : reply, bridge),
     in: await trace(host, isSource ? reply : request, isTunnelled ? parts.device : uplink),
     ...(isTunnelled ? await tunnelEvaluation(host) : { tunnel: null }),
@@ -123,14 +122,14 @@ function bridgeOf({ addresses }: HostLinks, lease: Cidr, { device }: TracedHost)
 }
 
 async function presenceOf(
-  { links, lease, signal, kernel }: Pick<Host, 'links' | 'lease' | 'signal' | 'kernel'>,
+  { system, links, lease, signal, kernel }: Pick<Host, 'system' | 'links' | 'lease' | 'signal' | 'kernel'>,
   bridge: string | null,
   ip: Ip,
 ): Promise<HostView['presence']> {
   if (links.addresses.some((each) => each.ip === ip) || ip === cidrBase(lease)) return 'host';
   const source = links.addresses.find(({ iface, ip: on }) => iface === bridge && cidrContains(lease, on))?.ip;
   if (bridge === null || source === undefined) return 'unknown';
-  const echo = await pingOnce({ source, to: ip, length: null, waitMs: PRESENCE_MS, signal });
+  const echo = await system.pingOnce({ source, to: ip, length: null, waitMs: PRESENCE_MS, signal });
   if (echo.kind === 'answered') return 'answers';
   if (echo.kind === 'unable') return 'unknown';
   const { state } = await kernel.neighbour(links, bridge, ip);
@@ -138,7 +137,7 @@ async function presenceOf(
   return state === 'answers' ? 'present' : 'unknown';
 }
 
-export async function readRules(own: Ip): Promise<Ruleset | null> {
+export async function readRules({ exec }: System, own: Ip): Promise<Ruleset | null> {
   try {
     return await readRuleset(exec, ipFamily(own));
   } catch (error) {
@@ -151,17 +150,17 @@ export async function readRules(own: Ip): Promise<Ruleset | null> {
  * The rp_filter that is in effect: the greater of the interface's value and that for all interfaces. Null for IPv6,
  * which has none.
  */
-async function rpFilterOf(ip: Ip, iface: string): Promise<RpFilter | null> {
+async function rpFilterOf({ sysctls }: System, ip: Ip, iface: string): Promise<RpFilter | null> {
   if (ipFamily(ip) === 6) return null;
   const values = [];
   for (const name of ['all', iface])
-    values.push(Number(await procSysctls.read(`net/ipv4/conf/${name}/rp_filter`)));
+    values.push(Number(await sysctls.read(`net/ipv4/conf/${name}/rp_filter`)));
   return (['off', 'strict', 'loose'] as const)[Math.max(...values)] ?? null;
 }
 
 async function trace(host: Host, header: Header, iface: string | null): Promise<PacketTrace> {
   const { src, dst } = header;
-  const { kernel, links } = host;
+  const { system, kernel, links } = host;
   const unrouted = {
     forwards: null,
     rpFilter: null,
@@ -174,9 +173,9 @@ async function trace(host: Host, header: Header, iface: string | null): Promise<
   const unknown: Evaluation = { verdict: 'unknown', rule: null };
   if (iface === null) return { iface, ...unrouted, ruling: unknown };
   const found = await kernel.forwarded(links, src, dst, iface);
-  const setting = await procSysctls.read(`net/ipv${ipFamily(dst)}/conf/${iface}/forwarding`);
+  const setting = await system.sysctls.read(`net/ipv${ipFamily(dst)}/conf/${iface}/forwarding`);
   const forwards = setting === null ? null : setting === '1';
-  const rpFilter = await rpFilterOf(dst, iface);
+  const rpFilter = await rpFilterOf(system, dst, iface);
   if (typeof found === 'string')
     return { iface, ...unrouted, forwards, rpFilter, refused: found, ruling: unknown };
   const { protocol, metric, ...route } = found;
@@ -204,7 +203,8 @@ async function tunnelEvaluation(host: Host): Promise<Pick<HostView, 'tunnel' | '
   const { tunnel, uplink, lease } = host;
   if (tunnel === null) return { tunnel: null };
   // The outer packets of WireGuard may have another address family than the packets inside.
-  const rules = ipFamily(tunnel.own) === cidrFamily(lease) ? host.rules : await readRules(tunnel.own);
+  const rules =
+    ipFamily(tunnel.own) === cidrFamily(lease) ? host.rules : await readRules(host.system, tunnel.own);
   if (rules === null) return { tunnel: { verdict: 'unknown', rule: null } };
   const { own, peer, port } = tunnel;
   const frame = { protocol: 'udp', port, state: 'new' } as const;

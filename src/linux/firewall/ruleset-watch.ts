@@ -34,6 +34,9 @@ const PAUSE_MS = 500;
 const CONTAINER_KEYS = keysOf(CONTAINER_TABLES);
 const IPTABLES_KEYS = keysOf(IPTABLES_TABLES);
 
+/** What a `RulesetWatch` tells its users. */
+export type RuleChanges = Pick<RulesetWatch, keyof RulesetWatch>;
+
 export class RulesetWatch {
   readonly #generation = new NftablesGeneration();
   readonly #events: NftablesEvents;

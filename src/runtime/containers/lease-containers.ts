@@ -1,9 +1,13 @@
 /** Counts this host's containers in the cluster's networks by the ports of Docker's bridges. Needs no engine or agent. */
+
 import { readdir } from 'node:fs/promises';
-import { networkInterfaces } from 'node:os';
+import { join } from 'node:path';
 import { BRIDGE_PREFIX } from '../../cluster/state/networks/named-network.ts';
 import { type Cidr, cidrCovers, parseCidr } from '../../lib/net/cidr.ts';
+import type { System } from '../../linux/system.ts';
 import { LEASE_BRIDGES } from '../names.ts';
+
+export type BridgeReader = Pick<System, 'root' | 'networkInterfaces'>;
 
 interface LeaseContainers {
   readonly bridge: string;
@@ -14,34 +18,35 @@ interface LeaseContainers {
 
 /** Counts the containers on a bridge in the cluster's `networks`, even on an earlier lease; null if there are none. */
 export async function leaseContainers(
+  system: BridgeReader,
   networks: readonly Cidr[],
   bridges: readonly string[] = LEASE_BRIDGES,
 ): Promise<LeaseContainers | null> {
-  const interfaces = networkInterfaces(); // omits interfaces without a carrier, such as empty bridges
+  const interfaces = system.networkInterfaces(); // omits interfaces without a carrier, such as empty bridges
   for (const bridge of bridges) {
     const subnets = (interfaces[bridge] ?? []).map(({ cidr }) => parseCidr(cidr ?? ''));
     const subnet = subnets.find((one) => one !== undefined && networks.some((all) => cidrCovers(all, one)));
     if (subnet === undefined) continue;
-    const count = await countPorts(bridge);
+    const count = await countPorts(system, bridge);
     if (count > 0) return { bridge, subnet, count };
   }
   return null;
 }
 
 /** Counts the containers on each bridge of a named network that has any. Its subnet is the network's whole range. */
-export async function namedNetworkContainers(): Promise<readonly LeaseContainers[]> {
+export async function namedNetworkContainers(system: BridgeReader): Promise<readonly LeaseContainers[]> {
   const found: LeaseContainers[] = [];
-  for (const [bridge, addresses = []] of Object.entries(networkInterfaces())) {
+  for (const [bridge, addresses = []] of Object.entries(system.networkInterfaces())) {
     const subnet = parseCidr(addresses.find(({ family }) => family === 'IPv4')?.cidr ?? '');
     if (!bridge.startsWith(BRIDGE_PREFIX) || subnet === undefined) continue;
-    const count = await countPorts(bridge);
+    const count = await countPorts(system, bridge);
     if (count > 0) found.push({ bridge, subnet, count });
   }
   return found;
 }
 
-async function countPorts(bridge: string): Promise<number> {
-  const ports = await readdir(`/sys/class/net/${bridge}/brif`).catch(() => []); // the bridge has just gone
+async function countPorts({ root }: BridgeReader, bridge: string): Promise<number> {
+  const ports = await readdir(join(root, `/sys/class/net/${bridge}/brif`)).catch(() => []); // the bridge has just gone
   return ports.length;
 }
 

@@ -16,8 +16,7 @@ import type { Log } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
-import { enableHairpin } from '../../linux/netlink/bridge-ports.ts';
-import { deleteConntrackEntries } from '../../linux/netlink/conntrack-table.ts';
+import type { System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { balancingTables, SERVICES_TABLE } from './balancing-table.ts';
@@ -25,10 +24,12 @@ import { type Destinations, destinationsOf, isStranded, mayStrand } from './dest
 
 export interface BalancerOptions {
   readonly tables: Pick<NftTables, 'claim'>;
+  readonly system: Pick<System, 'enableHairpin' | 'deleteConntrackEntries'>;
   readonly log: Log;
 }
 
 export class Balancer implements Feature {
+  readonly #system: BalancerOptions['system'];
   readonly #claim: TableClaim;
   readonly #writer: Worker;
   readonly #cleaner: Worker;
@@ -42,6 +43,7 @@ export class Balancer implements Feature {
   #hairpinned: ReadonlySet<string> = new Set();
 
   constructor(options: BalancerOptions) {
+    this.#system = options.system;
     const onError = (error: unknown): void => options.log.warn('services-not-balanced', messageOf(error));
     // Connections that began while the table was missing have conntrack entries without NAT.
     this.#claim = options.tables.claim(SERVICES_TABLE, ['ip'], () => {
@@ -112,7 +114,7 @@ export class Balancer implements Feature {
     const replicas = local.filter(({ service, pid }) => service !== null && pid > 0);
     const pids = new Map(replicas.map(({ pid, addresses }) => [`${pid} ${addresses}`, pid]));
     const added = [...pids].flatMap(([key, pid]) => (this.#hairpinned.has(key) ? [] : pid));
-    if (added.length > 0) await enableHairpin(BRIDGE_PREFIX, added);
+    if (added.length > 0) await this.#system.enableHairpin(BRIDGE_PREFIX, added);
     this.#hairpinned = new Set(pids.keys());
   }
 
@@ -122,7 +124,7 @@ export class Balancer implements Feature {
 
   async #releaseFlows(signal: AbortSignal): Promise<void> {
     if (this.#destinations.size === 0) return;
-    await deleteConntrackEntries((entry) => isStranded(this.#destinations, entry), signal);
+    await this.#system.deleteConntrackEntries((entry) => isStranded(this.#destinations, entry), signal);
   }
 }
 

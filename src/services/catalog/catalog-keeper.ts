@@ -29,6 +29,7 @@ export interface CatalogKeeperOptions
   readonly replica: () => (WatchingReplica & Pick<Replica, 'readBarrier'>) | null;
   readonly lists: Pick<ListExchange, 'newerThanLog' | 'versionOf' | 'unconfirmed'>;
   readonly engine: HostContainersOptions['engine'];
+  readonly system: HostContainersOptions['system'];
   readonly dataPlane: {
     readonly snapshot: SettingsInputs['snapshot'];
     readonly networks: Pick<SettingsInputs, 'routed'>;
@@ -83,7 +84,13 @@ export class CatalogKeeper implements AsyncDisposable {
     const refresh = (): void => this.refresh();
     const hasAnnounced = (): boolean => hasContainers(loggedList(this.#state, nodeId));
     this.#options = options;
-    this.#local = new HostContainers({ engine, hasAnnounced, onGone: refresh, onError });
+    this.#local = new HostContainers({
+      engine,
+      system: options.system,
+      hasAnnounced,
+      onGone: refresh,
+      onError,
+    });
     this.#hosts = new HostWatch({ ...options, onChange: () => this.refreshSoon() });
     this.#refresher = new Worker({ run: () => this.#budget.charge(async () => refresh()), onError });
     this.#logReader = new Worker({ run: (signal) => this.#readLog(signal), onError });

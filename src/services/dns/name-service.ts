@@ -10,6 +10,7 @@ import type { Log } from '../../lib/log.ts';
 import { isLoopback } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { System } from '../../linux/system.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { projectOfContainer } from '../catalog/local/compose.ts';
@@ -47,6 +48,7 @@ export interface NameServiceOptions {
     'runtime' | 'state' | 'containers' | 'failure' | 'isCurrent' | 'firstRead'
   >;
   readonly tables: Pick<NftTables, 'claim'>;
+  readonly system: Pick<System, 'root' | 'openSocket' | 'openPacketLog' | 'boundSockets'>;
   /** Whether this host has a service of this name whose address is about to be assigned. */
   readonly awaitsAddress: (name: string) => boolean;
   readonly log: Log;
@@ -64,9 +66,9 @@ const DNS_SERVER_PROBLEMS_MAX = 5;
 export class NameService implements Feature {
   readonly #options: NameServiceOptions;
   readonly #usage = new Usage();
-  readonly #upstream = new Upstream();
-  readonly #lanNames = new LanNames(this.#upstream);
-  readonly #unknownNames = new UnknownNames(this.#upstream);
+  readonly #upstream: Upstream;
+  readonly #lanNames: LanNames;
+  readonly #unknownNames: UnknownNames;
   readonly #localProjectNames = new LocalProjectNames();
   readonly #attribution: Attribution;
   readonly #responder: Responder;
@@ -74,7 +76,7 @@ export class NameService implements Feature {
   readonly #recorder: Worker;
   readonly #settingsReader: Worker;
   readonly #usageExpiry: Worker;
-  #settings: ResolverSettings = readResolverSettings();
+  #settings: ResolverSettings;
   #catalog: Catalog;
   #containers: readonly LocalContainer[] | null = null;
   #scope: Scope;
@@ -82,13 +84,18 @@ export class NameService implements Feature {
   #namingProblems: readonly Problem[] | null = null;
 
   constructor(options: NameServiceOptions) {
-    const { catalog, announced, engine, tables, awaitsAddress, log } = options;
+    const { catalog, announced, engine, tables, system, awaitsAddress, log } = options;
     const onError = (error: unknown): void => log.warn('names-unavailable', messageOf(error));
     const onUsage = (): void => this.#interceptor.wake();
     this.#options = options;
+    this.#upstream = new Upstream(system);
+    this.#lanNames = new LanNames(this.#upstream);
+    this.#unknownNames = new UnknownNames(this.#upstream);
+    this.#settings = readResolverSettings(system.root);
     this.#catalog = catalog;
     this.#scope = this.#scopeOf(catalog);
     this.#attribution = new Attribution({
+      system,
       isCurrent: () => engine.isCurrent,
       hasStuckContainers: () => engine.state?.stuck !== undefined,
       forwardsRemotely: () => this.#forwardsRemotely(),
@@ -112,6 +119,7 @@ export class NameService implements Feature {
     });
     this.#interceptor = new Interceptor({
       tables,
+      system,
       wanted: () => this.#interception(),
       onQuery: (query) => this.#responder.handle(query),
       onSample: (query) => this.#noteSample(query),
@@ -143,7 +151,7 @@ export class NameService implements Feature {
   pollFailedLookups(): readonly FailedLookup[] {
     const { failures } = this.#usage;
     const unknown = this.#unknownNames
-      .poll(readAllResolvers(), this.#settings.searchDomains)
+      .poll(readAllResolvers(this.#options.system.root), this.#settings.searchDomains)
       .filter(({ client, name }) => failures.get(`${client.name} ${name}`) === undefined);
     return [...failures.values(), ...unknown].slice(0, LOOKUPS_MAX);
   }
@@ -333,7 +341,7 @@ export class NameService implements Feature {
   }
 
   async #checkSettings(): Promise<void> {
-    this.#settings = readResolverSettings();
+    this.#settings = readResolverSettings(this.#options.system.root);
     const { resolvers, searchDomains } = this.#settings;
     // Docker's DNS server has a short name tried first. Without that server, the search domains come first.
     const searchesFirst = this.containers.some(

@@ -1,6 +1,7 @@
 /** Finds the bridge port of each local container on a network with a policy. */
+
 import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/networks/named-network.ts';
-import { findBridgePorts } from '../../linux/netlink/bridge-ports.ts';
+import type { System } from '../../linux/system.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import type { Binding } from './port-table.ts';
@@ -18,6 +19,7 @@ export interface Bindings {
 
 /** A port is found by the container's process, and never by its frames, which it could forge. Throws a NetlinkError. */
 export async function readBindings(
+  system: Pick<System, 'findBridgePorts'>,
   containers: readonly LocalContainer[],
   networks: readonly NetworkWithSlice[],
   before: Bindings,
@@ -30,7 +32,7 @@ export async function readBindings(
     }),
   );
   const pids = attached.map(({ container }) => container.pid).filter((pid) => pid > 0);
-  const ports = pids.length === 0 ? [] : await findBridgePorts(BRIDGE_PREFIX, pids);
+  const ports = pids.length === 0 ? [] : await system.findBridgePorts(BRIDGE_PREFIX, pids);
 
   const bound: Binding[] = [];
   const unbound: UnboundContainer[] = [];

@@ -7,7 +7,7 @@ import { rm } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Denial } from '../../api/applications.ts';
 import { DENIALS_MAX } from '../../config/limits.ts';
-import { type Drop, readRecord } from '../../dataplane/firewall/drivers/read-drops.ts';
+import { type Drop, readRecord, type SetReader } from '../../dataplane/firewall/drivers/read-drops.ts';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import {
   integer,
@@ -48,6 +48,7 @@ export interface DenialReport {
 export interface DenialLogOptions {
   readonly path: string;
   readonly tables: Pick<NftTables, 'deleteElements'>;
+  readonly system: SetReader;
   readonly onError: (error: unknown) => void;
 }
 
@@ -131,7 +132,7 @@ export class DenialLog {
   }
 
   #read(set: SetName): readonly Drop[] {
-    const drops = readRecord(set, DENIAL_MS);
+    const drops = readRecord(this.#options.system, set, DENIAL_MS);
     if (drops.length >= ATTEMPTS_MAX) this.#overflowMs = Date.now();
     return drops;
   }

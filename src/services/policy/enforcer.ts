@@ -14,9 +14,9 @@ import { cached, reuse } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { Worker } from '../../lib/worker.ts';
-import { broadcastArp } from '../../linux/arp.ts';
 import type { Table } from '../../linux/firewall/nft-description.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { awaitsConfirmation } from '../catalog/unconfirmed.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
@@ -34,6 +34,7 @@ import { beyondLimit, policyProblems } from './problems.ts';
 
 export interface EnforcerOptions {
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
+  readonly system: Pick<System, 'findBridgePorts' | 'broadcastArp' | 'readExpiringElements'>;
   readonly denialFile: string;
   readonly log: Log;
 }
@@ -52,6 +53,7 @@ const cachedPolicyTables = cached(policyTables);
 
 export class Enforcer implements Feature {
   readonly denials: DenialLog;
+  readonly #system: EnforcerOptions['system'];
   readonly #log: Log;
   readonly #tables: FrameTables;
   readonly #writer: Worker;
@@ -65,13 +67,15 @@ export class Enforcer implements Feature {
   #boundFor: Catalog | null = null;
   #havePortsChanged = false;
 
-  constructor({ tables, denialFile, log }: EnforcerOptions) {
+  constructor({ tables, system, denialFile, log }: EnforcerOptions) {
+    this.#system = system;
     this.#log = log;
     // One transaction for both families, so that an address never has one container's port and another's permissions.
     this.#tables = new FrameTables(tables.claim(POLICY_TABLE, ['ip', 'bridge']));
     this.denials = new DenialLog({
       path: denialFile,
       tables,
+      system,
       onError: (error) => log.warn('denials-not-saved', messageOf(error)),
     });
     this.#writer = new Worker({
@@ -140,7 +144,7 @@ export class Enforcer implements Feature {
       this.#havePortsChanged = false;
       // If the read fails, the next run repeats it.
       this.#boundFor = null;
-      this.#bindings = await readBindings(catalog.local ?? [], networks, this.#bindings);
+      this.#bindings = await readBindings(this.#system, catalog.local ?? [], networks, this.#bindings);
       this.#boundFor = catalog;
     }
     const enforced = networks.filter(isEnforced);
@@ -173,7 +177,7 @@ export class Enforcer implements Feature {
     try {
       for (const network of networks) {
         const here = added.filter(({ address }) => cidrContains(network.slice, address));
-        broadcastArp(
+        this.#system.broadcastArp(
           bridgeOf(network),
           here.map(({ address }) => ({ sender: network.gateway, target: address })),
         );

@@ -1,4 +1,5 @@
 /** Polls what an entry gets no events for: the ports on which its programs listen, and whether the tunnel to each target works. */
+
 import { isDeepStrictEqual } from 'node:util';
 import type { ForwardedPort } from '../../cluster/state/ports/forwarded-ports.ts';
 import { type PortRange, rangesOverlap, rangeText } from '../../config/ports.ts';
@@ -6,8 +7,7 @@ import { TRANSIT_PROBE_PORT } from '../../dataplane/transit/addressing.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import { listeningPorts } from '../../linux/host-sockets.ts';
-import { probePort } from '../../linux/tcp-probe.ts';
+import type { System } from '../../linux/system.ts';
 
 const POLL_MS = 5_000;
 /** The pause while a target does not respond, or a socket is new. */
@@ -25,6 +25,8 @@ interface Sighting {
   readonly lastSeenMs: number;
 }
 
+export type WatchedSystem = Pick<System, 'listeningPorts' | 'probePort'>;
+
 export interface Watched {
   readonly ports: readonly ForwardedPort[];
   /** The ports of containers, on which docker-proxy listens. */
@@ -37,12 +39,14 @@ export class EntryWatch implements AsyncDisposable {
   /** The watched ports on which a program listens. */
   sockets: readonly PortRange[] = [];
   unresponsive: ReadonlySet<Ip> = new Set();
+  readonly #system: WatchedSystem;
   readonly #worker: Worker;
   readonly #onChange: () => void;
   #watched: Watched = { ports: [], published: [], addresses: [] };
   readonly #sightings = new Map<string, Sighting>();
 
-  constructor(onChange: () => void, onError: (error: unknown) => void) {
+  constructor(system: WatchedSystem, onChange: () => void, onError: (error: unknown) => void) {
+    this.#system = system;
     this.#onChange = onChange;
     this.#worker = new Worker({ run: (signal) => this.#poll(signal), onError });
   }
@@ -67,7 +71,9 @@ export class EntryWatch implements AsyncDisposable {
   async #poll(signal: AbortSignal): Promise<void> {
     const { ports, addresses } = this.#watched;
     const states = await Promise.all(
-      addresses.map((to) => probePort({ to, port: TRANSIT_PROBE_PORT }, deadline(PROBE_MS, signal))),
+      addresses.map((to) =>
+        this.#system.probePort({ to, port: TRANSIT_PROBE_PORT }, deadline(PROBE_MS, signal)),
+      ),
     );
     if (signal.aborted) return;
     const before = [this.sockets, this.unresponsive];
@@ -83,7 +89,7 @@ export class EntryWatch implements AsyncDisposable {
   #readSockets(delayMs: number): void {
     const { ports, published } = this.#watched;
     const nowMs = performance.now();
-    for (const socket of ports.length === 0 ? [] : listeningPorts()) {
+    for (const socket of ports.length === 0 ? [] : this.#system.listeningPorts()) {
       const fromMs = this.#sightings.get(rangeText(socket))?.fromMs ?? nowMs + delayMs;
       this.#sightings.set(rangeText(socket), { socket, fromMs, lastSeenMs: nowMs });
     }

@@ -2,6 +2,7 @@
  * Keeps an entry's table and the conntrack entries of forwarded ports up to date. Both stay in the kernel when the agent stops.
  * The tunnel between entries and targets depends on no container, and is part of the data plane.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import type { PortStatus } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -19,11 +20,10 @@ import { cidrBase } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
-import { deleteConntrackEntries } from '../../linux/netlink/conntrack-table.ts';
-import type { NetlinkKernel } from '../../linux/netlink/kernel.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { entryTables, PORTS_TABLE } from './entry-table.ts';
-import { EntryWatch } from './entry-watch.ts';
+import { EntryWatch, type WatchedSystem } from './entry-watch.ts';
 import { type PortPlan, planPorts } from './plan.ts';
 import { clusterPorts, containerPorts, portUses } from './port-uses.ts';
 import { type FlowRules, flowRules, isStale } from './stale-flows.ts';
@@ -34,7 +34,8 @@ export interface ForwarderOptions {
   readonly nodeId: NodeId;
   readonly agentPort: number;
   readonly dataPlane: Pick<DataPlane, 'snapshot' | 'hasTransit'>;
-  readonly kernel: Pick<NetlinkKernel, 'interfaces'>;
+  readonly kernel: Pick<HostKernel, 'interfaces'>;
+  readonly system: WatchedSystem & Pick<System, 'deleteConntrackEntries'>;
   readonly tables: Pick<NftTables, 'claim'>;
   readonly log: Log;
 }
@@ -62,7 +63,7 @@ export class Forwarder implements Feature {
       run: (signal) => this.#cleaning.charge(() => this.#deleteStale(signal)),
       onError,
     });
-    this.#watch = new EntryWatch(() => this.#writer.wake(), onError);
+    this.#watch = new EntryWatch(options.system, () => this.#writer.wake(), onError);
   }
 
   /** The ports of which this host is an entry, and then those of which it is only a target. */
@@ -151,10 +152,11 @@ export class Forwarder implements Feature {
   }
 
   async #deleteStale(signal: AbortSignal): Promise<void> {
-    const { addresses } = await this.#options.kernel.interfaces();
+    const { kernel, system } = this.#options;
+    const { addresses } = await kernel.interfaces();
     const forwardsAt = (ip: Ip): boolean =>
       ipFamily(ip) === 4 && !isLoopback(ip) && !this.#bases.includes(ip);
     const entryAddresses = new Set(addresses.map(({ ip }) => ip).filter(forwardsAt));
-    await deleteConntrackEntries((flow) => isStale(flow, this.#flowRules, entryAddresses), signal);
+    await system.deleteConntrackEntries((flow) => isStale(flow, this.#flowRules, entryAddresses), signal);
   }
 }

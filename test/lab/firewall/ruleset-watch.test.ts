@@ -1,8 +1,10 @@
 /** A firewall with a RulesetWatch on a real kernel: it repairs damage when it is told of it, and is idle otherwise. */
+
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, describe, expect, test } from 'vitest';
 import { FastPath } from '../../../src/dataplane/fast-path/fast-path.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
+import { LINUX } from '../../../src/linux/system.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { eventually } from '../eventually.ts';
 import type { Host } from '../lab.ts';
@@ -151,7 +153,7 @@ describe('a fast-path table that an earlier version has left', () => {
   afterAll(() => watch.close());
 
   const fastPath = (): FastPath =>
-    new FastPath(firewallOn(host, 'nft', watch).firewall.tables, watch, host.directory);
+    new FastPath(firewallOn(host, 'nft', watch).firewall.tables, watch, host.directory, LINUX);
 
   test.each<[string, () => Promise<unknown>]>([
     ['an agent without --fast-path', () => fastPath().apply(CONFIG)],

@@ -2,6 +2,7 @@
  * What holds for every table of tsflannel, on a real kernel. The features that follow the catalog run themselves. The other
  * tables are written from their samples; refusals.test.ts has their drivers.
  */
+
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import fc from 'fast-check';
@@ -19,6 +20,7 @@ import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
 import { tableText } from '../../../src/linux/firewall/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
+import { LINUX } from '../../../src/linux/system.ts';
 import { Balancer } from '../../../src/services/addresses/balancer.ts';
 import type { Catalog, Feature } from '../../../src/services/catalog/catalog.ts';
 import { NameService } from '../../../src/services/dns/name-service.ts';
@@ -96,6 +98,7 @@ function createEgressWriter(tables: NftTables): Writer {
     snapshot: () => Object({ ...leases, networks: { ...networks, list } }),
     surroundings: async () => ({ nearby: [], resolvers: [] }),
     tables,
+    system: LINUX,
     bootFilter: null,
     path: join(directory, 'egress.json'),
     log: Object({ warn: vi.fn() }),
@@ -122,15 +125,15 @@ function createEgressWriter(tables: NftTables): Writer {
 
 function createWriter(name: TableName, tables: NftTables): Writer {
   const log = Object({ warn: vi.fn() });
-  if (name === 'tsflannel-services') return new Balancer({ tables, log });
+  if (name === 'tsflannel-services') return new Balancer({ tables, system: LINUX, log });
   if (name === 'tsflannel-egress') return createEgressWriter(tables);
   if (name === 'tsflannel-ports') {
     const dataPlane = { snapshot: shop.snapshot, hasTransit: true };
     const kernel = { interfaces: async () => ({ links: [], addresses: [] }) };
-    return new Forwarder({ nodeId: node(1), agentPort: 6473, dataPlane, kernel, tables, log });
+    return new Forwarder({ nodeId: node(1), agentPort: 6473, dataPlane, kernel, system: LINUX, tables, log });
   }
   if (name === 'tsflannel-policy')
-    return new Enforcer({ tables, log, denialFile: join(directory, 'denials') });
+    return new Enforcer({ tables, system: LINUX, log, denialFile: join(directory, 'denials') });
   if (name === 'tsflannel-names') {
     const engine = Object({
       runtime: {},
@@ -144,6 +147,7 @@ function createWriter(name: TableName, tables: NftTables): Writer {
       announced: [],
       engine,
       tables,
+      system: LINUX,
       awaitsAddress: () => false,
       log,
     });

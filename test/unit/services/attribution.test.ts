@@ -9,6 +9,7 @@ vi.mock('../../../src/services/dns/senders/query-senders.ts', () => ({
 }));
 
 const OPTIONS = {
+  system: { root: '/', boundSockets: () => null },
   isCurrent: () => true,
   hasStuckContainers: () => false,
   forwardsRemotely: () => true,

@@ -14,7 +14,12 @@ test.each([
   async (_, Feature) => {
     const set = vi.fn();
     const tables = { claim: () => ({ set, choice: 0, error: null }), deleteElements: vi.fn() };
-    await using feature = new Feature({ tables, denialFile: '/nonexistent/denials.json', log: Object() });
+    await using feature = new Feature({
+      tables,
+      system: Object(),
+      denialFile: '/nonexistent/denials.json',
+      log: Object(),
+    });
     const hasWritten = [];
     for (const inputs of [{ isCaughtUp: false }, { state: null }, {}]) {
       feature.update(catalogOf(shopCluster().log.state, [], inputs));

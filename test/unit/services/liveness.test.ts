@@ -25,6 +25,7 @@ function start() {
     readBarrier: vi.fn(),
   };
   const keeper = new CatalogKeeper({
+    system: { root: '/', networkInterfaces: () => ({}) },
     nodeId: node(1),
     replica: () => Object(replica),
     lists: { newerThanLog: () => new Map(), versionOf: () => peer.listVersion, unconfirmed: () => new Map() },

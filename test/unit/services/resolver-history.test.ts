@@ -35,5 +35,5 @@ test('a container that Docker lists only after the change keeps the earlier DNS 
 
 test("dockerd's option --dns counts in each spelling", () => {
   const line = 'dockerd --dns 192.0.2.1 --dns-search 192.0.2.9 --dns=192.0.2.2,192.0.2.3 --dns';
-  expect(readAllResolvers(line.split(' ')).slice(-3)).toEqual(['192.0.2.1', '192.0.2.2', '192.0.2.3']);
+  expect(readAllResolvers('/', line.split(' ')).slice(-3)).toEqual(['192.0.2.1', '192.0.2.2', '192.0.2.3']);
 });

@@ -12,7 +12,7 @@ import {
   cidrsOverlap,
   hostCidr,
 } from '../../../lib/net/cidr.ts';
-import { openConnections, peersOf } from '../../../linux/connection-peers.ts';
+import { peersOf } from '../../../linux/connection-peers.ts';
 import { readAllResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
 import type { RunningAgent } from '../operation.ts';
 
@@ -24,11 +24,11 @@ export interface RangeInUse {
 
 /** The ranges in use that overlap `within`. Of those in one /16 only the first is listed, because a host may have many routes. */
 export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promise<readonly RangeInUse[]> {
-  const { kernel, networks } = agent;
+  const { system, kernel, networks } = agent;
   const { addresses } = await kernel.interfaces();
   const [existing, connections] = await Promise.all([
     networks.readExisting(),
-    openConnections(new Set(addresses.map(({ ip }) => ip)), ({ peer }) => cidrContains(within, peer)),
+    system.openConnections(new Set(addresses.map(({ ip }) => ip)), ({ peer }) => cidrContains(within, peer)),
   ]);
   // Our routing rule for a network's range would override the routes that a VPN keeps in a table of its own.
   const foreign = [...(await kernel.foreignRoutes(within)), ...(await kernel.policyRoutes(within))];
@@ -37,7 +37,7 @@ export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promis
       subnets.map((range) => ({ range, by: `the Docker network ${name}` })),
     ),
     ...occupiedRanges({ addresses, foreign }).map(({ range, use }) => ({ range, by: use })),
-    ...readAllResolvers().map((ip) => ({ range: hostCidr(ip), by: 'a DNS server' })),
+    ...readAllResolvers(system.root).map((ip) => ({ range: hostCidr(ip), by: 'a DNS server' })),
     ...peersOf(connections).map((ip) => ({ range: hostCidr(ip), by: 'the peer of an open connection' })),
   ];
   const byBlock = new Map<Cidr, RangeInUse>();

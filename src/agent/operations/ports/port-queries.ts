@@ -6,9 +6,7 @@ import { TRANSIT_RANGE, transitVxlan } from '../../../dataplane/transit/addressi
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { shortList } from '../../../lib/errors.ts';
 import { cidrCovers } from '../../../lib/net/cidr.ts';
-import { listeningPorts } from '../../../linux/host-sockets.ts';
 import { nextProbePort } from '../../../linux/probe-ports.ts';
-import { probePort } from '../../../linux/tcp-probe.ts';
 import {
   clashesWith,
   clusterPorts,
@@ -28,10 +26,10 @@ export async function checkPorts(
   agent: RunningAgent,
   query: QueryOf<'port-check'>,
 ): Promise<ResponseTo<'port-check'>> {
-  const { nodeId, dataPlane, services, options } = agent;
+  const { nodeId, system, dataPlane, services, options } = agent;
   const { snapshot } = dataPlane;
   const cluster = snapshot === null ? [] : clusterPorts(snapshot.config, options.port);
-  const uses = portUses(cluster, containerPorts(services?.catalog.local ?? null), listeningPorts());
+  const uses = portUses(cluster, containerPorts(services?.catalog.local ?? null), system.listeningPorts());
   const clashes = query.ports.flatMap((range) => {
     // A port may move away from the container that has served it so far.
     const wasTarget = snapshot?.ports?.list.some((old) => isSameRange(old, range) && isTarget(old, nodeId));
@@ -80,7 +78,7 @@ async function catchUp(
 
 /** Connects only to a port that this host forwards. */
 async function connect(
-  { nodeId, dataPlane }: RunningAgent,
+  { nodeId, system, dataPlane }: RunningAgent,
   port: number,
 ): Promise<ResponseTo<'ports'>['connection']> {
   const to = dataPlane.host?.address;
@@ -88,5 +86,5 @@ async function connect(
     rangesOverlap(each, singlePort('tcp', port)),
   );
   if (!to || forwarded === undefined || !isEntry(forwarded, nodeId)) return null;
-  return await probePort({ to, port, sourcePort: nextProbePort() }, deadline(CONNECT_MS));
+  return await system.probePort({ to, port, sourcePort: nextProbePort() }, deadline(CONNECT_MS));
 }

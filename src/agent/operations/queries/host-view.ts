@@ -114,6 +114,7 @@ function tracedHost(
   const peer = shownAddress(peerLease && leaseSide(peerLease, outerFamily)?.publicIp);
   const own = host && hostAddress(host, outerFamily);
   return {
+    system: agent.system,
     host: agent.options.name,
     lease,
     ...(isInNamedNetwork(snapshot, dst) && { mark: SAME_NETWORK_MARK }),

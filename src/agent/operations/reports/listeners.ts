@@ -1,19 +1,19 @@
 /** Where a container of this host listens, to explain why it refuses connections. */
 import { LISTENERS_MAX, type Listeners } from '../../../api/why.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
-import { boundSockets } from '../../../linux/container-sockets.ts';
 import type { RunningAgent } from '../operation.ts';
 
 /** The sockets on the `refused` ports come first. Undefined unless a visible container has the address. */
 export function listenersAt(
-  { engine }: RunningAgent,
+  { system, engine }: RunningAgent,
   ip: Ip,
   refused: readonly number[],
 ): Listeners | undefined {
   const container = engine.containers.find(({ endpoints }) =>
     endpoints.some(({ addresses }) => addresses.includes(ip)),
   );
-  const sockets = container?.details && boundSockets({ id: container.id, pid: container.details.pid }, 'tcp');
+  const sockets =
+    container?.details && system.boundSockets({ id: container.id, pid: container.details.pid }, 'tcp');
   if (!sockets) return undefined;
   const onRefused = sockets.filter(({ port }) => refused.includes(port));
   const others = sockets.filter(({ address, port }) => !refused.includes(port) && !isLoopback(address));

@@ -10,7 +10,6 @@ import { type ClusterState, memberByReplica } from '../../../cluster/state/state
 import { subnetRange } from '../../../config/network-config.ts';
 import { subnetCount } from '../../../config/subnet-range.ts';
 import { FAMILIES } from '../../../lib/net/ip.ts';
-import { readConntrackUsage } from '../../../linux/conntrack-usage.ts';
 import {
   type ClusterMetrics,
   type MetricInputs,
@@ -37,7 +36,7 @@ export async function scrape(agent: RunningAgent): Promise<string> {
     passes: { count: passes, seconds: passSeconds },
     repairs,
     firewall: { count: firewall.passes, seconds: firewall.seconds, repairs: firewall.repairs },
-    conntrack: readConntrackUsage(),
+    conntrack: agent.system.readConntrackUsage(),
     questions: agent.names?.questions ?? { answered: 0, passedOn: 0 },
     process: await processMetrics(),
   };

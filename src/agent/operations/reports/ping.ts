@@ -15,7 +15,6 @@ import { networkAt } from '../../../diagnose/why/named-networks.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { cidrBase, cidrContains } from '../../../lib/net/cidr.ts';
 import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
-import { pingOnce } from '../../../linux/icmp/ping.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { addressesOf, announcedProject, isReachable } from '../../../services/dns/resolve/target.ts';
@@ -43,7 +42,7 @@ export async function ping(
   if (command) throw new TsflannelError(isolated(ip, named.network.name, refOf(agent, lease).name, command));
   const source = named?.slice && lease === own ? gatewayOf(named.slice) : cidrBase(subnet);
   const length = size === null ? null : size + HEADERS_BYTES[family];
-  const echo = await pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
+  const echo = await agent.system.pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
   const to = subnetOf(lease, family);
   const path = lease === own || to === null ? null : pathsToSubnet(agent, to);

@@ -29,9 +29,8 @@ import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, ipFamily, maskIp } from '../../../lib/net/ip.ts';
-import { pingOnce } from '../../../linux/icmp/ping.ts';
 import { nextProbePort } from '../../../linux/probe-ports.ts';
-import { probePort } from '../../../linux/tcp-probe.ts';
+import type { System } from '../../../linux/system.ts';
 import { nodeRef, type RunningAgent } from '../operation.ts';
 import {
   type HostLeases,
@@ -121,7 +120,10 @@ async function examinePath(
   if (apart !== null) return { facts: nothing, conclusion: apart, name };
   const network = target?.network.name;
   if (network !== undefined && owner.kind === 'own') {
-    const facts = { ...nothing, ...(await probeAsHost(gatewayOf(owner.subnet), { ...params, signal })) };
+    const facts = {
+      ...nothing,
+      ...(await probeAsHost(agent.system, gatewayOf(owner.subnet), { ...params, signal })),
+    };
     return { facts, conclusion: concludeInSlice(facts, network), name };
   }
   if (network !== undefined && owner.kind !== 'peer')
@@ -158,34 +160,47 @@ async function observeLocal(inquiry: Inquiry): Promise<Partial<WhyObservations>>
   const { agent, snapshot, own, ip, port, signal } = inquiry;
   // Traces packets that arrive from an arbitrary address outside this host's subnet.
   const query = { src: ipAdd(cidrBase(own), -1), dst: ip, isTunnelled: false, ...(port && { port }) };
-  const [here, tried] = await Promise.all([viewOfThisHost(agent, snapshot, query, signal), tryPort(inquiry)]);
+  const [here, tried] = await Promise.all([
+    viewOfThisHost(agent, snapshot, query, signal),
+    tryPort(agent.system, inquiry),
+  ]);
   return { here, ...tried };
 }
 
 /** Null if an address of a named network cannot be probed. */
 async function observeRemote(inquiry: Inquiry, peer: Lease): Promise<Partial<WhyObservations> | null> {
-  const { own, from, isNamed, signal } = inquiry;
+  const { agent, own, from, isNamed, signal } = inquiry;
   const [views, probed] = await Promise.all([
     viewsOfBoth(inquiry, peer),
-    isNamed ? probeRemote(from ?? cidrBase(own), inquiry, signal) : probeAsHost(cidrBase(own), inquiry),
+    isNamed
+      ? probeRemote(agent.system, from ?? cidrBase(own), inquiry, signal)
+      : probeAsHost(agent.system, cidrBase(own), inquiry),
   ]);
   return probed && { ...views, ...probed };
 }
 
-export async function probeAsHost(source: Ip, probe: Probe): Promise<Pick<WhyObservations, 'ping' | 'port'>> {
+export async function probeAsHost(
+  system: System,
+  source: Ip,
+  probe: Probe,
+): Promise<Pick<WhyObservations, 'ping' | 'port'>> {
   const { ip, signal } = probe;
   const [ping, tried] = await Promise.all([
-    pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal }),
-    tryPort(probe, source),
+    system.pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal }),
+    tryPort(system, probe, source),
   ]);
   const rttMs = ping.kind === 'answered' ? ping.rttMs : null;
   return { ...tried, ping: ping.kind === 'unable' ? null : { answered: rttMs !== null, rttMs } };
 }
 
-async function tryPort({ ip, port, signal }: Probe, source?: Ip): Promise<Pick<WhyObservations, 'port'>> {
+async function tryPort(
+  system: System,
+  { ip, port, signal }: Probe,
+  source?: Ip,
+): Promise<Pick<WhyObservations, 'port'>> {
   if (port === undefined) return {};
   const probe = { to: ip, port, sourcePort: nextProbePort(), ...(source && { source }) };
-  const state = await probePort(probe, deadline(CONNECT_MS, signal));
+  const state = await system.probePort(probe, deadline(CONNECT_MS, signal));
   return { port: { number: port, state } };
 }
 

@@ -11,7 +11,7 @@ import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/network
 import type { NetworkOnHost } from '../../../dataplane/networks/host-networks.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { probeAsContainer } from '../../../linux/container-probe.ts';
+import type { System } from '../../../linux/system.ts';
 import type { RunningAgent } from '../operation.ts';
 
 export const PING_MS = 1_000;
@@ -65,6 +65,7 @@ export function concludeInSlice({ host, ip, ping, port }: WhyObservations, netwo
 
 /** Probes a container on another host, from the address `from` of this host's slice. Null if that is not possible. */
 export async function probeRemote(
+  { probeAsContainer }: System,
   from: Ip,
   { ip: to, port }: Params<'why'>,
   signal: AbortSignal,

@@ -1,4 +1,5 @@
 /** `why --from` for a known container: the network that its packets take, and their test outside the cluster's. */
+
 import type { WhyAnswer } from '../../../api/answers.ts';
 import { CAUSES, DOUBTS } from '../../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
@@ -11,7 +12,7 @@ import { concludePassage, passageFault } from '../../../diagnose/why/passage.ts'
 import { tracePassage } from '../../../diagnose/why/trace-passage.ts';
 import { cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import { nextHop, usesOwnDevice } from '../../../linux/container-routes.ts';
+import type { System } from '../../../linux/system.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import { containerNetworks, networkAt } from '../../../services/catalog/container-networks.ts';
 import { hostTopology } from '../../host-topology.ts';
@@ -38,7 +39,7 @@ export async function examineFrom(
   asked: Params<'why'>,
   signal: AbortSignal,
 ): Promise<WhyAnswer> {
-  const route = actualRoute(sender, asked.ip);
+  const route = actualRoute(agent.system, sender, asked.ip);
   if (route === null || route === 'custom') {
     const { facts, name } = locate(agent, asked);
     const conclusion =
@@ -55,11 +56,11 @@ export async function examineFrom(
 }
 
 /** The container's routing table decides where it can be read. `custom`: it leads into a VPN or to a neighbour. */
-function actualRoute({ topology, container }: Sender, ip: Ip): Route | 'custom' | null {
+function actualRoute(system: System, { topology, container }: Sender, ip: Ip): Route | 'custom' | null {
   const expected = topology.routeTo(container, ip);
   const init = { id: container.id, pid: container.details?.pid ?? 0 };
-  if (!expected?.isOnLink && usesOwnDevice(init)) return 'custom';
-  const hop = nextHop(init, ip);
+  if (!expected?.isOnLink && system.usesOwnDevice(init)) return 'custom';
+  const hop = system.nextHop(init, ip);
   if (hop === 'unreadable') return expected;
   if (hop === null) return null;
   const toHop = topology.routeTo(container, hop);
@@ -102,7 +103,7 @@ async function examinePassage(
   if (target !== undefined)
     return untested(NETWORK_CAUSES.isolated(route.source, network.name, ip, target.name));
 
-  const passage = await tracePassage(topology, { route, bridge: network.device, ip, port });
+  const passage = await tracePassage(agent.system, topology, { route, bridge: network.device, ip, port });
   const fault = typeof passage === 'string' ? null : passageFault(facts, passage, port ?? null);
   // No exception to the egress rules would open another of the runtime's networks.
   if (fault?.code === 'networks-isolated') return untested(fault);
@@ -135,7 +136,7 @@ function withOpenNetworks(denial: Conclusion, topology: Topology, { endpoint }: 
 
 /** Probes from the host's address on the sender's network, which is routed and translated like the sender's. */
 async function probe(
-  { kernel }: RunningAgent,
+  { system, kernel }: RunningAgent,
   route: Route,
   params: Params<'why'>,
   signal: AbortSignal,
@@ -144,5 +145,5 @@ async function probe(
   const gateway = addresses.find(({ ip, prefixLength }) =>
     cidrContains(cidrOf(ip, prefixLength), route.source),
   );
-  return gateway === undefined ? null : await probeAsHost(gateway.ip, { ...params, signal });
+  return gateway === undefined ? null : await probeAsHost(system, gateway.ip, { ...params, signal });
 }

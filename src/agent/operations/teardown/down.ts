@@ -3,6 +3,7 @@
  * settings and files. Anything that containers still rely on or that protects them stays, and the user is told how to
  * remove it.
  */
+
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { hostname } from 'node:os';
@@ -25,11 +26,10 @@ import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../
 import type { Family } from '../../../lib/net/ip.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
 import { runningFlanneld } from '../../../linux/flanneld.ts';
+import { HostFiles } from '../../../linux/foreign-files.ts';
 import type { OpFailure } from '../../../linux/kernel.ts';
-import { deleteConntrackEntries } from '../../../linux/netlink/conntrack-table.ts';
-import { NetlinkKernel } from '../../../linux/netlink/kernel.ts';
 import { isOurDevice, isOurRoute } from '../../../linux/ownership.ts';
-import { removeAllFilters } from '../../../linux/tc-filters.ts';
+import { type HostKernel, LINUX, type System } from '../../../linux/system.ts';
 import { DEFAULT_SOCKET, engineSocket } from '../../../runtime/engine/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../../runtime/names.ts';
 import type { Runtime } from '../../../runtime/runtime.ts';
@@ -47,7 +47,11 @@ import { purgeDataDirectory } from './purge.ts';
  * Removes tsflannel's routes, devices, rules and files from this host, and nothing else. Fails on the directory lock
  * while an agent runs.
  */
-export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Promise<TeardownResult> {
+export async function teardown(
+  { dataDir, runDir, purge }: TeardownOptions,
+  system: System = LINUX,
+): Promise<TeardownResult> {
+  const socket = engineSocket(system.environment, system.root);
   await using _lock = await lockDirectory(dataDir);
   const identity = await loadIdentity(dataDir);
   // The user may now remove the network `tsflannel`. An agent that finds it still there marks it again.
@@ -56,29 +60,32 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
   // A member keeps its Docker networks. Their removal precedes the firewall's, which keeps the rules of remaining bridges.
   const networks = staysMember
     ? { removed: [], stays: [] }
-    : await removeDockerNetworks(engineSocket(process.env), dataFiles(dataDir).dockerNetworks);
+    : await removeDockerNetworks(socket, dataFiles(dataDir).dockerNetworks);
   const removed = [...networks.removed];
   const stays = [...networks.stays];
   // Peers trust a member's address while it is down too, so its containers must stay out of their named networks.
   const leases = staysMember ? await readLeaseCache(dataFiles(dataDir).leaseCache) : undefined;
   const isTrusted = leases?.snapshot.networks !== undefined;
   const hadRules = existsSync(foundFile(runDir));
-  const runtime = runtimeOf(engineSocket(process.env));
+  const runtime = runtimeOf(socket);
   const transient = (await runtime.transientBridges()).filter(isNetworkBridge);
-  const kernel = NetlinkKernel.open();
+  const kernel = system.openKernel();
   try {
     const hadTransit = (await kernel.interfaces()).links.some(({ name }) => name === TRANSIT_DEVICE);
     if (identity !== null) removed.push(...(await removeFromKernel(kernel, identity.nodeId)));
-    await removeAllFilters();
+    await system.removeAllFilters();
     await new WindowChecks(runDir).resume();
     const firewall = new HostFirewall({
       foundFile: foundFile(runDir),
       watch: null,
       counters: null,
+      exec: system.exec,
+      sysctls: system.sysctls,
+      broadcastArp: system.broadcastArp,
       interfaces: async () => withBridges(await kernel.interfaces(), transient),
     });
     const remains = await firewall.remove(isTrusted);
-    if (hadTransit) await deleteConntrackEntries(usesTransit, new AbortController().signal);
+    if (hadTransit) await system.deleteConntrackEntries(usesTransit, new AbortController().signal);
     if (
       (await kernel.read()).links.some(({ name }) => name === NETWORK_DEVICE) &&
       !remains.openBridges.includes(NETWORK_DEVICE)
@@ -86,15 +93,15 @@ export async function teardown({ dataDir, runDir, purge }: TeardownOptions): Pro
       stays.push(networkStays(runtime));
     stays.push(
       ...remains.forwards.map(forwardingText),
-      ...(await keepIngressFilter(kernel, remains, runtime)),
+      ...(await keepIngressFilter(system, kernel, remains, runtime)),
     );
-    stays.push(...(await keepBridgeFilter(kernel, remains, runtime, isTrusted)));
+    stays.push(...(await keepBridgeFilter(system, kernel, remains, runtime, isTrusted)));
   } finally {
     kernel.close();
   }
   if (hadRules) removed.push('firewall rules');
   if (!staysMember) {
-    const freed = await takeDockerOffLease(dataDir);
+    const freed = await takeDockerOffLease(system, dataDir);
     removed.push(...freed.removed);
     stays.push(...freed.stays);
   }
@@ -115,7 +122,7 @@ function withBridges(interfaces: HostInterfaces, bridges: readonly string[]): Ho
 }
 
 /** Removes tsflannel's routes and devices from the kernel. Throws TsflannelError if the kernel refuses. */
-async function removeFromKernel(kernel: NetlinkKernel, nodeId: NodeId): Promise<readonly string[]> {
+async function removeFromKernel(kernel: HostKernel, nodeId: NodeId): Promise<readonly string[]> {
   const { routes, links } = await kernel.read();
   const ours = routes.filter(isOurRoute).length;
   const devices = links.filter((link) => isOurDevice(link, nodeId)).map(({ name }) => `device ${name}`);
@@ -138,14 +145,15 @@ function notRemoved({ op, text }: OpFailure): UserError {
  * Removes subnet.env and the systemd drop-in that makes Docker read it: Docker must still start, but must not use a
  * subnet that was released.
  */
-async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
+async function takeDockerOffLease(system: System, dataDir: string): Promise<TeardownResult> {
   const files = dataFiles(dataDir);
   const stored = await readAgentOptions(files.options);
   const { subnetFile } = orThrow(resolveAgentOptions({ flags: {}, stored, hostName: hostname() })).options;
   const hasRun = existsSync(files.options);
-  const removed = hasRun && (await isOwnSubnetFile(subnetFile, files.subnetFileCopy)) ? [subnetFile] : [];
+  const removed =
+    hasRun && (await isOwnSubnetFile(system, subnetFile, files.subnetFileCopy)) ? [subnetFile] : [];
   for (const path of hasRun ? [...removed, files.subnetFileCopy] : []) await rm(path, { force: true });
-  const unit = new DockerUnit();
+  const unit = new DockerUnit(system.root);
   // Beside another program's subnet.env the drop-in reads only the copy.
   const hadDropIn = (await unit.removeDropIn(subnetFile)) || (await unit.removeDropIn(files.subnetFileCopy));
   const readers = existsSync(subnetFile) ? [] : await unit.readersOf(subnetFile);
@@ -156,14 +164,15 @@ async function takeDockerOffLease(dataDir: string): Promise<TeardownResult> {
 }
 
 /** Whether there is a subnet.env that tsflannel wrote. After a return to flannel, flanneld writes the very same text. */
-async function isOwnSubnetFile(path: string, copyPath: string): Promise<boolean> {
+async function isOwnSubnetFile(system: System, path: string, copyPath: string): Promise<boolean> {
   if ((await isSpecialFile(path)) || (await readSubnetFile(path)) === undefined) return false;
   const copy = await readSubnetFile(copyPath);
   // The first release kept no copy.
-  await using kernel = copy === undefined ? NetlinkKernel.open() : null;
+  await using kernel = copy === undefined ? system.openKernel() : null;
   const addresses = (await kernel?.read())?.addresses;
   return (
-    (await runningFlanneld()) === null && !(await isForeignSubnetFile(path, { texts: [copy], addresses }))
+    (await runningFlanneld(new HostFiles(system.root))) === null &&
+    !(await isForeignSubnetFile(path, { texts: [copy], addresses }))
   );
 }
 
@@ -192,12 +201,13 @@ function forwardingText(family: Family): string {
  * bridges. Returns the texts that tell the user what stays.
  */
 async function keepIngressFilter(
-  kernel: NetlinkKernel,
+  { environment, root }: System,
+  kernel: HostKernel,
   { openBridges, hasPolicy }: FirewallRemains,
   runtime: Runtime,
 ): Promise<readonly string[]> {
-  const bootFilter = new BootFilter();
-  const isService = engineSocket(process.env).path === DEFAULT_SOCKET;
+  const bootFilter = new BootFilter(root);
+  const isService = engineSocket(environment, root).path === DEFAULT_SOCKET;
   if (openBridges.length > 0) {
     if (isService) await bootFilter.write(openBridges);
     return hasPolicy ? [POLICY_STAYS] : ingressFilterTexts(openBridges, runtime);
@@ -213,13 +223,14 @@ async function keepIngressFilter(
 
 /** Keeps the filter that closes named networks at boot for as long as Docker or the cluster has one. Returns the texts for the user. */
 async function keepBridgeFilter(
-  kernel: NetlinkKernel,
+  { environment, root }: System,
+  kernel: HostKernel,
   { hasBridgeFilter }: FirewallRemains,
   runtime: Runtime,
   isTrusted: boolean,
 ): Promise<readonly string[]> {
-  const bootFilter = new NetworksBootFilter('/', runtime);
-  const socket = engineSocket(process.env);
+  const bootFilter = new NetworksBootFilter(root, runtime);
+  const socket = engineSocket(environment, root);
   const isService = socket.path === DEFAULT_SOCKET || socket.runtime !== undefined;
   if (hasBridgeFilter) {
     if (isService) await bootFilter.write();

@@ -112,12 +112,13 @@ function lastMember(): UserError {
   );
 }
 
-async function containersError({ dataPlane }: RunningAgent, yes: boolean): Promise<UserError | null> {
+async function containersError(agent: RunningAgent, yes: boolean): Promise<UserError | null> {
+  const { system, dataPlane } = agent;
   const { own = null, draining = [], config } = dataPlane.snapshot ?? {};
   if (yes || own === null || config === undefined) return null;
   const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
-  const containers = await leaseContainers([...networks, ...draining.flatMap(subnetsOf)]);
-  const users = [containers && leaseContainersText(containers), await namedNetworkUsers(dataPlane)];
+  const containers = await leaseContainers(system, [...networks, ...draining.flatMap(subnetsOf)]);
+  const users = [containers && leaseContainersText(containers), await namedNetworkUsers(agent)];
   const sentences = users.filter((each) => each !== null).map((each) => `${each} and would be disconnected.`);
   if (sentences.length === 0) return null;
   return userError(
@@ -129,9 +130,9 @@ async function containersError({ dataPlane }: RunningAgent, yes: boolean): Promi
 }
 
 /** The named networks that have containers on this host, as the beginning of a sentence; null if there are none. */
-async function namedNetworkUsers({ snapshot }: RunningAgent['dataPlane']): Promise<string | null> {
-  const used = new Set((await namedNetworkContainers()).map(({ bridge }) => bridge));
-  const names = (snapshot?.networks?.list ?? [])
+async function namedNetworkUsers({ system, dataPlane }: RunningAgent): Promise<string | null> {
+  const used = new Set((await namedNetworkContainers(system)).map(({ bridge }) => bridge));
+  const names = (dataPlane.snapshot?.networks?.list ?? [])
     .filter((one) => used.has(bridgeOf(one)))
     .map(({ name }) => name);
   if (names.length === 0) return null;

@@ -12,7 +12,7 @@ import { type Exec, output } from '../../../linux/firewall/exec.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
-import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
+import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
 import {
@@ -109,7 +109,7 @@ export class FamilyFirewall {
   /** Stands in while the rules cannot be read. */
   #lastRead: KernelRules | null = null;
 
-  constructor(exec: Exec, tables: NftTables, family: Family, watch: RulesetWatch | null) {
+  constructor(exec: Exec, tables: NftTables, family: Family, watch: RuleChanges | null) {
     this.#family = family;
     this.#exec = exec;
     this.#nftables = tables;

@@ -6,7 +6,7 @@ import type { Family } from '../../../lib/net/ip.ts';
 import type { Exec } from '../../../linux/firewall/exec.ts';
 import { IPTABLES_TABLES, type NftChain, parseNftListing } from '../../../linux/firewall/nft-chains.ts';
 import { TABLE_FAMILIES, TABLE_NAMES } from '../../../linux/firewall/nft-description.ts';
-import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
+import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import { NFPROTO } from '../../../linux/netlink/nftables.ts';
 import type { Ruleset } from '../inspection/evaluator.ts';
 import { readRuleset } from './read-ruleset.ts';
@@ -19,11 +19,11 @@ const PLAIN_NAME = /^\w[\w-]*$/;
 
 export class ForeignTables {
   readonly #exec: Exec;
-  readonly #watch: RulesetWatch | null;
+  readonly #watch: RuleChanges | null;
   /** The rules in iptables' tables, as of this `iptablesState`. */
   readonly #known = new Map<Family, { readonly state: string; readonly rules: Ruleset }>();
 
-  constructor(exec: Exec, watch: RulesetWatch | null) {
+  constructor(exec: Exec, watch: RuleChanges | null) {
     this.#exec = exec;
     this.#watch = watch;
   }
@@ -45,7 +45,7 @@ export class ForeignTables {
   }
 
   /** The chains of the tables that are neither iptables' nor ours. Null if they cannot be read one by one. */
-  async #listOthers(watch: RulesetWatch): Promise<readonly NftChain[] | null> {
+  async #listOthers(watch: RuleChanges): Promise<readonly NftChain[] | null> {
     const commands: (readonly string[])[] = [];
     for (const { family: protocol, name } of watch.tables()) {
       const family = TABLE_FAMILIES.find((each) => NFPROTO[each] === protocol);

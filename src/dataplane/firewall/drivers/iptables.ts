@@ -15,7 +15,7 @@ import {
   rulesOf,
   transaction,
 } from '../../../linux/firewall/iptables-text.ts';
-import type { RulesetWatch } from '../../../linux/firewall/ruleset-watch.ts';
+import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
 import {
   type FilterFound,
   type FilterWanted,
@@ -56,13 +56,13 @@ export interface IptablesApplied {
 export class Iptables {
   readonly #exec: Exec;
   readonly #tool: string;
-  readonly #watch: RulesetWatch | null;
+  readonly #watch: RuleChanges | null;
   /** For each chain, the rules that we last wrote and how iptables-save prints them, which may differ in spelling. */
   readonly #spelling = new Map<string, { readonly wanted: string; readonly printed: readonly string[] }>();
   /** True once the kernel has refused the conntrack match, which RHEL 10 has only with kernel-modules-extra. */
   #lacksConntrack = false;
 
-  constructor(exec: Exec, family: Family, watch: RulesetWatch | null) {
+  constructor(exec: Exec, family: Family, watch: RuleChanges | null) {
     this.#watch = watch;
     this.#exec = exec;
     this.#tool = IPTABLES[family];

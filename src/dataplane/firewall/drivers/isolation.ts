@@ -5,6 +5,7 @@ import type { Problem } from '../../../api/status.ts';
 import { systemReason } from '../../../lib/errors.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import type { Sysctls } from '../../../linux/sysctl.ts';
+import type { System } from '../../../linux/system.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
 import { bridgeFilterTable, ISOLATION_TABLE, isNetworkBridge } from '../rules/bridge-filter.ts';
 import { type FirewallConfig, type FirewallNetwork, localNetworks, vxlanIdOf } from '../rules/config.ts';
@@ -40,13 +41,17 @@ export class Isolation {
   #problems: readonly Problem[] = [];
 
   /** `bootFilter` is null on a host where systemd does not start Docker. */
-  constructor(tables: NftTables, sysctls: Sysctls, bootFilter: NetworksBootFilter | null) {
+  constructor(
+    tables: NftTables,
+    system: Pick<System, 'sysctls' | 'broadcastArp'>,
+    bootFilter: NetworksBootFilter | null,
+  ) {
     // Tables are repaired in the order of their claims, and the other would open a restricted network.
-    this.#restrictions = new RestrictionDriver(tables);
+    this.#restrictions = new RestrictionDriver(tables, system);
     this.#table = new ProtectingTable(tables, 'ip', ISOLATION_TABLE);
     this.#ports = tables.claim(ISOLATION_TABLE, ['bridge']);
     this.#arp = tables.claim(ISOLATION_TABLE, ['arp']);
-    this.#sysctls = sysctls;
+    this.#sysctls = system.sysctls;
     this.#bootFilter = bootFilter;
   }
 

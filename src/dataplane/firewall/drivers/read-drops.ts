@@ -2,12 +2,15 @@
 
 import { type Ip, ipFromBytes } from '../../../lib/net/ip.ts';
 import { IP_PROTOCOL } from '../../../linux/netlink/conntrack.ts';
-import { readExpiringElements, type SetName } from '../../../linux/netlink/nftables.ts';
+import type { SetName } from '../../../linux/netlink/nftables.ts';
+import type { System } from '../../../linux/system.ts';
 import { ISOLATION_TABLE } from '../rules/bridge-filter.ts';
 import { DROP_MINUTES, DROP_SETS, DROPS_MAX, UNSERVED_SET } from '../rules/drop-record.ts';
 import { EGRESS_TABLE } from '../rules/egress.ts';
 import { REFUSAL_SET } from '../rules/refusal-record.ts';
 import { RESTRICTION_TABLE } from '../rules/restriction-tables.ts';
+
+export type SetReader = Pick<System, 'readExpiringElements'>;
 
 export interface Drop {
   readonly src: Ip;
@@ -27,21 +30,25 @@ const KEY_AT = { src: 0, dst: 4, protocol: 8, port: 12 } as const;
 const REFUSAL_KEY_AT = { client: 0, server: 4, port: 8, originalAddress: 12, originalPort: 16 } as const;
 
 /** No drops on a host without named networks. Throws a NetlinkError. */
-export function readDrops(): { readonly drops: readonly Drop[]; readonly isComplete: boolean } {
+export function readDrops(system: SetReader): {
+  readonly drops: readonly Drop[];
+  readonly isComplete: boolean;
+} {
   const sets = [ISOLATION_TABLE, RESTRICTION_TABLE, EGRESS_TABLE].flatMap((table) =>
-    Object.values(DROP_SETS).map((set) => readRecord({ family: 'ip', table, set })),
+    Object.values(DROP_SETS).map((set) => readRecord(system, { family: 'ip', table, set })),
   );
   return { drops: sets.flat(), isComplete: sets.every((set) => set.length < DROPS_MAX) };
 }
 
 /** The packets that were refused because their service has no replica. Throws a NetlinkError. */
-export function readUnserved(): readonly Drop[] {
-  return readRecord({ family: 'ip', table: 'tsflannel-services', set: UNSERVED_SET });
+export function readUnserved(system: SetReader): readonly Drop[] {
+  return readRecord(system, { family: 'ip', table: 'tsflannel-services', set: UNSERVED_SET });
 }
 
 /** The TCP connections that servers have refused in the last minute. Throws a NetlinkError. */
-export function readRefusals(): readonly Drop[] {
-  const elements = readExpiringElements({ family: 'ip', table: ISOLATION_TABLE, set: REFUSAL_SET }) ?? [];
+export function readRefusals(system: SetReader): readonly Drop[] {
+  const elements =
+    system.readExpiringElements({ family: 'ip', table: ISOLATION_TABLE, set: REFUSAL_SET }) ?? [];
   return elements.map(({ key, packets, expiresMs }) => {
     const addressAt = (at: number): Ip => ipFromBytes(key, at, at + 4);
     const dst = addressAt(REFUSAL_KEY_AT.server);
@@ -66,8 +73,12 @@ function ageOf(expiresMs: number, timeoutMs: number): number {
 }
 
 /** `timeoutMs` is that of the set. Throws a NetlinkError. */
-export function readRecord(name: SetName, timeoutMs: number = DROP_MINUTES * 60_000): readonly Drop[] {
-  return (readExpiringElements(name) ?? []).map(({ key, packets, expiresMs }) => ({
+export function readRecord(
+  system: SetReader,
+  name: SetName,
+  timeoutMs: number = DROP_MINUTES * 60_000,
+): readonly Drop[] {
+  return (system.readExpiringElements(name) ?? []).map(({ key, packets, expiresMs }) => ({
     src: ipFromBytes(key, KEY_AT.src, KEY_AT.dst),
     dst: ipFromBytes(key, KEY_AT.dst, KEY_AT.protocol),
     protocol: key[KEY_AT.protocol] ?? IP_PROTOCOL.icmp,

@@ -1,13 +1,14 @@
 /** Applies the tables of restriction-tables.ts, and makes neighbours send to each other through their host. */
+
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { messageOf } from '../../../lib/errors.ts';
 import { cidrBase, cidrOf, cidrSize, hostCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../../lib/net/ip.ts';
-import { broadcastArp } from '../../../linux/arp.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import type { System } from '../../../linux/system.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
 import {
   type FirewallConfig,
@@ -50,10 +51,12 @@ export class RestrictionDriver {
   readonly #frames: FrameTables;
   #wanted: readonly FirewallNetwork[] = [];
   /** The networks of the last tables that the kernel has taken. */
+  readonly #system: Pick<System, 'broadcastArp'>;
   #inKernel: readonly FirewallNetwork[] = [];
   #problems: readonly Problem[] = [];
 
-  constructor(tables: NftTables) {
+  constructor(tables: NftTables, system: Pick<System, 'broadcastArp'>) {
+    this.#system = system;
     this.#packets = tables.claim(RESTRICTION_TABLE, ['ip', 'ip6']);
     this.#frames = new FrameTables(
       tables.claim(RESTRICTION_TABLE, ['bridge'], () => this.#attractNeighbours()),
@@ -107,7 +110,7 @@ export class RestrictionDriver {
         const addresses = Array.from({ length: Number(cidrSize(slice)) }, (_, at) =>
           ipAdd(cidrBase(slice), at),
         );
-        broadcastArp(
+        this.#system.broadcastArp(
           bridge,
           addresses.map((ip) => ({ sender: ip, target: ip })),
         );

@@ -11,7 +11,7 @@ import { TRAFFIC_TABLE, trafficSet } from '../rules/traffic-table.ts';
 
 /** Reads the packet counts of all subnets. Returns null if a set does not exist yet, or another program has flushed it. */
 export function readCarried(
-  counters: NftablesCounters,
+  counters: Pick<NftablesCounters, 'read'>,
   { counted, families }: FirewallConfig,
 ): ReadonlyMap<Cidr, bigint> | null {
   const carried = new Map<Cidr, bigint>();
@@ -34,7 +34,10 @@ export function readCarried(
 }
 
 /** Reads how many bytes this host has relayed. Returns null if it does not relay. */
-export function readRelayedBytes(counters: NftablesCounters, { families }: FirewallConfig): number | null {
+export function readRelayedBytes(
+  counters: Pick<NftablesCounters, 'read'>,
+  { families }: FirewallConfig,
+): number | null {
   const family = families.find(({ relay }) => relay?.isOffered);
   const bytes =
     family && counters.read(familyOf(family), RELAY_TABLE, RELAYED_SET, 'bytes')?.get(family.base);

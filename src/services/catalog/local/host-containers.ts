@@ -5,7 +5,7 @@ import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { NONE, reuse } from '../../../lib/immutable.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
-import { leaseContainers } from '../../../runtime/containers/lease-containers.ts';
+import { type BridgeReader, leaseContainers } from '../../../runtime/containers/lease-containers.ts';
 import type { EngineNetwork, EngineState } from '../../../runtime/engine/engine.ts';
 import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
 import { NETWORK_DEVICE } from '../../../runtime/names.ts';
@@ -19,6 +19,7 @@ import { lacksLabels } from './shared-groups.ts';
 
 export interface HostContainersOptions {
   readonly engine: Pick<EngineWatcher, 'state' | 'containers' | 'runtime' | 'isCurrent' | 'refresh'>;
+  readonly system: BridgeReader;
   /** Whether the log lists containers of this host. */
   readonly hasAnnounced: () => boolean;
   /** Called when the containers are found to have gone with their runtime. */
@@ -86,12 +87,13 @@ export class HostContainers implements AsyncDisposable {
    * start of Docker gives their addresses to others. Until then they are stopping, or run on (live-restore).
    */
   async #clear(): Promise<void> {
-    const { engine, onGone } = this.#options;
+    const { engine, system, onGone } = this.#options;
     if (this.#settings === null) return;
     const { subnets, networks } = this.#settings;
     const ranges = networks.named.map(({ range }) => range);
     const left =
-      (await leaseContainers(subnets)) ?? (await leaseContainers(ranges, networks.named.map(bridgeOf)));
+      (await leaseContainers(system, subnets)) ??
+      (await leaseContainers(system, ranges, networks.named.map(bridgeOf)));
     if (engine.state !== null) return;
     if (left !== null) return this.#departures.wake(DEPARTURE_MS);
     this.list = NONE;

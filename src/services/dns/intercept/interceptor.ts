@@ -20,9 +20,16 @@ import { descriptorStore } from '../../../linux/descriptor-store.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { KernelError } from '../../../linux/kernel.ts';
-import { type LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.ts';
+import type { LoggedPacket, PacketLog } from '../../../linux/netlink/packet-log.ts';
 import * as libc from '../../../linux/syscalls/libc.ts';
-import { ADDRESS_FAMILY, IPPROTO_RAW, SO_MARK, SOL_SOCKET, Socket } from '../../../linux/syscalls/socket.ts';
+import {
+  ADDRESS_FAMILY,
+  IPPROTO_RAW,
+  SO_MARK,
+  SOL_SOCKET,
+  type Socket,
+} from '../../../linux/syscalls/socket.ts';
+import type { System } from '../../../linux/system.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import {
   type Diversion,
@@ -51,6 +58,7 @@ export interface Query extends Datagram {
 
 export interface InterceptorOptions {
   readonly tables: Pick<NftTables, 'claim'>;
+  readonly system: Pick<System, 'openSocket' | 'openPacketLog'>;
   /** What to intercept; null for nothing. */
   readonly wanted: () => Interception | null;
   readonly onQuery: (query: Query) => void;
@@ -91,18 +99,18 @@ export class Interceptor implements AsyncDisposable {
   readonly #writer: Worker;
   readonly #heartbeat: Worker;
   readonly #budget = new CpuBudget({ share: 0.1, burstMs: 200 });
-  #packetLog: PacketLog | null = null;
-  #samples: PacketLog | null = null;
+  #packetLog: Pick<PacketLog, 'close'> | null = null;
+  #samples: Pick<PacketLog, 'close'> | null = null;
   /** How often `wake` was called, and how many of these calls the last write has served. */
   #wakes = 0;
   #writtenWakes = 0;
 
   /** Opens its sockets in the network namespace of this process. The table stays as it is until the first `wake`. */
   constructor(options: InterceptorOptions) {
-    const { tables, onError } = options;
+    const { tables, system, onError } = options;
     this.#options = options;
     for (const family of FAMILIES) {
-      const socket = markedSocket(family, IPPROTO_RAW);
+      const socket = markedSocket(system, family, IPPROTO_RAW);
       if (socket !== null)
         this.#families.set(family, {
           socket,
@@ -176,7 +184,7 @@ export class Interceptor implements AsyncDisposable {
     let logError: unknown = null;
     try {
       if (wanted !== null)
-        this.#packetLog ??= new PacketLog(
+        this.#packetLog ??= this.#options.system.openPacketLog(
           LOG_GROUP,
           (each) => deliver(each, this.#options.onQuery),
           STORED_SOCKET,
@@ -229,7 +237,11 @@ export class Interceptor implements AsyncDisposable {
   /** Samples only serve diagnosis, so DNS works on if another program reads their group. */
   #readSamples(): void {
     try {
-      this.#samples ??= new PacketLog(SAMPLE_GROUP, (each) => deliver(each, this.#options.onSample), null);
+      this.#samples ??= this.#options.system.openPacketLog(
+        SAMPLE_GROUP,
+        (each) => deliver(each, this.#options.onSample),
+        null,
+      );
     } catch (error) {
       if (!(error instanceof KernelError)) throw error;
     }
@@ -264,8 +276,13 @@ function deliver({ bytes, inputIndex, outputIndex }: LoggedPacket, onQuery: (que
 }
 
 /** Opens a socket whose packets the table leaves alone. Null if the kernel refuses: no privilege, or no such family. */
-export function markedSocket(family: Family, protocol: number, type?: number): Socket | null {
-  const socket = Socket.open(ADDRESS_FAMILY[family], protocol, type);
+export function markedSocket(
+  system: Pick<System, 'openSocket'>,
+  family: Family,
+  protocol: number,
+  type?: number,
+): Socket | null {
+  const socket = system.openSocket(ADDRESS_FAMILY[family], protocol, type);
   if (socket?.setOption(SOL_SOCKET, SO_MARK, NAMES_MARK)) return socket;
   socket?.close();
   return null;

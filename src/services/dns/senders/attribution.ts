@@ -6,7 +6,7 @@
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
-import { boundSockets } from '../../../linux/container-sockets.ts';
+import type { System } from '../../../linux/system.ts';
 import { type NetworkWithSlice, networkAt } from '../../catalog/container-networks.ts';
 import type { Client, LocalContainer } from '../../catalog/local/local-container.ts';
 import type { Query } from '../intercept/interceptor.ts';
@@ -25,6 +25,7 @@ export type Sender =
   | { readonly kind: 'pending' };
 
 export interface AttributionOptions {
+  readonly system: Pick<System, 'root' | 'boundSockets'>;
   /** Whether Docker's list of containers is up to date. */
   readonly isCurrent: () => boolean;
   /** Whether a container hangs in its start. Its program may run before Docker describes it. */
@@ -94,7 +95,7 @@ export class Attribution implements Disposable {
   start(): void {
     if (this.#senders !== null || this.#error !== null) return;
     try {
-      this.#senders = new QuerySenders();
+      this.#senders = new QuerySenders(process.hrtime.bigint, this.#options.system.root);
       this.#recordsSinceMs = this.#senders.isInherited ? Number.NEGATIVE_INFINITY : performance.now();
     } catch (error) {
       this.#error = error;
@@ -191,7 +192,7 @@ export class Attribution implements Disposable {
   #isServer({ id, pid }: LocalContainer): boolean {
     if (this.#servers.has(id)) return true;
     if (this.#nonServers.get(id)) return false;
-    if (!listensOnDnsPort(id, pid)) {
+    if (!listensOnDnsPort(this.#options.system, id, pid)) {
       this.#nonServers.set(id, true);
       return false;
     }
@@ -209,7 +210,7 @@ export function unlistedClient(networks: readonly NetworkWithSlice[], address: I
 }
 
 /** Whether a container has a UDP socket on port 53 that others can reach. Not every image declares that port. */
-function listensOnDnsPort(id: string, pid: number): boolean {
-  const sockets = boundSockets({ id, pid }, 'udp') ?? [];
+function listensOnDnsPort(system: AttributionOptions['system'], id: string, pid: number): boolean {
+  const sockets = system.boundSockets({ id, pid }, 'udp') ?? [];
   return sockets.some(({ address, port }) => port === DNS_PORT && !isLoopback(address));
 }

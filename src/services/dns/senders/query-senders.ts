@@ -3,8 +3,10 @@
  * the source address no longer shows it. It attaches sender-program.ts to the root cgroup and reads its records.
  * The descriptor store keeps it recording between two agents. The next agent inherits the maps and replaces the program.
  */
+
 import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, release } from 'node:os';
+import { join } from 'node:path';
 import { EXIT, systemReason, TsflannelError } from '../../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../../../linux/capabilities.ts';
 import { descriptorStore } from '../../../linux/descriptor-store.ts';
@@ -61,11 +63,11 @@ export class QuerySenders implements Disposable {
   #lookups: readonly (() => boolean)[];
 
   /** Starts recording. Throws TsflannelError where the host does not allow it. `nowNs` reads CLOCK_MONOTONIC. */
-  constructor(nowNs: () => bigint = process.hrtime.bigint) {
+  constructor(nowNs: () => bigint = process.hrtime.bigint, root = '/') {
     this.#nowNs = nowNs;
     this.#caughtUpAtNs = nowNs() + CATCH_UP_NS;
     try {
-      const mount = findCgroupMount();
+      const mount = findCgroupMount(root);
       this.#cgroups = new ContainerCgroups(mount);
       this.#lookups = this.#attach(mount).map((table) => table.preparedLookup(this.#key, this.#record));
     } catch (cause) {
@@ -171,8 +173,8 @@ function periodOf(timeNs: bigint): number {
   return Number(timeNs >> BigInt(PERIOD_BITS));
 }
 
-function findCgroupMount(): string {
-  const mount = CGROUP_MOUNTS.find(
+function findCgroupMount(root: string): string {
+  const mount = CGROUP_MOUNTS.map((path) => join(root, path)).find(
     (path) => existsSync(path) && statfsSync(path).type === CGROUP2_SUPER_MAGIC,
   );
   if (mount === undefined)

@@ -1,6 +1,7 @@
 /** Reads the resolver settings that Docker passes on to containers: those of the host, unless daemon.json overrides them. */
 
 import { readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { DOCKER_TERMS } from '../../../api/problems/runtime-terms.ts';
 import { type Ip, parseIp } from '../../../lib/net/ip.ts';
 import { optionValues } from '../../../runtime/startup/daemon-arguments.ts';
@@ -23,19 +24,22 @@ const SEARCH_DOMAINS_MAX = 16;
 /** A domain that leaves room for one more label. */
 const SEARCH_DOMAIN: RegExp = /^(?=.{1,189}$)([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}$/;
 
-export function readResolverSettings(): ResolverSettings {
-  return parseResolverSettings(readText(RESOLV_CONF), readText(daemonJsonPath()), daemonJsonPath());
+export function readResolverSettings(root: string): ResolverSettings {
+  const daemonJson = daemonJsonPath(root);
+  return parseResolverSettings(readText(join(root, RESOLV_CONF)), readText(daemonJson), daemonJson);
 }
 
 /** The DNS servers of the host and of its containers, which are often reached by the default route only. */
-export function readAllResolvers(daemonArguments: readonly string[] = []): readonly Ip[] {
-  const daemonJson = optionValues(daemonArguments, '--config-file').at(-1) ?? daemonJsonPath();
+export function readAllResolvers(root: string, daemonArguments: readonly string[] = []): readonly Ip[] {
+  const daemonJson = optionValues(daemonArguments, '--config-file').at(-1) ?? daemonJsonPath(root);
   const ofDocker = [
     ...stringsOf(readText(daemonJson), 'dns'),
     ...optionValues(daemonArguments, '--dns').flatMap((value) => value.split(',')),
   ];
   return [
-    ...[RESOLV_CONF, RESOLVED_CONF].flatMap((path) => parseResolverSettings(readText(path), '').resolvers),
+    ...[RESOLV_CONF, RESOLVED_CONF].flatMap(
+      (path) => parseResolverSettings(readText(join(root, path)), '').resolvers,
+    ),
     ...ofDocker.flatMap((text) => parseIp(text.trim()) ?? []).slice(0, RESOLVERS_MAX),
   ];
 }

@@ -1,9 +1,11 @@
 /** Sends queries to a resolver on behalf of a client, for the few names that are the cluster's and may also be the resolver's. */
+
 import { constants } from 'node:os';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import * as libc from '../../../linux/syscalls/libc.ts';
 import { SOCK_DGRAM, type Socket, socketAddress } from '../../../linux/syscalls/socket.ts';
+import type { System } from '../../../linux/system.ts';
 import { markedSocket } from '../intercept/interceptor.ts';
 import { DNS_PORT, isResponseTo } from '../resolve/message.ts';
 
@@ -24,11 +26,16 @@ const OBSTACLE_MS = 60_000;
 const { EAGAIN, EHOSTUNREACH, ENETUNREACH, EPERM } = constants.errno;
 
 export class Upstream implements Disposable {
+  readonly #system: Pick<System, 'openSocket'>;
   /** The functions that end the waiting queries. */
   readonly #waiting = new Set<(response: 'busy') => void>();
   readonly #obstacles = new ExpiringMap<Ip, readonly [Ip, Obstacle]>(OBSTACLE_MS, OBSTACLES_MAX);
   #isClosed = false;
   readonly #buffer = Buffer.alloc(0x1_0000);
+
+  constructor(system: Pick<System, 'openSocket'>) {
+    this.#system = system;
+  }
 
   /** The resolvers that recent queries could not be sent to. */
   get obstacles(): readonly (readonly [Ip, Obstacle])[] {
@@ -42,7 +49,9 @@ export class Upstream implements Disposable {
   /** Resolves to the resolver's response; to null if none comes in time, and to `busy` if the agent has no room for the query, or stops. */
   ask({ to, interfaceIndex }: Resolver, query: Buffer, timeoutMs: number): Promise<Buffer | null | 'busy'> {
     const socket =
-      this.#waiting.size < WAITING_MAX && !this.#isClosed ? markedSocket(ipFamily(to), 0, SOCK_DGRAM) : null;
+      this.#waiting.size < WAITING_MAX && !this.#isClosed
+        ? markedSocket(this.#system, ipFamily(to), 0, SOCK_DGRAM)
+        : null;
     if (socket === null) return Promise.resolve('busy');
     return new Promise((resolve) => {
       const end = (response: Buffer | null | 'busy'): void => {

@@ -8,7 +8,7 @@ import type { Problem } from '../../../api/status.ts';
 import type { LeaseSnapshot } from '../../../cluster/state/leases/lease.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
-import { readRecord } from '../../../dataplane/firewall/drivers/read-drops.ts';
+import { readRecord, type SetReader } from '../../../dataplane/firewall/drivers/read-drops.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/egress.ts';
 import { messageOf } from '../../../lib/errors.ts';
@@ -35,6 +35,7 @@ export interface EgressKeeperOptions {
   readonly snapshot: () => LeaseSnapshot<NetworkConfig> | null;
   readonly surroundings: () => Promise<Surroundings>;
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements' | 'list'>;
+  readonly system: SetReader;
   /** Null on a host where systemd does not start the runtime. */
   readonly bootFilter: { write(tables: readonly Table[]): Promise<void> } | null;
   readonly path: string;
@@ -109,7 +110,7 @@ export class EgressKeeper {
 
   /** Throws a NetlinkError. */
   report(): EgressReport {
-    const drops = this.#isIdle ? [] : SETS.flatMap((set) => readRecord(set, DENIAL_MS));
+    const drops = this.#isIdle ? [] : SETS.flatMap((set) => readRecord(this.#options.system, set, DENIAL_MS));
     return this.#log.report(drops.flatMap(toAttempt), Date.now());
   }
 
@@ -200,11 +201,11 @@ export class EgressKeeper {
 
   /** Moves the kernel's records into the log. Never rejects. */
   async #collect(senders: Senders): Promise<void> {
-    const { tables, log } = this.#options;
+    const { tables, system, log } = this.#options;
     const attempts: RecordedAttempt[] = [];
     try {
       for (const name of senders.networks.length === 0 ? [] : SETS) {
-        const drops = readRecord(name, DENIAL_MS);
+        const drops = readRecord(system, name, DENIAL_MS);
         attempts.push(...drops.flatMap(toAttempt));
         if (drops.length > 0)
           await tables.deleteElements(name.family, name.table, name.set, drops.map(elementOf));

@@ -1,0 +1,138 @@
+/**
+ * Everything through which an agent reads or changes its host, apart from its own directories and its contact with other
+ * agents, Docker and systemd. An agent is given one `System`, and passes each part what it needs of it, so a whole cluster can run
+ * in one process over simulated hosts. The fast path, WireGuard's endpoint probes and `doctor` use the kernel directly.
+ */
+import { networkInterfaces } from 'node:os';
+import type { Ip } from '../lib/net/ip.ts';
+import { broadcastArp } from './arp.ts';
+import { hasNetworkAdmin } from './capabilities.ts';
+import { openConnections } from './connection-peers.ts';
+import { readConntrackUsage } from './conntrack-usage.ts';
+import { probeAsContainer } from './container-probe.ts';
+import { nextHop, usesOwnDevice } from './container-routes.ts';
+import { boundSockets } from './container-sockets.ts';
+import { type Exec, exec } from './firewall/exec.ts';
+import { NftSession } from './firewall/nft-session.ts';
+import { type RuleChanges, RulesetWatch } from './firewall/ruleset-watch.ts';
+import { listeningPorts } from './host-sockets.ts';
+import { advertiseAddress } from './icmp/neighbour-advertisement.ts';
+import { pingOnce } from './icmp/ping.ts';
+import { openProbeSocket, openUdpSender } from './icmp/probe-socket.ts';
+import { listenAddress } from './listen-address.ts';
+import { enableHairpin, findBridgePorts } from './netlink/bridge-ports.ts';
+import { deleteConntrackEntries, scanConntrack, UnrepliedEnds } from './netlink/conntrack-table.ts';
+import { Ethtool } from './netlink/ethtool.ts';
+import { ForwardingLookup } from './netlink/forwarding-lookup.ts';
+import { NetlinkKernel } from './netlink/kernel.ts';
+import { refreshArp } from './netlink/neighbour-refresh.ts';
+import { NftablesCounters, readExpiringElements } from './netlink/nftables.ts';
+import { PacketLog } from './netlink/packet-log.ts';
+import { Socket } from './syscalls/socket.ts';
+import { procSysctls, type Sysctls } from './sysctl.ts';
+import { isShuttingDown } from './system-state.ts';
+import { removeAllFilters } from './tc-filters.ts';
+import { probePort } from './tcp-probe.ts';
+
+/** The public members of a class, which another class can have too. */
+type Public<T> = Pick<T, keyof T>;
+
+export type HostKernel = Public<NetlinkKernel>;
+
+export interface System {
+  readonly environment: Readonly<Record<string, string | undefined>>;
+  /** The folder that has /etc, /proc and the other files of the host. */
+  readonly root: string;
+  readonly sysctls: Sysctls;
+  readonly hasNetworkAdmin: typeof hasNetworkAdmin;
+  readonly isShuttingDown: typeof isShuttingDown;
+
+  // Interfaces and routes
+  readonly openKernel: () => HostKernel;
+  readonly openForwardingLookup: () => Public<ForwardingLookup>;
+  readonly openEthtool: () => Public<Ethtool>;
+  readonly networkInterfaces: typeof networkInterfaces;
+  readonly findBridgePorts: typeof findBridgePorts;
+  readonly enableHairpin: typeof enableHairpin;
+  readonly removeAllFilters: typeof removeAllFilters;
+
+  // The firewall
+  readonly exec: Exec;
+  readonly openNftSession: (onFailure: (reason: string) => void) => Public<NftSession>;
+  readonly openRulesetWatch: () => RuleChanges;
+  readonly openCounters: () => Public<NftablesCounters>;
+  readonly readExpiringElements: typeof readExpiringElements;
+
+  // Connection tracking
+  readonly scanConntrack: typeof scanConntrack;
+  readonly deleteConntrackEntries: typeof deleteConntrackEntries;
+  readonly watchUnrepliedEnds: () => Public<UnrepliedEnds>;
+  readonly readConntrackUsage: typeof readConntrackUsage;
+
+  // The sockets and routes of programs and containers
+  readonly listeningPorts: typeof listeningPorts;
+  readonly openConnections: typeof openConnections;
+  readonly boundSockets: typeof boundSockets;
+  readonly nextHop: typeof nextHop;
+  readonly usesOwnDevice: typeof usesOwnDevice;
+
+  // Packets
+  /** The address on which an agent listens, given the one that it announces. */
+  readonly listenAddress: (own: Ip) => Promise<Ip>;
+  readonly pingOnce: typeof pingOnce;
+  readonly probePort: typeof probePort;
+  readonly probeAsContainer: typeof probeAsContainer;
+  readonly broadcastArp: typeof broadcastArp;
+  readonly refreshArp: typeof refreshArp;
+  readonly advertiseAddress: typeof advertiseAddress;
+  readonly openProbeSocket: typeof openProbeSocket;
+  readonly openUdpSender: typeof openUdpSender;
+  readonly openSocket: typeof Socket.open;
+  readonly openPacketLog: (...words: ConstructorParameters<typeof PacketLog>) => Public<PacketLog>;
+}
+
+/** The host of this process. */
+export const LINUX: System = {
+  environment: process.env,
+  root: '/',
+  sysctls: procSysctls,
+  hasNetworkAdmin,
+  isShuttingDown,
+
+  openKernel: () => NetlinkKernel.open(),
+  openForwardingLookup: () => ForwardingLookup.open(),
+  openEthtool: () => Ethtool.open(),
+  networkInterfaces,
+  findBridgePorts,
+  enableHairpin,
+  removeAllFilters,
+
+  exec,
+  openNftSession: (onFailure) => new NftSession(exec, ['nft'], onFailure),
+  openRulesetWatch: () => RulesetWatch.open(),
+  openCounters: () => NftablesCounters.open(),
+  readExpiringElements,
+
+  scanConntrack,
+  deleteConntrackEntries,
+  watchUnrepliedEnds: () => new UnrepliedEnds(),
+  readConntrackUsage,
+
+  listeningPorts,
+  openConnections,
+  boundSockets,
+  nextHop,
+  usesOwnDevice,
+
+  listenAddress,
+  pingOnce,
+  probePort,
+  probeAsContainer,
+  broadcastArp,
+  refreshArp,
+  advertiseAddress,
+  openProbeSocket,
+  openUdpSender,
+  openSocket: (family, protocol, type) => Socket.open(family, protocol, type),
+  openPacketLog: (group, onPacket, storedAs) => new PacketLog(group, onPacket, storedAs),
+};
