@@ -28,11 +28,19 @@ export interface FakeContainer {
   readonly NetworkMode?: string;
   /** The container's address on each of its networks. */
   readonly address?: string;
+  /** Replaces `address` on these networks, by their ids. */
+  readonly addresses?: Readonly<Record<string, string>>;
   readonly mac?: string;
   readonly pid?: number;
   readonly aliases?: readonly string[];
   readonly Ports?: readonly object[];
   readonly Labels?: Readonly<Record<string, string>>;
+  /** Further fields of its inspection. */
+  readonly inspection?: {
+    readonly State?: object;
+    readonly Config?: object;
+    readonly [field: string]: unknown;
+  };
 }
 
 export const PODMAN_VERSION = {
@@ -53,6 +61,8 @@ export class FakeEngine implements AsyncDisposable {
   readonly requests: { readonly method: string; readonly path: string; readonly body: string }[] = [];
   /** How many connections the engine has accepted. */
   connections = 0;
+  /** Called when a request has created or removed a network. */
+  protected onNetwork: (action: 'create' | 'destroy', network: FakeNetwork) => void = () => undefined;
   readonly #created = new Map<string, number>();
   readonly #listeners = new Set<ServerResponse>();
   readonly #server = createServer((request, response) => void this.#answer(request, response));
@@ -135,6 +145,11 @@ export class FakeEngine implements AsyncDisposable {
     rmSync(this.directory, { recursive: true, force: true });
   }
 
+  /** The key under which a container lists its network. */
+  protected endpointName(networkId: string): string {
+    return networkId;
+  }
+
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const chunks: Uint8Array[] = [];
     for await (const chunk of request) chunks.push(chunk);
@@ -160,6 +175,7 @@ export class FakeEngine implements AsyncDisposable {
     else if (/^\/containers\/[^/]+\/json$/.test(path)) json(...this.#inspect(path.split('/')[2]));
     else if (path === '/networks/create') json(201, this.#create(JSON.parse(body)));
     else if (method === 'DELETE') json(200, this.#remove(path.split('/').at(-1)));
+    else if (path.startsWith('/networks/')) json(...this.#inspectNetwork(path.split('/')[2]));
     else if (path === '/events') this.#listen(response);
     else json(404, { message: `page not found: ${method} ${path}` });
   }
@@ -177,6 +193,7 @@ export class FakeEngine implements AsyncDisposable {
           NetworkMode,
           networks,
           address = '',
+          addresses = {},
           Labels = {},
           running = true,
         }) => ({
@@ -189,7 +206,10 @@ export class FakeEngine implements AsyncDisposable {
           Labels,
           NetworkSettings: {
             Networks: Object.fromEntries(
-              networks.map((id) => [id, { NetworkID: id, IPAddress: running ? address : '' }]),
+              networks.map((id) => [
+                this.endpointName(id),
+                { NetworkID: id, IPAddress: running ? (addresses[id] ?? address) : '' },
+              ]),
             ),
           },
         }),
@@ -199,15 +219,25 @@ export class FakeEngine implements AsyncDisposable {
   #inspect(id: string | undefined): readonly [status: number, document: unknown] {
     const container = this.containers.find(({ Id }) => Id === id);
     if (container === undefined) return [404, { message: 'no such container' }];
-    const { networks, aliases = [], address = '', running = true, mac, pid } = container;
-    const endpoint = { Aliases: aliases, MacAddress: mac, IPAddress: running ? address : '' };
+    const { networks, aliases = [], address = '', addresses = {}, running = true, mac, pid } = container;
+    const endpointOn = (network: string): object => ({
+      NetworkID: network,
+      Aliases: aliases,
+      MacAddress: mac,
+      IPAddress: running ? (addresses[network] ?? address) : '',
+    });
     const Networks = Object.fromEntries(
-      networks.map((network) => [network, { NetworkID: network, ...endpoint }]),
+      networks.map((network) => [this.endpointName(network), endpointOn(network)]),
     );
-    return [
-      200,
-      { State: { Status: running ? 'running' : 'exited', Pid: pid }, NetworkSettings: { Networks } },
-    ];
+    const { Labels, inspection } = container;
+    const State = { Status: running ? 'running' : 'exited', Pid: pid, ...inspection?.State };
+    const Config = { Labels, ...inspection?.Config };
+    return [200, { ...inspection, State, Config, NetworkSettings: { Networks } }];
+  }
+
+  #inspectNetwork(id: string | undefined): readonly [status: number, document: unknown] {
+    const network = this.networks.find(({ Id }) => Id === id);
+    return network === undefined ? [404, { message: 'no such network' }] : [200, network];
   }
 
   #create(spec: Omit<FakeNetwork, 'Id'> & { readonly Name: string; readonly Driver: string }): unknown {
@@ -216,11 +246,14 @@ export class FakeEngine implements AsyncDisposable {
     this.#created.set(spec.Name, count + 1);
     const network = { Id: `id-of-${spec.Name}${count === 0 ? '' : `-${count}`}`, ...spec };
     this.networks.push(network);
+    this.onNetwork('create', network);
     return { Id: network.Id };
   }
 
   #remove(id: string | undefined): unknown {
+    const removed = this.networks.find(({ Id }) => Id === id);
     this.networks = this.networks.filter(({ Id }) => Id !== id);
+    if (removed !== undefined) this.onNetwork('destroy', removed);
     return {};
   }
 

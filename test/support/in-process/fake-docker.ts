@@ -1,0 +1,207 @@
+/** Docker on a simulated host: the fake engine, with the bridges, addresses and events of its networks and containers. */
+import { createHash } from 'node:crypto';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { cidrBase, cidrLength, toCidr } from '../../../src/lib/net/cidr.ts';
+import { type Ip, ipAdd, toIp } from '../../../src/lib/net/ip.ts';
+import type { BoundSocket } from '../../../src/linux/container-sockets.ts';
+import { BRIDGE_NAME } from '../../../src/runtime/engine/engine.ts';
+import { eventually } from '../../lab/eventually.ts';
+import { type FakeContainer, FakeEngine, type FakeNetwork } from '../fake-engine.ts';
+import * as sample from '../kernel-samples.ts';
+import type { FakeHostKernel } from './host-kernel.ts';
+
+/** The options of `docker run`. */
+export interface RunOptions {
+  /** The names of its networks; by default Docker's `bridge`. */
+  readonly networks?: readonly string[];
+  /** Its address on the first network; by default the lowest free one. */
+  readonly address?: string;
+  /** Its Compose project and service, as in `shop/web`. */
+  readonly compose?: string;
+  readonly labels?: Readonly<Record<string, string>>;
+  readonly aliases?: readonly string[];
+  /** As for `-p`: `8080:80`, `53:53/udp` or `127.0.0.1:5432:5432`. */
+  readonly publish?: readonly string[];
+  /** Its listening TCP sockets: a port on all addresses, or `127.0.0.1:5432`. */
+  readonly listens?: readonly (number | string)[];
+  /** Further fields of its inspection, such as `State.Health` or `HostConfig.Dns`. */
+  readonly inspection?: FakeContainer['inspection'];
+}
+
+export interface RunningContainer {
+  readonly id: string;
+  readonly name: string;
+  readonly pid: number;
+  /** Its address on its first network. */
+  readonly address: Ip;
+  readonly endpoints: readonly { readonly network: string; readonly bridge: string; readonly address: Ip }[];
+  readonly sockets: readonly BoundSocket[];
+}
+
+interface Addressing {
+  readonly Subnet: string;
+  readonly IPRange?: string;
+  readonly Gateway?: string;
+}
+
+const PUBLISHED = /^(?:([\d.]+):)?(\d+):(\d+)(?:\/(\w+))?$/;
+
+export class FakeDocker extends FakeEngine {
+  readonly #kernel: FakeHostKernel;
+  readonly #root: string;
+  readonly #running = new Map<string, RunningContainer>();
+  #lastPid = 1_000;
+
+  /** `root` has the host's files. */
+  constructor(kernel: FakeHostKernel, root: string) {
+    super();
+    this.#kernel = kernel;
+    this.#root = root;
+    this.onNetwork = (action, network) => this.#followNetwork(action, network);
+  }
+
+  get running(): readonly RunningContainer[] {
+    return [...this.#running.values()];
+  }
+
+  /** `docker network create`. Returns the name of the bridge. */
+  createNetwork(name: string, subnet: string, more: Partial<FakeNetwork> = {}): string {
+    const IPAM = { Config: [{ Subnet: subnet }] };
+    const network = { Id: idOf(`${name} ${subnet}`), Name: name, Driver: 'bridge', IPAM, ...more };
+    this.networks.push(network);
+    this.#followNetwork('create', network);
+    return bridgeOf(network);
+  }
+
+  /** Creates the default network of a Compose project, `PROJECT_default`. Returns the name of the bridge. */
+  createProjectNetwork(project: string, subnet: string): string {
+    const Labels = { 'com.docker.compose.project': project, 'com.docker.compose.network': 'default' };
+    return this.createNetwork(`${project}_default`, subnet, { Labels });
+  }
+
+  removeNetwork(name: string): void {
+    const removed = this.networks.filter(({ Name }) => Name === name);
+    this.networks = this.networks.filter(({ Name }) => Name !== name);
+    for (const network of removed) this.#followNetwork('destroy', network);
+  }
+
+  /** Starts a container once its networks exist. The agent learns of it a moment later. */
+  async run(name: string, options: RunOptions = {}): Promise<RunningContainer> {
+    const { networks: names = ['bridge'], publish = [], listens = [], aliases = [], inspection } = options;
+    const networks = await Promise.all(names.map((each) => this.#network(each)));
+    const pid = ++this.#lastPid;
+    const id = idOf(`${this.socket} ${pid}`);
+    const endpoints = networks.map((network, at) => ({
+      network: network.Id,
+      bridge: bridgeOf(network),
+      address: at === 0 && options.address ? toIp(options.address) : this.#freeAddress(network),
+    }));
+    const address = toIp(endpoints[0]?.address ?? '');
+    const container = { id, name, pid, address, endpoints, sockets: listens.map(socketOf) };
+    const [project, service] = options.compose?.split('/') ?? [];
+    const ofCompose = project &&
+      service && { 'com.docker.compose.project': project, 'com.docker.compose.service': service };
+    this.containers = [
+      ...this.containers.filter(({ Names }) => !Names.includes(`/${name}`)),
+      {
+        Id: id,
+        Names: [`/${name}`],
+        Image: 'busybox',
+        networks: networks.map(({ Id }) => Id),
+        addresses: Object.fromEntries(endpoints.map((each) => [each.network, each.address])),
+        mac: sample.mac(pid),
+        pid,
+        aliases: service ? [service, ...aliases] : aliases,
+        Ports: publish.map(portOf),
+        Labels: { ...ofCompose, ...options.labels },
+        ...(inspection && { inspection }),
+      },
+    ];
+    this.#running.set(name, container);
+    for (const path of this.#portFiles(container)) {
+      mkdirSync(join(path, '..'), { recursive: true });
+      writeFileSync(path, '');
+    }
+    this.emit({ Type: 'container', Action: 'start', Actor: { ID: id, Attributes: { name } } });
+    return container;
+  }
+
+  /** `docker stop`. The container stays listed. */
+  stopContainer(name: string): void {
+    const container = this.#running.get(name);
+    if (container === undefined) throw new Error(`container ${name} is not running`);
+    this.#running.delete(name);
+    for (const path of this.#portFiles(container)) rmSync(path);
+    this.containers = this.containers.map((each) =>
+      each.Id === container.id ? { ...each, running: false, pid: 0, Ports: [] } : each,
+    );
+    this.emit({ Type: 'container', Action: 'die', Actor: { ID: container.id, Attributes: { name } } });
+  }
+
+  /** `docker rm --force`. */
+  removeContainer(name: string): void {
+    if (this.#running.has(name)) this.stopContainer(name);
+    const removed = this.containers.filter(({ Names }) => Names.includes(`/${name}`));
+    this.containers = this.containers.filter((each) => !removed.includes(each));
+    for (const { Id } of removed)
+      this.emit({ Type: 'container', Action: 'destroy', Actor: { ID: Id, Attributes: { name } } });
+  }
+
+  protected override endpointName(networkId: string): string {
+    return this.networks.find(({ Id }) => Id === networkId)?.Name ?? networkId;
+  }
+
+  #network(name: string): Promise<FakeNetwork> {
+    return eventually(`Docker has the network ${name}`, () =>
+      this.networks.find(({ Name }) => Name === name),
+    );
+  }
+
+  #followNetwork(action: 'create' | 'destroy', network: FakeNetwork): void {
+    const prefixLength = cidrLength(toCidr(addressingOf(network).Subnet));
+    if (action === 'destroy') this.#kernel.removeInterface(bridgeOf(network));
+    else this.#kernel.addInterface(bridgeOf(network), 'bridge', gatewayOf(network), prefixLength);
+    const Attributes = { name: network.Name, type: network.Driver };
+    this.emit({ Type: 'network', Action: action, Actor: { ID: network.Id, Attributes } });
+  }
+
+  #freeAddress(network: FakeNetwork): Ip {
+    const used = this.running.flatMap(({ endpoints }) => endpoints.map(({ address }) => address));
+    let address = ipAdd(gatewayOf(network), 1);
+    while (used.includes(address)) address = ipAdd(address, 1);
+    return address;
+  }
+
+  /** sysfs lists the ports of each bridge. */
+  #portFiles({ pid, endpoints }: RunningContainer): readonly string[] {
+    return endpoints.map(({ bridge }) => join(this.#root, 'sys/class/net', bridge, 'brif', `veth${pid}`));
+  }
+}
+
+function idOf(seed: string): string {
+  return createHash('sha256').update(seed).digest('hex');
+}
+
+function bridgeOf({ Id, Options }: FakeNetwork): string {
+  return (Options as Record<string, string> | undefined)?.[BRIDGE_NAME] ?? `br-${Id.slice(0, 12)}`;
+}
+
+function addressingOf({ IPAM }: FakeNetwork): Addressing {
+  return (IPAM as { Config: [Addressing] }).Config[0];
+}
+
+function gatewayOf(network: FakeNetwork): Ip {
+  const { Subnet, IPRange, Gateway } = addressingOf(network);
+  return Gateway ? toIp(Gateway) : ipAdd(cidrBase(toCidr(IPRange ?? Subnet)), 1);
+}
+
+function portOf(published: string): object {
+  const [, IP = '0.0.0.0', hostPort, port, Type = 'tcp'] = PUBLISHED.exec(published) ?? [];
+  return { IP, PublicPort: Number(hostPort), PrivatePort: Number(port), Type };
+}
+
+function socketOf(socket: number | string): BoundSocket {
+  const [address = '', port] = typeof socket === 'number' ? ['0.0.0.0', socket] : socket.split(':');
+  return { address: toIp(address), port: Number(port) };
+}
