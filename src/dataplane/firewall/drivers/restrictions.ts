@@ -47,11 +47,11 @@ export function surroundingsOf(
 }
 
 export class RestrictionDriver {
+  readonly #system: Pick<System, 'broadcastArp'>;
   readonly #packets: TableClaim;
   readonly #frames: FrameTables;
   #wanted: readonly FirewallNetwork[] = [];
   /** The networks of the last tables that the kernel has taken. */
-  readonly #system: Pick<System, 'broadcastArp'>;
   #inKernel: readonly FirewallNetwork[] = [];
   #problems: readonly Problem[] = [];
 
