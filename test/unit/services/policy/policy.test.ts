@@ -1,13 +1,13 @@
 /** Identities, permissions, warnings and denials of restricted networks, from Docker's labels on. */
 import { describe, expect, test } from 'vitest';
-import { suggestLabels } from '../../../src/api/denials.ts';
-import { commandVersion } from '../../../src/cluster/state/command.ts';
-import { decodeState, encodeState } from '../../../src/cluster/state/state.ts';
-import { destinationEntry, type Restrictions } from '../../../src/config/restrictions.ts';
-import { toIp } from '../../../src/lib/net/ip.ts';
-import { listedSummary } from '../../../src/runtime/containers/container-summary.ts';
-import type { EngineContainer } from '../../../src/runtime/containers/containers.ts';
-import { isDenied } from '../../../src/services/catalog/permissions.ts';
+import { suggestLabels } from '../../../../src/api/denials.ts';
+import { commandVersion } from '../../../../src/cluster/state/command.ts';
+import { decodeState, encodeState } from '../../../../src/cluster/state/state.ts';
+import { destinationEntry } from '../../../../src/config/restrictions.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { listedSummary } from '../../../../src/runtime/containers/container-summary.ts';
+import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
+import { isDenied } from '../../../../src/services/catalog/permissions.ts';
 import {
   attribute,
   DENIAL_MS,
@@ -16,30 +16,16 @@ import {
   type RecordedAttempt,
   stillDenied,
   withoutStragglers,
-} from '../../../src/services/policy/denials.ts';
-import { allPolicyNetworks, policyNetworks } from '../../../src/services/policy/policy-networks.ts';
-import { beyondLimit, policyProblems } from '../../../src/services/policy/problems.ts';
-import { ALLOW_FROM, composeLabels } from '../../support/restricted.ts';
-import { node } from '../cluster/state/samples.ts';
-import { catalogOf, container, SHOP, shopCluster } from './shop.ts';
+} from '../../../../src/services/policy/denials.ts';
+import { allPolicyNetworks, policyNetworks } from '../../../../src/services/policy/policy-networks.ts';
+import { beyondLimit, policyProblems } from '../../../../src/services/policy/problems.ts';
+import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
+import { node } from '../../cluster/state/samples.ts';
+import { catalogOf, container, SHOP } from '../shop.ts';
+import { member, restrictedCluster } from './samples.ts';
 
-function cluster(options: Restrictions = { policy: 'enforce' }) {
-  const made = shopCluster(2, 9);
-  made.apply({ kind: 'network-update', id: SHOP, ...options });
-  return made;
-}
-
-/** `who` is PROJECT/SERVICE or /CONTAINER. */
-function member(who: string, last: number, label?: string): EngineContainer {
-  const [project = '', service = ''] = who.split('/');
-  const labels = {
-    ...(project && composeLabels(project, service)),
-    ...(label !== undefined && { [ALLOW_FROM]: label }),
-  };
-  return container(project ? `${project}-${service}-${last}` : service, `10.6.1.${last}`, { labels });
-}
-
-const catalogWith = (...containers: readonly EngineContainer[]) => catalogOf(cluster().log.state, containers);
+const catalogWith = (...containers: readonly EngineContainer[]) =>
+  catalogOf(restrictedCluster().log.state, containers);
 const warnings = (...containers: readonly EngineContainer[]) =>
   policyProblems(catalogWith(...containers)).map(({ text }) => text);
 
@@ -121,12 +107,14 @@ describe('identities', () => {
 
   test('cover stopping containers and hosts without DNS, and no open network', () => {
     const containers = [{ ...member('shop/db', 2), isStopping: true } as const];
-    expect(catalogOf(cluster().log.state, containers, { wantsDns: false }).own?.identities).toHaveLength(1);
-    expect(catalogOf(cluster({}).log.state, containers).own?.identities).toEqual([]);
+    expect(
+      catalogOf(restrictedCluster().log.state, containers, { wantsDns: false }).own?.identities,
+    ).toHaveLength(1);
+    expect(catalogOf(restrictedCluster({}).log.state, containers).own?.identities).toEqual([]);
   });
 
   test("are taken only for the host's own slice, survive a snapshot, and end with the policy", () => {
-    const { log, apply } = cluster();
+    const { log, apply } = restrictedCluster();
     apply({
       kind: 'change-identities',
       nodeId: node(2),
@@ -145,7 +133,7 @@ describe('identities', () => {
     const label = Array.from({ length: 60 }, (_, at) => `${'x'.repeat(60)}${at}`).join();
     const all = Array.from({ length: 80 }, (_, at) => member('shop/db', 2 + at, label));
     const previous = catalogWith(...all.slice(-1));
-    const catalog = catalogOf(cluster().log.state, all, { previous });
+    const catalog = catalogOf(restrictedCluster().log.state, all, { previous });
     expect(catalog.own?.identities.at(-1)?.name).toBe('shop-db-81');
     expect(beyondLimit(catalog, [SHOP])?.text).toContain('the limit');
     expect(beyondLimit(catalog, ['another'])).toBeNull();
@@ -175,6 +163,52 @@ describe('warnings', () => {
       ...warnings(publishing('*/*:443', '0.0.0.0')),
     ]).toEqual([]);
   });
+
+  test('a label on a network without a policy is named with that network, once for all such containers', () => {
+    const containers = [member('shop/db', 2, 'api'), member('shop/cache', 3, 'api'), member('shop/api', 4)];
+    expect(policyProblems(catalogOf(restrictedCluster({}).log.state, containers))).toMatchObject([
+      {
+        code: 'allow-from-bypassed',
+        text: expect.stringContaining('shop-cache-3, shop-db-2 has no effect on network shop'),
+      },
+    ]);
+  });
+
+  test('a label outside the named networks is named', () => {
+    const outside = container('db', '172.18.0.2', { network: 'other', labels: { [ALLOW_FROM]: 'none' } });
+    expect(policyProblems(catalogWith(outside))).toMatchObject([{ code: 'allow-from-bypassed' }]);
+  });
+
+  test('a stopped container causes no warning', () => {
+    expect(warnings({ ...member('shop/db', 2, 'api:http'), state: 'stopped' })).toEqual([]);
+  });
+
+  test('invalid labels with one cause share a warning, which cuts a long entry', () => {
+    const [warning, ...others] = warnings(
+      member('shop/db', 2, `${'x'.repeat(79)}yz:`),
+      member('shop/db', 3, `${'x'.repeat(79)}yz:`),
+    );
+    expect([warning, others]).toEqual([expect.stringMatching(/xy(?!z)/), []]);
+  });
+
+  test.each([
+    ['up', ['edge/traefk', 'ops/dump']],
+    ['lost', ['edge/traefk']],
+  ] as const)(
+    "with another host %s, the network's entries that match no container are %j",
+    (liveness, named) => {
+      const allowFrom = ['edge/traefk', 'ops/dump'];
+      const { state } = restrictedCluster({ policy: 'enforce', allowFrom }).log;
+      const catalog = catalogOf(state, [member('edge/traefik', 2)], {
+        liveness: new Map([[node(2), liveness]]),
+      });
+      const [{ code = '', text = '' } = {}] = policyProblems(catalog);
+      expect([code, allowFrom.filter((entry) => text.includes(entry))]).toEqual([
+        'allow-from-unmatched',
+        named,
+      ]);
+    },
+  );
 
   test("a sidecar's label is named", () => {
     const sidecar = container('side', '', { owner: 'vpn', labels: { [ALLOW_FROM]: 'none' } });

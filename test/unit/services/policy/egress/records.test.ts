@@ -1,21 +1,23 @@
 /** The entries, bridges and records of `--egress-projects` and its audit. */
+
 import { describe, expect, test } from 'vitest';
-import { suggestExceptions } from '../../../src/api/egress-suggestions.ts';
+import { suggestExceptions } from '../../../../../src/api/egress-suggestions.ts';
 import {
   destinationEntry,
   isExcepted,
   labelEntry,
   type Restrictions,
   restrictionLevel,
-} from '../../../src/config/restrictions.ts';
-import { toCidr } from '../../../src/lib/net/cidr.ts';
-import { toIp } from '../../../src/lib/net/ip.ts';
-import { COMPOSE_PROJECT } from '../../../src/runtime/containers/containers.ts';
-import { BRIDGE_NAME } from '../../../src/runtime/engine/engine.ts';
-import { DENIAL_MS, type RecordedAttempt } from '../../../src/services/policy/denials.ts';
-import { EgressLog, NO_EGRESS_HISTORY } from '../../../src/services/policy/egress/egress-log.ts';
-import type { Senders } from '../../../src/services/policy/egress/egress-records.ts';
-import { asProjectBridge } from '../../../src/services/policy/egress/project-bridges.ts';
+} from '../../../../../src/config/restrictions.ts';
+import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { COMPOSE_PROJECT } from '../../../../../src/runtime/containers/containers.ts';
+import { BRIDGE_NAME } from '../../../../../src/runtime/engine/engine.ts';
+import { ATTEMPTS_MAX } from '../../../../../src/services/policy/attempt-record.ts';
+import { DENIAL_MS, type RecordedAttempt } from '../../../../../src/services/policy/denials.ts';
+import { EgressLog, NO_EGRESS_HISTORY } from '../../../../../src/services/policy/egress/egress-log.ts';
+import type { Senders } from '../../../../../src/services/policy/egress/egress-records.ts';
+import { asProjectBridge } from '../../../../../src/services/policy/egress/project-bridges.ts';
 
 const WEB = {
   id: '0123456789',
@@ -155,6 +157,97 @@ describe('records', () => {
     expect(suggestExceptions(denials, { egressExceptions })).toMatchObject([
       { added: isSuggested ? [entry] : [] },
     ]);
+  });
+
+  test('name the client, its project and what was tried, the latest first', () => {
+    const log = logWith(
+      sendersOf('blog', { egress: 'internet' }),
+      { ...attempt('172.18.0.2', 445), lastMs: NOW - 9_500, packets: 2 },
+      { ...attempt('172.18.0.9', null, '172.18.0.1'), lastMs: NOW - 2_000 },
+    );
+    const inKernel = { ...attempt('172.18.0.2', 445), lastMs: NOW - 3_500, packets: 3 };
+    const common = { network: 'web', enforced: true, project: 'blog' };
+    expect(log.report([inKernel], NOW)).toEqual({
+      isComplete: true,
+      denials: [
+        {
+          ...common,
+          client: '172.18.0.9',
+          from: '172.18.0.9',
+          to: '172.18.0.1',
+          protocol: 'icmp',
+          port: null,
+          packets: 1,
+          ageSeconds: 2,
+          toGateway: true,
+          missingEntry: 'blog=172.18.0.1',
+        },
+        {
+          ...common,
+          client: 'blog/app',
+          from: '172.18.0.2',
+          to: NAS,
+          protocol: 'tcp',
+          port: 445,
+          packets: 5,
+          ageSeconds: 3,
+          missingEntry: `blog=${NAS}:445`,
+        },
+      ],
+    });
+  });
+
+  test.each<[string, Partial<Senders>, readonly string[]]>([
+    ['an exception for the port', sendersOf('blog', { allowTo: [`${NAS}:53`] }), []],
+    [
+      "another project's exception",
+      sendersOf('blog', { allowTo: [`wiki=${NAS}`] }),
+      ['10.6.1.2', '172.18.0.2'],
+    ],
+    ['a list without the project', sendersOf('blog', { egressProjects: ['wiki'] }), ['10.6.1.2']],
+    ['that address as the resolver', { around: { nearby: [], resolvers: [toIp(NAS)] } }, []],
+    ['no limited network', { networks: [] }, []],
+    ['only another limited network', { networks: [{ ...WEB, id: '9876543210' }] }, []],
+  ])('with %s, remain for the senders %3$j', (_, change, senders) => {
+    const log = logWith(sendersOf('blog'), attempt('10.6.1.2', 53), attempt('172.18.0.2', 53));
+    log.add([], { ...sendersOf('blog'), ...change }, NOW);
+    expect(log.history.records.map(({ from }) => from)).toEqual(senders);
+  });
+
+  test.each([
+    ["the host's address on a named network", '10.6.1.2', 1, '10.6.1.1', 1],
+    ["the shared network, from a project's own", '172.18.0.2', 1, '10.5.2.2', 1],
+    ['port 0', '172.18.0.2', 0, NAS, 0],
+    ['anything, from a bridge that is not confined', '172.17.0.2', 1, NAS, 0],
+  ])('of an attempt to reach %s are kept only if an exception could open it', (_, from, port, to, kept) => {
+    expect(missing(logWith(sendersOf('blog'), attempt(from, port, to)))).toHaveLength(kept);
+  });
+
+  test('need an exception without a port for SCTP', () => {
+    const log = logWith(sendersOf('blog'), { ...attempt('172.18.0.2', 9), protocol: 'sctp' });
+    expect(missing(log)).toEqual([`blog=${NAS}`]);
+  });
+
+  test.each([
+    ['a container that appears at once', 'blog', 1_000, 'blog/app'],
+    ['a container that appears much later', 'blog', 60_000, null],
+    ["another project's container", 'wiki', 1_000, null],
+  ])('without a client go to %s only if it can be the sender', (_, project, laterMs, client) => {
+    const log = logWith({ ...sendersOf('blog'), containers: new Map() }, attempt('172.18.0.2', 1));
+    log.add([], sendersOf(project), NOW + laterMs);
+    expect(log.history.records).toMatchObject([{ project: 'blog', client }]);
+  });
+
+  test('of a bridge that is new go to its project', () => {
+    const log = logWith({ ...sendersOf('blog'), bridges: [] });
+    log.add([attempt('172.18.0.2', 1)], sendersOf('blog'), NOW);
+    expect(missing(log)).toEqual([`blog=${NAS}:1`]);
+  });
+
+  test("are incomplete for a week after the kernel's set was full", () => {
+    const flood = Array.from({ length: ATTEMPTS_MAX }, () => attempt('172.17.0.2', 1));
+    const log = logWith(sendersOf('blog'), ...flood);
+    expect([0, 1].map((ms) => log.report([], NOW + DENIAL_MS + ms).isComplete)).toEqual([false, true]);
   });
 
   test('last for a week', () => {

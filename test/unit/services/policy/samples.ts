@@ -1,0 +1,78 @@
+/** Containers and catalogs on the network `shop` with a policy. Host N has the slice 10.6.N.0/24, and this is host 1. */
+
+import type { ContainerIdentity } from '../../../../src/cluster/state/containers/identities.ts';
+import type { Restrictions } from '../../../../src/config/restrictions.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
+import type { CatalogInputs } from '../../../../src/services/catalog/build-catalog.ts';
+import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
+import type { RecordedAttempt } from '../../../../src/services/policy/denials.ts';
+import { mac } from '../../../support/kernel-samples.ts';
+import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
+import { node } from '../../cluster/state/samples.ts';
+import { catalogOf, container, SHOP, shopCluster } from '../shop.ts';
+
+export function restrictedCluster(options: Restrictions = { policy: 'enforce' }) {
+  const made = shopCluster(2, 10);
+  made.apply({ kind: 'network-update', id: SHOP, ...options });
+  return made;
+}
+
+/** A container of this host at 10.6.1.LAST, whose process is LAST too. `who` is PROJECT/SERVICE or /CONTAINER. */
+export function member(who: string, last: number, label?: string): EngineContainer {
+  const [project = '', service = ''] = who.split('/');
+  const labels = {
+    ...(project && composeLabels(project, service)),
+    ...(label !== undefined && { [ALLOW_FROM]: label }),
+  };
+  const name = project ? `${project}-${service}-${last}` : service;
+  const { details, endpoints, ...listed } = container(name, `10.6.1.${last}`, { labels });
+  return {
+    ...listed,
+    endpoints: endpoints.map((endpoint) => ({ ...endpoint, mac: mac(last) })),
+    details: details && { ...details, pid: last },
+  };
+}
+
+/** A container of host 2 at 10.6.2.LAST. */
+export function remote(who: string, last: number, ...allowFrom: readonly string[]): ContainerIdentity {
+  const [project = '', service = ''] = who.split('/');
+  const identity = {
+    address: toIp(`10.6.2.${last}`),
+    name: `${project}-${service}-${last}`,
+    project,
+    service,
+  };
+  return { ...identity, ...(allowFrom.length > 0 && { allowFrom }) };
+}
+
+interface CatalogOptions extends Partial<CatalogInputs> {
+  readonly options?: Restrictions;
+  readonly remotes?: readonly ContainerIdentity[];
+}
+
+export function catalogWith(
+  containers: readonly EngineContainer[] | null,
+  { options, remotes = [], ...inputs }: CatalogOptions = {},
+): Catalog {
+  const { log, apply } = restrictedCluster(options);
+  apply({ kind: 'change-identities', nodeId: node(2), identities: remotes, gone: [] });
+  return catalogOf(log.state, containers, inputs);
+}
+
+/** The catalog while host 2 has not confirmed these addresses. */
+export function withUnconfirmed(catalog: Catalog, addresses: readonly string[], hasList = false): Catalog {
+  return { ...catalog, unconfirmed: new Map([[node(2), { addresses: addresses.map(toIp), hasList }]]) };
+}
+
+/** A TCP packet, or without a port a ping. */
+export function attempt(from: string, to: string, port: number | null, lastMs = 0): RecordedAttempt {
+  return {
+    from: toIp(from),
+    to: toIp(to),
+    protocol: port === null ? 'icmp' : 'tcp',
+    port,
+    packets: 1,
+    lastMs,
+  };
+}
