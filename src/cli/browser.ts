@@ -1,6 +1,6 @@
 /** Opens a URL in the browser of the person at the terminal. Under sudo that is not root, whom browsers refuse. */
-import { execFile, spawn } from 'node:child_process';
-import { promisify } from 'node:util';
+import { spawn } from 'node:child_process';
+import { runTool } from '../linux/tools.ts';
 import { type Environment, TOKEN_VARIABLE } from './options.ts';
 
 export interface DesktopUser {
@@ -21,11 +21,11 @@ export async function desktopUser(given: Environment): Promise<DesktopUser | nul
   const [ownUid, sudoUid] = [process.getuid?.() ?? 0, environment['SUDO_UID'] ?? ''];
   if (ownUid !== 0 || !/^[1-9]\d{0,9}$/.test(sudoUid)) return { uid: ownUid, environment };
   // getent also knows users from LDAP and the like.
-  const entry = await promisify(execFile)('getent', ['passwd', sudoUid], {
-    timeout: LOOKUP_TIMEOUT_MS,
-  }).catch(() => null);
+  const entry = await runTool('getent', ['passwd', sudoUid], { timeoutMs: LOOKUP_TIMEOUT_MS }).catch(
+    () => null,
+  );
   if (entry === null) return null;
-  const [name, , , gid, , home] = entry.stdout.split(':');
+  const [name, , , gid, , home] = entry.split(':');
   const runtime = `/run/user/${sudoUid}`;
   return {
     uid: Number(sudoUid),

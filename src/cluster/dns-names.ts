@@ -4,9 +4,9 @@
  * `getent` does the lookup. Unlike `dns.Resolver` it honours /etc/hosts, search domains and mDNS, and unlike `dns.lookup`
  * it can be cancelled, so an unreachable name server neither blocks a thread of the database nor delays the agent's exit.
  */
-import { execFile } from 'node:child_process';
 import type { Endpoint } from '../../raft/index.ts';
 import { ipFamily, parseIp } from '../lib/net/ip.ts';
+import { runTool } from '../linux/tools.ts';
 import type { KnownMember } from './cluster-file.ts';
 
 /** Long enough for the C library to give up on two name servers and ask the third. */
@@ -37,9 +37,7 @@ export async function resolveEndpoints(
 }
 
 async function lookUp(name: string, signal: AbortSignal | undefined): Promise<readonly string[]> {
-  const output = await new Promise<string>((resolve) => {
-    execFile('getent', ['ahosts', name], { timeout: LOOKUP_MS, signal }, (_, stdout) => resolve(stdout));
-  }).catch(() => '');
+  const output = await runTool('getent', ['ahosts', name], { timeoutMs: LOOKUP_MS, signal }).catch(() => '');
   const all = [...new Set(output.split('\n').flatMap((line) => parseIp(line.split(' ')[0] ?? '') ?? []))];
   return [4, 6].flatMap((family) => all.filter((ip) => ipFamily(ip) === family).slice(0, ADDRESSES_MAX));
 }

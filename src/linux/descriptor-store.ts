@@ -2,11 +2,10 @@
  * systemd's file descriptor store, which keeps sockets and eBPF objects open from one agent to the next, across a restart or
  * a crash. systemd empties it when the service stops. Without a store nothing is inherited, and nothing is kept.
  */
-import { execFile } from 'node:child_process';
 import { readFileSync, readlinkSync } from 'node:fs';
-import { promisify } from 'node:util';
 import { notifySystemd } from './sd-notify.ts';
 import * as libc from './syscalls/libc.ts';
+import { runTool } from './tools.ts';
 
 const QUERY_TIMEOUT_MS = 30_000;
 
@@ -89,7 +88,7 @@ export async function queryStore(signal: AbortSignal): Promise<{ unit: string; k
     const unit = /[^/\n]+\.service$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[0];
     if (unit === undefined) return null;
     const query = ['show', '--property=MainPID,NFileDescriptorStore', '--', unit];
-    const { stdout } = await promisify(execFile)('systemctl', query, { signal, timeout: QUERY_TIMEOUT_MS });
+    const stdout = await runTool('systemctl', query, { signal, timeoutMs: QUERY_TIMEOUT_MS });
     const kept = /^NFileDescriptorStore=(\d+)$/m.exec(stdout)?.[1];
     const isOurs = stdout.split('\n').includes(`MainPID=${process.pid}`);
     return isOurs && kept !== undefined ? { unit, kept: Number(kept) } : null;

@@ -1,7 +1,6 @@
 /** Asks systemd whether this host is shutting down. */
-import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { promisify } from 'node:util';
+import { runTool } from './tools.ts';
 
 const TIMEOUT_MS = 1_000;
 
@@ -10,7 +9,7 @@ export async function isShuttingDown(): Promise<boolean> {
   if (!existsSync('/run/systemd/system')) return false;
   try {
     const query = ['show', '--property=SystemState', '--value'];
-    const { stdout } = await promisify(execFile)('systemctl', query, { timeout: TIMEOUT_MS });
+    const stdout = await runTool('systemctl', query, { timeoutMs: TIMEOUT_MS });
     return stdout.trim() === 'stopping';
   } catch {
     return false;

@@ -2,12 +2,11 @@
  * Starts and stops the agent through systemd on hosts where it runs as the service. Bypassing systemd would not work: it
  * would restart an agent that `down` has stopped, and `init --detach` could leave two agents.
  */
-import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { promisify } from 'node:util';
 import type { Directories } from '../../agent/control/local-api.ts';
 import { readFileBounded } from '../../lib/atomic-file.ts';
-import { EXIT, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, messageOf, TsflannelError } from '../../lib/errors.ts';
+import { runTool } from '../../linux/tools.ts';
 import { DEFAULT_DATA_DIR, DEFAULT_RUN_DIR } from '../options.ts';
 
 const UNIT = 'tsflannel.service';
@@ -92,13 +91,13 @@ async function mustRun(args: readonly string[], failure: string, fix: string): P
   try {
     await systemctl(...args);
   } catch (cause) {
-    const output = cause instanceof Error && 'stderr' in cause ? String(cause.stderr).trim() : String(cause);
-    const reason = output.replace(/\.?(\n.*)?$/s, '');
+    const stderr = cause instanceof Error && 'stderr' in cause ? String(cause.stderr).trim() : '';
+    const reason = (stderr || messageOf(cause)).replace(/\.?(\n.*)?$/s, '');
     throw TsflannelError.of('service', EXIT.failed, `${failure}: ${reason}.`, fix, { cause });
   }
 }
 
 /** Runs systemctl with --quiet, so that stderr holds only the error and no "Created symlink" messages. */
 async function systemctl(...args: readonly string[]): Promise<void> {
-  await promisify(execFile)('systemctl', ['--quiet', ...args]);
+  await runTool('systemctl', ['--quiet', ...args]);
 }

@@ -10,6 +10,7 @@ import { getSystemErrorName } from 'node:util';
 import { EXIT, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../capabilities.ts';
 import * as libc from '../syscalls/libc.ts';
+import { toolEnvironment, whyUnavailable } from '../tools.ts';
 
 const TIMEOUT_MS = 10_000;
 const O_CLOEXEC = 0o2000000;
@@ -46,7 +47,7 @@ export async function exec(
   } catch (error) {
     child?.kill('SIGKILL');
     for (const stream of [child?.stdout, child?.stderr]) stream?.destroy();
-    throw error instanceof TsflannelError ? error : notRun(tool, error as NodeJS.ErrnoException);
+    throw error instanceof TsflannelError ? error : notRun(tool, error);
   } finally {
     clearTimeout(timer);
   }
@@ -55,7 +56,7 @@ export async function exec(
 /** Starts a tool that reads `input` from a real pipe. Node's own "pipe" is a socket, which nft 1.0.9 refuses to read. */
 function spawnWithInput(tool: string, args: readonly string[], input: string): ChildProcess {
   const start = (stdin: number | 'ignore'): ChildProcess =>
-    spawn(tool, args, { stdio: [stdin, 'pipe', 'pipe'], env: { ...process.env, LC_ALL: 'C' } });
+    spawn(tool, args, { stdio: [stdin, 'pipe', 'pipe'], env: toolEnvironment() });
   if (input === '') return start('ignore');
   const ends = new Int32Array(2);
   if (libc.pipe2(ends, O_CLOEXEC) !== 0) throw new Error(`pipe2: ${getSystemErrorName(-libc.errno())}`);
@@ -116,9 +117,13 @@ export async function runRestore(run: Exec, tool: string, input: string): Promis
   if (input !== '') await output(run, [`${tool}-restore`, '--noflush', '--wait=5'], input);
 }
 
-function notRun(tool: string, cause: NodeJS.ErrnoException): TsflannelError {
-  if (cause.code !== 'ENOENT') return failed(tool, `could not be run: ${firstLine(cause.message)}`);
-  const text = `${tool} is not installed on this host.`;
+function notRun(tool: string, cause: unknown): TsflannelError {
+  const unavailable = whyUnavailable(tool, cause);
+  if (unavailable === null) return failed(tool, `could not be run: ${firstLine(messageOf(cause))}`);
+  const { file, message } = unavailable;
+  if (file !== null)
+    return failed(tool, `could not be run: ${message}`, `Check its permissions with "ls -lL ${file}".`);
+  const text = `${message}.`;
   const fix = `Install the package ${tool === 'nft' ? 'nftables' : 'iptables'}.`;
   return new TsflannelError(userError('firewall-tool-missing', EXIT.failed, text, fix), { cause });
 }

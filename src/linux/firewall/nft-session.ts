@@ -8,6 +8,7 @@
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import type { Readable, Writable } from 'node:stream';
 import { serial } from '../../lib/serial.ts';
+import { toolEnvironment } from '../tools.ts';
 import type { Exec } from './exec.ts';
 
 /** An invalid nft command that is sent after each real one. nft's error message for it marks the end of the output. */
@@ -85,7 +86,7 @@ export class NftSession {
     // Its line editor would print a warning about a TERM that the host does not know.
     const child = spawn('/bin/sh', ['-c', 'exec "$@" --stateless --interactive 2>&1', 'sh', ...this.#nft], {
       stdio: ['pipe', 'pipe', 'ignore'],
-      env: { ...process.env, LC_ALL: 'C', HOME: '/dev/null', TERM: 'dumb' },
+      env: { ...toolEnvironment(), HOME: '/dev/null', TERM: 'dumb' },
     });
     const forget = (): void => {
       if (this.#child === child) this.#stop();

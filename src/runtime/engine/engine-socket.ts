@@ -3,14 +3,14 @@
  * start a stopped Docker, because systemd keeps listening at its socket. A living process is not proof enough either: an
  * engine that is stopping closes its API first, and then waits for its containers.
  */
-import { type ExecFileException, execFile } from 'node:child_process';
+import type { ExecFileException } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, realpathSync } from 'node:fs';
 import { readlink, stat } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { dirname, join } from 'node:path';
-import { promisify } from 'node:util';
 import { readFileBounded } from '../../lib/atomic-file.ts';
+import { findTool, runTool } from '../../linux/tools.ts';
 import type { RuntimeName } from '../names.ts';
 import type { Runtime } from '../runtime.ts';
 import { runtimeOf } from '../runtimes.ts';
@@ -117,10 +117,7 @@ export async function engineCondition(
   if ((await isEngineRunning(socket)) && (await isListening(socket.path))) return 'running';
   if (isStartedBySystemd(environment)) {
     const query = ['show', '--property=LoadState,ActiveState,Job', bootUnit];
-    const unit = await promisify(execFile)('systemctl', query, { timeout: SYSTEMCTL_TIMEOUT_MS }).then(
-      ({ stdout }) => stdout,
-      () => '',
-    );
+    const unit = await runTool('systemctl', query, { timeoutMs: SYSTEMCTL_TIMEOUT_MS }).catch(() => '');
     const isQueued = /^ActiveState=inactive$/m.test(unit) && /^Job=[1-9]/m.test(unit);
     if (isQueued || /^ActiveState=activating$/m.test(unit)) return 'starting';
     // The snap's unit is active before its dockerd listens.
@@ -128,9 +125,7 @@ export async function engineCondition(
     if (/^LoadState=(loaded|masked)$/m.test(unit)) return 'stopped';
   }
   if ((await processIdentity(socket)) !== null) return 'starting';
-  const isInstalled = (environment['PATH'] ?? '')
-    .split(':')
-    .some((path) => existsSync(join(path, 'dockerd')));
+  const isInstalled = findTool('dockerd', environment['PATH'] ?? '') !== null;
   return isInstalled || socket.isSnap || existsSync(socket.path) ? 'stopped' : 'missing';
 }
 
@@ -140,8 +135,7 @@ export async function engineCondition(
  */
 export async function accepts({ socket, process }: EngineStart): Promise<'yes' | 'not yet' | 'no'> {
   const question = ['show', '--property=Listen,ActiveState', 'docker.socket', 'docker.service'];
-  const answer = await promisify(execFile)('systemctl', question, { timeout: SYSTEMCTL_TIMEOUT_MS }).then(
-    ({ stdout }) => stdout,
+  const answer = await runTool('systemctl', question, { timeoutMs: SYSTEMCTL_TIMEOUT_MS }).catch(
     // Without systemd, Docker listens on its socket itself.
     (error: ExecFileException) => (error.killed === true ? null : ''),
   );

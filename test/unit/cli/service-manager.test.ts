@@ -18,3 +18,9 @@ test('a systemctl failure is reported with its cause, without the "Created symli
     /did not start: Job for tsflannel\.service failed because a timeout was exceeded\.(?!\.)/,
   );
 });
+
+test('a missing systemctl is reported as the cause', async () => {
+  vi.stubEnv('PATH', temporaryDirectory());
+  onTestFinished(() => void vi.unstubAllEnvs());
+  await expect(systemd.stop()).rejects.toThrow('did not stop: systemctl is not installed on this host.');
+});

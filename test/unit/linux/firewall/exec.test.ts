@@ -48,6 +48,17 @@ describe('running a firewall tool', () => {
     });
   });
 
+  test('names the file of a tool that is not executable', async () => {
+    const { root } = new FileTree({ nft: '#!/bin/sh\n' });
+    vi.stubEnv('PATH', root);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    expect(await userErrorOf(exec(['nft', 'list', 'tables']))).toMatchObject({
+      code: 'firewall-tool-failed',
+      text: `nft could not be run: ${root}/nft is not executable.`,
+      fix: `Check its permissions with "ls -lL ${root}/nft".`,
+    });
+  });
+
   test('kills a tool that hangs', async () => {
     expect(await userErrorOf(exec(['sleep', '60'], '', 50))).toMatchObject({
       code: 'firewall-tool-failed',
