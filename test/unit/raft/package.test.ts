@@ -3,7 +3,6 @@
  * package. Needs the build.
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
-import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
 import {
   copyFileSync,
@@ -18,10 +17,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, it } from 'vitest';
+import { freeLoopbackAddress } from '../../support/free-port.ts';
 
 const ROOT = new URL('../../../', import.meta.url).pathname;
 /** A loopback address of our own, because the example has fixed ports. */
-const HOST = `127.71.${randomInt(256)}.${randomInt(1, 255)}`;
+const HOST = await freeLoopbackAddress();
 
 const directory = mkdtempSync(join(tmpdir(), 'raft-package-'));
 const readme = readFileSync(join(ROOT, 'raft/README.md'), 'utf8');

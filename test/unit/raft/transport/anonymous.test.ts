@@ -6,6 +6,7 @@ import { toReplicaId } from '../../../../raft/core/types.ts';
 import { type AnonymousSession, connectAnonymous } from '../../../../raft/transport/anonymous.ts';
 import type { Caller } from '../../../../raft/transport/session.ts';
 import { createTestAuthority } from '../../../support/certificates.ts';
+import { freePort } from '../../../support/free-port.ts';
 import { authority, Cluster, type Member, spki } from './members.ts';
 
 const one = toReplicaId(1);
@@ -114,7 +115,7 @@ describe('an anonymous session', () => {
     const verify = (): boolean => true;
     const given = connectAnonymous({ host: '127.0.0.1', port }, { verify, signal });
     await expect(given).rejects.toMatchObject({ code: 'timeout' });
-    const refused = connectAnonymous({ host: '127.0.0.1', port: 9 }, { verify });
+    const refused = connectAnonymous({ host: '127.0.0.1', port: await freePort() }, { verify });
     await expect(refused).rejects.toMatchObject({ code: 'unreachable', cause: { code: 'ECONNREFUSED' } });
   });
 

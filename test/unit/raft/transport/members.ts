@@ -15,6 +15,7 @@ import { PeerTransport } from '../../../../raft/transport/peer-transport.ts';
 import type { PeerTransportOptions } from '../../../../raft/transport/peer-transport-options.ts';
 import type { Endpoint } from '../../../../raft/transport/transport.ts';
 import { createTestAuthority, type TestAuthority, type TestNode } from '../../../support/certificates.ts';
+import { freePort } from '../../../support/free-port.ts';
 
 export const authority: TestAuthority = await createTestAuthority();
 
@@ -84,7 +85,9 @@ export class Cluster implements AsyncDisposable {
     const received: Message[] = [];
     const logged: LogLine[] = [];
     const log: TransportLog = (event, fields) => logged.push({ event, ...fields });
-    const transport = this.create(id, { log, ...overrides });
+    // A reserved port, because tests close a transport and listen on its port again, or expect nothing to listen there.
+    const bind = overrides.bind ?? { host: '127.0.0.1', port: await freePort() };
+    const transport = this.create(id, { log, bind, ...overrides });
     transport.onMessage = (message) => received.push(message);
     await transport.listen();
     if (!this.#endpoints.has(id)) this.setEndpoint(id, transport.port);

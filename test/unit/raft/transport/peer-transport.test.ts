@@ -5,6 +5,7 @@ import { toReplicaId } from '../../../../raft/core/types.ts';
 import { SETUP_MS } from '../../../../raft/limits.ts';
 import { DatagramSocket } from '../../../../raft/transport/datagram-socket.ts';
 import { TransportError } from '../../../../raft/transport/errors.ts';
+import { freeLoopbackAddress, freePort } from '../../../support/free-port.ts';
 import { append, authority, heartbeat, isConnected, loaded, type Member } from './members.ts';
 import { cluster, connected, connectedPair, events, eventually, pair, relayedPair } from './pairs.ts';
 import { Relay } from './relay.ts';
@@ -444,11 +445,12 @@ describe('listen', () => {
       await bind.call(rival, host, port);
       await bind.call(this, host, port);
     });
-    const { transport } = await both.start(one);
+    const host = await freeLoopbackAddress();
+    const { transport } = await both.start(one, { bind: { host, port: 0 } });
     expect(transport.port).not.toBe(taken);
-    expect(spy).toHaveBeenLastCalledWith('127.0.0.1', transport.port);
+    expect(spy).toHaveBeenLastCalledWith(host, transport.port);
     await rival.close();
-    expect((await both.start(two, { bind: { host: '127.0.0.1', port: taken } })).transport.port).toBe(taken);
+    expect((await both.start(two, { bind: { host, port: taken } })).transport.port).toBe(taken);
   });
 
   it.each(['tcp', 'udp'])('gives a clear error when the %s port is in use', async (protocol) => {
@@ -456,10 +458,10 @@ describe('listen', () => {
     const a = await both.start(one);
     let { port } = a.transport;
     if (protocol === 'udp') {
-      const socket = createSocket('udp4').bind(0, '127.0.0.1');
+      port = await freePort();
+      const socket = createSocket('udp4').bind(port, '127.0.0.1');
       onTestFinished(() => void socket.close());
       await once(socket, 'listening');
-      port = socket.address().port;
     }
     const second = both.start(two, { bind: { host: '127.0.0.1', port } });
     await expect(second).rejects.toMatchObject({ cause: { code: 'EADDRINUSE' } });

@@ -1,4 +1,5 @@
 /** Replicas whose directory was replaced by an older copy, and replicas that only look like it. */
+
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { type ReplicaId, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { DATAGRAM_PROOF_MS } from '../../../../raft/limits.ts';
@@ -8,6 +9,7 @@ import { RolledBackError } from '../../../../raft/transport/errors.ts';
 import type { PeerTransport } from '../../../../raft/transport/peer-transport.ts';
 import type { PeerTransportOptions } from '../../../../raft/transport/peer-transport-options.ts';
 import { isBehind, NO_POSITION } from '../../../../raft/transport/rollback-detection.ts';
+import { freePort } from '../../../support/free-port.ts';
 import { applied, genesis, Replicas, type Running } from '../runtime/replicas.ts';
 import { append, type Cluster, datagramsTo, heartbeat, type Member } from './members.ts';
 import { cluster, connected, events, eventually } from './pairs.ts';
@@ -162,7 +164,7 @@ class Fleet implements AsyncDisposable {
   }
 
   async start(id: ReplicaId, disk: MemoryStorage): Promise<Running> {
-    const port = this.#transports.get(id)?.port ?? 0;
+    const port = this.#transports.get(id)?.port ?? (await freePort());
     const { transport } = await this.#members.start(id, { bind: { host: '127.0.0.1', port } });
     this.#transports.set(id, transport);
     const running = await this.replicas.start(id, disk, transport);
