@@ -8,6 +8,8 @@
 # The last line is `N passed, N failed`, to which the quick run adds what it has skipped. Further arguments go to
 # vitest: `deploy/verify.sh --project unit`.
 set -euo pipefail
+# Some tests run the build and the unpacked packages as another user. test/support/environment.ts sets the rest.
+umask 022
 
 # A failure before the tests counts as one failed test. The tests replace this shell, and with it the trap.
 trap 'wait; printf "0 passed, 1 failed\n"' EXIT
