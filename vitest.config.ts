@@ -11,6 +11,7 @@ import {
   LEVEL_9_RELEASE,
   RELEASES,
 } from './test/released/releases.ts';
+import { proxySettings } from './test/support/environment.ts';
 import { ProjectOrder } from './test/support/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
@@ -72,6 +73,8 @@ function project(name: string, timeoutMs: number, options: Options): TestProject
       include,
       isolate: false,
       env: OFFLINE,
+      runner: 'test/support/runner.ts',
+      setupFiles: 'test/support/property-seed.ts',
       testTimeout: timeoutMs,
       hookTimeout: timeoutMs,
       ...SHARED_TRANSFORMS,
@@ -84,6 +87,7 @@ function project(name: string, timeoutMs: number, options: Options): TestProject
 export default defineConfig({
   test: {
     allowOnly: false,
+    globalSetup: 'test/support/environment.ts',
     ...SHARED_TRANSFORMS,
     sequence: { sequencer: ProjectOrder },
     // Coverage of the consensus core, by the unit, paper and golden tests alone: simulations reach every line anyway.
@@ -142,7 +146,9 @@ export default defineConfig({
       }),
       ...(IS_GUEST ? [project('guest', 300_000, { ...THEN, maxWorkers: 1 })] : []),
       ...(IS_LONG ? [project('maintenance', 600_000, THEN)] : []),
-      ...(IS_LONG ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: {} })] : []),
+      ...(IS_LONG
+        ? [project('soak', 180_000, THEN), project('vm', 1_800_000, { ...THEN, env: proxySettings() })]
+        : []),
     ],
   },
 });
