@@ -1,4 +1,5 @@
 /** Compose projects with the networks of well-known applications, on a host with systemd. Their containers only sleep. */
+import { becomes } from '../lab/eventually.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { serve } from '../lab/reachability.ts';
 import { CURRENT_COMPOSE } from './compose.ts';
@@ -52,14 +53,24 @@ export interface Member {
   readonly networks: Readonly<Record<string, { IPAddress: string; GlobalIPv6Address: string }>>;
 }
 
-/** Makes the containers of `STACKS` respond to trials. To be called once after each start. */
+/** The part of `docker inspect` that is read here. */
+interface Inspected {
+  readonly Name: string;
+  readonly State: { readonly Status: string; readonly Pid: number };
+  readonly NetworkSettings: { readonly Networks: Member['networks'] };
+}
+
+/** Waits until the containers of `STACKS` run, and makes them respond to trials. To be called once after each start. */
 export async function serveStacks(root: DebianRoot): Promise<readonly Member[]> {
   const names = Object.entries(STACKS).flatMap(([project, { services }]) =>
     Object.keys(services).map((service) => `${project}-${service}`),
   );
-  const inspected = JSON.parse(await root.run(['docker', 'inspect', ...names.map((name) => `${name}-1`)]));
-  const members = names.map((name, place): Member => {
-    const { State, NetworkSettings } = inspected[place];
+  const inspect = async (): Promise<readonly Inspected[]> =>
+    JSON.parse(await root.run(['docker', 'inspect', ...names.map((name) => `${name}-1`)]));
+  const running = names.map(() => ({ State: { Status: 'running' } }));
+  const inspected = await becomes('the containers of the stacks', inspect, running);
+  const members = inspected.map(({ Name, State, NetworkSettings }): Member => {
+    const name = Name.replace(/^\/(.*)-1$/, '$1');
     const namespace = new Namespace(name, `../..${root.pathOf(`/proc/${State.Pid}/ns/net`)}`);
     return { name, namespace, networks: NetworkSettings.Networks };
   });
