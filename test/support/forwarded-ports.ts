@@ -2,6 +2,7 @@
 import type { Socket } from 'node:dgram';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
+import { createServer, type Server } from 'node:net';
 import { join } from 'node:path';
 import { Agent } from '../lab/agent.ts';
 import { run } from '../lab/command.ts';
@@ -11,6 +12,7 @@ import type { Container, Host, L2, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { FakeEngine } from './fake-engine.ts';
 import type { DebianRelease } from './firewall-tools.ts';
+import { inNamespace } from './in-namespace.ts';
 import { NGINX } from './shop.ts';
 
 export const CLIENT = '198.51.100.7';
@@ -101,6 +103,17 @@ export class Publisher extends Agent implements AsyncDisposable {
   }
 }
 
+/** Sends each TCP client the namespace's name and the client's address. */
+export async function serveTcp(on: Namespace, port: number): Promise<Server> {
+  const server = createServer((socket) => {
+    const client = socket.remoteAddress?.replace('::ffff:', '');
+    socket.on('error', () => undefined).end(`${on.name} ${client}`);
+  });
+  inNamespace(on.netns, () => server.listen(port));
+  await once(server, 'listening');
+  return server.unref();
+}
+
 /** Replies to each datagram with the namespace's name and the sender's address, padded to the same length. */
 export async function serveUdp(on: Namespace, port: number): Promise<Socket> {
   const socket = await bind(on, '0.0.0.0', port);
@@ -165,6 +178,8 @@ export class RealServers {
 
   /** Tries to log in as an unknown user, and resolves with the address that sshd has logged for that. */
   async loggedLogin(client: Namespace, address: string, port: number): Promise<string> {
+    // sshd starts in the background, so it can be later than nginx.
+    await this.#logged('sshd.log', /Server listening on (\S+)/);
     const user = `guest${process.hrtime.bigint()}`;
     const options = [
       'BatchMode=yes',
