@@ -87,7 +87,7 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
   async function settle(policy: 'audit' | 'enforce', network = 'web', count = peers.size): Promise<void> {
     const { agent } = host('a');
     const known = async (): Promise<number> => {
-      const { permissions } = await agent.ask('networkInspect', { network });
+      const { permissions = [] } = await agent.ask('networkInspect', { network });
       return permissions.reduce((sum, { containers }) => sum + containers, 0);
     };
     await allHostsRespond(agent, network);
