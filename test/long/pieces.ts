@@ -128,7 +128,10 @@ export const PIECES: readonly Piece[] = [
     name: 'ports',
     description:
       'forwarded ports to sshd and nginx, with ufw and firewalld; redeploys and reboots under load',
-    longOnly: { 'docker/ports': ['scenarios/ports'], 'docker/ports-firewalls': ['scenarios/ports'] },
+    longOnly: {
+      'docker/ports': ['docker/forwarding-and-egress', 'scenarios/ports'],
+      'docker/ports-firewalls': ['docker/forwarding-and-egress', 'scenarios/ports'],
+    },
     needs: ['need_lab', 'need_docker', 'need_debian_ssh', 'need_ufw', 'need_firewalld'],
   },
   {
@@ -138,7 +141,7 @@ export const PIECES: readonly Piece[] = [
     files: ['docker/restricted', 'lab/firewall/policy'],
     longOnly: {
       'docker/restricted-boot': ['docker/restricted'],
-      'docker/restricted-projects': ['docker/restricted'],
+      'docker/restricted-projects': ['docker/forwarding-and-egress'],
       'docker/restricted-reboots': ['docker/restricted'],
       'docker/restricted-starts': ['docker/restricted'],
     },
