@@ -5,9 +5,12 @@ import {
   commandVersion,
   decodeCommand,
   encodeCommand,
+  type Proposal,
   UnknownCommandError,
 } from '../../../../src/cluster/state/command.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
+import type { NamedNetworkOptions } from '../../../../src/cluster/state/networks/named-network.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { command } from './arbitraries.ts';
 import { acquireCommand, bootstrapCommand, joinCommand, node } from './samples.ts';
@@ -56,6 +59,49 @@ it('every command with a field for NAT needs feature level 7', () => {
     expect(commandVersion(one)).toBe(7);
     expect(decodeCommand(encodeCommand(one))).toEqual(one);
   }
+});
+
+describe('the feature level of', () => {
+  const nodeId = node(1);
+  const network = { id: '0123456789', name: 'shop', range: toCidr('10.6.0.0/16'), internal: false };
+  const identity = { address: toIp('10.6.1.2'), name: 'db', project: null, service: null };
+
+  it.each<[number, NamedNetworkOptions]>([
+    [8, { hostAccess: 'all' }],
+    [8, { shareLabels: ['traefik'] }],
+    [9, { policy: 'enforce', allowFrom: ['edge/proxy:80'] }],
+    [9, { egress: 'internet', allowTo: ['192.168.1.5:25'] }],
+    [10, { allowFrom: ['edge/proxy:80-90'] }],
+    [10, { allowTo: ['192.168.1.5:80-90'] }],
+    [10, { allowTo: ['wiki=192.168.1.5'] }],
+    [10, { egress: 'audit' }],
+    [10, { egressProjects: [] }],
+  ])('a network is %i with %j', (level, options) => {
+    expect(commandVersion({ kind: 'network-create', ...network, ...options })).toBe(level);
+    expect(commandVersion({ kind: 'network-update', id: network.id, ...options })).toBe(level);
+  });
+
+  it.each([
+    [9, []],
+    [9, ['edge/proxy:80']],
+    [10, ['edge/proxy:80-90']],
+    [10, ['edge/proxy:80', 'edge/proxy:80-90']],
+  ])('changed identities is %i if they allow %j', (level, entries) => {
+    const identities = entries.map((entry) => ({ ...identity, allowFrom: [entry] }));
+    expect(commandVersion({ kind: 'change-identities', nodeId, identities, gone: [] })).toBe(level);
+  });
+
+  it.each<[Proposal, number]>([
+    [{ kind: 'member-role', nodeId, wantsVoter: true }, 1],
+    [{ kind: 'raise-level', featureLevel: 10 }, 5],
+    [{ kind: 'network-create', ...network }, 7],
+    [{ kind: 'network-remove', id: network.id }, 7],
+    [{ kind: 'set-labels', nodeId, groups: [] }, 8],
+    [{ kind: 'member-drain', nodeId, drained: true }, 9],
+    [{ kind: 'set-publications', nodeId, publications: [] }, 10],
+  ])('%j is %i', (proposal, level) => {
+    expect(commandVersion(proposal)).toBe(level);
+  });
 });
 
 describe('command decoding fails fatally on', () => {
