@@ -1,0 +1,81 @@
+/** Reaches into the agents of a test cluster, for states that are slow or impossible to bring about from outside. */
+import { afterAll, beforeAll } from 'vitest';
+import { Agent } from '../../../src/agent/agent.ts';
+import type { Operation, RunningAgent } from '../../../src/agent/operations/operation.ts';
+import type { HostQuery } from '../../../src/cluster/queries/registry.ts';
+import type { Replica } from '../../../src/cluster/replica.ts';
+import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
+import type { System } from '../../../src/linux/system.ts';
+import type { TestHost } from './test-host.ts';
+
+const agents = new WeakMap<System, RunningAgent>();
+
+/** Records the agents that the tests of a file start, for the other functions here. Call it before `useCluster`. */
+export function useAgents(): void {
+  const { start } = Agent;
+  beforeAll(() => {
+    Agent.start = async (resources, member) => {
+      const agent = await start.call(Agent, resources, member);
+      agents.set(agent.system, agent);
+      return agent;
+    };
+  });
+  afterAll(() => {
+    Agent.start = start;
+  });
+}
+
+/** A view of `target` with some properties replaced. Unlike a spy, it is invisible to the agent's background work. */
+export function overriding<T extends object>(target: T, overrides: NoInfer<Partial<T>>): T {
+  return new Proxy(target, {
+    get(_, key) {
+      const value: unknown = Reflect.get(key in overrides ? overrides : target, key);
+      return typeof value === 'function' ? value.bind(target) : value;
+    },
+  });
+}
+
+export interface Overrides {
+  readonly agent?: Partial<RunningAgent>;
+  readonly replica?: Partial<Replica>;
+  readonly signal?: AbortSignal;
+}
+
+/** The context of a command on a host's running agent. */
+export function operationOn(host: TestHost, overrides: Overrides = {}): Operation {
+  const agent = agents.get(host.system);
+  if (!agent?.replica) throw new Error(`${host.name} has no replica, or useAgents() was not called`);
+  const replica = overriding(agent.replica, overrides.replica ?? {});
+  return {
+    agent: overriding(agent, { replica, connectedReplica: replica, ...overrides.agent }),
+    replica,
+    signal: overrides.signal ?? new AbortController().signal,
+  };
+}
+
+/** Replaces a host's responses to one kind of query from other hosts, until disposed of. Undefined gives the real response. */
+export function respondWith(
+  host: TestHost,
+  method: HostQuery['method'],
+  respond: (query: HostQuery) => object | undefined,
+): Disposable {
+  const agent = agents.get(host.system);
+  if (!agent?.replica) throw new Error(`${host.name} has no replica, or useAgents() was not called`);
+  const { replica } = agent;
+  replica.hostViewer = async (query) => (query.method === method && respond(query)) || agent.respond(query);
+  return {
+    [Symbol.dispose]: () => {
+      replica.hostViewer = agent.respond;
+    },
+  };
+}
+
+/** For `respondWith`: the host counts as unreachable, without the wait for a timeout. */
+export function unreachable(): never {
+  throw TsflannelError.of('no-answer', EXIT.timeout, 'The host is not responding.', 'Try again.');
+}
+
+/** For `respondWith`: the host's version does not know the query. */
+export function outdated(): never {
+  throw TsflannelError.of('not-understood', EXIT.failed, 'Unknown request.', 'Upgrade this host.');
+}

@@ -1,0 +1,21 @@
+/** Lists of a cluster's containers with planted gaps. */
+import type { RunningAgent } from '../../../../src/agent/operations/operation.ts';
+import type { ApplicationHost, Applications } from '../../../../src/api/applications.ts';
+import type { Replica } from '../../../../src/cluster/replica.ts';
+import { operationOn, overriding } from '../../../support/in-process/agents.ts';
+import type { TestHost } from '../../../support/in-process/test-host.ts';
+
+/** A host's survey, with these changes to the whole list and to the hosts with these names. */
+export function surveyWith(
+  host: TestHost,
+  ofAll: Partial<Applications>,
+  ofHosts: Readonly<Record<string, Partial<ApplicationHost>>> = {},
+): RunningAgent['survey'] {
+  const { survey } = operationOn(host).agent;
+  const applications = async (replica: Replica, withConnections: boolean): Promise<Applications> => {
+    const listed = await (await survey.get()).applications(replica, withConnections);
+    const hosts = listed.hosts.map((each) => ({ ...each, ...ofHosts[each.name] }));
+    return { ...listed, hosts, ...ofAll };
+  };
+  return overriding(survey, { get: async () => overriding(await survey.get(), { applications }) });
+}

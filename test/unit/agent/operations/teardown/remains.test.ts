@@ -1,0 +1,90 @@
+/** What `down` says about rules that must stay, and the drop-ins that restore them at boot. */
+
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { teardown } from '../../../../../src/agent/operations/teardown/down.ts';
+import { BootFilter, NetworksBootFilter } from '../../../../../src/dataplane/firewall/drivers/boot-filter.ts';
+import type { FirewallRemains } from '../../../../../src/dataplane/firewall/firewall.ts';
+import { HostFirewall } from '../../../../../src/dataplane/firewall/host-firewall.ts';
+import { createLog } from '../../../../../src/lib/log.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { PODMAN } from '../../../../../src/runtime/podman.ts';
+import { TestCluster } from '../../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../../support/in-process/test-host.ts';
+
+const DOCKER_SOCKET = 'unix:///run/docker.sock';
+const PODMAN_SOCKET = 'unix:///run/podman/podman.sock';
+const OTHER_SOCKET = 'unix:///run/other.sock';
+const log = createLog({ level: 'error', format: 'json', colours: false }, { write: () => undefined });
+
+/** A host that has never run an agent, so `down` connects to no socket. */
+async function hostWith(socket: string, ...bridges: readonly string[]): Promise<TestHost> {
+  const cluster = await TestCluster.create();
+  onTestFinished(() => cluster[Symbol.asyncDispose]());
+  const host = cluster.addHost('vps');
+  host.system.environment['DOCKER_HOST'] = socket;
+  host.system.writeFile('/lib/systemd/system/docker.service', '[Service]\nExecStart=/usr/bin/dockerd\n');
+  for (const bridge of bridges) host.system.kernel.addInterface(bridge, 'bridge', toIp('172.17.0.1'), 16);
+  return host;
+}
+
+async function down({ dataDir, runDir, system }: TestHost): Promise<readonly string[]> {
+  return (await teardown({ dataDir, runDir, purge: false, log }, system)).stays;
+}
+
+/** What stays if the firewall reports these remains. */
+async function downWith(host: TestHost, remains: Partial<FirewallRemains>): Promise<readonly string[]> {
+  const all = { forwards: [], openBridges: [], hasPolicy: false, ...remains };
+  using _ = vi.spyOn(HostFirewall.prototype, 'remove').mockResolvedValue(all);
+  return await down(host);
+}
+
+const saying = (...phrases: readonly string[]) => phrases.map((phrase) => expect.stringContaining(phrase));
+
+test.each<[Partial<FirewallRemains>, readonly string[]]>([
+  [{}, ['Kept the Docker network tsflannel']],
+  [{ openBridges: ['tsfl0'] }, ['"docker network rm tsflannel", then "tsflannel down"']],
+  [{ openBridges: ['docker0'] }, ['Kept the Docker network', 'direct access to containers on docker0,']],
+  [{ openBridges: ['tsfl0', 'br-1'] }, ['into its network tsflannel', 'containers on br-1,']],
+  [{ openBridges: ['tsfl0'], hasPolicy: true }, ['--delete-policy=']],
+  [{ forwards: [4, 6] }, ['Kept the Docker network', 'IPv4 forwarding stays on', 'IPv6 forwarding stays on']],
+])('beside the network tsflannel, the remains %j are explained', async (remains, phrases) => {
+  expect(await downWith(await hostWith(OTHER_SOCKET, 'tsfl0'), remains)).toEqual(saying(...phrases));
+});
+
+describe.each([
+  ['ingress filter', (root: string) => new BootFilter(root), { openBridges: ['tsfl0'] }],
+  ['bridge filter', (root: string) => new NetworksBootFilter(root), { hasBridgeFilter: true }],
+] as const)('the drop-in for the %s', (_, filterIn, remains) => {
+  test('is written while the filter stays, and removed once Docker runs without needing it', async () => {
+    const host = await hostWith(DOCKER_SOCKET);
+    const filter = filterIn(host.system.root);
+    expect(await downWith(host, {})).toEqual([]);
+    await downWith(host, remains);
+    expect(await downWith(host, {})).toEqual(saying(`Kept ${filter.path}: Docker has not started`));
+    expect(filter.exists()).toBe(true);
+    host.system.kernel.addInterface('docker0', 'bridge', toIp('172.17.0.1'), 16);
+    expect(await downWith(host, {})).toEqual([]);
+    expect(filter.exists()).toBe(false);
+  });
+
+  test('is neither written nor removed for an engine that docker.service does not start', async () => {
+    const host = await hostWith(OTHER_SOCKET, 'docker0');
+    const filter = filterIn(host.system.root);
+    await downWith(host, remains);
+    expect(filter.exists()).toBe(false);
+    host.system.writeFile(filter.path.slice(host.system.root.length), '');
+    await downWith(host, {});
+    expect(filter.exists()).toBe(true);
+  });
+});
+
+test("Podman's named networks stay closed although their bridges exist only with containers", async () => {
+  const host = await hostWith(PODMAN_SOCKET);
+  const filter = new NetworksBootFilter(host.system.root, PODMAN);
+  using bridges = vi.spyOn(PODMAN, 'transientBridges').mockResolvedValue(['podman0', 'tsfl-0123456789']);
+  expect(await down(host)).toEqual(saying('"podman network rm"'));
+  expect(filter.exists()).toBe(true);
+  bridges.mockResolvedValue(['podman0']);
+  expect(await down(host)).toEqual([]);
+  expect(filter.exists()).toBe(false);
+});
