@@ -5,11 +5,10 @@ import {
   changesBetween,
   EMPTY_LIST,
   partDigests,
-} from '../../../src/cluster/lists/host-list.ts';
-import { commandVersion } from '../../../src/cluster/state/command.ts';
-import { authorize } from '../../../src/cluster/state/permissions.ts';
-import type { Publication } from '../../../src/cluster/state/ports/forwarded-ports.ts';
-import { decodeState, encodeState, view } from '../../../src/cluster/state/state.ts';
+} from '../../../../src/cluster/lists/host-list.ts';
+import { commandVersion } from '../../../../src/cluster/state/command.ts';
+import { authorize } from '../../../../src/cluster/state/permissions.ts';
+import { decodeState, encodeState, view } from '../../../../src/cluster/state/state.ts';
 import {
   mappingText,
   parseMapping,
@@ -17,36 +16,12 @@ import {
   rangesOverlap,
   singlePort,
   subtractRanges,
-} from '../../../src/config/ports.ts';
-import { transitAddress } from '../../../src/dataplane/transit/addressing.ts';
-import { transitLayout } from '../../../src/dataplane/transit/layout.ts';
-import { parseContainer } from '../../../src/runtime/containers/containers.ts';
-import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
-import { planPorts } from '../../../src/services/ports/plan.ts';
-import { portsClosingWith } from '../../../src/services/ports/targets.ts';
-import { entryStatus } from '../../../src/services/ports/verdicts.ts';
-import { node } from '../cluster/state/samples.ts';
-import { catalogOf, shopCluster } from './shop.ts';
-
-function adding(ports: string, on: 'all' | readonly number[], to: readonly number[]) {
-  return {
-    kind: 'port-add',
-    ports: parseMappings(ports.split(' ')),
-    on: on === 'all' ? on : on.map(node),
-    to: to.map(node),
-  } as const;
-}
-
-function clusterWith(...args: Parameters<typeof adding>): ReturnType<typeof shopCluster> {
-  const cluster = shopCluster(3, 10);
-  expect(cluster.apply(adding(...args))).toEqual({ kind: 'ports-set' });
-  return cluster;
-}
-
-const published = (state: Publication['state']): Pick<CatalogHost, 'publications'> => ({
-  publications: [{ port: '80/tcp', state }],
-});
-const READY = published('ready');
+} from '../../../../src/config/ports.ts';
+import { transitLayout } from '../../../../src/dataplane/transit/layout.ts';
+import { parseContainer } from '../../../../src/runtime/containers/containers.ts';
+import { node } from '../../cluster/state/samples.ts';
+import { catalogOf } from '../shop.ts';
+import { adding, clusterWith, READY } from './samples.ts';
 
 describe('the arguments of the port commands', () => {
   test('are normalised, and count once', () => {
@@ -162,43 +137,4 @@ test.each([
   const container = { ...parseContainer({ Id: 'game', State, Ports }), details: null };
   const { own } = catalogOf(clusterWith('1-100/udp', [2], [1]).log.state, [container]);
   expect(own?.publications[0]?.state).toBe(state);
-});
-
-describe('an entry that is one of three targets', () => {
-  function catalogWith(changes: readonly Partial<CatalogHost>[]) {
-    const catalog = catalogOf(clusterWith('80', [1], [1, 2, 3]).log.state, []);
-    return { ...catalog, hosts: catalog.hosts.map((host, index) => ({ ...host, ...changes[index] })) };
-  }
-  const DRAINED = { ...READY, isDrained: true };
-  const SICK = published('unhealthy');
-
-  test.each<[string, readonly Partial<CatalogHost>[], readonly number[], string]>([
-    ['serves the port itself', [READY, READY, READY], [1], 'served'],
-    ['uses the others while it is drained', [DRAINED, READY, READY], [2, 3], 'served'],
-    ['uses a drained host if no other is ready', [{}, DRAINED, SICK], [2], 'served'],
-    ['avoids a lost host', [{}, { ...READY, liveness: 'lost' }, DRAINED], [3], 'served'],
-    ['avoids a host without an agent', [{}, { ...READY, liveness: 'agent-gone' }, READY], [3], 'served'],
-    ['uses that host if no other is ready', [{}, { ...READY, liveness: 'agent-gone' }, SICK], [2], 'unknown'],
-    ['refuses if none is healthy', [SICK, published('stopping'), SICK], [], 'unserved'],
-  ])('%s', (_, changes, active, state) => {
-    const addresses = new Map([2, 3].map((host) => [node(host), transitAddress(host, 1)]));
-    const [plan = expect.unreachable()] = planPorts({
-      nodeId: node(1),
-      catalog: catalogWith(changes),
-      uses: [],
-      addresses,
-      unresponsive: new Set(),
-    });
-    expect(plan.active.map(({ host }) => host.nodeId)).toEqual(active.map(node));
-    expect(entryStatus(plan, 8472).state).toBe(state);
-  });
-
-  test('is named by a drain as the last entry, and the only ready host as the last target', () => {
-    const catalog = catalogWith([{}, READY, SICK]);
-    expect([1, 2, 3].map((host) => portsClosingWith(catalog, node(host))[0]?.role)).toEqual([
-      'entry',
-      'target',
-      undefined,
-    ]);
-  });
 });
