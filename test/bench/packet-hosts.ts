@@ -97,7 +97,8 @@ export class PacketHosts implements AsyncDisposable {
     const [client, server] = await Promise.all([this.#container(first), this.#container(second)]);
     await this.#awaitPath(a, server);
     await this.#awaitPath(b, client);
-    if ((await first.agent.problemCodes()).includes('fast-path-unavailable')) return null;
+    const { problems } = await first.agent.status();
+    if (problems.some(({ code }) => code === 'fast-path-unavailable')) return null;
     const setup = {
       containers: { client, server, link },
       hosts: { client: a, server: b },

@@ -67,7 +67,8 @@ export async function tsflannelSetup(lab: Lab, path: PathKind, hasFastPath: bool
     const table = await a.host.run(['nft', 'list table ip tsflannel-services']);
     return /chain tsf-to-(\S+)/.exec(table)?.[1]?.replaceAll('-', '.');
   });
-  if ((await first.problemCodes()).includes('fast-path-unavailable'))
+  const { problems } = await first.status();
+  if (problems.some(({ code }) => code === 'fast-path-unavailable'))
     throw new Error('this kernel cannot run the fast path');
   const name = hasFastPath ? 'fast path' : 'tsflannel';
   return { ...site, name, agents: [first, second], hasFastPath, client, containers, service };

@@ -187,11 +187,6 @@ export class Agent {
     return (await this.ask('tokenCreate', { role: 'learner', ttlMs: 3_600_000, uses: null })).token;
   }
 
-  /** The codes of the problems that `status` shows. */
-  async problemCodes(): Promise<readonly string[]> {
-    return (await this.status()).problems.map(({ code }) => code);
-  }
-
   /** Waits until `status` matches, and resolves with it. */
   shows(expected: Expected<Status>, timeoutMs?: number): Promise<Status> {
     return becomes(`the status of ${this.host.name}`, () => this.status(), expected, timeoutMs);
