@@ -73,7 +73,7 @@ test('a clone is refused while only the agent of the original is stopped', async
 test('a copy of a host takes over once the original is switched off', async () => {
   await b.host.ip('link set eth0 down');
   await clone.agent();
-  await a.showsPeer('b', { publicIp: clone.host.address });
+  await a.shows({ peers: [{ publicIp: clone.host.address }] });
   expect(clone.subnet).toBe(b.subnet);
   await until(
     'a reports no copy',
