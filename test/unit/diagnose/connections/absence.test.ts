@@ -114,6 +114,12 @@ describe('an address that has changed hands', () => {
       {},
     ],
     ['the client has started since', 1, { startedAt: ago(300) }, {}],
+    [
+      'the former owner got and lost the address after the attempt',
+      1,
+      {},
+      { formerAddresses: [{ address: OLD, until: ago(0) }] },
+    ],
     ['the former owner would deny it too', 1, {}, { allowFrom: ['cron'] }],
     ['the former owner was a job', 1, {}, { oneOff: true }],
     [
