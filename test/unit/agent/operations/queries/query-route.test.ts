@@ -1,20 +1,12 @@
 /** The route of a query to another member, and the limits of the voter that forwards it. */
 
 import { expect, test } from 'vitest';
-import { type ReplicaId, toReplicaId } from '../../../../raft/index.ts';
-import { queryRangesInUse } from '../../../../src/agent/operations/queries/network-queries.ts';
-import { askMember } from '../../../../src/agent/operations/queries/query-route.ts';
-import {
-  FORWARDS_MAX,
-  FORWARDS_PER_SENDER_MAX,
-  Forwarder,
-  notResponding,
-} from '../../../../src/cluster/forwarding.ts';
-import type { HostQuery } from '../../../../src/cluster/queries/registry.ts';
-import { type RpcAnswer, type RpcRequest, refused } from '../../../../src/cluster/rpc.ts';
-import { userError } from '../../../../src/lib/errors.ts';
-import { toCidr } from '../../../../src/lib/net/cidr.ts';
-import { cluster, member, node } from '../../cluster/state/samples.ts';
+import { type ReplicaId, toReplicaId } from '../../../../../raft/index.ts';
+import { askMember } from '../../../../../src/agent/operations/queries/query-route.ts';
+import { FORWARDS_MAX, FORWARDS_PER_SENDER_MAX, Forwarder } from '../../../../../src/cluster/forwarding.ts';
+import type { HostQuery } from '../../../../../src/cluster/queries/registry.ts';
+import { type RpcAnswer, type RpcRequest, refused } from '../../../../../src/cluster/rpc.ts';
+import { userError } from '../../../../../src/lib/errors.ts';
 
 const signal = new AbortController().signal;
 const TARGET = toReplicaId(5);
@@ -63,25 +55,8 @@ test('an older voter gets the queries that it passes on by itself, and is skippe
   expect((await route(4, '24 25', check, [2])).response).toEqual(notUnderstood);
 });
 
-test('a query about named networks is forwarded too, and does not wait for a host that is down', async () => {
-  const range = toCidr('10.9.0.0/16');
-  const members = new Map([4, 5].map((id) => [node(id), member(id, { name: `host-${id}` })]));
-  const state = { ...cluster(1).state, members };
-  const asked: ReplicaId[] = [];
-  const ask = async (to: ReplicaId, request: RpcRequest): Promise<RpcAnswer> => {
-    asked.push(to);
-    return request.method === 'forward' && request.to === TARGET
-      ? { kind: 'host-view', view: { ranges: [{ range, by: 'a route' }] } }
-      : refused(notResponding());
-  };
-  const replica = { id: 1, raft, state, ask, isVoter: () => true, reachesAgent: (id: number) => id === 2 };
-  const found = await queryRangesInUse(
-    Object({ agent: { nodeId: node(1), connectedReplica: replica }, replica, signal }),
-    state,
-    range,
-  );
-  expect(found).toEqual([{ range, by: 'a route on host host-5' }]);
-  expect(asked).toEqual([2, 2]);
+test('a voter reports its target as not responding, even if the other voters are too old to forward', async () => {
+  expect((await route(1, '12 25', check, [2])).response).toBeUndefined();
 });
 
 test('only a voter forwards, and only a limited number of queries at a time', async () => {

@@ -1,0 +1,39 @@
+/** What the tests of reports share: running `why` on a host of a test cluster, and planting a foreign rule. */
+import { expect, onTestFinished } from 'vitest';
+import type { WhyAnswer } from '../../../../../src/api/answers.ts';
+import { cidrBase } from '../../../../../src/lib/net/cidr.ts';
+import { type Ip, ipAdd } from '../../../../../src/lib/net/ip.ts';
+import { becomes } from '../../../../lab/eventually.ts';
+import type { Expected } from '../../../../lab/expected.ts';
+import type { TestHost } from '../../../../support/in-process/test-host.ts';
+
+/** Less than a test's time, so that a failure shows the difference. */
+export const WAIT_MS = 10_000;
+
+/** Matches a field that is left out. */
+export const ABSENT: ReturnType<typeof expect.toSatisfy> = expect.toSatisfy(
+  (value: unknown) => value === undefined,
+  'is left out',
+);
+
+/** Waits until the document of `why WORDS --json` matches, and returns it. */
+export function whyShows(host: TestHost, words: string, expected: Expected<WhyAnswer>): Promise<WhyAnswer> {
+  return becomes<WhyAnswer>(
+    `why ${words} on ${host.name}`,
+    () => host.json(`why ${words}`),
+    expected,
+    WAIT_MS,
+  );
+}
+
+/** The address at an offset in the host's subnet. */
+export function addressOn(host: TestHost, offset: number): Ip {
+  return ipAdd(cidrBase(host.subnet), offset);
+}
+
+/** Adds a foreign iptables rule that drops the matching packets, until the test ends. */
+export function dropOn(host: TestHost, match: string, chain: 'PREROUTING' | 'FORWARD' = 'PREROUTING'): void {
+  const table = chain === 'FORWARD' ? 'filter' : 'raw';
+  host.system.iptables[4].change(table, `-I ${chain} 1 ${match} -j DROP`);
+  onTestFinished(() => host.system.iptables[4].change(table, `-D ${chain} ${match} -j DROP`));
+}
