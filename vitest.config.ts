@@ -19,8 +19,11 @@ type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 /** Set by test/guest/run.sh. */
 const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
-/** In the long run, a property among the unit tests tries ten or more times as many cases. */
-const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 20_000;
+/**
+ * Longer than a wait of test/lab/eventually.ts, whose error says what was expected. In the long run, a property among the
+ * unit tests tries ten or more times as many cases.
+ */
+const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
 const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
 const FIRST: Options = {
