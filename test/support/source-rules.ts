@@ -140,7 +140,21 @@ interface WordRule {
   readonly what: RegExp;
 }
 
+/** The functions of src/linux that `System` stands for. */
+const HOST_CALLS = [
+  'advertiseAddress|boundSockets|broadcastArp|deleteConntrackEntries|enableHairpin|exec|findBridgePorts|hasNetworkAdmin',
+  'isShuttingDown|listeningPorts|nextHop|openConnections|openProbeSocket|pingOnce|probeAsContainer|probePort',
+  'readConntrackUsage|readExpiringElements|refreshArp|removeAllFilters|scanConntrack|usesOwnDevice',
+].join('|');
+
 const wordRules: readonly WordRule[] = [
+  {
+    // Otherwise a unit test that runs as root would change the real machine.
+    name: 'the agent and its features reach their host only through System',
+    paths: ['src/agent', 'src/services', 'src/linux/system.ts'],
+    where: /^src\/(agent|services)\//,
+    what: new RegExp(`(?<![.#\\w])(${HOST_CALLS})\\(|\\b(procSysctls|NetlinkKernel)\\.`, 'g'),
+  },
   {
     name: 'raft/core has no clock, no random source and no I/O',
     paths: ['raft/core'],

@@ -127,6 +127,10 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['raft/core/raft.ts', 'const x = `$' + '{process.pid}`;'],
     ['raft/core/raft.ts', 'export async function f() {}'],
   ],
+  'the agent and its features reach their host only through System': [
+    ['src/services/ports/entry-watch.ts', 'const ports = listeningPorts();'],
+    ['src/agent/host-checks.ts', 'const value = procSysctls.read(key);'],
+  ],
   'only src/cli prints': [
     ['src/agent/agent.ts', 'console.log(1);'],
     ['raft/runtime/node.ts', 'process.stdout.write(x);'],

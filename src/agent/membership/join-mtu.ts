@@ -41,13 +41,14 @@ export async function explainByMtu(
 
 /** The longest packet that gets a reply; null if longer ones are not silently lost, or pings get no reply at all. */
 async function measurePathMtu(
-  { pingOnce }: Pick<System, 'pingOnce'>,
+  system: Pick<System, 'pingOnce'>,
   source: Ip,
   to: Ip,
   linkMtu: number,
 ): Promise<number | null> {
   const isLost = async (length: number): Promise<boolean> => {
-    const ping = () => pingOnce({ source, to, length, waitMs: PING_MS, signal: deadline(2 * PING_MS) });
+    const ping = () =>
+      system.pingOnce({ source, to, length, waitMs: PING_MS, signal: deadline(2 * PING_MS) });
     const results = await Promise.all(Array.from({ length: PINGS }, ping));
     return results.every(({ kind }) => kind === 'silent');
   };

@@ -154,13 +154,13 @@ const CLOSED_PORT_MAX = 65_535;
  * aborted.
  */
 export async function answersSyn(
-  { probePort }: Pick<System, 'probePort'>,
+  system: Pick<System, 'probePort'>,
   from: Ip,
   to: Ip,
   signal: AbortSignal,
 ): Promise<boolean> {
   const port = CLOSED_PORT_MIN + Math.floor(Math.random() * (CLOSED_PORT_MAX - CLOSED_PORT_MIN));
-  return (await probePort({ source: from, to, port }, deadline(ANSWER_MS_MAX, signal))) !== 'filtered';
+  return (await system.probePort({ source: from, to, port }, deadline(ANSWER_MS_MAX, signal))) !== 'filtered';
 }
 
 function problemOf(device: string, state: DeviceState): readonly Problem[] {

@@ -65,14 +65,14 @@ export function concludeInSlice({ host, ip, ping, port }: WhyObservations, netwo
 
 /** Probes a container on another host, from the address `from` of this host's slice. Null if that is not possible. */
 export async function probeRemote(
-  { probeAsContainer }: System,
+  system: System,
   from: Ip,
   { ip: to, port }: Params<'why'>,
   signal: AbortSignal,
 ): Promise<Pick<WhyObservations, 'ping' | 'port'> | null> {
   const [echo, syn] = await Promise.all([
-    probeAsContainer({ from, to, port: null }, deadline(PING_MS, signal)),
-    port === undefined ? null : probeAsContainer({ from, to, port }, deadline(CONNECT_MS, signal)),
+    system.probeAsContainer({ from, to, port: null }, deadline(PING_MS, signal)),
+    port === undefined ? null : system.probeAsContainer({ from, to, port }, deadline(CONNECT_MS, signal)),
   ]);
   if (echo.kind === 'unable' || syn?.kind === 'unable') return null;
   const ping = { answered: echo.kind === 'replied', rttMs: echo.kind === 'replied' ? echo.rttMs : null };
