@@ -1,7 +1,7 @@
 /** Compares a value with what a test expects of it. The benchmarks and the demo load this file too, so it needs no Vitest. */
 import { inspect, isDeepStrictEqual } from 'node:util';
 
-/** What a test expects of a `T`: some fields of an object, every item of an array, a string or a pattern for it. */
+/** What a test expects of a `T`: some fields of an object (undefined: left out), every item of an array, a string or a pattern for it. */
 export type Expected<T> = unknown extends T
   ? unknown
   : T extends string
@@ -9,7 +9,7 @@ export type Expected<T> = unknown extends T
     : T extends readonly (infer Item)[]
       ? readonly Expected<Item>[]
       : T extends object
-        ? { readonly [Field in keyof T]?: Expected<T[Field]> }
+        ? { readonly [Field in keyof T]?: Expected<T[Field]> | undefined }
         : T;
 
 /** One of Vitest's asymmetric matchers, such as `expect.arrayContaining([...])`. */

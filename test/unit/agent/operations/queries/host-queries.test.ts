@@ -10,7 +10,7 @@ import { becomes } from '../../../../lab/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { node } from '../../../cluster/state/samples.ts';
 import { healthy } from '../../../diagnose/doctor/samples.ts';
-import { ABSENT, addressOn, WAIT_MS, whyShows } from '../reports/helpers.ts';
+import { addressOn, WAIT_MS, whyShows } from '../reports/helpers.ts';
 import {
   agentOf,
   applyRateLimits,
@@ -44,7 +44,7 @@ function viewQuery(src: string, dst: string): QueryOf<'host-view'> {
 
 describe('the status of a host', () => {
   test('reaches every member, without the details of its paths', async () => {
-    const peer = { path: 'direct', direct: ABSENT, vxlan: ABSENT };
+    const peer = { path: 'direct', direct: undefined, vxlan: undefined };
     const hosts = ['a', 'b', 'c'].map((name) => ({
       name,
       reason: null,
@@ -126,8 +126,8 @@ describe('a host traces packets', () => {
 
   test.each([
     ['another router', { behindNat: true }, 'wireguard', true],
-    ['another router, over a failed tunnel', { behindNat: true }, 'down', ABSENT],
-    ['no router', {}, 'wireguard', ABSENT],
+    ['another router, over a failed tunnel', { behindNat: true }, 'down', undefined],
+    ['no router', {}, 'wireguard', undefined],
   ] as const)(
     'and tells whether it reaches a host behind %s',
     async (_, attributes, state, isReachedThroughNat) => {

@@ -6,7 +6,7 @@ import type { NetworkOnHost } from '../../../../../src/dataplane/networks/host-n
 import { becomes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { ABSENT, WAIT_MS } from '../reports/helpers.ts';
+import { WAIT_MS } from '../reports/helpers.ts';
 import { agentOf, plantResponse, present, replicaOf, useAgents } from '../running-agents.ts';
 
 const FAILURE = problem('policy-not-applied', { reason: 'no nft' });
@@ -72,7 +72,7 @@ describe('network inspect', () => {
         slice: '10.200.1.0/24',
         state: 'ready',
         reason: null,
-        rulesRefused: ABSENT,
+        rulesRefused: undefined,
         containers: [],
         bypasses: [],
       },
@@ -83,7 +83,7 @@ describe('network inspect', () => {
         projects: { unlisted: ['wiki'] },
       },
     ]);
-    await inspects(a, 'blog', [{ projects: ABSENT }, { projects: ABSENT }]);
+    await inspects(a, 'blog', [{ projects: undefined }, { projects: undefined }]);
   });
 
   test('on a learner knows only that host', async () => {
@@ -101,7 +101,7 @@ describe('network inspect', () => {
   });
 
   test.each<[Partial<NetworkOnHost>, string | null, Expected<NetworkHost>]>([
-    [{ state: 'no-slice' }, null, { reason: /no room/, rulesRefused: ABSENT }],
+    [{ state: 'no-slice' }, null, { reason: /no room/, rulesRefused: undefined }],
     [{ state: 'conflict' }, null, { reason: /overlaps/ }],
     [{ state: 'isolated' }, null, { reason: null }],
     [{ state: 'isolated' }, 'Docker has failed.', { reason: 'Docker has failed.' }],

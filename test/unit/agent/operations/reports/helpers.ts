@@ -1,5 +1,5 @@
 /** What the tests of reports share: running `why` on a host of a test cluster, and planting a foreign rule. */
-import { expect, onTestFinished } from 'vitest';
+import { onTestFinished } from 'vitest';
 import type { WhyAnswer } from '../../../../../src/api/answers.ts';
 import { cidrBase } from '../../../../../src/lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../../../../src/lib/net/ip.ts';
@@ -9,12 +9,6 @@ import type { TestHost } from '../../../../support/in-process/test-host.ts';
 
 /** Less than a test's time, so that a failure shows the difference. */
 export const WAIT_MS = 10_000;
-
-/** Matches a field that is left out. */
-export const ABSENT: ReturnType<typeof expect.toSatisfy> = expect.toSatisfy(
-  (value: unknown) => value === undefined,
-  'is left out',
-);
 
 /** Waits until the document of `why WORDS --json` matches, and returns it. */
 export function whyShows(host: TestHost, words: string, expected: Expected<WhyAnswer>): Promise<WhyAnswer> {

@@ -24,7 +24,7 @@ import {
   useAgents,
   withAttributes,
 } from '../running-agents.ts';
-import { ABSENT, WAIT_MS } from './helpers.ts';
+import { WAIT_MS } from './helpers.ts';
 
 const IPV6_SUBNET = toCidr('fd05:0:0:2::/64');
 const NO_INTERFACE = userError('no-interface', 1, 'Interface eth0 is gone.', 'Bring it back.');
@@ -55,7 +55,7 @@ function plantSession(
 describe('status', () => {
   test('describes the host, its replica, its lease and its peers', async () => {
     const leader = { id: agentOf(a).nodeId, name: 'a' };
-    const addresses = { publicIpv6: null, behindNat: ABSENT, drained: ABSENT };
+    const addresses = { publicIpv6: null, behindNat: undefined, drained: undefined };
     const { lease } = await shows({
       version: programVersion(),
       health: 'healthy',
@@ -67,10 +67,10 @@ describe('status', () => {
       lease: { subnet: a.subnet, ipv6Subnet: null, mtu: 1500 },
       encryption: 'none',
       routes: { desired: 1, installed: 1, missing: 0, repaired: 0, foreign: 0 },
-      networks: ABSENT,
-      ports: ABSENT,
-      fastPath: ABSENT,
-      relayedBytes: ABSENT,
+      networks: undefined,
+      ports: undefined,
+      fastPath: undefined,
+      relayedBytes: undefined,
       peers: [
         {
           ...addresses,
@@ -87,7 +87,7 @@ describe('status', () => {
           reason: null,
           direct: { state: 'proven' },
           vxlan: { state: expect.any(String) },
-          wireguard: ABSENT,
+          wireguard: undefined,
         },
       ],
     });
@@ -266,7 +266,7 @@ describe('a peer', () => {
     const examine = vi.spyOn(agentOf(a).outages, 'examine');
     plantPath(a, b.subnet, DOWN);
     await shows({
-      node: { drained: ABSENT },
+      node: { drained: undefined },
       peers: [{ drained: true }],
       problems: [{ code: 'host-in-maintenance' }],
     });

@@ -17,7 +17,7 @@ import {
   useAgents,
   withAttributes,
 } from '../running-agents.ts';
-import { ABSENT, addressOn, dropOn, whyShows } from './helpers.ts';
+import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 const SPARE = toCidr('10.5.200.0/24');
 const config = { Network: '10.5.0.0/16', SubnetMax: '10.5.199.0', AllowedSources: ['192.168.7.0/24'] };
@@ -44,7 +44,7 @@ describe('an address that no host has', () => {
     const outside = { kind: 'outside', networks: ['10.5.0.0/16'] } as const;
     const untested = { host: 'a', from: null, path: null, here: null, there: null, ping: null };
     await whyShows(a, '192.168.8.1', {
-      facts: { ...untested, owner: { ...outside, allowedBy: ABSENT } },
+      facts: { ...untested, owner: { ...outside, allowedBy: undefined } },
       conclusion: { code: 'outside' },
       name: null,
     });
@@ -75,7 +75,7 @@ describe('a container of this host', () => {
           in: { iface: 'eth0', route: { iface: 'docker0' } },
         },
         there: null,
-        port: ABSENT,
+        port: undefined,
       },
       conclusion: { kind: 'works', code: 'local' },
       name: /^web\./,
@@ -86,7 +86,7 @@ describe('a container of this host', () => {
     await whyShows(a, `${web}:80`, {
       facts: { port: { number: 80, state: 'open' }, here: { port: 80 } },
       conclusion: { code: 'local' },
-      listeners: ABSENT,
+      listeners: undefined,
     });
     await whyShows(a, `${web}:81`, {
       conclusion: { code: 'port-closed' },
@@ -96,7 +96,7 @@ describe('a container of this host', () => {
 
   test('has no listed sockets if they cannot be read', async () => {
     vi.spyOn(a.system, 'boundSockets').mockReturnValue(null);
-    await whyShows(a, `${web}:81`, { conclusion: { code: 'port-closed' }, listeners: ABSENT });
+    await whyShows(a, `${web}:81`, { conclusion: { code: 'port-closed' }, listeners: undefined });
   });
 
   test('is missing if nothing has the address', async () => {
@@ -123,7 +123,7 @@ describe('a container of another host', () => {
       facts: {
         owner: { kind: 'peer', id: agentOf(b).nodeId, name: 'b', publicIp: b.address, subnet: b.subnet },
         path: { path: 'direct', mtu: 1500, direct: { state: 'proven' } },
-        here: { ...view, host: 'a', presence: 'answers', isReachedThroughNat: ABSENT },
+        here: { ...view, host: 'a', presence: 'answers', isReachedThroughNat: undefined },
         there: { kind: 'view', view: { ...view, host: 'b', uplink: { name: 'eth0' } } },
         ping: { answered: true, rttMs: 0.2 },
       },
@@ -163,7 +163,7 @@ describe('a container of another host', () => {
   });
 
   test("names its host's NAT router", async () => {
-    await whyShows(a, db, { facts: { owner: { kind: 'peer', behindNat: ABSENT } } });
+    await whyShows(a, db, { facts: { owner: { kind: 'peer', behindNat: undefined } } });
     const publicIp = toIp('203.0.113.7');
     plantSnapshot(a, { peers: [withAttributes(leaseOf(b), { behindNat: true, publicIp })] });
     await whyShows(a, db, { facts: { owner: { kind: 'peer', behindNat: true, publicIp } } });

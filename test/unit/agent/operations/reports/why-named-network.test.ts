@@ -7,7 +7,7 @@ import { containing } from '../../../../lab/expected.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { agentOf, errorResponse, plantResponse, present, useAgents } from '../running-agents.ts';
-import { ABSENT, addressOn, dropOn, whyShows } from './helpers.ts';
+import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 let a: TestHost;
 let b: TestHost;
@@ -161,20 +161,20 @@ describe("this host's programs", () => {
 describe('a name', () => {
   test("on another host is resolved by the cluster's DNS", async () => {
     await whyShows(a, 'db:5432 --from web', {
-      facts: { ip: at.db, lookup: { resolver: 'cluster', addresses: [at.db] }, working: ABSENT },
+      facts: { ip: at.db, lookup: { resolver: 'cluster', addresses: [at.db] }, working: undefined },
       conclusion: { code: 'works' },
-      service: ABSENT,
+      service: undefined,
     });
   });
 
   test('with several addresses reports the one that fails, and those that work', async () => {
     await whyShows(a, 'backend:80 --from web', {
-      facts: { working: ABSENT },
+      facts: { working: undefined },
       conclusion: { code: 'works' },
     });
     await whyShows(a, 'backend:81 --from web', { facts: { ip: at.api2, working: [at.api1] } });
     await whyShows(a, 'backend:82 --from web', {
-      facts: { working: ABSENT },
+      facts: { working: undefined },
       conclusion: { code: 'port-closed' },
     });
   });

@@ -5,7 +5,7 @@ import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { containing } from '../../../../lab/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { agentOf, present, useAgents } from '../running-agents.ts';
-import { ABSENT, addressOn, dropOn, whyShows } from './helpers.ts';
+import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 const [INTERNET, NAS, PRINTER] = ['93.184.216.34', '192.168.1.5', '192.168.1.6'];
 const [WIKI, WIKI_DB, WIKI_GATEWAY, BLOG_DB] = ['172.20.0.2', '172.20.0.3', '172.20.0.1', '172.21.0.2'];
@@ -46,7 +46,7 @@ describe('an enforced policy', () => {
   test('denies another project, and nothing is probed', async () => {
     await whyShows(a, `${at.db}:5432 --from ${at.web}`, works);
     await whyShows(a, `${at.db}:5432 --from ${at.blog}`, {
-      facts: { ping: null, port: ABSENT, there: null },
+      facts: { ping: null, port: undefined, there: null },
       conclusion: { kind: 'cause', code: 'policy-denied', text: /blog\/web/ },
     });
     await whyShows(a, `${at.web} --from ${at.blog}`, { conclusion: { code: 'policy-denied' } });

@@ -4,7 +4,7 @@ import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { readOnce } from '../../../../lab/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { useAgents } from '../running-agents.ts';
-import { ABSENT, addressOn, dropOn, whyShows } from './helpers.ts';
+import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 const BRIDGE_FILTER = 'net/bridge/bridge-nf-call-iptables';
 const INTERNET = '93.184.216.34';
@@ -46,7 +46,7 @@ describe('a neighbour', () => {
 
   test('is resolved by Docker', async () => {
     await whyShows(a, 'db:5432 --from app', {
-      facts: { ip: DB, lookup: { resolver: 'runtime', addresses: [DB], shadowed: ABSENT } },
+      facts: { ip: DB, lookup: { resolver: 'runtime', addresses: [DB], shadowed: undefined } },
       conclusion: { kind: 'works' },
     });
   });
