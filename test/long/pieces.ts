@@ -305,7 +305,7 @@ export const PIECES: readonly Piece[] = [
       'scenarios/dial-out-hosts': ['scenarios/behind-nat'],
       'scenarios/disk-faults': ['scenarios/operations'],
       'scenarios/dropped-pings': ['scenarios/path-proofs'],
-      'scenarios/exhaustion': ['scenarios/life', 'scenarios/refusals'],
+      'scenarios/exhaustion': ['scenarios/life', 'unit/agent/operations/cluster/leases'],
       'scenarios/fast-path-differential': ['scenarios/fast-path'],
       'scenarios/feature-levels': ['upgrade/upgrade', 'unit/cluster/member-levels'],
       'scenarios/learner-tokens': ['unit/cluster/admission/', 'unit/cluster/former-members'],

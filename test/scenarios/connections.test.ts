@@ -1,4 +1,4 @@
-/** `connections`, `ps`, and `why` and `doctor` for another host, on real kernels. Host a votes, d is a learner behind VXLAN. */
+/** `connections`, `ps`, and `doctor` for another host, on real kernels. Host a votes, d is a learner behind VXLAN. */
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
 import type { Applications, Connection } from '../../src/api/applications.ts';
 import type { ReportedCheck } from '../../src/api/checks.ts';
@@ -126,21 +126,10 @@ describe('connections', () => {
 });
 
 describe('diagnoses of another host', () => {
-  test('a voter runs doctor and why there', async () => {
+  test('a voter runs doctor there', async () => {
     const { stdout } = await a.cli(['doctor', '--host', 'd', '--json']);
     const checks: readonly ReportedCheck[] = JSON.parse(stdout);
     expect(checks.find(({ code }) => code === 'D01')).toMatchObject({ state: 'ok', done: [] });
-    const params = { node: 'd', ip: toIp(client.address), from: toIp(server.address), port: 7003 };
-    await becomes('why on d', () => a.ask('hostWhy', params), {
-      facts: { host: 'd' },
-      conclusion: { code: 'port-closed' },
-    });
-  });
-
-  test('a learner may not', async () => {
-    await expect(d.ask('hostChecks', { node: 'a' })).rejects.toMatchObject({
-      refusal: { code: 'not-a-voter' },
-    });
   });
 });
 

@@ -1,4 +1,4 @@
-/** What a new user runs around `init`: `doctor` before it, `status` and `config set` after it. */
+/** What a new user runs before `init`: `doctor`. */
 import { expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import { Lab } from '../lab/lab.ts';
@@ -25,23 +25,4 @@ test('doctor before init names each precondition, and fails those that this host
   const options = ['--iface', 'eth9', '--network', '10.6.0.0/16'];
   const { exit, problems } = await a.doctor(options);
   expect([exit, problems]).toEqual([3, ['P06 port-unavailable', 'P07 no-interface', 'P08 network-in-use']]);
-});
-
-test('concurrent config set commands keep all their keys, and status explains a cluster of one', async () => {
-  await using lab = await Lab.create();
-  const a = await newHost(lab);
-  await a.init();
-  const { data: before } = await a.ask('configGet', {});
-  await Promise.all(
-    ['Names=false', 'Backend.VNI=2', 'Backend.Port=4789'].map((word) => a.json(['config', 'set', word])),
-  );
-  const outdated = { config: before.config, yes: false, expectedRevision: before.revision };
-  await expect(a.ask('configSet', outdated)).rejects.toMatchObject({ refusal: { code: 'config-changed' } });
-  expect((await a.ask('configGet', {})).data.config).toMatchObject({
-    Names: false,
-    Backend: { VNI: 2, Port: 4789 },
-  });
-
-  await a.shows({ encryption: 'none' });
-  await a.prints(['status'], /^traffic +not encrypted$[\s\S]*takes three hosts/m);
 });

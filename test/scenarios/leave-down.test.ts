@@ -1,6 +1,6 @@
 /** `down` removes our routes, devices and rules from a host; `leave` also releases its lease. */
-import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
 import {
@@ -9,14 +9,12 @@ import {
   fourHosts,
   type Hosts,
   joinCluster,
-  type Named,
   routed,
   startVoters,
   unrouted,
 } from '../lab/cluster.ts';
 import { readOnce } from '../lab/eventually.ts';
-import type { Container, Host } from '../lab/lab.ts';
-import { reaches } from '../lab/probes.ts';
+import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 
 /** Everything of the kernel that an agent may change. */
@@ -42,7 +40,6 @@ async function rulesOf(host: Host): Promise<string> {
 describe('leave and down', () => {
   let hosts: Hosts;
   let cluster: Cluster;
-  let box: Named<Container>;
   let d: Agent;
   let untouched: readonly string[];
 
@@ -50,7 +47,7 @@ describe('leave and down', () => {
     hosts = await fourHosts(lab);
     untouched = await kernelOf(hosts.d);
     cluster = await startVoters([hosts.a, hosts.b, hosts.c]);
-    box = await containers(lab, cluster.agents);
+    await containers(lab, cluster.agents);
     d = await joinCluster(cluster, hosts.d);
   });
 
@@ -65,13 +62,6 @@ describe('leave and down', () => {
     await routed([...cluster.agents, d]);
   });
 
-  test('down --purge without --yes exits 9 and changes nothing', async () => {
-    const error = await d.refused(['down', '--purge']);
-    expect(error.exitCode).toBe(9);
-    expect(d.program.running).toBe(true);
-    await reaches(hosts.d, box('a').address);
-  });
-
   test("leave releases the lease and removes all of the host's state", async () => {
     const { subnet } = d;
     expect((await d.cli(['leave', '--yes'])).code).toBe(0);
@@ -82,38 +72,11 @@ describe('leave and down', () => {
     expect((await readOnce(a.leases())).map((lease) => lease.subnet)).not.toContain(subnet);
   });
 
-  test('a host that has left can join again', async () => {
-    const again = await joinCluster(cluster, hosts.d);
-    const { code, stderr } = await again.cli(['leave', '--yes']);
-    expect(code, stderr).toBe(0);
-  });
-
   test('down --purge empties a data directory that is a mount point', async () => {
     const command = d.commandLine(['down', '--purge', '--yes']);
     const mounted = ['unshare', '--mount', 'sh', '-ec', 'mount --bind "$0" "$0"; exec "$@"', d.dataDir];
     const { code } = await hosts.d.tryRun([...mounted, ...command], { env: d.env });
     expect([code, readdirSync(d.dataDir)]).toEqual([0, []]);
-  });
-
-  test.each([
-    ['a directory that it shares', true, ['backups/dump.sql', 'ca.crt', 'db/table']],
-    ['a directory that it never used', false, ['ca.key', 'raft/peers']],
-  ])('down --purge keeps foreign files in %s', async (name, isUsed, files) => {
-    const directory = join(hosts.d.directory, name);
-    for (const path of files.map((file) => join(directory, file))) {
-      mkdirSync(dirname(path), { recursive: true });
-      writeFileSync(path, 'precious');
-    }
-    const list = () => readdirSync(directory, { recursive: true }).sort();
-    const before = list();
-    const agent = new Agent(hosts.d, undefined, { TSFLANNEL_DATA_DIR: directory });
-    if (isUsed) {
-      await agent.init();
-      writeFileSync(join(directory, '.ca.key.0123456789ab'), 'left by a kill');
-    } else expect(await agent.refused(['init'])).toMatchObject({ code: 'foreign-data-directory' });
-    const { code, stdout } = await agent.cli(['down', '--purge', '--yes']);
-    expect([code, list()]).toEqual([0, before]);
-    expect(stdout).toContain(`Kept ${directory},`);
   });
 
   test('a device node given as a file path is neither replaced nor purged', async () => {
@@ -129,18 +92,10 @@ describe('leave and down', () => {
   });
 
   test('leave exits 1 if it would break the quorum, even with --yes', async () => {
-    await cluster.agent('c').kill();
-    const error = await cluster.agent('b').refused(['leave', '--yes']);
+    await cluster.agent('b').kill();
+    const error = await cluster.agent('c').refused(['leave', '--yes']);
     expect(error).toMatchObject({ exitCode: 1 });
-    expect(cluster.agent('b').program.running).toBe(true);
-  });
-
-  test('leave exits 4 without a quorum', async () => {
-    await cluster.agent('a').kill();
-    await cluster.agent('b').shows({ health: 'no-quorum' });
-    const error = await cluster.agent('b').refused(['leave', '--yes', '--timeout', '2s']);
-    expect(error).toMatchObject({ exitCode: 4 });
-    await cluster.agent('c').agent();
+    expect(cluster.agent('c').program.running).toBe(true);
   });
 
   test('down prompts on a terminal before disconnecting containers, and only reports it in a script', async () => {

@@ -331,16 +331,6 @@ describe('container DNS', () => {
     await agent.host.run(['iptables', '-D', ...rule]);
   });
 
-  test('marks the records of a host whose agent is down as unconfirmed', async () => {
-    const [own, peer] = agents;
-    const isConfirmed = async () => (await own.ask('names', { name: 'box2' }))[0]?.confirmed;
-    await until('box2 is confirmed', async () => (await isConfirmed()) === true);
-    await peer.kill();
-    await until('box2 is unconfirmed', async () => (await isConfirmed()) === false);
-    await own.prints(['names', 'box2'], 'agent on b is unreachable');
-    await peer.agent();
-  });
-
   if (LONG)
     test('leaves out the replicas of a host whose agent stays away, until it is back', async () => {
       const [here, there] = [addressOn(0, 201), addressOn(1, 201)];

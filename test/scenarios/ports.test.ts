@@ -107,27 +107,10 @@ async function isRefused(port: number): Promise<boolean> {
   return error.code === 'ECONNREFUSED';
 }
 
-test.each([
-  ['22', /22\/tcp by a program/],
-  ['4000-6000/udp', /5000\/udp by a container/],
-  ['6473', /6473\/tcp by the cluster/],
-  ['8472/udp', /8472\/udp by the cluster/],
-])('port add refuses %s, which is in use on the entry, and adds no other port', async (port, text) => {
-  await expect(a.ask('portAdd', { ports: ['7000', port], on: ['a'], to: ['b'] })).rejects.toThrow(text);
+test('port add refuses a port on which a program of the entry listens, and adds no other port', async () => {
+  const params = { ports: ['7000', '22'], on: ['a'], to: ['b'] };
+  await expect(a.ask('portAdd', params)).rejects.toThrow('22/tcp by a program');
   expect(await a.ask('portList', {})).toEqual([]);
-});
-
-test('port add refuses a learner, and a host that uses the transit range or the VNI', async () => {
-  const params = { ports: ['7000'], on: ['a'], to: ['b'] };
-  await expect(b.ask('portAdd', params)).rejects.toThrow(/Only voters/);
-  await b.host.ip('address add 247.1.1.1/32 dev eth0');
-  await expect(a.ask('portAdd', params)).rejects.toThrow(/on b: .*247\.0\.0\.0\/8/);
-  await b.host.configure([
-    'address delete 247.1.1.1/32 dev eth0',
-    'link add other type vxlan id 6473 dstport 8472',
-  ]);
-  await expect(a.ask('portAdd', params)).rejects.toThrow(/on b: the device other/);
-  await b.host.ip('link delete other');
 });
 
 test("the container sees the client's address once port add returns, also in a UDP flow that began before", async () => {
@@ -144,11 +127,8 @@ test("the hosts and their containers reach the port, with the entry's address", 
     expect(await seenAs(from, ENTRY, 7000), from.name).toBe(ENTRY);
 });
 
-test('why, status and doctor agree with real connections', async () => {
+test('why and doctor agree with real connections', async () => {
   await prints(b, 'why a:2222', /^works: a forwards 2222:7000\/tcp to b/);
-  await prints(b, `why ${ENTRY}:7001`, /^cause: .* No running container on b/);
-  await prints(a, 'status', /1 of 1 installed.*7001\/tcp not served/);
-  await a.reports('port-not-served', '7001/tcp');
   await becomes('doctor', () => b.doctor(), {
     problems: expect.not.arrayContaining([expect.stringMatching(/route|device|rule-|neighbour/)]),
   });

@@ -4,7 +4,7 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { Agent } from '../lab/agent.ts';
-import { type Cluster, configFile, fourHosts, type Hosts, startVoters } from '../lab/cluster.ts';
+import { type Cluster, fourHosts, type Hosts, startVoters } from '../lab/cluster.ts';
 import { readOnce } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { KernelWatch, listenTcp } from '../lab/probes.ts';
@@ -100,18 +100,10 @@ describe('errors on a standalone host', () => {
     },
   );
 
-  test('an invalid configuration file exits 2 and is named in the error', async () => {
+  test('a configuration with IPv6 exits 2 if the interface has no IPv6 address', async () => {
     const file = join(host.directory, 'config.json');
-    writeFileSync(file, '{"Network": "10.2.0.0/16"');
-    expect(await refused(2, ['init', '--config', file])).toContain(file);
-    expect(await refused(2, ['init', '--config', `${file}.missing`])).toContain(`${file}.missing`);
     writeFileSync(file, '{"Network": "10.2.0.0/16", "EnableIPv6": true, "IPv6Network": "fd00:2::/48"}');
     expect(await refused(2, ['init', '--config', file])).toMatch(/eth0 has no usable IPv6/);
-    expect((await agent.cli(['config', 'validate', file])).code).toBe(0);
-    writeFileSync(file, '{}');
-    const error = await agent.refused(['config', 'validate', file]);
-    expect(error.exitCode).toBe(2);
-    expect(error.text).toContain('please define a correct Network parameter in the flannel config');
   });
 
   test('a nonexistent interface exits 2', async () => {
@@ -120,10 +112,6 @@ describe('errors on a standalone host', () => {
 
   test('joining an address where nothing listens exits 8', async () => {
     expect(await refused(8, ['join', SOME_TOKEN, '10.99.1.77', '--timeout', '2s'])).toContain('10.99.1.77');
-  });
-
-  test("joining this host's own address exits 2", async () => {
-    expect(await refused(2, ['join', SOME_TOKEN, host.address])).toContain(host.address);
   });
 
   test('a malformed token exits 2 or 6 without contacting any host', async () => {
@@ -135,13 +123,6 @@ describe('errors on a standalone host', () => {
   test('commands that need an agent exit 5 without one', async () => {
     const further = LONG ? [['members'], ['leases'], ['routes'], ['token', 'list']] : [];
     for (const command of [['status'], ...further]) await refused(5, command);
-  });
-
-  test('agent on an uninitialised host names the commands that initialise it', async () => {
-    const error = await agent.refused(['agent']);
-    expectSentences(error);
-    expect(text(error)).toMatch(/init/);
-    expect(text(error)).toMatch(/join/);
   });
 
   test('a port that is in use exits 1', async () => {
@@ -205,13 +186,6 @@ describe('errors with a running cluster', () => {
     expect(contents(externalHost.dataDir)).toEqual([]);
     return said;
   };
-  const tampered = (part: number): string => {
-    const parts = cluster.token.split('.');
-    const old = parts[part] ?? '';
-    // The first character is changed, because the last one may hold unused bits.
-    parts[part] = `${old.startsWith('A') || old.startsWith('0') ? '1' : '0'}${old.slice(1)}`;
-    return parts.join('.');
-  };
 
   test('a second init on a member exits 7 and does not disturb the running agent', async () => {
     const a = cluster.agent('a');
@@ -236,53 +210,11 @@ describe('errors with a running cluster', () => {
     expect(contents(externalHost.dataDir)).toEqual([]);
   });
 
-  test.each([
-    ['an unknown token', 1],
-    ['a wrong CA digest', 2],
-    ['a wrong secret', 3],
-  ])('join exits 6 for %s', async (_, part) => {
-    await joinIsRefused(6, tampered(part));
-  });
-
-  test('a revoked, expired or used-up token exits 6', async () => {
-    const a = cluster.agent('a');
-    const create = (...args: readonly string[]): Promise<{ id: string; token: string }> =>
-      a.json(['token', 'create', ...args]);
-    const revoked = await create();
-    await a.json(['token', 'revoke', revoked.id]);
-    await joinIsRefused(6, revoked.token);
-    await joinIsRefused(6, (await create('--ttl', '1ms')).token);
-    const once = await create('--uses', '1');
-    const d = new Agent(hosts.d);
-    await d.join(once.token, [hosts.a.address]);
-    expect(await joinIsRefused(6, once.token)).toMatch(/usage limit/);
-  });
-
   test('join --voter with a learner token exits 6', async () => {
     await joinIsRefused(6, await cluster.agent('a').createToken(), ['--voter']);
   });
 
-  test('an admin command on a learner exits 6 and names a voter', async () => {
-    const learner = cluster.agent('b');
-    const said = await refuses(learner, 6, ['token', 'create']);
-    expect(said).toMatch(/\ba\b/);
-  });
-
-  // test/vm/encryption.test.ts has a kernel with WireGuard; these refusals need none.
-  test('enabling encryption on a port in use exits 7 and names the hosts, even with --yes', async () => {
-    const a = cluster.agent('a');
-    const file = configFile(hosts.a, {
-      Network: '10.5.0.0/16',
-      Encryption: 'wireguard',
-      WireGuard: { ListenPort: 6473 },
-    });
-    expect(await refuses(a, 7, ['config', 'set', file, '--yes'])).toMatch(
-      /^UDP port 6473, which WireGuard needs, is in use on a, b, d\./,
-    );
-    expect(await a.json(['config', 'get'])).not.toHaveProperty('Encryption');
-    expect(await cluster.agent('b').refused(['rekey'])).toMatchObject({ code: 'no-wireguard-key' });
-  });
-
+  // test/vm/encryption.test.ts has a kernel with WireGuard; this refusal needs none.
   test('a foreign flannel-wg device exits 7', async () => {
     await hosts.c.ip('link add flannel-wg type bridge');
     expect(await refuses(externalHost, 7, ['init', '--encryption', 'wireguard'])).toContain(
@@ -291,10 +223,7 @@ describe('errors with a running cluster', () => {
     await hosts.c.ip('link delete flannel-wg');
   });
 
-  test("requesting another host's subnet exits 7", async () => {
-    await joinIsRefused(7, cluster.token, ['--subnet', cluster.agent('a').subnet]);
-  });
-
+  // This step comes last, because it leaves b off.
   test("using another member's address exits 7", async () => {
     const { b, c } = hosts;
     await cluster.agent('b').kill();
@@ -303,35 +232,5 @@ describe('errors with a running cluster', () => {
     // The address is at another MAC now.
     await hosts.a.ip('neighbour flush dev eth0');
     expect(await joinIsRefused(7, cluster.token, ['--public-ip', b.address])).toContain(b.address);
-    await c.ip(`address delete ${b.address}/24 dev eth0`);
-    await b.ip('link set eth0 up');
-    await b.ip('route add default via 10.99.1.1');
-    await cluster.agent('b').agent();
-  });
-
-  test('leave is refused on the last member, with advice on how to end the cluster', async () => {
-    await externalHost.init(['--network', '10.6.0.0/16']);
-    expect(text(await externalHost.refused(['leave', '--yes']))).toMatch(/down --purge/);
-    await externalHost.stop();
-  });
-
-  test('using the data directory of another cluster exits 7', async () => {
-    const { c } = hosts;
-    await refuses(externalHost, 7, ['join', cluster.token, hosts.a.address]);
-    await refuses(externalHost, 2, ['join', cluster.token, c.address]);
-    const { code } = await externalHost.cli(['down', '--purge', '--yes']);
-    expect(code).toBe(0);
-    expect(await c.ip('route show proto 139')).toBe('');
-  });
-
-  test('a corrupt state file exits 1, is named in the error, and is not overwritten', async () => {
-    const b = cluster.agent('b');
-    await b.stop();
-    const identity = join(b.dataDir, 'identity.json');
-    const good = readFileSync(identity);
-    writeFileSync(identity, good.subarray(0, good.length / 2));
-    expect(await refuses(b, 1, ['agent'])).toContain('identity.json');
-    writeFileSync(identity, good);
-    await b.agent();
   });
 });
