@@ -33,14 +33,14 @@ import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
 
 const NO_HINTS: InterfaceHints = { joins: null, peers: [], families: FAMILIES };
 
-/** Starts agents on this host, or on a simulated one. */
-export function createLauncher(system: System = LINUX): Launcher {
+/** Starts agents on this host. A test gives a simulated one, and may keep the agents that `start` returns. */
+export function createLauncher(system: System = LINUX, start: typeof Agent.start = Agent.start): Launcher {
   return {
     check: (options) => onDisk(options.dataDir, checkInit(system, options)),
     init: (options) =>
       launch(system, options, initHints(options), async (resources) => {
         const founder = await initCluster(resources, options);
-        const agent = await Agent.start(resources, founder).catch(async (error: unknown) => {
+        const agent = await start(resources, founder).catch(async (error: unknown) => {
           await founder.undo?.();
           throw error;
         });
@@ -56,7 +56,7 @@ export function createLauncher(system: System = LINUX): Launcher {
         options,
         { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
         async (resources) => {
-          const agent = await Agent.start(resources, await joinExisting(resources, options, token, contacts));
+          const agent = await start(resources, await joinExisting(resources, options, token, contacts));
           return running(agent, () => withFirewallSteps(agent, ready(agent, resources)));
         },
       );
@@ -65,7 +65,7 @@ export function createLauncher(system: System = LINUX): Launcher {
       launch(system, options, NO_HINTS, async (resources) => {
         const stored = requireMember(await loadLife(options.dataDir));
         const member = await resumeMember(resources, stored, options.contacts.map(endpointOf));
-        const agent = await Agent.start(resources, member);
+        const agent = await start(resources, member);
         return running(agent, () => ready(agent, resources));
       }),
   };

@@ -1,28 +1,12 @@
-/** Reaches into the agents of a test cluster, for states that are slow or impossible to bring about from outside. */
-import { afterAll, beforeAll } from 'vitest';
-import { Agent } from '../../../src/agent/agent.ts';
 import type { Operation, RunningAgent } from '../../../src/agent/operations/operation.ts';
 import type { HostQuery } from '../../../src/cluster/queries/registry.ts';
 import type { Replica } from '../../../src/cluster/replica.ts';
 import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
-import type { System } from '../../../src/linux/system.ts';
 import type { TestHost } from './test-host.ts';
 
-const agents = new WeakMap<System, RunningAgent>();
-
-/** Records the agents that the tests of a file start, for the other functions here. Call it before `useCluster`. */
-export function useAgents(): void {
-  const { start } = Agent;
-  beforeAll(() => {
-    Agent.start = async (resources, member) => {
-      const agent = await start.call(Agent, resources, member);
-      agents.set(agent.system, agent);
-      return agent;
-    };
-  });
-  afterAll(() => {
-    Agent.start = start;
-  });
+export function replicaOf({ name, agent }: TestHost): Replica {
+  if (agent.replica === null) throw new Error(`${name} has no replica`);
+  return agent.replica;
 }
 
 /** A view of `target` with some properties replaced. Unlike a spy, it is invisible to the agent's background work. */
@@ -43,11 +27,10 @@ export interface Overrides {
 
 /** The context of a command on a host's running agent. */
 export function operationOn(host: TestHost, overrides: Overrides = {}): Operation {
-  const agent = agents.get(host.system);
-  if (!agent?.replica) throw new Error(`${host.name} has no replica, or useAgents() was not called`);
-  const replica = overriding(agent.replica, overrides.replica ?? {});
+  const { agent } = host;
+  const replica = overriding(replicaOf(host), overrides.replica ?? {});
   return {
-    agent: overriding(agent, { replica, connectedReplica: replica, ...overrides.agent }),
+    agent: overriding<RunningAgent>(agent, { replica, connectedReplica: replica, ...overrides.agent }),
     replica,
     signal: overrides.signal ?? new AbortController().signal,
   };
@@ -59,9 +42,8 @@ export function respondWith(
   method: HostQuery['method'],
   respond: (query: HostQuery) => object | undefined,
 ): Disposable {
-  const agent = agents.get(host.system);
-  if (!agent?.replica) throw new Error(`${host.name} has no replica, or useAgents() was not called`);
-  const { replica } = agent;
+  const { agent } = host;
+  const replica = replicaOf(host);
   replica.hostViewer = async (query) => (query.method === method && respond(query)) || agent.respond(query);
   return {
     [Symbol.dispose]: () => {

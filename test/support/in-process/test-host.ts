@@ -1,11 +1,14 @@
 /** One host of a test cluster: the real agent and the real command line, in this process and over a `FakeSystem`. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Agent } from '../../../src/agent/agent.ts';
 import type {
   InitOptions,
   InitReady,
   JoinOptions,
+  Launcher,
   Ready,
   Running,
   StartOptions,
@@ -56,7 +59,9 @@ export class TestHost implements AsyncDisposable {
   readonly log: string[] = [];
   readonly #directory = mkdtempSync(join(tmpdir(), 'tsflannel-'));
   readonly #hosts: readonly TestHost[];
-  #agent: Promise<Running<Ready> | null> | null = null;
+  readonly #launcher: Launcher;
+  #agent: Agent | null = null;
+  #running: Promise<Running<Ready> | null> | null = null;
   #ready: Ready | null = null;
 
   constructor({ name, address, router, port, network, hosts }: TestHostOptions) {
@@ -68,6 +73,16 @@ export class TestHost implements AsyncDisposable {
     this.dataDir = join(this.#directory, 'data');
     this.runDir = join(this.#directory, 'run');
     this.subnetFile = join(this.#directory, 'subnet.env');
+    this.#launcher = createLauncher(this.system, async (resources, member) => {
+      this.#agent = await Agent.start(resources, member);
+      return this.#agent;
+    });
+  }
+
+  /** The agent that was started last, for states that a test cannot bring about from outside. */
+  get agent(): Agent {
+    if (this.#agent === null) throw new Error(`no agent was started on ${this.name}`);
+    return this.#agent;
   }
 
   get docker(): FakeDocker {
@@ -85,25 +100,25 @@ export class TestHost implements AsyncDisposable {
 
   init(network: InitOptions['network'], more: Partial<InitOptions> = {}): Promise<InitReady> {
     const options = { peers: [], flannelHosts: [], network, ...more, ...this.#startOptions(more.flags) };
-    return this.#run(createLauncher(this.system).init(options));
+    return this.#run(this.#launcher.init(options));
   }
 
   join(token: string, contact: TestHost, more: Partial<JoinOptions> = {}): Promise<Ready> {
     const contacts = [{ ip: contact.address, port: contact.port }];
     const options = { token, contacts, role: null, subnets: [], ...more, ...this.#startOptions(more.flags) };
-    return this.#run(createLauncher(this.system).join(options));
+    return this.#run(this.#launcher.join(options));
   }
 
   /** Starts the agent of a member; resolves when it is ready. */
   start(flags: RawAgentOptions = {}): Promise<Ready> {
-    return this.#run(createLauncher(this.system).agent({ ...this.#startOptions(flags), contacts: [] }));
+    return this.#run(this.#launcher.agent({ ...this.#startOptions(flags), contacts: [] }));
   }
 
   /** Stops the agent, also one that is starting. The kernel, the firewall and Docker go on. */
   async stop(): Promise<void> {
-    const agent = this.#agent;
-    this.#agent = null;
-    await (await agent)?.stop();
+    const running = this.#running;
+    this.#running = null;
+    await (await running)?.stop();
   }
 
   async restart(): Promise<void> {
@@ -130,7 +145,7 @@ export class TestHost implements AsyncDisposable {
       );
     });
     const shared = container.endpoints.filter(({ bridge }) => !bridge.startsWith('br-'));
-    for (const host of this.#hosts.filter((each) => each.#agent !== null))
+    for (const host of this.#hosts.filter((each) => each.#running !== null))
       await until(`${host.name} knows ${name}`, async () => {
         const known = (await host.ask('names', { name: null })).flatMap(({ addresses }) => addresses);
         return shared.every(({ address }) => known.includes(address));
@@ -213,7 +228,7 @@ export class TestHost implements AsyncDisposable {
 
   async #run<R extends Ready>(starting: Promise<Running<R>>): Promise<R> {
     // The caller gets the error of a start that fails, and then there is nothing to stop.
-    this.#agent = starting.catch(() => null);
+    this.#running = starting.catch(() => null);
     const ready = await (await starting).ready;
     this.#ready = ready;
     return ready;

@@ -9,7 +9,7 @@ import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { programVersion } from '../../../../src/lib/version.ts';
 import { isOurRoute } from '../../../../src/linux/ownership.ts';
 import { becomes, until } from '../../../lab/eventually.ts';
-import { operationOn, useAgents } from '../../../support/in-process/agents.ts';
+import { operationOn } from '../../../support/in-process/agents.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
@@ -21,7 +21,6 @@ const FREE_SUBNET = toCidr('10.5.77.0/24');
 
 let vps: TestHost;
 let nas: TestHost;
-useAgents();
 useCluster(['vps', 'nas'], (hosts) => ({ vps, nas } = hosts));
 
 test.each([

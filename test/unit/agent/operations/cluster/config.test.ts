@@ -8,7 +8,7 @@ import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import type { Problem } from '../../../../../src/api/status.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn, overriding, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { testCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -18,7 +18,6 @@ const Network = '10.5.0.0/16';
 
 let vps: TestHost;
 let nas: TestHost;
-useAgents();
 
 const tunnelsOn = ({ system }: TestHost) =>
   system.kernel.links.filter(({ kind }) => kind === 'vxlan').map(({ name }) => name);

@@ -10,7 +10,6 @@ import {
   overriding,
   respondWith,
   unreachable,
-  useAgents,
 } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
@@ -19,7 +18,6 @@ import { surveyWith } from '../surveys.ts';
 
 let vps: TestHost;
 let nas: TestHost;
-useAgents();
 useCluster(['vps', 'nas'], (hosts) => ({ vps, nas } = hosts));
 testsAreSteps();
 

@@ -5,13 +5,7 @@ import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../../../src/cluster/replica.ts';
 import type { NetworkConfig } from '../../../../../src/config/network-config.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import {
-  operationOn,
-  outdated,
-  respondWith,
-  unreachable,
-  useAgents,
-} from '../../../../support/in-process/agents.ts';
+import { operationOn, outdated, respondWith, unreachable } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { configOf } from '../../../cluster/state/samples.ts';
@@ -26,7 +20,6 @@ const MISSED = errorWith('hosts-would-miss-change', 9, 'The agent on nas is unre
 
 let vps: TestHost;
 let nas: TestHost;
-useAgents();
 useCluster(['vps', 'nas'], (hosts) => ({ vps, nas } = hosts));
 
 /** Checks a change on vps, which itself can have WireGuard. */

@@ -4,7 +4,7 @@ import { change, localState } from '../../../../../src/agent/operations/operatio
 import type { LevelObstacle } from '../../../../../src/cluster/level-error.ts';
 import type { Proposal } from '../../../../../src/cluster/state/command.ts';
 import { EXIT, TsflannelError } from '../../../../../src/lib/errors.ts';
-import { operationOn, overriding, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { node } from '../../../cluster/state/samples.ts';
@@ -16,7 +16,6 @@ const OFF = { name: 'off', isOutdated: false, isResponding: false };
 const LEADERS_TEXT = /^Refused by the leader/;
 
 let vps: TestHost;
-useAgents();
 useCluster(['vps'], (hosts) => ({ vps } = hosts));
 
 interface Situation {

@@ -5,7 +5,7 @@ import { localState } from '../../../../../src/agent/operations/operation.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn } from '../../../../support/in-process/agents.ts';
 import { TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -13,8 +13,6 @@ import { configOf, HOUR_MS } from '../../../cluster/state/samples.ts';
 import { errorWith } from '../errors.ts';
 
 const FREE = '10.5.50.0/24';
-
-useAgents();
 
 const leasesOn = async (host: TestHost) => (await host.ask('leases', {})).data;
 

@@ -4,7 +4,7 @@ import { changeRole, listMembers } from '../../../../../src/agent/operations/clu
 import { localState } from '../../../../../src/agent/operations/operation.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -14,7 +14,6 @@ import { errorOf, errorWith } from '../errors.ts';
 let a: TestHost;
 let b: TestHost;
 let c: TestHost;
-useAgents();
 useCluster(['alpha'], async ({ alpha, cluster }) => {
   const { token } = await alpha.json('token create --role learner');
   [a, b, c] = [alpha, cluster.addHost('beta'), cluster.addHost('gamma')];

@@ -7,7 +7,7 @@ import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn, overriding, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { type TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { HOUR_MS, member } from '../../../cluster/state/samples.ts';
@@ -16,7 +16,6 @@ import { errorOf } from '../errors.ts';
 let vps: TestHost;
 let cluster: TestCluster;
 let outside: TestHost;
-useAgents();
 useCluster(['vps'], (hosts) => {
   ({ vps, cluster } = hosts);
   outside = cluster.addHost('outside');

@@ -6,13 +6,12 @@ import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../../../src/cluster/replica.ts';
 import { CONNECT_TARGETS_MAX } from '../../../../../src/cluster/rpc.ts';
 import type { Member } from '../../../../../src/cluster/state/members/member.ts';
-import { operationOn, overriding, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { member } from '../../../cluster/state/samples.ts';
 
 let vps: TestHost;
-useAgents();
 useCluster(['vps'], (hosts) => ({ vps } = hosts));
 
 /** A cluster as replica 1 sees it. */

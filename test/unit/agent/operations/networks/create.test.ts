@@ -6,7 +6,7 @@ import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../../../src/cluster/replica.ts';
 import { HOST_ACCESS_HOSTS_MAX } from '../../../../../src/config/limits.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
-import { operationOn, respondWith, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, respondWith } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -15,7 +15,6 @@ import { errorOf, errorWith } from '../errors.ts';
 
 let vps: TestHost;
 let nas: TestHost;
-useAgents();
 useCluster(['vps', 'nas'], (hosts) => ({ vps, nas } = hosts), {
   config: { Network: '10.5.0.0/16', NetworkPool: '10.8.0.0/14' },
 });

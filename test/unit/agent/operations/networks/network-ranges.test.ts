@@ -5,13 +5,12 @@ import { rangesInUseHere } from '../../../../../src/agent/operations/networks/ne
 import { RANGES_MAX } from '../../../../../src/cluster/queries/reports.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { operationOn, overriding, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { foreignRoute } from '../../../../support/kernel-samples.ts';
 
 let vps: TestHost;
-useAgents();
 useCluster(['vps'], (hosts) => ({ vps } = hosts));
 
 /** The ranges in use while a VPN has these routes in a table of its own. */

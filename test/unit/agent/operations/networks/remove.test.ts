@@ -3,7 +3,7 @@
 import { describe, expect, test } from 'vitest';
 import { removeNetwork } from '../../../../../src/agent/operations/networks/networks.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn, respondWith, unreachable, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, respondWith, unreachable } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -11,7 +11,6 @@ import { errorOf, errorWith } from '../errors.ts';
 
 let vps: TestHost;
 let nas: TestHost;
-useAgents();
 useCluster(['vps', 'nas'], async (hosts) => {
   ({ vps, nas } = hosts);
   await vps.text('network create shop --internal');

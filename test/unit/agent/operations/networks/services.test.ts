@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest';
 import { removeService } from '../../../../../src/agent/operations/networks/services.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -11,7 +11,6 @@ import { errorOf, errorWith } from '../errors.ts';
 import { surveyWith } from '../surveys.ts';
 
 let vps: TestHost;
-useAgents();
 useCluster(['vps'], async (hosts) => {
   ({ vps } = hosts);
   for (const name of ['shop', 'My.Blog']) await vps.text(`network create ${name}`);

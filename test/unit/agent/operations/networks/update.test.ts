@@ -6,7 +6,7 @@ import type { Params } from '../../../../../src/api/protocol.ts';
 import type { Replica } from '../../../../../src/cluster/replica.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import type { Overrides } from '../../../../support/in-process/agents.ts';
-import { operationOn, respondWith, unreachable, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, respondWith, unreachable } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -17,7 +17,6 @@ const REFUSED = { state: 'failed', reason: 'nft refused.', rulesRefused: true, c
 
 let vps: TestHost;
 let nas: TestHost;
-useAgents();
 useCluster(['vps', 'nas'], async (hosts) => {
   ({ vps, nas } = hosts);
   await vps.text('network create shop');

@@ -1,4 +1,5 @@
 /** Queries between the agents of a voter and two learners: status, packet traces and remote diagnoses. */
+
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { queryAll, queryHost } from '../../../../../src/agent/operations/queries/query-host.ts';
 import { queryResponder } from '../../../../../src/agent/operations/queries/responders.ts';
@@ -7,12 +8,12 @@ import { examine } from '../../../../../src/diagnose/doctor/checks.ts';
 import * as doctor from '../../../../../src/diagnose/doctor/read-host.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
+import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { node } from '../../../cluster/state/samples.ts';
 import { healthy } from '../../../diagnose/doctor/samples.ts';
 import { addressOn, WAIT_MS, whyShows } from '../reports/helpers.ts';
 import {
-  agentOf,
   applyRateLimits,
   errorResponse,
   leaseOf,
@@ -20,22 +21,21 @@ import {
   plantRelay,
   plantResponse,
   plantSnapshot,
-  replicaOf,
-  useAgents,
+  useSpiedCluster,
   withAttributes,
-} from '../running-agents.ts';
+} from '../spied-cluster.ts';
 
 /** a is the voter. */
 let a: TestHost;
 let b: TestHost;
 let c: TestHost;
 
-useAgents(['a', 'b', 'c'], async (hosts) => {
+useSpiedCluster(['a', 'b', 'c'], async (hosts) => {
   ({ a, b, c } = hosts);
   await c.runContainer('db', { listens: [5432] });
 });
 
-const statusOf = (host: TestHost, from = a) => from.ask('hostStatus', { id: agentOf(host).nodeId });
+const statusOf = (host: TestHost, from = a) => from.ask('hostStatus', { id: host.agent.nodeId });
 const failsWith = (code: string) => ({ refusal: { code } });
 
 function viewQuery(src: string, dst: string): QueryOf<'host-view'> {
@@ -84,20 +84,20 @@ describe('the status of a host', () => {
 describe('the query of an older learner', () => {
   test('for a status is passed on, but only by a voter and to a learner', async () => {
     const query = { method: 'status', of: replicaOf(c).id } as const;
-    expect(await agentOf(a).respond(query)).toMatchObject({ node: { name: 'c' } });
-    await expect(agentOf(b).respond(query)).rejects.toMatchObject(failsWith('no-answer'));
-    await expect(agentOf(b).respond({ ...query, of: replicaOf(a).id })).rejects.toMatchObject(
+    expect(await a.agent.respond(query)).toMatchObject({ node: { name: 'c' } });
+    await expect(b.agent.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
+    await expect(b.agent.respond({ ...query, of: replicaOf(a).id })).rejects.toMatchObject(
       failsWith('no-answer'),
     );
   });
 
   test("for a trace is passed on to the holder of the address, and gets that host's error", async () => {
     const query = viewQuery(addressOn(b, 2), addressOn(c, 2));
-    expect(await agentOf(a).respond(query)).toMatchObject({ host: 'c' });
+    expect(await a.agent.respond(query)).toMatchObject({ host: 'c' });
     plantResponse(a, 'host-view', errorResponse('asked-too-often'));
-    await expect(agentOf(a).respond(query)).rejects.toMatchObject(failsWith('asked-too-often'));
+    await expect(a.agent.respond(query)).rejects.toMatchObject(failsWith('asked-too-often'));
     plantResponse(a, 'host-view', undefined);
-    await expect(agentOf(a).respond(query)).rejects.toMatchObject(failsWith('no-answer'));
+    await expect(a.agent.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
   });
 });
 
@@ -105,7 +105,7 @@ describe('a host traces packets', () => {
   test('only between one of its containers and one of a peer', async () => {
     const [own, peer, third] = [addressOn(c, 2), addressOn(b, 2), addressOn(a, 2)];
     for (const query of [viewQuery(own, peer), viewQuery(peer, own)])
-      expect(await agentOf(c).respond(query)).toMatchObject({ host: 'c', presence: 'answers' });
+      expect(await c.agent.respond(query)).toMatchObject({ host: 'c', presence: 'answers' });
     const others = [
       viewQuery(own, addressOn(c, 3)),
       viewQuery('192.168.1.5', own),
@@ -113,15 +113,15 @@ describe('a host traces packets', () => {
       viewQuery(third, peer),
     ];
     for (const query of others)
-      await expect(agentOf(c).respond(query)).rejects.toMatchObject(failsWith('not-concerned'));
+      await expect(c.agent.respond(query)).rejects.toMatchObject(failsWith('not-concerned'));
     plantSnapshot(c, null);
-    await expect(agentOf(c).respond(viewQuery(peer, own))).rejects.toMatchObject(failsWith('not-concerned'));
+    await expect(c.agent.respond(viewQuery(peer, own))).rejects.toMatchObject(failsWith('not-concerned'));
   });
 
   test('and lists sockets only for a port', async () => {
     const query = viewQuery(addressOn(b, 2), addressOn(c, 2));
-    expect(await agentOf(c).respond(query)).not.toHaveProperty('listeners');
-    expect(await agentOf(c).respond({ ...query, port: 80 })).toMatchObject({ listeners: [{ port: 5432 }] });
+    expect(await c.agent.respond(query)).not.toHaveProperty('listeners');
+    expect(await c.agent.respond({ ...query, port: 80 })).toMatchObject({ listeners: [{ port: 5432 }] });
   });
 
   test.each([
@@ -196,7 +196,7 @@ test.each<[string, () => HostQuery, number, number]>([
   ['ports', () => ({ method: 'ports', index: 0 }), 50, 20],
 ])('a host limits the rate of the query %s', async (_, query, burst, intervalMs) => {
   applyRateLimits();
-  const respond = queryResponder(agentOf(c), c);
+  const respond = queryResponder(c.agent, c);
   const startMs = Math.round(performance.now());
   const admitted = async (afterMs: number, count: number): Promise<number> => {
     const now = vi.spyOn(performance, 'now').mockReturnValue(startMs + afterMs);
@@ -214,7 +214,7 @@ test.each<[string, () => HostQuery, number, number]>([
 test('concurrent queries for the checks of doctor share one run, of which three are admitted at once', async () => {
   applyRateLimits();
   const read = vi.spyOn(doctor, 'readHostRecord').mockResolvedValue(healthy);
-  const respond = queryResponder(agentOf(c), c);
+  const respond = queryResponder(c.agent, c);
   const run = () => respond({ method: 'checks' });
   vi.spyOn(performance, 'now').mockReturnValue(performance.now());
   for (const runs of [1, 2, 3]) {
@@ -228,25 +228,25 @@ test('concurrent queries for the checks of doctor share one run, of which three 
 });
 
 test('only a voter gets the details of containers', async () => {
-  const report = vi.spyOn(agentOf(c).containers, 'report');
-  await agentOf(c).respond({ method: 'containers', known: 'x' });
-  await agentOf(c).respond({ method: 'all-containers', known: 'y' });
+  const report = vi.spyOn(c.agent.containers, 'report');
+  await c.agent.respond({ method: 'containers', known: 'x' });
+  await c.agent.respond({ method: 'all-containers', known: 'y' });
   expect(report.mock.calls).toEqual([
     ['learner', 'x'],
     ['voter', 'y'],
   ]);
-  expect(await queryHost(agentOf(b), agentOf(c).nodeId, { method: 'all-containers', known: null })).toEqual({
+  expect(await queryHost(b.agent, c.agent.nodeId, { method: 'all-containers', known: null })).toEqual({
     failure: 'voters-only',
   });
 });
 
 test('a voter gets the flows of a host', async () => {
-  const { response } = await queryHost(agentOf(a), agentOf(c).nodeId, { method: 'flows', max: 10 });
+  const { response } = await queryHost(a.agent, c.agent.nodeId, { method: 'flows', max: 10 });
   expect(response).toMatchObject({ flows: [] });
 });
 
 test('a voter learns whether a host could use WireGuard', async () => {
-  const { response } = await queryHost(agentOf(a), agentOf(b).nodeId, {
+  const { response } = await queryHost(a.agent, b.agent.nodeId, {
     method: 'wireguard-check',
     port: 51_820,
   });
@@ -257,7 +257,7 @@ test('a voter queries all hosts at once, and a learner as many as a voter forwar
   const hosts = Array.from({ length: 60 }, (_, at) => at);
   const startedAtOnce = async (host: TestHost): Promise<number> => {
     let started = 0;
-    const counts = await queryAll(agentOf(host), hosts, async () => {
+    const counts = await queryAll(host.agent, hosts, async () => {
       started += 1;
       await new Promise(setImmediate);
       return started;
@@ -269,7 +269,7 @@ test('a voter queries all hosts at once, and a learner as many as a voter forwar
 
 test('a query that needs an open session is forwarded, and does not wait for a host that is down', async () => {
   const query = { method: 'catalog-applied', index: 0 } as const;
-  expect(await queryHost(agentOf(b), agentOf(c).nodeId, query)).toEqual({
+  expect(await queryHost(b.agent, c.agent.nodeId, query)).toEqual({
     failure: null,
     response: { isApplied: true },
   });
@@ -278,7 +278,7 @@ test('a query that needs an open session is forwarded, and does not wait for a h
   onTestFinished(async () => void (await c.start()));
   await becomes('the session', () => replicaOf(a).reachesAgent(id), false);
   const requests = plantResponse(a, query.method, undefined);
-  expect(await queryHost(agentOf(a), agentOf(c).nodeId, query)).toEqual({ failure: 'unreachable' });
+  expect(await queryHost(a.agent, c.agent.nodeId, query)).toEqual({ failure: 'unreachable' });
   expect(requests).toEqual([]);
-  expect(await queryHost(agentOf(a), node(9), query)).toEqual({ failure: 'unreachable' });
+  expect(await queryHost(a.agent, node(9), query)).toEqual({ failure: 'unreachable' });
 });

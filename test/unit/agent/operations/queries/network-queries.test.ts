@@ -1,20 +1,22 @@
 /** What hosts report about their named networks. */
+
 import { describe, expect, test, vi } from 'vitest';
 import type { NetworkHost } from '../../../../../src/api/networks.ts';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import type { NetworkOnHost } from '../../../../../src/dataplane/networks/host-networks.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
+import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { WAIT_MS } from '../reports/helpers.ts';
-import { agentOf, plantResponse, present, replicaOf, useAgents } from '../running-agents.ts';
+import { plantResponse, present, useSpiedCluster } from '../spied-cluster.ts';
 
 const FAILURE = problem('policy-not-applied', { reason: 'no nft' });
 
 let a: TestHost;
 let b: TestHost;
 
-useAgents(['a', 'b'], async (hosts) => {
+useSpiedCluster(['a', 'b'], async (hosts) => {
   ({ a, b } = hosts);
   await a.text('network create shop --subnet 10.200.0.0/16 --policy enforce --egress internet');
   await a.text('network create blog --subnet 10.201.0.0/16 --internal');
@@ -94,7 +96,7 @@ describe('network inspect', () => {
   });
 
   test('tells a host that does not respond from one that has not received the network', async () => {
-    vi.spyOn(agentOf(b).networks, 'inspect').mockResolvedValue(undefined);
+    vi.spyOn(b.agent.networks, 'inspect').mockResolvedValue(undefined);
     await inspects(a, 'blog', [{ state: 'ready' }, { state: 'pending', containers: [] }]);
     plantResponse(a, 'network-state', undefined);
     await inspects(a, 'blog', [{ state: 'ready' }, { state: 'unreachable', containers: null }]);
@@ -111,7 +113,7 @@ describe('network inspect', () => {
       { reason: FAILURE.text, rulesRefused: true },
     ],
   ])('gives the reason for a failed network with the placement %j', async (placement, reason, expected) => {
-    const { networks, dataPlane } = agentOf(a);
+    const { networks, dataPlane } = a.agent;
     const list = dataPlane.networks.list.map((each) =>
       each.network.name === 'blog' ? { ...each, ...placement } : each,
     );
@@ -121,9 +123,9 @@ describe('network inspect', () => {
   });
 
   test('waits for the firewall on a host without Docker only while the network is pending', async () => {
-    const { networks, dataPlane } = agentOf(a);
+    const { networks, dataPlane } = a.agent;
     const flush = vi.spyOn(dataPlane, 'flush');
-    const respond = () => agentOf(a).respond({ method: 'network-state', id: idOf('blog') });
+    const respond = () => a.agent.respond({ method: 'network-state', id: idOf('blog') });
     const states = vi
       .spyOn(networks, 'states', 'get')
       .mockReturnValue(new Map([[idOf('blog'), 'no-docker']]));
@@ -140,35 +142,33 @@ describe('network inspect', () => {
 describe('after a change, a network is', () => {
   function stateOf(name: string, entriesAhead = 0): Promise<object> {
     const applied = present(replicaOf(a).state).index + entriesAhead;
-    return agentOf(a).respond({ method: 'network-state', id: idOf(name), applied });
+    return a.agent.respond({ method: 'network-state', id: idOf(name), applied });
   }
   const becomesReady = (name: string) => becomes(name, () => stateOf(name), { state: 'ready' }, WAIT_MS);
   const failed = { state: 'failed', reason: FAILURE.text, rulesRefused: true, containers: null };
   const becomesFailed = (name: string) => becomes(name, () => stateOf(name), failed, WAIT_MS);
 
   test('pending until the host has applied the log and written its rules', async () => {
-    const flushes = [vi.spyOn(agentOf(a).dataPlane, 'flush'), vi.spyOn(agentOf(a).egress, 'flush')];
+    const flushes = [vi.spyOn(a.agent.dataPlane, 'flush'), vi.spyOn(a.agent.egress, 'flush')];
     await becomesReady('shop');
     for (const flush of flushes) expect(flush).toHaveBeenCalled();
     expect(await stateOf('shop', 1)).toEqual({ state: 'pending', reason: null, containers: null });
-    vi.spyOn(present(agentOf(a).services), 'flushPolicies').mockResolvedValue(false);
+    vi.spyOn(present(a.agent.services), 'flushPolicies').mockResolvedValue(false);
     expect(await stateOf('shop')).toMatchObject({ state: 'pending' });
     await becomesReady('blog');
   });
 
   test('failed if its policy is refused, which spares networks without one', async () => {
-    vi.spyOn(present(agentOf(a).services).enforcer, 'failureOn').mockReturnValue(FAILURE);
+    vi.spyOn(present(a.agent.services).enforcer, 'failureOn').mockReturnValue(FAILURE);
     await becomesFailed('shop');
     await becomesReady('blog');
   });
 
   test('failed if the rules for its projects or for all networks are refused', async () => {
-    vi.spyOn(agentOf(a).egress, 'failureOn').mockImplementation((id) =>
-      id === idOf('shop') ? FAILURE : null,
-    );
+    vi.spyOn(a.agent.egress, 'failureOn').mockImplementation((id) => (id === idOf('shop') ? FAILURE : null));
     await becomesFailed('shop');
     await becomesReady('blog');
-    vi.spyOn(agentOf(a).dataPlane, 'networkRulesFailure', 'get').mockReturnValue(FAILURE);
+    vi.spyOn(a.agent.dataPlane, 'networkRulesFailure', 'get').mockReturnValue(FAILURE);
     await becomesFailed('blog');
   });
 });

@@ -1,31 +1,33 @@
 /** The metrics of a running agent. */
+
 import { readdirSync } from 'node:fs';
 import { expect, test, vi } from 'vitest';
 import { toLogIndex } from '../../../../../raft/core/types.ts';
 import { scrape } from '../../../../../src/agent/operations/reports/metrics.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { becomes } from '../../../../lab/eventually.ts';
+import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { configOf, node } from '../../../cluster/state/samples.ts';
-import { agentOf, leaseOf, present, replicaOf, useAgents } from '../running-agents.ts';
+import { leaseOf, present, useSpiedCluster } from '../spied-cluster.ts';
 import { WAIT_MS } from './helpers.ts';
 
 let a: TestHost;
 let b: TestHost;
 
-useAgents(['a', 'b'], (hosts) => {
+useSpiedCluster(['a', 'b'], (hosts) => {
   ({ a, b } = hosts);
 });
 
 /** The values by series, without the prefix `tsflannel_`. */
 async function samples(): Promise<Record<string, number | undefined>> {
-  const lines = (await scrape(agentOf(a))).matchAll(/^(?:tsflannel_)?([^#\s]\S*) (\S+)$/gm);
+  const lines = (await scrape(a.agent)).matchAll(/^(?:tsflannel_)?([^#\s]\S*) (\S+)$/gm);
   return Object.fromEntries([...lines].map(([, series, value]) => [series, Number(value)]));
 }
 
 const shows = (expected: Record<string, number | undefined>) =>
   becomes('the metrics', samples, expected, WAIT_MS);
-const lagOfB = (): string => `raft_peer_lag_entries{node="${agentOf(b).nodeId}",peer="b"}`;
+const lagOfB = (): string => `raft_peer_lag_entries{node="${b.agent.nodeId}",peer="b"}`;
 
 test('count the members, leases, free subnets and conntrack entries', async () => {
   await shows({
@@ -74,7 +76,7 @@ test('show how many entries a follower lacks', async () => {
 });
 
 test("pass on the counters of the agent's parts, with times in seconds", async () => {
-  const { dataPlane, backups, names } = agentOf(a);
+  const { dataPlane, backups, names } = a.agent;
   const { stats } = dataPlane.reconciler;
   const repairs = new Map([['route', 8]]);
   vi.spyOn(present(backups), 'ageMs', 'get').mockReturnValue(1_500);
@@ -120,9 +122,9 @@ test('describe the process in base units', async () => {
 });
 
 test('leave out what is unknown without a replica or a backup', async () => {
-  vi.spyOn(agentOf(a), 'replica', 'get').mockReturnValue(null);
-  vi.spyOn(agentOf(a), 'names', 'get').mockReturnValue(null);
-  vi.spyOn(present(agentOf(a).backups), 'ageMs', 'get').mockReturnValue(null);
+  vi.spyOn(a.agent, 'replica', 'get').mockReturnValue(null);
+  vi.spyOn(a.agent, 'names', 'get').mockReturnValue(null);
+  vi.spyOn(present(a.agent.backups), 'ageMs', 'get').mockReturnValue(null);
   const values = await shows({
     raft_running: 0,
     raft_last_index: undefined,

@@ -1,4 +1,5 @@
 /** The evidence that an agent collects about a peer to which no path works. */
+
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { DeadSubnet } from '../../../../../src/agent/operations/operation.ts';
 import { Outages } from '../../../../../src/agent/operations/reports/outages.ts';
@@ -8,10 +9,10 @@ import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
+import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { node } from '../../../cluster/state/samples.ts';
 import {
-  agentOf,
   DEAD,
   DOWN,
   ENCRYPTED,
@@ -20,10 +21,9 @@ import {
   plantPath,
   plantResponse,
   plantSnapshot,
-  replicaOf,
-  useAgents,
+  useSpiedCluster,
   withAttributes,
-} from '../running-agents.ts';
+} from '../spied-cluster.ts';
 import { dropOn, WAIT_MS } from './helpers.ts';
 
 const signal = new AbortController().signal;
@@ -35,7 +35,7 @@ let a: TestHost;
 let b: TestHost;
 let c: TestHost;
 
-useAgents(['a', 'b', 'c'], (hosts) => {
+useSpiedCluster(['a', 'b', 'c'], (hosts) => {
   ({ a, b, c } = hosts);
 });
 
@@ -50,7 +50,7 @@ function deadSubnet(peer: TestHost, lease: Lease = leaseOf(peer)): DeadSubnet {
 /** Examines with no earlier evidence. */
 function finds(host: TestHost, dead: DeadSubnet, expected: Expected<PeerFault>): Promise<PeerFault> {
   const diagnose = async (): Promise<PeerFault> => {
-    const outages = new Outages(agentOf(host));
+    const outages = new Outages(host.agent);
     await outages.examine(dead, signal);
     return outages.diagnose(dead);
   };
@@ -74,7 +74,7 @@ describe('the examination', () => {
 
   test('blames the network only if both agents probe the path', async () => {
     for (const host of [a, b])
-      vi.spyOn(agentOf(host).dataPlane.paths, 'agentProbes', 'get').mockReturnValue({
+      vi.spyOn(host.agent.dataPlane.paths, 'agentProbes', 'get').mockReturnValue({
         isListening: true,
         worksOn: () => true,
       });
@@ -172,7 +172,7 @@ describe('two hosts behind NAT', () => {
 describe('evidence', () => {
   async function examined() {
     await finds(a, deadSubnet(b), { kind: 'no-ping-reply' });
-    const [outages, dead] = [new Outages(agentOf(a)), deadSubnet(b)];
+    const [outages, dead] = [new Outages(a.agent), deadSubnet(b)];
     plantPath(a, b.subnet, DOWN);
     const ask = vi.spyOn(replicaOf(a), 'ask');
     const startMs = performance.now();
@@ -212,7 +212,7 @@ describe('evidence', () => {
   });
 
   test('is still collected after the command has stopped waiting', async () => {
-    const [outages, dead] = [new Outages(agentOf(a)), deadSubnet(b)];
+    const [outages, dead] = [new Outages(a.agent), deadSubnet(b)];
     await outages.examine(dead, AbortSignal.abort());
     expect(outages.diagnose(dead).kind).toBe('unexamined');
     await becomes('the fault', () => outages.diagnose(dead).kind, 'no-ping-reply', WAIT_MS);

@@ -1,4 +1,5 @@
 /** `status` and `routes` of a running agent. */
+
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import type { Status } from '../../../../../src/api/status.ts';
@@ -8,10 +9,10 @@ import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { programVersion } from '../../../../../src/lib/version.ts';
 import { becomes, passes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
+import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { configOf, node } from '../../../cluster/state/samples.ts';
 import {
-  agentOf,
   DEAD,
   DOWN,
   leaseOf,
@@ -20,10 +21,9 @@ import {
   plantRelay,
   plantSnapshot,
   present,
-  replicaOf,
-  useAgents,
+  useSpiedCluster,
   withAttributes,
-} from '../running-agents.ts';
+} from '../spied-cluster.ts';
 import { WAIT_MS } from './helpers.ts';
 
 const IPV6_SUBNET = toCidr('fd05:0:0:2::/64');
@@ -32,7 +32,7 @@ const NO_INTERFACE = userError('no-interface', 1, 'Interface eth0 is gone.', 'Br
 let a: TestHost;
 let b: TestHost;
 
-useAgents(['a', 'b'], (hosts) => {
+useSpiedCluster(['a', 'b'], (hosts) => {
   ({ a, b } = hosts);
 });
 
@@ -54,14 +54,14 @@ function plantSession(
 
 describe('status', () => {
   test('describes the host, its replica, its lease and its peers', async () => {
-    const leader = { id: agentOf(a).nodeId, name: 'a' };
+    const leader = { id: a.agent.nodeId, name: 'a' };
     const addresses = { publicIpv6: null, behindNat: undefined, drained: undefined };
     const { lease } = await shows({
       version: programVersion(),
       health: 'healthy',
       ready: true,
       problems: [],
-      cluster: { id: agentOf(a).membership.clusterId },
+      cluster: { id: a.agent.membership.clusterId },
       node: { ...leader, ...addresses, publicIp: a.address, iface: 'eth0' },
       raft: { role: 'leader', leader, voters: 1, learners: 1, failureTolerance: 0 },
       lease: { subnet: a.subnet, ipv6Subnet: null, mtu: 1500 },
@@ -74,7 +74,7 @@ describe('status', () => {
       peers: [
         {
           ...addresses,
-          id: agentOf(b).nodeId,
+          id: b.agent.nodeId,
           name: 'b',
           publicIp: b.address,
           subnet: b.subnet,
@@ -127,8 +127,8 @@ describe('status', () => {
   test('shows the relay of a peer, and what this host has relayed or sent on the fast path', async () => {
     plantRelay(a, b, a);
     const fastPath = { fastPackets: 3, ordinaryPackets: 1, interfaces: [], skipped: [] };
-    vi.spyOn(agentOf(a).dataPlane, 'relayedBytes', 'get').mockReturnValue(7);
-    vi.spyOn(agentOf(a).dataPlane, 'fastPath', 'get').mockReturnValue(fastPath);
+    vi.spyOn(a.agent.dataPlane, 'relayedBytes', 'get').mockReturnValue(7);
+    vi.spyOn(a.agent.dataPlane, 'fastPath', 'get').mockReturnValue(fastPath);
     const wireguard = { state: 'proven', via: 'relay', relay: 'a', endpoint: `${a.address}:40000` };
     const peer = {
       path: 'wireguard',
@@ -148,12 +148,12 @@ describe('status', () => {
   });
 
   test('has no quorum and no expiry of the lease without a replica', async () => {
-    vi.spyOn(agentOf(a), 'replica', 'get').mockReturnValue(null);
+    vi.spyOn(a.agent, 'replica', 'get').mockReturnValue(null);
     await shows({ health: 'no-quorum', raft: { role: null }, lease: { expiresAt: null } });
   });
 
   test('reports a missing address family or interface', async () => {
-    const { watcher } = agentOf(a);
+    const { watcher } = a.agent;
     vi.spyOn(watcher, 'missing', 'get').mockReturnValue([6]);
     await shows({ problems: [{ code: 'no-address', text: /eth0.*IPv6/ }] });
     vi.spyOn(watcher, 'selection', 'get').mockReturnValue(null);
@@ -163,10 +163,8 @@ describe('status', () => {
   });
 
   test("reports the problems of the agent's parts and of its data plane", async () => {
-    vi.spyOn(agentOf(a), 'problems', 'get').mockReturnValue([
-      problem('egress-not-saved', { reason: 'full' }),
-    ]);
-    vi.spyOn(agentOf(a).dataPlane, 'problems', 'get').mockReturnValue([
+    vi.spyOn(a.agent, 'problems', 'get').mockReturnValue([problem('egress-not-saved', { reason: 'full' })]);
+    vi.spyOn(a.agent.dataPlane, 'problems', 'get').mockReturnValue([
       problem('policy-not-applied', { reason: 'no nft' }),
     ]);
     await shows({ problems: [{ code: 'egress-not-saved' }, { code: 'policy-not-applied' }] });
@@ -197,7 +195,7 @@ describe('a peer', () => {
   });
 
   test('is examined only if it is among the first four that are down', async () => {
-    const examine = vi.spyOn(agentOf(a).outages, 'examine').mockResolvedValue();
+    const examine = vi.spyOn(a.agent.outages, 'examine').mockResolvedValue();
     const subnets = [1, 2, 3, 4, 5].map((third) => toCidr(`10.6.${third}.0/24`));
     plantSnapshot(a, { peers: subnets.map((subnet) => ({ ...leaseOf(b), subnet })) });
     for (const subnet of subnets) plantPath(a, subnet, DOWN);
@@ -236,7 +234,7 @@ describe('a peer', () => {
 
   test('is unverified with the alloc backend, and on a host without a subnet', async () => {
     plantPath(a, b.subnet, DOWN);
-    const { config } = present(agentOf(a).dataPlane.snapshot);
+    const { config } = present(a.agent.dataPlane.snapshot);
     plantSnapshot(a, { config: configOf('{"Network": "10.5.0.0/16", "Backend": {"Type": "alloc"}}') });
     await shows({ peers: [{ path: 'unproven' }], problems: [] });
     plantSnapshot(a, { config, own: null });
@@ -263,7 +261,7 @@ describe('a peer', () => {
     await a.ask('memberDrain', { node: 'b', drained: true });
     onTestFinished(async () => void (await a.ask('memberDrain', { node: 'b', drained: false })));
     await shows({ node: { drained: true } }, b);
-    const examine = vi.spyOn(agentOf(a).outages, 'examine');
+    const examine = vi.spyOn(a.agent.outages, 'examine');
     plantPath(a, b.subnet, DOWN);
     await shows({
       node: { drained: undefined },

@@ -7,16 +7,15 @@ import { containing } from '../../../../lab/expected.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import {
-  agentOf,
   DOWN,
   errorResponse,
   leaseOf,
   plantPath,
   plantResponse,
   plantSnapshot,
-  useAgents,
+  useSpiedCluster,
   withAttributes,
-} from '../running-agents.ts';
+} from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 const SPARE = toCidr('10.5.200.0/24');
@@ -29,7 +28,7 @@ let cluster: TestCluster;
 let web = '';
 let db = '';
 
-useAgents(
+useSpiedCluster(
   ['a', 'b'],
   async (hosts) => {
     ({ a, b, cluster } = hosts);
@@ -121,7 +120,7 @@ describe('a container of another host', () => {
     const view = { in: { iface: 'eth0' }, tunnel: null, port: 5432, hasAgentProbes: false };
     await whyShows(a, `${db}:5432`, {
       facts: {
-        owner: { kind: 'peer', id: agentOf(b).nodeId, name: 'b', publicIp: b.address, subnet: b.subnet },
+        owner: { kind: 'peer', id: b.agent.nodeId, name: 'b', publicIp: b.address, subnet: b.subnet },
         path: { path: 'direct', mtu: 1500, direct: { state: 'proven' } },
         here: { ...view, host: 'a', presence: 'answers', isReachedThroughNat: undefined },
         there: { kind: 'view', view: { ...view, host: 'b', uplink: { name: 'eth0' } } },

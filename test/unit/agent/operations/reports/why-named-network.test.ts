@@ -6,7 +6,7 @@ import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { containing } from '../../../../lab/expected.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { agentOf, errorResponse, plantResponse, present, useAgents } from '../running-agents.ts';
+import { errorResponse, plantResponse, present, useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 let a: TestHost;
@@ -14,7 +14,7 @@ let b: TestHost;
 let cluster: TestCluster;
 const at = { web: '', db: '', api1: '', api2: '', blog: '', shared: '' };
 
-useAgents(['a', 'b'], async (hosts) => {
+useSpiedCluster(['a', 'b'], async (hosts) => {
   ({ a, b, cluster } = hosts);
   await a.text('network create shop --subnet 10.200.0.0/16');
   await a.text('network create blog --subnet 10.201.0.0/16 --internal');
@@ -190,11 +190,11 @@ describe('a name', () => {
 
   test('is resolved in the same way for the failed lookups of connections', () => {
     const client = present(
-      agentOf(a).names?.containers.find(({ addresses }) => addresses.includes(toIp(at.web))),
+      a.agent.names?.containers.find(({ addresses }) => addresses.includes(toIp(at.web))),
     );
-    expect(resolveAs(agentOf(a), client, 'db')).toEqual([at.db]);
-    expect(resolveAs(agentOf(a), client, 'mysql')).toEqual([]);
-    expect(resolveAs(agentOf(a), { ...client, addresses: [] }, 'db')).toEqual([]);
+    expect(resolveAs(a.agent, client, 'db')).toEqual([at.db]);
+    expect(resolveAs(a.agent, client, 'mysql')).toEqual([]);
+    expect(resolveAs(a.agent, { ...client, addresses: [] }, 'db')).toEqual([]);
   });
 
   test('on another network is explained by the isolation', async () => {
@@ -217,7 +217,7 @@ describe('a name', () => {
 
   test("does not resolve if the sender's queries miss the agent", async () => {
     const obstacle = { text: 'Its queries go elsewhere.', fix: 'Recreate it.' };
-    const obstacleFor = vi.spyOn(present(agentOf(a).names), 'obstacleFor').mockReturnValue(obstacle);
+    const obstacleFor = vi.spyOn(present(a.agent.names), 'obstacleFor').mockReturnValue(obstacle);
     const unresolved = {
       facts: { lookup: { addresses: [] } },
       conclusion: { code: 'name-unresolved', ...obstacle },
@@ -236,7 +236,7 @@ describe('a name', () => {
 describe('a service', () => {
   test('is examined at its replicas', async () => {
     const replicas = [
-      { name: 'api-1', address: at.api1, node: { id: agentOf(b).nodeId, name: 'b' }, active: true },
+      { name: 'api-1', address: at.api1, node: { id: b.agent.nodeId, name: 'b' }, active: true },
       { name: 'api-2', address: at.api2, active: true },
     ];
     await whyShows(a, 'api:80 --from web', {

@@ -4,7 +4,7 @@ import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { containing } from '../../../../lab/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { agentOf, present, useAgents } from '../running-agents.ts';
+import { present, useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 const [INTERNET, NAS, PRINTER] = ['93.184.216.34', '192.168.1.5', '192.168.1.6'];
@@ -16,7 +16,7 @@ let a: TestHost;
 let b: TestHost;
 const at = { web: '', blog: '', db: '' };
 
-useAgents(['a', 'b'], async (hosts) => {
+useSpiedCluster(['a', 'b'], async (hosts) => {
   ({ a, b } = hosts);
   hosts.cluster.network.external.set(INTERNET, [443]).set(NAS, [445]).set(PRINTER, [631]);
   const egress = `--egress internet --egress-projects wiki --allow-to shop=${NAS}:445,${PRINTER}:631`;
@@ -39,7 +39,7 @@ const works = { conclusion: { kind: 'works' } };
 const egressDenied = { facts: { ping: null }, conclusion: { code: 'egress-denied' } };
 
 function failPolicy(failure: typeof NOT_APPLIED): void {
-  vi.spyOn(present(agentOf(a).services).enforcer, 'failureOn').mockReturnValue(failure);
+  vi.spyOn(present(a.agent.services).enforcer, 'failureOn').mockReturnValue(failure);
 }
 
 describe('an enforced policy', () => {
@@ -81,8 +81,8 @@ test('an audited policy adds what it would deny to the result of the probes', as
 describe('a host that has not confirmed the containers of this one', () => {
   async function plantDoubt(addresses: readonly string[], hasList: boolean): Promise<void> {
     await whyShows(a, `${at.db} --from ${at.web}`, works);
-    const services = present(agentOf(a).services);
-    const unconfirmed = new Map([[agentOf(b).nodeId, { addresses: addresses.map(toIp), hasList }]]);
+    const services = present(a.agent.services);
+    const unconfirmed = new Map([[b.agent.nodeId, { addresses: addresses.map(toIp), hasList }]]);
     const catalog = { ...services.catalog, unconfirmed };
     vi.spyOn(services, 'catalog', 'get').mockReturnValue(catalog);
   }
@@ -181,11 +181,11 @@ describe('--egress internet', () => {
       conclusion: { kind: 'unknown', text: /apps should not reach .*, but may\. .*nft has failed/ },
     };
     const failure = problem('egress-not-applied', { network: 'apps', reason: 'nft has failed' });
-    const ofProjects = vi.spyOn(agentOf(a).egress, 'failureOn').mockReturnValue(failure);
+    const ofProjects = vi.spyOn(a.agent.egress, 'failureOn').mockReturnValue(failure);
     await whyShows(a, `${NAS} --from ${WIKI}`, doubt);
     await whyShows(a, `${NAS} --from ${at.web}`, egressDenied);
     ofProjects.mockRestore();
-    vi.spyOn(agentOf(a).dataPlane, 'networkRulesFailure', 'get').mockReturnValue(failure);
+    vi.spyOn(a.agent.dataPlane, 'networkRulesFailure', 'get').mockReturnValue(failure);
     await whyShows(a, `${NAS} --from ${at.web}`, doubt);
     await whyShows(a, `${NAS} --from ${WIKI}`, egressDenied);
   });

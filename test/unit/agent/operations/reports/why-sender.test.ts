@@ -3,7 +3,7 @@ import { describe, expect, test, vi } from 'vitest';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { readOnce } from '../../../../lab/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { useAgents } from '../running-agents.ts';
+import { useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 const BRIDGE_FILTER = 'net/bridge/bridge-nf-call-iptables';
@@ -15,7 +15,7 @@ let a: TestHost;
 let shopBridge = '';
 let shared = '';
 
-useAgents(['a'], async (hosts) => {
+useSpiedCluster(['a'], async (hosts) => {
   a = hosts.a;
   hosts.cluster.network.external.set(INTERNET, [443]);
   shopBridge = a.docker.createProjectNetwork('shop', '172.20.0.0/16');

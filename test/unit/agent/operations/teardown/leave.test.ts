@@ -7,7 +7,7 @@ import { leaveCluster } from '../../../../../src/agent/operations/teardown/leave
 import type { Replica } from '../../../../../src/cluster/replica.ts';
 import { EXIT, TsflannelError, userError } from '../../../../../src/lib/errors.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn, overriding, useAgents } from '../../../../support/in-process/agents.ts';
+import { operationOn, overriding } from '../../../../support/in-process/agents.ts';
 import { type TestCluster, useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -16,7 +16,6 @@ import { errorOf, errorWith } from '../errors.ts';
 let vps: TestHost;
 let nas: TestHost;
 let cluster: TestCluster;
-useAgents();
 useCluster(['vps', 'nas'], (hosts) => ({ vps, nas, cluster } = hosts));
 testsAreSteps();
 

@@ -2,10 +2,9 @@
  * A shared test cluster whose agents a test can reach into, to plant what a simulated host cannot produce, or only after
  * a long wait: an older version, NAT, a path that has failed. Every spy is removed when its test ends.
  */
+
 import { afterEach, beforeAll, beforeEach, vi } from 'vitest';
 import { TokenBucket } from '../../../../raft/token-bucket.ts';
-import { Agent } from '../../../../src/agent/agent.ts';
-import type { Replica } from '../../../../src/cluster/replica.ts';
 import type { RpcAnswer, RpcRequest } from '../../../../src/cluster/rpc.ts';
 import { refused } from '../../../../src/cluster/rpc.ts';
 import type { Lease, LeaseSnapshot } from '../../../../src/cluster/state/leases/lease.ts';
@@ -14,7 +13,7 @@ import type { PeerEndpoint } from '../../../../src/dataplane/endpoints/endpoint-
 import type { DetailedPath } from '../../../../src/dataplane/paths/peer-paths.ts';
 import { EXIT, userError } from '../../../../src/lib/errors.ts';
 import type { Cidr } from '../../../../src/lib/net/cidr.ts';
-import type { System } from '../../../../src/linux/system.ts';
+import { replicaOf } from '../../../support/in-process/agents.ts';
 import { type ClusterOptions, type Hosts, useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 import { configOf } from '../../cluster/state/samples.ts';
@@ -23,43 +22,32 @@ type Snapshot = LeaseSnapshot<NetworkConfig>;
 
 export const ENCRYPTED: NetworkConfig = configOf('{"Network": "10.5.0.0/16", "Encryption": "wireguard"}');
 
-/** Allows for several networks and containers on a busy machine. */
-const PREPARATION_MS = 60_000;
-
-const agents = new WeakMap<System, Agent>();
-const startAgent = Agent.start.bind(Agent);
-
 /** Like `useCluster`. Rate limits are lifted, because tests send more queries than a user; see `applyRateLimits`. */
-export function useAgents<const Name extends string>(
+export function useSpiedCluster<const Name extends string>(
   names: readonly [Name, ...Name[]],
   prepare: (hosts: Hosts<Name>) => unknown,
   options?: ClusterOptions,
 ): void {
   let started: Hosts<Name> | undefined;
-  beforeAll(installSpies);
+  beforeAll(liftRateLimits);
   useCluster(
     names,
     (hosts) => {
       started = hosts;
+      return prepare(hosts);
     },
     options,
   );
-  beforeAll(async () => void (await prepare(present(started))), PREPARATION_MS);
-  beforeEach(installSpies);
+  beforeEach(liftRateLimits);
   afterEach(() => {
     vi.restoreAllMocks();
     // The catalog may have been built from planted leases.
-    for (const host of present(started).cluster.hosts) agentOf(host).services?.refresh();
+    for (const host of present(started).cluster.hosts) host.agent.services?.refresh();
   });
 }
 
-function installSpies(): () => void {
+function liftRateLimits(): () => void {
   vi.spyOn(TokenBucket.prototype, 'tryTake').mockReturnValue(true);
-  vi.spyOn(Agent, 'start').mockImplementation(async (resources, member) => {
-    const agent = await startAgent(resources, member);
-    agents.set(agent.system, agent);
-    return agent;
-  });
   return () => vi.restoreAllMocks();
 }
 
@@ -67,16 +55,8 @@ export function applyRateLimits(): void {
   vi.mocked(TokenBucket.prototype.tryTake).mockRestore();
 }
 
-export function agentOf(host: TestHost): Agent {
-  return present(agents.get(host.system));
-}
-
-export function replicaOf(host: TestHost): Replica {
-  return present(agentOf(host).replica);
-}
-
 export function snapshotOf(host: TestHost): Snapshot {
-  return present(agentOf(host).dataPlane.snapshot);
+  return present(host.agent.dataPlane.snapshot);
 }
 
 export function leaseOf(host: TestHost): Lease {
@@ -84,7 +64,7 @@ export function leaseOf(host: TestHost): Lease {
 }
 
 export function pathOf(host: TestHost, subnet: Cidr): DetailedPath {
-  return present(agentOf(host).dataPlane.paths.detailed.get(subnet));
+  return present(host.agent.dataPlane.paths.detailed.get(subnet));
 }
 
 export function withAttributes(lease: Lease, attributes: Partial<Lease['attributes']>): Lease {
@@ -94,12 +74,12 @@ export function withAttributes(lease: Lease, attributes: Partial<Lease['attribut
 /** Changes the leases and the configuration that the reports of a host see. Its routes and rules stay. */
 export function plantSnapshot(host: TestHost, change: Partial<Snapshot> | null): void {
   const snapshot = change && { ...snapshotOf(host), ...change };
-  vi.spyOn(agentOf(host).dataPlane, 'snapshot', 'get').mockReturnValue(snapshot);
+  vi.spyOn(host.agent.dataPlane, 'snapshot', 'get').mockReturnValue(snapshot);
 }
 
 /** Changes what the reports of a host know of the path to a subnet. A new subnet starts with the path to another. */
 export function plantPath(host: TestHost, subnet: Cidr, change: Partial<DetailedPath>): void {
-  const { paths } = agentOf(host).dataPlane;
+  const { paths } = host.agent.dataPlane;
   const known = paths.detailed;
   const before = present(known.get(subnet) ?? [...known.values()][0]);
   const planted = new Map(known).set(subnet, { ...before, ...change });
@@ -153,5 +133,5 @@ export function plantRelay(host: TestHost, peer: TestHost, relay: TestHost): voi
     isDead: false,
     provedAddress: null,
   };
-  vi.spyOn(agentOf(host).dataPlane.endpoints, 'of').mockReturnValue(endpoint);
+  vi.spyOn(host.agent.dataPlane.endpoints, 'of').mockReturnValue(endpoint);
 }
