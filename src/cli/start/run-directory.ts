@@ -63,7 +63,7 @@ async function headOf(path: string): Promise<string> {
 export async function writePidFile(runDir: string): Promise<void> {
   await mkdir(runDir, { recursive: true, mode: 0o700 });
   const path = join(runDir, PID_FILE);
-  await writeFile(path, `${process.pid}\n`).catch((error: unknown) => {
+  await writeFile(path, `${process.pid}\n`, { mode: 0o644 }).catch((error: unknown) => {
     throw unwritable(path, error);
   });
 }
