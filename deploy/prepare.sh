@@ -5,6 +5,8 @@ repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$repository"
 # Debian leaves these off the PATH of users, and of root after a plain `su`.
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
+# Some tests run the build and the unpacked packages as another user. test/support/environment.ts sets the rest.
+umask 022
 
 say() { printf '\n==> %s\n' "$*"; }
 fail() { printf '%s\n' "$*" >&2; return 1; }
@@ -18,6 +20,9 @@ is_privileged() {
   capabilities=$(sed -n 's/^CapEff:\s*/0x/p' /proc/self/status)
   ((capabilities >> net_admin & 1))
 }
+
+# These variables would change which tests run, or let them rewrite what they compare with.
+forget_test_modes() { unset UPDATE_GOLDEN TSFLANNEL_RECORD_RELEASE TSFLANNEL_TEST_{QUICK,LONG,GUEST,FAST_PATH}; }
 
 # The build writes into the clone. npm writes into the home directory, which users such as nobody lack.
 need_writable_folders() {

@@ -8,8 +8,6 @@
 # The last line is `N passed, N failed`, to which the quick run adds what it has skipped. Further arguments go to
 # vitest: `deploy/verify.sh --project unit`.
 set -euo pipefail
-# Some tests run the build and the unpacked packages as another user. test/support/environment.ts sets the rest.
-umask 022
 
 # A failure before the tests counts as one failed test. The tests replace this shell, and with it the trap.
 trap 'wait; printf "0 passed, 1 failed\n"' EXIT
@@ -25,7 +23,6 @@ prepare_quick_run() {
 }
 
 prepare_full_run() {
-  unset TSFLANNEL_TEST_QUICK
   need_empty_top_cgroup
   # Downloads mostly wait, so the build runs beside them.
   build_and_lint &
@@ -43,6 +40,7 @@ prepare_full_run() {
   wait "$building"
 }
 
+forget_test_modes
 need_writable_folders
 case ${1-} in
   --quick) shift; prepare_quick_run ;;

@@ -48,12 +48,11 @@ fi
 
 need_programs git:git
 passed=node_modules/.cache/tsflannel-long/$(git rev-parse HEAD)
-# Files that were changed since the commit may break what had passed.
-[ -z "$(git status --porcelain)" ] || rm -rf "$passed"
+# A result for changed files says nothing about the commit, and the other way round.
+[ -z "$(git status --porcelain)" ] || { passed=$passed-changed && rm -rf "$passed"; }
 mkdir -p "$passed"
 build
-# The first would allow skipped tests, and the second belongs to one piece.
-unset TSFLANNEL_TEST_QUICK TSFLANNEL_TEST_FAST_PATH
+forget_test_modes
 
 failed=()
 for name in "${chosen[@]}"; do

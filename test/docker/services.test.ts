@@ -41,7 +41,7 @@ describe.each(variants)('services on Docker $version', ({ engine }) => {
   });
 
   const compose = (on: string, line: string): Promise<string> =>
-    host(on).shell(`HOST=${on} DRAINS=${process.env['DRAINS'] ?? 'yes'} docker compose ${line}`);
+    host(on).shell(`HOST=${on} DRAINS=yes docker compose ${line}`);
   const table = (on: string): Promise<string> => host(on).shell('nft list table ip tsflannel-services');
   const problems = async (on: string): Promise<string> =>
     (await host(on).agent.status()).problems

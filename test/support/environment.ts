@@ -15,7 +15,7 @@ export const TEST_SETTING = /^TSFLANNEL_(TEST_\w+|SOAK_MINUTES|RECORD_RELEASE)$/
 const KEPT: readonly RegExp[] = [
   TEST_SETTING,
   /^UPDATE_GOLDEN$/,
-  /^(PATH|LD_LIBRARY_PATH|TMPDIR)$/,
+  /^(LD_LIBRARY_PATH|TMPDIR)$/,
   // For Vitest and its reporters.
   /^(CI|GITHUB_\w+|NODE_ENV|TEST|VITEST\w*)$/,
   // For downloads.
@@ -31,6 +31,8 @@ export function setup(): () => void {
     ...npmDefaults(caller),
     ...Object.fromEntries(kept),
     ...(!isWritable(caller['HOME']) && { npm_config_cache: join(home, '.npm') }),
+    // As in deploy/prepare.sh, so that the command that repeats a file finds the same tools.
+    PATH: `${caller['PATH']}:/usr/local/sbin:/usr/sbin:/sbin`,
     HOME: home,
     LANG: 'C.UTF-8',
     TZ: 'UTC',
