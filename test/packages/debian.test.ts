@@ -50,6 +50,9 @@ describe.concurrent('the Debian package', () => {
   });
 
   const install = (): Promise<string> => root.shell('dpkg --install /root/tsflannel_*.deb 2>&1');
+  /** The agent responds as soon as the installation has returned, whatever its health. */
+  const currentLease = async (): Promise<Status['lease']> =>
+    JSON.parse((await root.tryRun(['tsflannel', 'status', '--json'])).stdout).lease;
   /** Waits until the host is healthy, which it is not before it has connected to the other one. */
   const healthyStatus = (): Promise<Status> =>
     becomes<Status>('the status', async () => JSON.parse(await root.run(['tsflannel', 'status', '--json'])), {
@@ -130,7 +133,8 @@ describe.concurrent('the Debian package', () => {
     await root.shell('echo TSFLANNEL_LOG_LEVEL=info >>/etc/default/tsflannel');
     await install();
     expect(await root.shell('cat /run/tsflannel/agent.pid')).not.toBe(pid);
-    expect((await healthyStatus()).lease).toMatchObject({ subnet: lease?.subnet });
+    expect(await currentLease()).toMatchObject({ subnet: lease?.subnet });
+    await healthyStatus();
     const { sent, received } = await ping.stop();
     expect(received).toBe(sent);
     expect(await root.shell('tail -n 1 /etc/default/tsflannel')).toBe('TSFLANNEL_LOG_LEVEL=info\n');
@@ -158,7 +162,8 @@ describe.concurrent('the Debian package', () => {
     expect(await root.shell('ls /var/lib/tsflannel')).toContain('cluster.json');
     expect(await kernelState()).toContain(b.subnet);
     await install();
-    expect((await healthyStatus()).lease).toMatchObject({ subnet: lease?.subnet });
+    expect(await currentLease()).toMatchObject({ subnet: lease?.subnet });
+    await healthyStatus();
     expect((await root.tryRun(['ls', firewalldService])).code).not.toBe(0);
     await root.run(['rm', '/etc/firewalld/zones/public.xml']);
   });

@@ -133,7 +133,11 @@ test('a blocked WireGuard port is reported, and traffic does not fall back to cl
     `on wire nft 'table bridge swallow { chain forward { type filter hook forward priority filter; udp dport 51820 drop; }; }'`,
   );
   await pathsAre('down', 'wireguard');
-  await prints('why 10.5.2.2', { conclusion: { code: 'network-drops', fix: /51820/ } });
+  // Unlike `status`, `why` waits until both hosts have been examined.
+  expect((await json('a', 'why 10.5.2.2')).conclusion).toMatchObject({
+    code: 'network-drops',
+    fix: expect.stringContaining('51820'),
+  });
   await prints('status', { problems: [{ code: 'peer-down', fix: /Open UDP port 51820/ }] });
   expect(clearText(await onTheWire('unanswered ca 10.5.2.2'))).toEqual([]);
   await shell('on wire nft delete table bridge swallow');
