@@ -2,7 +2,6 @@
  * Tracks the DNS servers that `--egress internet` has to permit. resolvers.json in the run directory passes them on to
  * the next agent, and exists while a container runs on a named network or a confined bridge.
  */
-
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { NamedNetwork } from '../cluster/state/networks/named-network.ts';

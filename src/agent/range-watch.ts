@@ -2,7 +2,6 @@
  * Checks whether the cluster's ranges hide anything that this host needs, and keeps the warnings for `status`. A range was
  * free on the hosts that responded when it was chosen, but hosts, VPNs and DNS servers come later. It changes nothing.
  */
-
 import { isDeepStrictEqual } from 'node:util';
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';

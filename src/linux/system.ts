@@ -1,7 +1,9 @@
 /**
- * Everything through which an agent reads or changes its host, apart from its own directories and its contact with other
- * agents, Docker and systemd. An agent is given one `System`, and passes each part what it needs of it, so a whole cluster can run
- * in one process over simulated hosts. The fast path, WireGuard's endpoint probes and `doctor` use the kernel directly.
+ * The calls by which an agent reads or changes its host. An agent is given one `System`, and passes each part what it needs of
+ * it, so a whole cluster can run in one process over simulated hosts.
+ *
+ * An agent's own files, and its contact with other agents, Docker and systemd, need no simulation. The fast path, WireGuard's
+ * endpoint probes, `doctor` and the command line use the real host directly.
  */
 import { networkInterfaces } from 'node:os';
 import type { Ip } from '../lib/net/ip.ts';
@@ -15,7 +17,7 @@ import { boundSockets } from './container-sockets.ts';
 import { type Exec, exec } from './firewall/exec.ts';
 import { NftSession } from './firewall/nft-session.ts';
 import { type RuleChanges, RulesetWatch } from './firewall/ruleset-watch.ts';
-import { listeningPorts } from './host-sockets.ts';
+import { isUdpPortInUse, listeningPorts } from './host-sockets.ts';
 import { advertiseAddress } from './icmp/neighbour-advertisement.ts';
 import { pingOnce } from './icmp/ping.ts';
 import { openProbeSocket, openUdpSender } from './icmp/probe-socket.ts';
@@ -71,6 +73,7 @@ export interface System {
 
   // The sockets and routes of programs and containers
   readonly listeningPorts: typeof listeningPorts;
+  readonly isUdpPortInUse: typeof isUdpPortInUse;
   readonly openConnections: typeof openConnections;
   readonly boundSockets: typeof boundSockets;
   readonly nextHop: typeof nextHop;
@@ -119,6 +122,7 @@ export const LINUX: System = {
   readConntrackUsage,
 
   listeningPorts,
+  isUdpPortInUse,
   openConnections,
   boundSockets,
   nextHop,

@@ -143,7 +143,7 @@ interface WordRule {
 /** The functions of src/linux that `System` stands for. */
 const HOST_CALLS = [
   'advertiseAddress|boundSockets|broadcastArp|deleteConntrackEntries|enableHairpin|exec|findBridgePorts|hasNetworkAdmin',
-  'isShuttingDown|listeningPorts|nextHop|openConnections|openProbeSocket|pingOnce|probeAsContainer|probePort',
+  'isShuttingDown|isUdpPortInUse|listeningPorts|nextHop|openConnections|openProbeSocket|pingOnce|probeAsContainer|probePort',
   'readConntrackUsage|readExpiringElements|refreshArp|removeAllFilters|scanConntrack|usesOwnDevice',
 ].join('|');
 

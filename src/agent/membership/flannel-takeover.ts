@@ -14,6 +14,7 @@ import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import { runningFlanneld } from '../../linux/flanneld.ts';
+import type { HostFiles } from '../../linux/foreign-files.ts';
 
 /** flannel's devices on this host, by family. */
 export function flannelDevices(
@@ -32,8 +33,8 @@ export function flannelDevices(
 }
 
 /** Throws TsflannelError (exit 7) if flanneld still runs on this host. */
-export async function requireNoFlanneld(): Promise<void> {
-  const pid = await runningFlanneld();
+export async function requireNoFlanneld(files: HostFiles): Promise<void> {
+  const pid = await runningFlanneld(files);
   if (pid === null) return;
   throw TsflannelError.of(
     'flanneld-runs',

@@ -3,7 +3,6 @@
  * subnet.env, or missing WireGuard support.
  */
 
-import { createSocket } from 'node:dgram';
 import type { TunnelKind } from '../../api/path-kinds.ts';
 import type { PortUse, WireguardObstacle } from '../../api/problems/kernel.ts';
 import { keptForAnother } from '../../cluster/state/leases/flannel-host.ts';
@@ -23,9 +22,10 @@ import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { Link } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
 import type { ActualState } from '../../linux/kernel.ts';
 import { isAdoptable, isAdoptableWireguard } from '../../linux/ownership.ts';
-import type { HostKernel } from '../../linux/system.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
 import { readSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../runtime/startup/subnet-file-owner.ts';
 import { dataFiles } from './data-directory.ts';
@@ -37,11 +37,14 @@ import type { TakenDevices } from './self-description.ts';
 const PORTS_TRIED = 32;
 
 /** For each kind of tunnel, a check that throws TsflannelError if this host cannot have it on a port. */
-const TUNNEL_CHECKS: Record<TunnelKind, ((kernel: HostKernel, port: number) => Promise<void>) | null> = {
+const TUNNEL_CHECKS: Record<
+  TunnelKind,
+  ((system: System, kernel: HostKernel, port: number) => Promise<void>) | null
+> = {
   // VXLAN devices are checked by `deviceConflict`, because they may be taken over from flannel.
   vxlan: null,
-  async wireguard(kernel, port) {
-    const { obstacle, ...use } = await checkWireguard(kernel, port);
+  async wireguard(system, kernel, port) {
+    const { obstacle, ...use } = await checkWireguard(system, kernel, port);
     if (obstacle !== null) throw new TsflannelError(wireguardUnavailable(obstacle, 'this host', port, use));
   },
 };
@@ -51,7 +54,7 @@ const TUNNEL_CHECKS: Record<TunnelKind, ((kernel: HostKernel, port: number) => P
  * `leases` holds the leases of all known hosts. Resolves with the MACs of the devices that are taken over from flannel.
  */
 export async function requireNoConflicts(
-  { start, options, kernel, watcher, previous }: HostResources,
+  { system, start, options, kernel, watcher, previous }: HostResources,
   config: NetworkConfig,
   nodeId: NodeId,
   leases: readonly Lease[],
@@ -64,17 +67,22 @@ export async function requireNoConflicts(
   const portError = agentPortConflict(config, options.port);
   if (portError !== null) throw new TsflannelError(portError);
   const tunnel = tunnelOf(config);
-  if (tunnel !== null) await TUNNEL_CHECKS[tunnel.kind]?.(kernel, tunnel.port);
+  if (tunnel !== null) await TUNNEL_CHECKS[tunnel.kind]?.(system, kernel, tunnel.port);
   const actual = await kernel.read();
   const devices = options.adoptFlannel ? flannelDevices(config, actual.links) : new Map<Family, Link>();
   const names = [...devices.values()].map(({ name }) => name);
   const flannel = options.adoptFlannel ? flannelNetwork(config, names) : undefined;
   const { subnetFileCopy } = dataFiles(start.dataDir);
-  const hasForeignFile = await isForeignSubnetFile(options.subnetFile, {
-    texts: [await readSubnetFile(subnetFileCopy)],
-    networks: [config.Network, config.IPv6Network],
-    addresses: actual.addresses.filter(({ iface }) => !names.includes(iface)),
-  });
+  const files = new HostFiles(system.root);
+  const hasForeignFile = await isForeignSubnetFile(
+    options.subnetFile,
+    {
+      texts: [await readSubnetFile(subnetFileCopy)],
+      networks: [config.Network, config.IPv6Network],
+      addresses: actual.addresses.filter(({ iface }) => !names.includes(iface)),
+    },
+    files,
+  );
   const fileOption = hasForeignFile ? `--subnet-file ${subnetFileCopy}` : null;
   const taken = new Map<Family, Mac>();
   for (const family of FAMILIES) {
@@ -91,7 +99,7 @@ export async function requireNoConflicts(
     for (const { code, text, fix } of warnings) start.log.warn(code, text, { fix });
   }
   // flanneld is checked last, so that a dry run finds all other conflicts while flanneld still runs.
-  if (options.adoptFlannel) await requireNoFlanneld();
+  if (options.adoptFlannel) await requireNoFlanneld(files);
   if (fileOption !== null) throw new TsflannelError(subnetFileInUse(options.subnetFile, fileOption));
   return taken;
 }
@@ -186,36 +194,32 @@ export interface WireguardCheck extends PortUse {
 }
 
 /** Checks whether this host can use WireGuard on a port. Loads the kernel module, and changes nothing else. */
-export async function checkWireguard(kernel: HostKernel, port: number): Promise<WireguardCheck> {
+export async function checkWireguard(
+  system: System,
+  kernel: HostKernel,
+  port: number,
+): Promise<WireguardCheck> {
   const { links, wireguard } = await kernel.read();
   const holder = links.find(({ name }) => name === WIREGUARD_DEVICE);
   if (holder !== undefined && !isAdoptableWireguard(holder, wireguard)) return { obstacle: 'name-in-use' };
-  if (wireguard?.port !== port && (await isTaken(port)))
-    return { obstacle: 'port-in-use', ...(await portUse(kernel, links, port)) };
+  if (wireguard?.port !== port && (await system.isUdpPortInUse(port)))
+    return { obstacle: 'port-in-use', ...(await portUse(system, kernel, links, port)) };
   return { obstacle: (await kernel.supportsWireguard()) ? null : 'no-module' };
 }
 
 /** `ss` shows no program for the port of a WireGuard device, so the devices are asked. */
-async function portUse(kernel: HostKernel, links: readonly Link[], port: number): Promise<PortUse> {
+async function portUse(
+  system: System,
+  kernel: HostKernel,
+  links: readonly Link[],
+  port: number,
+): Promise<PortUse> {
   let freePort = port === WIREGUARD_PORT ? port + 1 : WIREGUARD_PORT;
-  while (freePort < WIREGUARD_PORT + PORTS_TRIED && (await isTaken(freePort))) freePort++;
+  while (freePort < WIREGUARD_PORT + PORTS_TRIED && (await system.isUdpPortInUse(freePort))) freePort++;
   for (const { name, kind } of links)
     if (kind === 'wireguard' && (await kernel.readWireguard(name))?.port === port)
       return { holder: name, freePort };
   return { freePort };
-}
-
-async function isTaken(port: number): Promise<boolean> {
-  return (await isPortInUse('udp4', port)) || (await isPortInUse('udp6', port));
-}
-
-function isPortInUse(type: 'udp4' | 'udp6', port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = createSocket(type);
-    const end = (isInUse: boolean): void => void socket.close(() => resolve(isInUse));
-    socket.once('error', (error: NodeJS.ErrnoException) => end(error.code === 'EADDRINUSE'));
-    socket.bind(port, () => end(false));
-  });
 }
 
 export function wireguardUnavailable(

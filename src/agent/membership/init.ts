@@ -3,7 +3,6 @@
  * the agent's port, makes sure that no host in `--peers` has a cluster or is creating one, then writes the first entry
  * of the log. A refusal puts the data directory back as it was. An interrupted `init` can be repeated.
  */
-
 import { randomBytes, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';

@@ -2,7 +2,6 @@
  * Explains a join that timed out because the network silently drops long packets, as a switch without jumbo frames does.
  * The TCP connection then opens, and stalls at the first long message.
  */
-
 import type { Endpoint } from '../../../raft/index.ts';
 import { mtuTooLarge } from '../../api/problems/peer-fault.ts';
 import { type HostInterface, hostAddress } from '../../dataplane/interface/interface-selection.ts';

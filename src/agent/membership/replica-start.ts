@@ -3,7 +3,6 @@
  * disk error a running agent waits for the disk; after other errors the process ends. If other hosts have seen this replica acknowledge
  * writes that its disk no longer has, the data directory was rolled back or copied, and no agent may run from it.
  */
-
 import { chmod, mkdir } from 'node:fs/promises';
 import {
   type Endpoint,

@@ -5,7 +5,6 @@
  *
  * This class sends them, replies to those of peers, and passes replies on.
  */
-
 import { TokenBuckets } from '../../../raft/token-bucket.ts';
 import { readDatagram, writeUdp } from '../../lib/net/datagram.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';

@@ -2,7 +2,6 @@
  * Watches two limits that fail silently: the conntrack table, and systemd's descriptor store. systemd never
  * acknowledges a descriptor, so its count is queried once after each change.
  */
-
 import { problem } from '../../api/problems/catalogue.ts';
 import { ProblemLog } from '../../api/problems/problem-log.ts';
 import type { Problem } from '../../api/status.ts';

@@ -1,5 +1,4 @@
 /** Looks up in this host's routes and firewall rules what becomes of a container's first packet. Sends nothing. */
-
 import { type Evaluation, sendable } from '../../api/why.ts';
 import {
   dockerTranslation,

@@ -1,5 +1,4 @@
 /** Counts this host's containers in the cluster's networks by the ports of Docker's bridges. Needs no engine or agent. */
-
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { BRIDGE_PREFIX } from '../../cluster/state/networks/named-network.ts';

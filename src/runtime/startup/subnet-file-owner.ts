@@ -9,6 +9,7 @@ import type { Problem } from '../../api/status.ts';
 import { type Cidr, cidrContains, cidrCovers } from '../../lib/net/cidr.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { runningFlanneld, runningK3s } from '../../linux/flanneld.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
 import { LEASE_BRIDGES } from '../names.ts';
 import { parseEnvFile, parseSubnetFile, readSubnetFile } from './subnet-file.ts';
 
@@ -26,7 +27,11 @@ export interface SubnetFileClaim {
 }
 
 /** Whether the file at `path` belongs to another program, and so must not be used, replaced or removed. */
-export async function isForeignSubnetFile(path: string, claim: SubnetFileClaim): Promise<boolean> {
+export async function isForeignSubnetFile(
+  path: string,
+  claim: SubnetFileClaim,
+  files: HostFiles = new HostFiles(),
+): Promise<boolean> {
   const found = await stat(path).catch(() => null);
   // The caller reports a path that is not a regular file when it uses the path.
   if (found === null || !found.isFile() || found.size === 0) return false;
@@ -34,12 +39,14 @@ export async function isForeignSubnetFile(path: string, claim: SubnetFileClaim):
   if (text === undefined || claim.texts.includes(text)) return false;
   const names = [...parseEnvFile(text).keys()];
   if (names.length === 0 || !names.every((name) => name.startsWith('FLANNEL_'))) return true;
-  if ((await runningFlanneld()) !== null) return true;
+  if ((await runningFlanneld(files)) !== null) return true;
   const ours = [...claim.texts.flatMap((own) => networksIn(own ?? '')), ...(claim.networks ?? [])];
   // flannel's network may be wider than the part of it that was taken over.
   if (networksIn(text).some((theirs) => ours.some((own) => own !== undefined && cidrCovers(theirs, own))))
     return false;
-  return claim.addresses === undefined || isInUse(text, claim.addresses) || (await runningK3s()) !== null;
+  return (
+    claim.addresses === undefined || isInUse(text, claim.addresses) || (await runningK3s(files)) !== null
+  );
 }
 
 /** The problem of a host whose subnet.env is another program's. `ownPath` is a path that no other program uses. */

@@ -1,5 +1,4 @@
 /** Finds the bridge port of each local container on a network with a policy. */
-
 import { BRIDGE_PREFIX, bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import type { System } from '../../linux/system.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';

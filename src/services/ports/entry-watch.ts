@@ -1,5 +1,4 @@
 /** Polls what an entry gets no events for: the ports on which its programs listen, and whether the tunnel to each target works. */
-
 import { isDeepStrictEqual } from 'node:util';
 import type { ForwardedPort } from '../../cluster/state/ports/forwarded-ports.ts';
 import { type PortRange, rangesOverlap, rangeText } from '../../config/ports.ts';

@@ -2,7 +2,6 @@
  * Keeps an entry's table and the conntrack entries of forwarded ports up to date. Both stay in the kernel when the agent stops.
  * The tunnel between entries and targets depends on no container, and is part of the data plane.
  */
-
 import { isDeepStrictEqual } from 'node:util';
 import type { PortStatus } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';

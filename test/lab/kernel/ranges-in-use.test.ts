@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { rangesInUseHere } from '../../../src/agent/operations/networks/network-ranges.ts';
 import type { RunningAgent } from '../../../src/agent/operations/operation.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { LINUX } from '../../../src/linux/system.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 import { kernelOf, loneHost } from './hosts.ts';
@@ -20,7 +21,11 @@ describe('the ranges that a new named network must avoid', () => {
 
   test("include the routes in a VPN's own table, but not its default route or its exceptions", async () => {
     await using kernel = kernelOf(host);
-    const agent = { kernel, networks: { readExisting: async () => [] } } as unknown as RunningAgent;
+    const agent = {
+      system: LINUX,
+      kernel,
+      networks: { readExisting: async () => [] },
+    } as unknown as RunningAgent;
     expect(await rangesInUseHere(agent, toCidr('198.18.0.0/15'))).toEqual([
       { range: '198.18.1.0/24', by: 'the route to 198.18.1.0/24 on eth0' },
       { range: '198.19.2.0/24', by: 'the route to 198.19.2.0/24 on eth0' },

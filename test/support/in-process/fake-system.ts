@@ -153,6 +153,8 @@ export class FakeSystem implements System, Machine {
   });
 
   listeningPorts: System['listeningPorts'] = () => this.listening;
+  isUdpPortInUse: System['isUdpPortInUse'] = async (port) =>
+    this.listening.some(({ protocol, first, last }) => protocol === 'udp' && first <= port && port <= last);
   openConnections: System['openConnections'] = async (own, isWanted = () => true) =>
     this.connections.filter((connection) => own.has(connection.local) && isWanted(connection));
   boundSockets: System['boundSockets'] = ({ id }, protocol) => {

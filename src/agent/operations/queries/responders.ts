@@ -20,7 +20,7 @@ export function queryResponder(agent: RunningAgent, directories: Directories): R
   const responders: Responders = {
     'host-view': packetViewer(agent),
     status: (query) => answerStatus(agent, query),
-    'wireguard-check': ({ port }) => checkWireguard(agent.kernel, port),
+    'wireguard-check': ({ port }) => checkWireguard(agent.system, agent.kernel, port),
     'ranges-in-use': async ({ within }) => ({ ranges: await rangesInUseHere(agent, within) }),
     'network-state': (query) => localNetworkState(agent, query),
     'catalog-applied': async (query) => {

@@ -1,5 +1,4 @@
 /** `why --from` for a known container: the network that its packets take, and their test outside the cluster's. */
-
 import type { WhyAnswer } from '../../../api/answers.ts';
 import { CAUSES, DOUBTS } from '../../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';

@@ -3,7 +3,6 @@
  * settings and files. Anything that containers still rely on or that protects them stays, and the user is told how to
  * remove it.
  */
-
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { hostname } from 'node:os';
@@ -170,9 +169,10 @@ async function isOwnSubnetFile(system: System, path: string, copyPath: string): 
   // The first release kept no copy.
   await using kernel = copy === undefined ? system.openKernel() : null;
   const addresses = (await kernel?.read())?.addresses;
+  const files = new HostFiles(system.root);
   return (
-    (await runningFlanneld(new HostFiles(system.root))) === null &&
-    !(await isForeignSubnetFile(path, { texts: [copy], addresses }))
+    (await runningFlanneld(files)) === null &&
+    !(await isForeignSubnetFile(path, { texts: [copy], addresses }, files))
   );
 }
 

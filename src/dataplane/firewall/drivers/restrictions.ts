@@ -1,5 +1,4 @@
 /** Applies the tables of restriction-tables.ts, and makes neighbours send to each other through their host. */
-
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';

@@ -3,7 +3,6 @@
  * the source address no longer shows it. It attaches sender-program.ts to the root cgroup and reads its records.
  * The descriptor store keeps it recording between two agents. The next agent inherits the maps and replaces the program.
  */
-
 import { closeSync, existsSync, openSync, readFileSync, statfsSync } from 'node:fs';
 import { availableParallelism, release } from 'node:os';
 import { join } from 'node:path';

@@ -1,5 +1,4 @@
 /** Sends queries to a resolver on behalf of a client, for the few names that are the cluster's and may also be the resolver's. */
-
 import { constants } from 'node:os';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';

@@ -142,6 +142,7 @@ function resources(): HostResources {
   const { address, port, dataDir } = host;
   const at = { iface: 'lo', index: 1, address, address6: null, mtu: 65_536 };
   const parts = {
+    system: { listenAddress: async () => address },
     start: { dataDir, log },
     options: { port },
     watcher: { selection: { host: at, publicIp: address, publicIpv6: null } },

@@ -1,9 +1,11 @@
 /** The checks before a change of encryption. The simulated kernel has no WireGuard, so no change is committed. */
+
 import { expect, test, vi } from 'vitest';
 import { checkEncryptionChange, rekey } from '../../../../../src/agent/operations/cluster/encryption.ts';
 import { localState } from '../../../../../src/agent/operations/operation.ts';
 import type { Replica } from '../../../../../src/cluster/replica.ts';
 import type { NetworkConfig } from '../../../../../src/config/network-config.ts';
+import { singlePort } from '../../../../../src/config/ports.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { operationOn, outdated, respondWith, unreachable } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
@@ -29,11 +31,10 @@ function check(from: NetworkConfig, to: NetworkConfig, yes = false): Promise<voi
 }
 
 test('encryption on a port in use exits 7 and names the hosts, even with --yes', async () => {
-  expect(
-    await vps.error(`config set Encryption=wireguard WireGuard.ListenPort=${vps.port} --yes`),
-  ).toMatchObject({
+  for (const { system } of [vps, nas]) system.listening = [singlePort('udp', 51_830)];
+  expect(await vps.error(`config set Encryption=wireguard WireGuard.ListenPort=51830 --yes`)).toMatchObject({
     exitCode: 7,
-    text: expect.stringContaining(`UDP port ${vps.port}, which WireGuard needs, is in use on nas, vps.`),
+    text: expect.stringContaining(`UDP port 51830, which WireGuard needs, is in use on nas, vps.`),
   });
   expect(await vps.json('config get')).not.toHaveProperty('Encryption');
 });

@@ -12,7 +12,7 @@ import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { node } from '../../../cluster/state/samples.ts';
 import { healthy } from '../../../diagnose/doctor/samples.ts';
-import { addressOn, WAIT_MS, whyShows } from '../reports/helpers.ts';
+import { addressOn, whyShows } from '../reports/helpers.ts';
 import {
   applyRateLimits,
   errorResponse,
@@ -50,8 +50,7 @@ describe('the status of a host', () => {
       reason: null,
       status: { node: { name }, peers: [peer, peer] },
     }));
-    for (const host of [a, b])
-      await becomes('status --all', () => host.json('status --all'), { hosts }, WAIT_MS);
+    for (const host of [a, b]) await becomes('status --all', () => host.json('status --all'), { hosts });
   });
 
   test('keeps the tunnel to a relayed peer, which names the relay', async () => {
@@ -250,7 +249,7 @@ test('a voter learns whether a host could use WireGuard', async () => {
     method: 'wireguard-check',
     port: 51_820,
   });
-  expect(response).toMatchObject({ obstacle: expect.any(String) });
+  expect(response).toMatchObject({ obstacle: 'no-module' });
 });
 
 test('a voter queries all hosts at once, and a learner as many as a voter forwards', async () => {

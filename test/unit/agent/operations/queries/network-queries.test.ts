@@ -8,7 +8,6 @@ import { becomes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { WAIT_MS } from '../reports/helpers.ts';
 import { plantResponse, present, useSpiedCluster } from '../spied-cluster.ts';
 
 const FAILURE = problem('policy-not-applied', { reason: 'no nft' });
@@ -23,12 +22,7 @@ useSpiedCluster(['a', 'b'], async (hosts) => {
 });
 
 function inspects(host: TestHost, network: string, hosts: Expected<readonly NetworkHost[]>) {
-  return becomes(
-    `${network} on ${host.name}`,
-    () => host.ask('networkInspect', { network }),
-    { hosts },
-    WAIT_MS,
-  );
+  return becomes(`${network} on ${host.name}`, () => host.ask('networkInspect', { network }), { hosts });
 }
 
 const idOf = (name: string) => present(replicaOf(a).state?.networks.find((each) => each.name === name)).id;
@@ -52,7 +46,7 @@ test('status lists the networks by name, with the slice of this host', async () 
       egress: 'internet',
     },
   ];
-  await becomes('the networks', () => b.status(), { networks }, WAIT_MS);
+  await becomes('the networks', () => b.status(), { networks });
 });
 
 test('a new network avoids the ranges that another host uses', async () => {
@@ -144,9 +138,9 @@ describe('after a change, a network is', () => {
     const applied = present(replicaOf(a).state).index + entriesAhead;
     return a.agent.respond({ method: 'network-state', id: idOf(name), applied });
   }
-  const becomesReady = (name: string) => becomes(name, () => stateOf(name), { state: 'ready' }, WAIT_MS);
+  const becomesReady = (name: string) => becomes(name, () => stateOf(name), { state: 'ready' });
   const failed = { state: 'failed', reason: FAILURE.text, rulesRefused: true, containers: null };
-  const becomesFailed = (name: string) => becomes(name, () => stateOf(name), failed, WAIT_MS);
+  const becomesFailed = (name: string) => becomes(name, () => stateOf(name), failed);
 
   test('pending until the host has applied the log and written its rules', async () => {
     const flushes = [vi.spyOn(a.agent.dataPlane, 'flush'), vi.spyOn(a.agent.egress, 'flush')];

@@ -7,7 +7,6 @@ import { dataFiles } from '../../../../../src/agent/membership/data-directory.ts
 import { WindowChecks } from '../../../../../src/dataplane/fast-path/window-checks.ts';
 import { ISOLATION_TABLE } from '../../../../../src/dataplane/firewall/rules/bridge-filter.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
-import { HostFiles } from '../../../../../src/linux/foreign-files.ts';
 import type { ConntrackEntry } from '../../../../../src/linux/netlink/conntrack.ts';
 import { isOurRoute } from '../../../../../src/linux/ownership.ts';
 import { DockerUnit } from '../../../../../src/runtime/startup/docker-unit.ts';
@@ -156,8 +155,6 @@ describe("Docker's configuration on a host that is no member any more", () => {
   });
 
   test('without a copy, subnet.env is removed unless a foreign interface is in its subnet', async () => {
-    // The search for k3s would see the real machine's processes.
-    using _ = vi.spyOn(HostFiles.prototype, 'names').mockResolvedValue([]);
     rmSync(copy, { force: true });
     writeFileSync(vps.subnetFile, own);
     vps.system.kernel.addInterface('cni0', 'bridge', toIp('10.5.1.1'), 24);
