@@ -79,7 +79,7 @@ export class TestCluster implements AsyncDisposable {
     const { token } = await first.ask('tokenCreate', { role, ttlMs: 60_000, uses: 1 });
     const host = this.addHost(name);
     await host.docker.listen();
-    await host.join(token, first);
+    await host.join(token, first, { role });
     host.connectDocker();
     return host;
   }

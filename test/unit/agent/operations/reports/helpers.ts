@@ -7,17 +7,9 @@ import { becomes } from '../../../../lab/eventually.ts';
 import type { Expected } from '../../../../lab/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 
-/** Less than a test's time, so that a failure shows the difference. */
-export const WAIT_MS = 10_000;
-
 /** Waits until the document of `why WORDS --json` matches, and returns it. */
 export function whyShows(host: TestHost, words: string, expected: Expected<WhyAnswer>): Promise<WhyAnswer> {
-  return becomes<WhyAnswer>(
-    `why ${words} on ${host.name}`,
-    () => host.json(`why ${words}`),
-    expected,
-    WAIT_MS,
-  );
+  return becomes<WhyAnswer>(`why ${words} on ${host.name}`, () => host.json(`why ${words}`), expected);
 }
 
 /** The address at an offset in the host's subnet. */

@@ -10,7 +10,6 @@ import { replicaOf } from '../../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { configOf, node } from '../../../cluster/state/samples.ts';
 import { leaseOf, present, useSpiedCluster } from '../spied-cluster.ts';
-import { WAIT_MS } from './helpers.ts';
 
 let a: TestHost;
 let b: TestHost;
@@ -25,8 +24,7 @@ async function samples(): Promise<Record<string, number | undefined>> {
   return Object.fromEntries([...lines].map(([, series, value]) => [series, Number(value)]));
 }
 
-const shows = (expected: Record<string, number | undefined>) =>
-  becomes('the metrics', samples, expected, WAIT_MS);
+const shows = (expected: Record<string, number | undefined>) => becomes('the metrics', samples, expected);
 const lagOfB = (): string => `raft_peer_lag_entries{node="${b.agent.nodeId}",peer="b"}`;
 
 test('count the members, leases, free subnets and conntrack entries', async () => {
@@ -43,7 +41,7 @@ test('count the members, leases, free subnets and conntrack entries', async () =
     conntrack_entries_limit: 262_144,
   });
   const isLastIndex = async () => (await samples())['raft_last_index'] === replicaOf(a).raft.last.index;
-  await becomes('the last index is shown', isLastIndex, true, WAIT_MS);
+  await becomes('the last index is shown', isLastIndex, true);
 });
 
 test('count a reserved subnet once, in its own family, and leases by state', async () => {
@@ -111,7 +109,7 @@ test('describe the process in base units', async () => {
   vi.spyOn(performance, 'eventLoopUtilization').mockReturnValue({ active: 3_000, idle: 1, utilization: 1 });
   const isOwnCount = async () =>
     (await samples())['process_open_fds'] === readdirSync('/proc/self/fd').length - 1;
-  await becomes('the count of descriptors is right', isOwnCount, true, WAIT_MS);
+  await becomes('the count of descriptors is right', isOwnCount, true);
   const values = await shows({
     process_cpu_seconds_total: 2,
     process_resident_memory_bytes: 50,

@@ -24,7 +24,7 @@ import {
   useSpiedCluster,
   withAttributes,
 } from '../spied-cluster.ts';
-import { dropOn, WAIT_MS } from './helpers.ts';
+import { dropOn } from './helpers.ts';
 
 const signal = new AbortController().signal;
 const PUBLIC_IP = toIp('203.0.113.7');
@@ -54,7 +54,7 @@ function finds(host: TestHost, dead: DeadSubnet, expected: Expected<PeerFault>):
     await outages.examine(dead, signal);
     return outages.diagnose(dead);
   };
-  return becomes('the fault', diagnose, expected, WAIT_MS);
+  return becomes('the fault', diagnose, expected);
 }
 
 describe('the examination', () => {
@@ -215,6 +215,6 @@ describe('evidence', () => {
     const [outages, dead] = [new Outages(a.agent), deadSubnet(b)];
     await outages.examine(dead, AbortSignal.abort());
     expect(outages.diagnose(dead).kind).toBe('unexamined');
-    await becomes('the fault', () => outages.diagnose(dead).kind, 'no-ping-reply', WAIT_MS);
+    await becomes('the fault', () => outages.diagnose(dead).kind, 'no-ping-reply');
   });
 });

@@ -4,7 +4,7 @@ import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { leaseOf, plantRelay, plantSnapshot, present, useSpiedCluster } from '../spied-cluster.ts';
-import { addressOn, WAIT_MS } from './helpers.ts';
+import { addressOn } from './helpers.ts';
 
 let a: TestHost;
 let b: TestHost;
@@ -71,12 +71,7 @@ describe('ping', () => {
       fix: expect.stringContaining('--host-access=a'),
     });
     await a.text('network update shop --host-access=a');
-    await becomes(
-      'the ping',
-      () => ping('stock'),
-      { source: addressOn(a, 0), ip: at.stock, path: 'direct' },
-      WAIT_MS,
-    );
+    await becomes('the ping', () => ping('stock'), { source: addressOn(a, 0), ip: at.stock, path: 'direct' });
   });
 
   test('goes to a replica of a service, and fails without one', async () => {
@@ -131,7 +126,7 @@ describe('ping', () => {
 });
 
 describe('names', () => {
-  const shows = (words: string, expected: unknown) => becomes(words, () => a.json(words), expected, WAIT_MS);
+  const shows = (words: string, expected: unknown) => becomes(words, () => a.json(words), expected);
 
   test('lists containers with their host, project and network', async () => {
     const entry = { kind: 'container', healthy: true, confirmed: true, service: undefined };

@@ -24,7 +24,6 @@ import {
   useSpiedCluster,
   withAttributes,
 } from '../spied-cluster.ts';
-import { WAIT_MS } from './helpers.ts';
 
 const IPV6_SUBNET = toCidr('fd05:0:0:2::/64');
 const NO_INTERFACE = userError('no-interface', 1, 'Interface eth0 is gone.', 'Bring it back.');
@@ -37,7 +36,7 @@ useSpiedCluster(['a', 'b'], (hosts) => {
 });
 
 function shows(expected: Expected<Status>, host = a): Promise<Status> {
-  return becomes(`the status of ${host.name}`, () => host.status(), expected, WAIT_MS);
+  return becomes(`the status of ${host.name}`, () => host.status(), expected);
 }
 
 const ago = (seconds: number): Date => new Date(Date.now() - seconds * 1_000);
@@ -92,20 +91,16 @@ describe('status', () => {
       ],
     });
     expect(Date.parse(lease?.expiresAt ?? '')).toBeGreaterThan(Date.now());
-    await passes(
-      'b has applied the log',
-      async () => {
-        const { term, commit } = replicaOf(a).raft;
-        expect((await b.status()).raft).toMatchObject({
-          role: 'learner',
-          leader,
-          term,
-          commitIndex: commit,
-          appliedIndex: commit,
-        });
-      },
-      WAIT_MS,
-    );
+    await passes('b has applied the log', async () => {
+      const { term, commit } = replicaOf(a).raft;
+      expect((await b.status()).raft).toMatchObject({
+        role: 'learner',
+        leader,
+        term,
+        commitIndex: commit,
+        appliedIndex: commit,
+      });
+    });
     expect(await a.text('status')).toMatch(/^traffic +not encrypted$[\s\S]*takes three hosts/m);
   });
 
