@@ -1,3 +1,4 @@
+/** Reaches into the agents of a test cluster, for states that are slow or impossible to bring about from outside. */
 import type { Operation, RunningAgent } from '../../../src/agent/operations/operation.ts';
 import type { HostQuery } from '../../../src/cluster/queries/registry.ts';
 import type { Replica } from '../../../src/cluster/replica.ts';

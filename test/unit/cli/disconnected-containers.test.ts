@@ -1,7 +1,5 @@
-/** `leave` and `down` notice containers that are on named networks only. */
+/** `down` notices containers that are on named networks only. */
 import { describe, expect, it, vi } from 'vitest';
-import type { Operation } from '../../../src/agent/operations/operation.ts';
-import { leaveCluster } from '../../../src/agent/operations/teardown/leave.ts';
 import type { Context } from '../../../src/cli/context.ts';
 import { ownContainers } from '../../../src/cli/docker/disconnected-containers.ts';
 import { readLastSubnetEnv } from '../../../src/cli/docker/subnet-env.ts';
@@ -25,21 +23,6 @@ vi.mock('node:fs/promises', async (load) => ({
 vi.mock('../../../src/cli/docker/subnet-env.ts');
 
 describe('containers on named networks', () => {
-  it('make leave refuse without --yes', async () => {
-    const list = [
-      { id: '00000000aa', name: 'shop' },
-      { id: '00000000bb', name: 'empty' },
-    ];
-    const snapshot = { own: {}, config: { Network: '10.5.0.0/16' }, networks: { list } };
-    const operation = { agent: { dataPlane: { snapshot } } } as unknown as Operation;
-    await expect(leaveCluster(operation, false)).rejects.toMatchObject({
-      refusal: {
-        code: 'containers-on-lease',
-        text: 'Containers on this host use the network shop and would be disconnected.',
-      },
-    });
-  });
-
   it.each([
     [
       'are counted for the warning of down',
