@@ -86,6 +86,11 @@ describe('why HOST:PORT', () => {
     expect(await nas.text('why vps:2222')).toMatch(/^works: VPS\.example forwards 2222:22\/tcp to nas/);
   });
 
+  test('makes no connection while the entry has no address', async () => {
+    using _ = vi.spyOn(vps.agent.dataPlane, 'host', 'get').mockReturnValue(null);
+    expect(await examine('vps', 2222)).toMatchObject({ connection: null });
+  });
+
   test('explains a port within an unserved UDP range, and makes no connection', async () => {
     expect(await examine('vps', 52, 'udp')).toMatchObject({
       status: { port: '50-53/udp' },

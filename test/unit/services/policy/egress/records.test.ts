@@ -250,6 +250,10 @@ describe('records', () => {
     expect([0, 1].map((ms) => log.report([], NOW + DENIAL_MS + ms).isComplete)).toEqual([false, true]);
   });
 
+  test('are none, and complete, on a host that has no limited network', () => {
+    expect(new EgressLog(NO_EGRESS_HISTORY).report([], NOW)).toEqual({ denials: [], isComplete: true });
+  });
+
   test('last for a week', () => {
     const log = logWith(sendersOf('blog'), attempt('10.6.1.2', 1));
     expect([0, 1].map((ms) => missing(log, NOW + DENIAL_MS + ms).length)).toEqual([1, 0]);
