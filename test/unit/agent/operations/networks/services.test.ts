@@ -2,8 +2,9 @@
 
 import { expect, test } from 'vitest';
 import { removeService } from '../../../../../src/agent/operations/networks/services.ts';
+import { localState } from '../../../../../src/agent/operations/operation.ts';
 import { becomes } from '../../../../lab/eventually.ts';
-import { operationOn } from '../../../../support/in-process/agents.ts';
+import { operationOn, replicaOf } from '../../../../support/in-process/agents.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../../support/steps.ts';
@@ -28,12 +29,14 @@ function runReplica(name: string, service: string, network: string): Promise<unk
   return vps.runContainer(name, { networks: [network], labels: { 'io.tsflannel.service': service } });
 }
 
-/** Waits until neither the catalog nor `ps` has a container. */
+/** Waits until neither the catalog, nor `ps`, nor the log has a container. */
 async function removeContainer(name: string): Promise<void> {
   vps.docker.removeContainer(name);
   const without = expect.not.arrayContaining([expect.objectContaining({ name })]);
   await becomes('the replicas', async () => (await services()).flatMap(({ replicas }) => replicas), without);
   await becomes('ps', () => vps.ask('applications', { withConnections: false }), { containers: without });
+  const logged = () => [...localState(replicaOf(vps)).names.values()].flat().flatMap(({ names }) => names);
+  await becomes('the names in the log', logged, expect.not.arrayContaining([name]));
 }
 
 test('services are listed by network and name, and each network shows its own', async () => {
