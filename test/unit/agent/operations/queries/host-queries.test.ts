@@ -169,6 +169,7 @@ describe('why --host and doctor --host', () => {
       ...error,
       fix: expect.stringContaining('"tsflannel why" on a'),
     });
+    vi.spyOn(process, 'getuid').mockReturnValue(0);
     expect(await b.error(check)).toMatchObject({
       ...error,
       fix: expect.stringContaining('"tsflannel doctor" on a'),
@@ -215,7 +216,8 @@ test('concurrent queries for the checks of doctor share one run, of which three 
   const read = vi.spyOn(doctor, 'readHostRecord').mockResolvedValue(healthy);
   const respond = queryResponder(c.agent, c);
   const run = () => respond({ method: 'checks' });
-  vi.spyOn(performance, 'now').mockReturnValue(performance.now());
+  // With a fraction, rounding could cost the last request of the burst.
+  vi.spyOn(performance, 'now').mockReturnValue(Math.round(performance.now()));
   for (const runs of [1, 2, 3]) {
     const [first, second] = await Promise.all([run(), run()]);
     expect(first).toEqual({ checks: examine(healthy) });
