@@ -25,21 +25,15 @@ const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
  */
 const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
 const CORES = availableParallelism();
-/** Tests allocate much and keep little, so a large young generation saves a tenth of their CPU time. */
-const FEWER_COLLECTIONS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
 const FIRST: Options = {
   maxWorkers: CORES + 1,
   sequence: { groupOrder: 0 },
   // With inlining V8 spends more time on optimising these short tests than it saves.
-  execArgv: [...FEWER_COLLECTIONS, '--no-turbo-inlining'],
+  execArgv: ['--no-turbo-inlining'],
 };
 /** All other tests run together. Most wait for agents or engines much of the time, which leaves room for those that compute. */
-const THEN: Options = {
-  maxWorkers: Math.ceil(2.5 * CORES),
-  sequence: { groupOrder: 1 },
-  execArgv: FEWER_COLLECTIONS,
-};
+const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrder: 1 } };
 
 /** Tests of modules with real processes, sockets or timers. They take seconds each, so `npm run unit` leaves them out. */
 const INTEGRATION = [
