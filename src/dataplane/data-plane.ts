@@ -1,8 +1,8 @@
 /**
  * Keeps the kernel, the firewall and subnet.env of this host in line with the leases. After any change (of the leases,
  * the interface, a path or the engine), `render` computes the desired state again: the kernel gets it at once, the
- * firewall and subnet.env after that. Leases come as whole snapshots, from the log or from the cache on disk. The data
- * plane asks the cluster nothing, works without a quorum, and removes nothing that containers use.
+ * firewall and subnet.env after that (firewall-pass.ts). Leases come as whole snapshots, from the log or from the cache on
+ * disk. The data plane asks the cluster nothing, works without a quorum, and removes nothing that containers use.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -13,18 +13,13 @@ import type { Problem } from '../api/status.ts';
 import {
   type Lease,
   type LeaseSnapshot,
-  leaseSide,
   subnetsOf,
   type WireguardData,
 } from '../cluster/state/leases/lease.ts';
 import type { NodeId } from '../cluster/state/members/node-id.ts';
-import type { AgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';
 import { CpuBudget } from '../lib/cpu-budget.ts';
 import { systemReason, TsflannelError } from '../lib/errors.ts';
-import type { Log } from '../lib/log.ts';
-import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
-import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
 import { Worker } from '../lib/worker.ts';
 import {
   type DesiredState,
@@ -32,45 +27,25 @@ import {
   TRANSIT_DEVICE,
   type VxlanDevice,
 } from '../linux/desired-state.ts';
-import type { NftTables } from '../linux/firewall/nft-tables.ts';
-import { type Kernel, KernelError } from '../linux/kernel.ts';
+import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
-import type { FastPath } from './fast-path/fast-path.ts';
-import { Failures } from './firewall/drivers/failures.ts';
-import type { Firewall } from './firewall/firewall.ts';
-import { type MacStore, PeerMacs } from './firewall/peer-macs.ts';
 import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
-import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
+import type { FirewallEngine } from './firewall/rules/config.ts';
+import { type FirewallCounters, FirewallPass, type FirewallPassOptions } from './firewall-pass.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
 import { FlannelTakeover } from './kernel/flannel-takeover.ts';
 import { Reconciler } from './kernel/reconciler.ts';
 import { type ListedRoute, routeList } from './kernel/route-list.ts';
-import { containerMtu } from './mtu.ts';
-import { HostNetworks } from './networks/host-networks.ts';
+import type { HostNetworks } from './networks/host-networks.ts';
 import type { AgentProbeSockets } from './paths/agent-probes.ts';
-import { nextHop } from './paths/next-hop.ts';
 import { PeerPaths } from './paths/peer-paths.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
-import { type HostState, render, renderClamps, withKnownAddresses } from './render.ts';
-import { SubnetFileWriter } from './subnet-file-writer.ts';
-import { TransitFilter } from './transit/transit-filter.ts';
+import { type HostState, render, withKnownAddresses } from './render.ts';
 
-export interface DataPlaneOptions {
-  readonly nodeId: NodeId;
+export interface DataPlaneOptions extends FirewallPassOptions {
   /** Returns the private key for the WireGuard key in this host's lease; null if this host did not make that key. */
   readonly keys: { privateKey(announced: WireguardData): string | null };
-  readonly kernel: Kernel;
-  readonly firewall: Firewall;
-  /** Left out where the kernel is simulated. */
-  readonly fastPath?: FastPath;
-  readonly macStore: MacStore;
-  /** The owner of the firewall's nftables tables. Left out where the kernel is simulated. */
-  readonly tables?: Pick<NftTables, 'claim' | 'list'>;
-  readonly agent: AgentOptions;
-  /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
-  readonly subnetFileCopy: string;
-  readonly log: Log;
   /** Called after each firewall pass and each reconciler pass, and when a path changes. */
   readonly onChange: () => void;
   /** Opens sockets for probes. By default these are raw sockets in the network namespace of this process. */
@@ -79,17 +54,8 @@ export interface DataPlaneOptions {
   readonly agentProbeSockets?: AgentProbeSockets;
 }
 
-/** Counts the passes over the firewall, their time, and the passes that restored rules which another program had removed. */
-export interface FirewallCounters {
-  passes: number;
-  seconds: number;
-  repairs: number;
-}
-
 /** The delay between an address event and the firewall pass, because Docker gives a bridge several addresses in a row. */
 const ADDRESS_SETTLE_MS = 100;
-/** The shortest pause before refused firewall rules are tried again. */
-const RETRY_MS_MIN = 1_000;
 /**
  * The CPU limit for following the leases. A single new lease is followed at once. While hundreds of hosts join, their leases
  * are taken together, because a pass costs as much for one as for many.
@@ -102,11 +68,9 @@ export class DataPlane implements AsyncDisposable {
   readonly endpoints: PeerEndpoints;
   /** The state of each named network on this host. */
   readonly networks: Pick<HostNetworks, 'list' | 'routed' | 'onChange'>;
-  readonly firewallCounters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
+  readonly firewallCounters: FirewallCounters;
   readonly #options: DataPlaneOptions;
-  readonly #macs: PeerMacs;
-  readonly #networks: HostNetworks;
-  readonly #transit: TransitFilter | undefined;
+  readonly #pass: FirewallPass;
   readonly #cpu = new CpuBudget(CPU_LIMIT);
   readonly #unsubscribes: readonly (() => void)[];
   /**
@@ -114,47 +78,32 @@ export class DataPlane implements AsyncDisposable {
    * tools, which take longer than the kernel.
    */
   readonly #routeWorker: Worker;
-  /** Updates the firewall and subnet.env. */
   readonly #firewallWorker: Worker;
   #snapshot: LeaseSnapshot<NetworkConfig> | null = null;
   #host: HostInterface | null = null;
   #engine: FirewallEngine | null = null;
-  #bridges: ReadonlyMap<Cidr, string> = new Map();
   /** The leases and the interface of the last finished route lookup, with its result; null before the first. */
   #lookedUp: Pick<HostState, 'leases' | 'own' | 'keyPair' | 'host' | 'onLink' | 'localAddresses'> | null =
     null;
   /** The state that the reconciler was given last. */
   #desired: DesiredState = NOTHING_DESIRED;
   #flannel: FlannelNetwork = NO_FLANNEL;
-  /**
-   * The configuration that the firewall was given last; null if it holds no tsflannel rules. Undefined before the first pass:
-   * an earlier process may have left some.
-   */
-  #firewallConfig: FirewallConfig | null | undefined;
-  readonly #subnetFile: SubnetFileWriter;
-  readonly #failureLog: ProblemLog;
-  /** The address families whose main table is missing. */
-  #unfiltered: readonly Family[] = [];
-  /** Why the fast path's rules could not be removed in the last pass. */
-  #fastPathFailures: readonly Problem[] = [];
-  #isFirewallSet = false;
   #isSynced = false;
 
   constructor(options: DataPlaneOptions) {
     this.#options = options;
     const { kernel, nodeId, agent, firewall, onChange, log, openProbeSocket: open } = options;
     const problemLog = new ProblemLog(log);
-    this.#failureLog = new ProblemLog(log);
-    this.#subnetFile = new SubnetFileWriter({
-      path: agent.subnetFile,
-      copyPath: options.subnetFileCopy,
-      kernel,
-      log,
+    const pass = new FirewallPass(options, {
+      state: () => this.#renderInput,
+      updateRoutes: () => this.#updateRoutes(),
+      settleRoutes: () => this.reconciler.settle(),
+      hasAgentProbes: () => this.paths.agentProbes?.isListening === true,
+      wake: (delayMs) => this.#firewallWorker.wake(delayMs),
     });
-    this.#macs = new PeerMacs(kernel, options.macStore);
-    this.#networks = new HostNetworks(kernel, nodeId, options.tables);
-    this.networks = this.#networks;
-    this.#transit = options.tables && new TransitFilter(options.tables, () => this.#firewallWorker.wake());
+    this.#pass = pass;
+    this.networks = pass.networks;
+    this.firewallCounters = pass.counters;
     this.reconciler = new Reconciler({
       kernel,
       nodeId,
@@ -196,7 +145,7 @@ export class DataPlane implements AsyncDisposable {
     this.#routeWorker = new Worker({ run: () => this.#findPaths(), onError });
     this.#firewallWorker = new Worker({
       run: async () => {
-        await this.#cpu.charge(() => this.#updateFirewall());
+        await this.#cpu.charge(() => pass.run());
         // Call `onChange` even without a lease, because an agent whose subnet went to another host counts as ready.
         onChange();
       },
@@ -208,11 +157,11 @@ export class DataPlane implements AsyncDisposable {
       kernel.onEvent((event) => {
         // The bridge of this host's containers may have come or gone.
         if (event.kind === 'address') this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
-        if (this.#networks.noteEvent(event)) this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
+        if (pass.networks.noteEvent(event)) this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
         // A new bridge of a named network needs proxy ARP before its first container sends.
         if (event.kind === 'address' && isNetworkBridge(event.iface ?? '')) this.#firewallWorker.wake();
         if (event.kind !== 'mac' || event.iface !== this.#host?.iface) return;
-        const ms = this.#macs.learnInMs(event);
+        const ms = pass.macs.learnInMs(event);
         if (ms !== null) this.#firewallWorker.wake(ms);
       }),
     ];
@@ -220,12 +169,12 @@ export class DataPlane implements AsyncDisposable {
 
   /** True once Docker may start: subnet.env is written, the routes were synchronised once, and containers are protected or closed. */
   get ready(): boolean {
-    return this.#isFirewallSet && this.#isSynced;
+    return this.#pass.hasFinished && this.#isSynced;
   }
 
   /** Whether this process has written subnet.env, from which Docker starts. */
   get subnetFileWritten(): boolean {
-    return this.#subnetFile.isPublished;
+    return this.#pass.subnetFile.isPublished;
   }
 
   get snapshot(): LeaseSnapshot<NetworkConfig> | null {
@@ -247,22 +196,12 @@ export class DataPlane implements AsyncDisposable {
   get problems(): readonly Problem[] {
     const [error] = [this.#routeWorker.error, this.#firewallWorker.error].filter((each) => each !== null);
     const own = error === undefined ? [] : [problemOf(error)];
-    return [
-      ...own,
-      ...this.#options.firewall.problems,
-      ...this.#fastPathFailures,
-      ...(this.#options.fastPath?.problems ?? []),
-      ...this.reconciler.problems,
-      ...this.#networks.problems,
-      ...(this.#transit?.problems ?? []),
-      ...this.endpoints.problems,
-      ...this.#subnetFile.problems,
-    ];
+    return [...own, ...this.#pass.problems, ...this.reconciler.problems, ...this.endpoints.problems];
   }
 
   /** The features whose firewall rules or sysctls were refused. They are among `problems` too. */
   get failures(): readonly Problem[] {
-    return [...this.#options.firewall.protection.failures, ...this.#fastPathFailures];
+    return this.#pass.failures;
   }
 
   /** Why the rules that isolate or restrict named networks are not up to date; null if they are. */
@@ -322,7 +261,7 @@ export class DataPlane implements AsyncDisposable {
 
   /** Compares everything with the kernel and the firewall once, and writes subnet.env again. */
   async resync(): Promise<void> {
-    this.#subnetFile.reset();
+    this.#pass.subnetFile.reset();
     await this.flush();
     await this.reconciler.sync();
   }
@@ -362,19 +301,10 @@ export class DataPlane implements AsyncDisposable {
       host,
       own: leases.own,
       engine: this.#engine,
-      bridges: this.#bridges,
       paths: this.paths.current,
       onLink: this.paths.onLink,
-      macs: this.#macs.known,
       counted: this.paths.counted,
-      named: {
-        placed: this.#networks.placed,
-        routed: this.#networks.routed,
-        macs: this.#macs.confirmed,
-        linksWithoutMac: this.#networks.linksWithoutMac,
-      },
-      unfiltered: this.#unfiltered,
-      isTransitUnfiltered: !this.#transit?.isInPlace,
+      ...this.#pass.findings,
       options: this.#options.agent,
     };
   }
@@ -396,8 +326,7 @@ export class DataPlane implements AsyncDisposable {
       await this.endpoints.update(leases, withKnownAddresses(host, own), keyPair);
       const { reach } = this.endpoints;
       await this.paths.update(leases, withKnownAddresses(host, own), reach);
-      await this.#networks.inherit(leases);
-      await this.#transit?.prepare({ ...state, paths: this.paths.current });
+      await this.#pass.inherit({ ...state, paths: this.paths.current });
       this.#lookedUp = {
         leases,
         own,
@@ -429,7 +358,8 @@ export class DataPlane implements AsyncDisposable {
    * another program may have changed the WireGuard settings, which causes no kernel event.
    */
   #checkUnresponsivePeers(): void {
-    if (this.#macs.setUnresponsive(this.paths.directDead, this.paths.allDead)) this.#firewallWorker.wake();
+    if (this.#pass.macs.setUnresponsive(this.paths.directDead, this.paths.allDead))
+      this.#firewallWorker.wake();
     if (this.#desired.wireguard !== undefined && this.downPeers.size > 0) this.reconciler.check();
     this.endpoints.check();
   }
@@ -441,119 +371,7 @@ export class DataPlane implements AsyncDisposable {
     this.#updateRoutes();
     this.#options.onChange();
     const state = this.#renderInput;
-    if (
-      state !== null &&
-      (this.hasTransit || !isDeepStrictEqual(renderClamps(state), this.#firewallConfig?.clamps))
-    )
-      this.#firewallWorker.wake();
-  }
-
-  async #updateFirewall(): Promise<void> {
-    if (this.#renderInput === null) return;
-    await this.#placeNetworks();
-    // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
-    await this.reconciler.settle();
-    await this.#filterTransit();
-    await this.#readMacsAndBridges();
-    // Read the state again, because this host may have lost its lease during the awaits above.
-    const state = this.#renderInput;
-    if (state === null) return;
-    const { firewall, subnetFile } = render(state);
-    const hasAgentProbes = this.paths.agentProbes?.isListening === true;
-    await this.#applyFirewall(firewall && { ...firewall, hasAgentProbes });
-    await this.#applyFastPath(firewall);
-    this.#followProtection();
-    await this.#subnetFile.update(subnetFile);
-    this.#isFirewallSet = true;
-    await this.#macs.save();
-  }
-
-  async #filterTransit(): Promise<void> {
-    const state = this.#renderInput;
-    if (state === null || !(await this.#transit?.apply(state))) return;
-    this.#updateRoutes();
-    await this.reconciler.settle();
-  }
-
-  /** Keeps routes and devices away from what the firewall could not protect, and plans its next attempt. */
-  #followProtection(): void {
-    const { unfiltered, closedNetworks, retryAtMs } = this.#options.firewall.protection;
-    const { failures } = this;
-    const hasChanged = !isDeepStrictEqual(unfiltered, this.#unfiltered);
-    this.#unfiltered = unfiltered;
-    if (this.#networks.markIsolated(closedNetworks) || hasChanged) this.#updateRoutes();
-    this.#failureLog.update(failures);
-    if (failures.length > 0) this.#firewallWorker.wake(Math.max(retryAtMs - performance.now(), RETRY_MS_MIN));
-  }
-
-  /** Decides which named networks this host takes part in. One that it has left loses its routes before its rules. */
-  async #placeNetworks(): Promise<void> {
-    const state = this.#renderInput;
-    if (state === null) return;
-    const { leases, host } = state;
-    if (await this.#networks.place(leases, containerMtu(leases.config, host.mtu))) this.#updateRoutes();
-  }
-
-  /**
-   * Reads two inputs of the firewall rules from the kernel, because no event delivers them: the MACs of new peers, and
-   * the bridges of this host's containers.
-   */
-  async #readMacsAndBridges(): Promise<void> {
-    const state = this.#renderInput;
-    if (state === null || state.leases.config.Backend.Type === 'alloc') return;
-    const { leases, own, host, onLink } = state;
-    const sides = FAMILIES.flatMap((family) => leases.peers.flatMap((peer) => leaseSide(peer, family) ?? []));
-    const peers: readonly Ip[] = sides.map((side) => nextHop(side, state.localAddresses));
-    await this.#macs.learn(
-      host.iface,
-      peers,
-      peers.filter((ip) => onLink.has(ip)),
-    );
-    this.#bridges = await this.#findBridges(own);
-  }
-
-  /**
-   * Finds the bridge of each of this host's subnets, by a route lookup for the subnet's last address. That address is
-   * used because it is never this host's own.
-   */
-  async #findBridges(own: Lease): Promise<ReadonlyMap<Cidr, string>> {
-    const bridges = new Map<Cidr, string>();
-    for (const subnet of subnetsOf(own)) {
-      const route = await this.#options.kernel.lookup(cidrLast(subnet));
-      if (route?.gateway === null && route.iface !== null) bridges.set(subnet, route.iface);
-    }
-    return bridges;
-  }
-
-  /** Applies the firewall rules. With null (the alloc backend) it removes the rules of an earlier configuration, once. */
-  async #applyFirewall(config: FirewallConfig | null): Promise<void> {
-    const { firewall, fastPath } = this.#options;
-    if (config === null) {
-      // The fast path bypasses the rules, so it goes first.
-      await fastPath?.remove();
-      if (this.#firewallConfig !== null) await firewall.remove();
-      this.#firewallConfig = null;
-      return;
-    }
-    const startedMs = performance.now();
-    const wrote = await firewall.apply(config);
-    const counters = this.firewallCounters;
-    counters.passes += 1;
-    counters.seconds += (performance.now() - startedMs) / 1000;
-    // Rules that were rewritten for an unchanged configuration are a repair: another program had removed some.
-    if (wrote && isDeepStrictEqual(config, this.#firewallConfig)) counters.repairs += 1;
-    this.#firewallConfig = config;
-  }
-
-  /** The fast path's packets bypass the rules, so it is off while an address family has none. */
-  async #applyFastPath(config: FirewallConfig | null): Promise<void> {
-    const { firewall, fastPath } = this.#options;
-    const failures = new Failures();
-    if (config !== null && fastPath !== undefined)
-      await (firewall.protection.unfiltered.length === 0 ? fastPath.apply(config) : fastPath.remove()).catch(
-        (error: unknown) => failures.add('Cannot remove the rules of the fast path', error),
-      );
-    this.#fastPathFailures = failures.problems;
+    if (state !== null && (this.hasTransit || !this.#pass.hasClampsOf(state))) this.#firewallWorker.wake();
   }
 
   /** Logs a system error, after which the worker tries again. Any other error is a bug, and ends the agent. */

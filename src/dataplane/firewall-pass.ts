@@ -1,0 +1,256 @@
+/**
+ * The slow half of the data plane. One pass places the named networks, applies the firewall and the fast path, and writes
+ * subnet.env. What the firewall protects afterwards is an input of `render`, which leaves out the routes and devices of the rest.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { ProblemLog } from '../api/problems/problem-log.ts';
+import type { Problem } from '../api/status.ts';
+import { type Lease, leaseSide, subnetsOf } from '../cluster/state/leases/lease.ts';
+import type { NodeId } from '../cluster/state/members/node-id.ts';
+import type { AgentOptions } from '../config/agent-options.ts';
+import type { Log } from '../lib/log.ts';
+import { type Cidr, cidrLast } from '../lib/net/cidr.ts';
+import { FAMILIES, type Family, type Ip } from '../lib/net/ip.ts';
+import type { NftTables } from '../linux/firewall/nft-tables.ts';
+import type { Kernel } from '../linux/kernel.ts';
+import type { FastPath } from './fast-path/fast-path.ts';
+import { Failures } from './firewall/drivers/failures.ts';
+import type { Firewall } from './firewall/firewall.ts';
+import { type MacStore, PeerMacs } from './firewall/peer-macs.ts';
+import type { FirewallConfig } from './firewall/rules/config.ts';
+import { containerMtu } from './mtu.ts';
+import { HostNetworks } from './networks/host-networks.ts';
+import { nextHop } from './paths/next-hop.ts';
+import { type HostState, render, renderClamps } from './render.ts';
+import { SubnetFileWriter } from './subnet-file-writer.ts';
+import { TransitFilter } from './transit/transit-filter.ts';
+
+export interface FirewallPassOptions {
+  readonly nodeId: NodeId;
+  readonly kernel: Kernel;
+  readonly firewall: Firewall;
+  /** Left out where the kernel is simulated. */
+  readonly fastPath?: FastPath;
+  readonly macStore: MacStore;
+  /** The owner of the firewall's nftables tables. Left out where the kernel is simulated. */
+  readonly tables?: Pick<NftTables, 'claim' | 'list'>;
+  readonly agent: AgentOptions;
+  /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
+  readonly subnetFileCopy: string;
+  readonly log: Log;
+}
+
+/** What a pass needs from the rest of the data plane. */
+export interface PassContext {
+  /** The input of `render`; null while this host has no lease or no interface. Any await may change it. */
+  state(): HostState | null;
+  /** Gives the reconciler the routes for the current state. */
+  updateRoutes(): void;
+  /** Resolves when the kernel has them. */
+  settleRoutes(): Promise<void>;
+  hasAgentProbes(): boolean;
+  /** Schedules another pass. */
+  wake(delayMs?: number): void;
+}
+
+/** Counts the passes over the firewall, their time, and the passes that restored rules which another program had removed. */
+export interface FirewallCounters {
+  passes: number;
+  seconds: number;
+  repairs: number;
+}
+
+/** The shortest pause before refused firewall rules are tried again. */
+const RETRY_MS_MIN = 1_000;
+
+export class FirewallPass {
+  readonly counters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
+  readonly macs: PeerMacs;
+  readonly networks: HostNetworks;
+  readonly subnetFile: SubnetFileWriter;
+  readonly #options: FirewallPassOptions;
+  readonly #context: PassContext;
+  readonly #transit: TransitFilter | undefined;
+  readonly #failureLog: ProblemLog;
+  #bridges: ReadonlyMap<Cidr, string> = new Map();
+  /**
+   * The configuration that the firewall was given last; null if it holds no tsflannel rules. Undefined before the first pass:
+   * an earlier process may have left some.
+   */
+  #config: FirewallConfig | null | undefined;
+  /** The address families whose main table is missing. */
+  #unfiltered: readonly Family[] = [];
+  /** Why the fast path's rules could not be removed in the last pass. */
+  #fastPathFailures: readonly Problem[] = [];
+  #hasFinished = false;
+
+  constructor(options: FirewallPassOptions, context: PassContext) {
+    const { kernel, nodeId, agent, tables, log } = options;
+    this.#options = options;
+    this.#context = context;
+    this.#failureLog = new ProblemLog(log);
+    this.subnetFile = new SubnetFileWriter({
+      path: agent.subnetFile,
+      copyPath: options.subnetFileCopy,
+      kernel,
+      log,
+    });
+    this.macs = new PeerMacs(kernel, options.macStore);
+    this.networks = new HostNetworks(kernel, nodeId, tables);
+    this.#transit = tables && new TransitFilter(tables, () => context.wake());
+  }
+
+  /** Whether a pass has run to its end, so that containers are protected or closed. */
+  get hasFinished(): boolean {
+    return this.#hasFinished;
+  }
+
+  /** The part of `render`'s input that passes find out. */
+  get findings(): Pick<HostState, 'bridges' | 'macs' | 'named' | 'unfiltered' | 'isTransitUnfiltered'> {
+    const { placed, routed, linksWithoutMac } = this.networks;
+    return {
+      bridges: this.#bridges,
+      macs: this.macs.known,
+      named: { placed, routed, macs: this.macs.confirmed, linksWithoutMac },
+      unfiltered: this.#unfiltered,
+      isTransitUnfiltered: !this.#transit?.isInPlace,
+    };
+  }
+
+  /** The features whose firewall rules or sysctls were refused. They are among `problems` too. */
+  get failures(): readonly Problem[] {
+    return [...this.#options.firewall.protection.failures, ...this.#fastPathFailures];
+  }
+
+  get problems(): readonly Problem[] {
+    const { firewall, fastPath } = this.#options;
+    return [
+      ...firewall.problems,
+      ...this.#fastPathFailures,
+      ...(fastPath?.problems ?? []),
+      ...this.networks.problems,
+      ...(this.#transit?.problems ?? []),
+      ...this.subnetFile.problems,
+    ];
+  }
+
+  /** Whether the firewall has the MSS clamps for the paths of this state. */
+  hasClampsOf(state: HostState): boolean {
+    return isDeepStrictEqual(renderClamps(state), this.#config?.clamps);
+  }
+
+  /** To be called before routes are computed: the first ones would otherwise remove those of an earlier process. */
+  async inherit(state: HostState): Promise<void> {
+    await this.networks.inherit(state.leases);
+    await this.#transit?.prepare(state);
+  }
+
+  async run(): Promise<void> {
+    const context = this.#context;
+    if (context.state() === null) return;
+    await this.#placeNetworks();
+    // Routes go first: spawning a firewall tool blocks this process for longer than the kernel takes to apply them.
+    await context.settleRoutes();
+    await this.#filterTransit();
+    await this.#readMacsAndBridges();
+    // Read the state again, because this host may have lost its lease during the awaits above.
+    const state = context.state();
+    if (state === null) return;
+    const { firewall, subnetFile } = render(state);
+    await this.#applyFirewall(firewall && { ...firewall, hasAgentProbes: context.hasAgentProbes() });
+    await this.#applyFastPath(firewall);
+    this.#followProtection();
+    await this.subnetFile.update(subnetFile);
+    this.#hasFinished = true;
+    await this.macs.save();
+  }
+
+  /** Decides which named networks this host takes part in. One that it has left loses its routes before its rules. */
+  async #placeNetworks(): Promise<void> {
+    const state = this.#context.state();
+    if (state === null) return;
+    const { leases, host } = state;
+    if (await this.networks.place(leases, containerMtu(leases.config, host.mtu)))
+      this.#context.updateRoutes();
+  }
+
+  async #filterTransit(): Promise<void> {
+    const state = this.#context.state();
+    if (state === null || !(await this.#transit?.apply(state))) return;
+    this.#context.updateRoutes();
+    await this.#context.settleRoutes();
+  }
+
+  /**
+   * Reads two inputs of the firewall rules from the kernel, because no event delivers them: the MACs of new peers, and
+   * the bridges of this host's containers.
+   */
+  async #readMacsAndBridges(): Promise<void> {
+    const state = this.#context.state();
+    if (state === null || state.leases.config.Backend.Type === 'alloc') return;
+    const { leases, own, host, onLink } = state;
+    const sides = FAMILIES.flatMap((family) => leases.peers.flatMap((peer) => leaseSide(peer, family) ?? []));
+    const peers: readonly Ip[] = sides.map((side) => nextHop(side, state.localAddresses));
+    await this.macs.learn(
+      host.iface,
+      peers,
+      peers.filter((ip) => onLink.has(ip)),
+    );
+    this.#bridges = await this.#findBridges(own);
+  }
+
+  /**
+   * Finds the bridge of each of this host's subnets, by a route lookup for the subnet's last address. That address is
+   * used because it is never this host's own.
+   */
+  async #findBridges(own: Lease): Promise<ReadonlyMap<Cidr, string>> {
+    const bridges = new Map<Cidr, string>();
+    for (const subnet of subnetsOf(own)) {
+      const route = await this.#options.kernel.lookup(cidrLast(subnet));
+      if (route?.gateway === null && route.iface !== null) bridges.set(subnet, route.iface);
+    }
+    return bridges;
+  }
+
+  /** Applies the firewall rules. With null (the alloc backend) it removes the rules of an earlier configuration, once. */
+  async #applyFirewall(config: FirewallConfig | null): Promise<void> {
+    const { firewall, fastPath } = this.#options;
+    if (config === null) {
+      // The fast path bypasses the rules, so it goes first.
+      await fastPath?.remove();
+      if (this.#config !== null) await firewall.remove();
+      this.#config = null;
+      return;
+    }
+    const startedMs = performance.now();
+    const wrote = await firewall.apply(config);
+    const { counters } = this;
+    counters.passes += 1;
+    counters.seconds += (performance.now() - startedMs) / 1000;
+    // Rules that were rewritten for an unchanged configuration are a repair: another program had removed some.
+    if (wrote && isDeepStrictEqual(config, this.#config)) counters.repairs += 1;
+    this.#config = config;
+  }
+
+  /** The fast path's packets bypass the rules, so it is off while an address family has none. */
+  async #applyFastPath(config: FirewallConfig | null): Promise<void> {
+    const { firewall, fastPath } = this.#options;
+    const failures = new Failures();
+    if (config !== null && fastPath !== undefined)
+      await (firewall.protection.unfiltered.length === 0 ? fastPath.apply(config) : fastPath.remove()).catch(
+        (error: unknown) => failures.add('Cannot remove the rules of the fast path', error),
+      );
+    this.#fastPathFailures = failures.problems;
+  }
+
+  /** Keeps routes and devices away from what the firewall could not protect, and plans its next attempt. */
+  #followProtection(): void {
+    const { unfiltered, closedNetworks, retryAtMs } = this.#options.firewall.protection;
+    const { failures } = this;
+    const hasChanged = !isDeepStrictEqual(unfiltered, this.#unfiltered);
+    this.#unfiltered = unfiltered;
+    if (this.networks.markIsolated(closedNetworks) || hasChanged) this.#context.updateRoutes();
+    this.#failureLog.update(failures);
+    if (failures.length > 0) this.#context.wake(Math.max(retryAtMs - performance.now(), RETRY_MS_MIN));
+  }
+}
