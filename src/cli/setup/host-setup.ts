@@ -33,7 +33,6 @@ export interface SetupPlan<R extends Ready>
   readonly waitMs?: number | undefined;
 }
 
-const NEXT_STEP = 'Next, create the Docker network on this host:\n\n  tsflannel docker-opts --apply';
 const NO_SERVICE =
   'The agent will not start after a reboot. To change that, run "tsflannel service install".';
 
@@ -138,7 +137,7 @@ async function conclude(
   const paragraphs = [
     pastable(text.trimEnd(), context),
     ...(lacksUnit ? [NO_SERVICE] : []),
-    ...(docker === null ? (started ? [NEXT_STEP] : []) : [docker.text]),
+    ...(docker === null ? (started ? [await nextStep(context)] : []) : [docker.text]),
   ];
   return {
     document: Object.assign(
@@ -150,4 +149,10 @@ async function conclude(
     text: paragraphs.join('\n\n'),
     warning,
   };
+}
+
+async function nextStep({ terminal: { environment } }: Context): Promise<string> {
+  const { installedRuntime, isStartedBySystemd } = await import('../../runtime/engine/engine-socket.ts');
+  const { nextStepText } = await import('./next-step.ts');
+  return nextStepText(installedRuntime(environment), isStartedBySystemd(environment));
 }

@@ -125,8 +125,15 @@ export async function engineCondition(
     if (/^LoadState=(loaded|masked)$/m.test(unit)) return 'stopped';
   }
   if ((await processIdentity(socket)) !== null) return 'starting';
-  const isInstalled = findTool('dockerd', environment['PATH'] ?? '') !== null;
-  return isInstalled || socket.isSnap || existsSync(socket.path) ? 'stopped' : 'missing';
+  return installedRuntime(environment) === null ? 'missing' : 'stopped';
+}
+
+/** The runtime that this host has, running or not; null if it has none. Looks only at files. */
+export function installedRuntime(environment: Readonly<Record<string, string | undefined>>): Runtime | null {
+  const socket = engineSocket(environment);
+  const hasProgram = findTool('dockerd', environment['PATH'] ?? '') !== null;
+  const isInstalled = hasProgram || socket.isSnap || socket.runtime !== undefined || existsSync(socket.path);
+  return isInstalled ? runtimeOf(socket) : null;
 }
 
 /**

@@ -38,7 +38,7 @@ beforeEach(() => {
 });
 const { file, json, path, refusal, run } = useFakeHost({
   launcher: async () => launcher,
-  environment: { TSFLANNEL_SUBNET_FILE: '' },
+  environment: { TSFLANNEL_SUBNET_FILE: '', DOCKER_HOST: 'unix:///nonexistent/docker.sock' },
 });
 
 describe('init', () => {
@@ -63,11 +63,22 @@ To add a host, run this on it:
 
 192.168.19.120 is a private address. From another network, join with the public one (for a cloud machine, see the provider's console).
 
-Next, create the Docker network on this host:
+This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, this prints the configuration:
 
-  tsflannel docker-opts --apply
+  tsflannel docker-opts --format cni
+
+If you install Docker later, see "tsflannel docker-opts --help".
 `,
     });
+  });
+
+  test.each(['init', 'join'])('%s offers both ways to connect an installed Docker', async (command) => {
+    const environment = { DOCKER_HOST: `unix://${file('docker.sock', '')}` };
+    const words = command === 'init' ? [command] : [command, token, '192.168.19.120'];
+    const { stdout } = await run(words, { environment });
+    expect(stdout).toContain('--bip and --mtu from subnet.env');
+    expect(stdout).toContain('\n  opts=$(tsflannel docker-opts) && dockerd $opts\n');
+    expect(stdout).toContain('\n  tsflannel docker-opts --apply\n');
   });
 
   test('prints the result as JSON with --json', async () => {

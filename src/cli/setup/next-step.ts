@@ -1,0 +1,42 @@
+/** The last paragraph of `init` and `join` without `--docker`: the ways to put this host's containers into its subnet. Pure. */
+import type { Runtime } from '../../runtime/runtime.ts';
+import { DOCKER_SNAP } from '../../runtime/runtimes.ts';
+
+const CREATE_NETWORK = 'tsflannel docker-opts --apply';
+
+const WITHOUT_RUNTIME = `This host has neither Docker nor Podman. For Kubernetes or another CNI runtime, this prints the configuration:
+
+  tsflannel docker-opts --format cni
+
+If you install Docker later, see "tsflannel docker-opts --help".`;
+
+/** `runtime` is null if none is installed. `hasSystemd` says whether systemd starts it by its usual unit. */
+export function nextStepText(runtime: Runtime | null, hasSystemd: boolean): string {
+  if (runtime === null) return WITHOUT_RUNTIME;
+  if (runtime.name !== 'Docker')
+    return `Next, create the ${runtime.name} network on this host:\n\n  ${CREATE_NETWORK}`;
+  return [
+    "Next, connect Docker in one of two ways. Only one of them can have this host's subnet.",
+    ...docker0Steps(runtime, hasSystemd),
+    'Or create the Docker network tsflannel, which needs no restart:',
+    `  ${CREATE_NETWORK}`,
+  ].join('\n\n');
+}
+
+function docker0Steps(docker: Runtime, hasSystemd: boolean): readonly string[] {
+  const asWithFlannel = 'As with flannel, give docker0 the --bip and --mtu from subnet.env';
+  if (docker === DOCKER_SNAP)
+    return [
+      `${asWithFlannel}. Add this output to ${docker.configFile}, and run "${docker.restart}":`,
+      '  tsflannel docker-opts --format json',
+    ];
+  if (hasSystemd)
+    return [
+      `${asWithFlannel}:`,
+      `  tsflannel docker-opts --format dropin --apply\n  systemctl daemon-reload && ${docker.restart}`,
+    ];
+  return [
+    `${asWithFlannel}. Stop Docker, and start it with:`,
+    '  opts=$(tsflannel docker-opts) && dockerd $opts',
+  ];
+}
