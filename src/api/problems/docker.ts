@@ -161,6 +161,26 @@ export const DOCKER_PROBLEMS = {
     fix: (_, runtime) =>
       `${runtime.name === 'Docker' ? `Start Docker with ${runtime.bridgeOptions}, or create` : 'Create'} a network with "tsflannel docker-opts --apply".`,
   }),
+  'docker-bip-taken': define({
+    title: "The network tsflannel has docker0's subnet",
+    severity: 'error',
+    check: 'D15',
+    examples: [
+      {
+        subnet: '10.5.1.0/24',
+        file: '/etc/systemd/system/docker.service.d/10-machine.conf',
+        isRunning: false,
+      },
+    ],
+    text: ({ subnet, file, isRunning }) =>
+      `Docker ${isRunning ? 'will fail at its next start' : 'cannot start'}: ${file} sets --bip, but the Docker network tsflannel already has ${subnet}.`,
+    fix: ({ isRunning }, runtime) => {
+      const removeNetwork = 'remove the containers of that network and run "docker network rm tsflannel"';
+      return isRunning
+        ? `To use docker0, ${removeNetwork}. To keep the network, take --bip out of that file.`
+        : `Take --bip out of that file, and run "systemctl daemon-reload && systemctl reset-failed ${runtime.unit} && ${runtime.restart}". To use docker0 instead, then ${removeNetwork}, put --bip back, and restart Docker again.`;
+    },
+  }),
   'docker-network-overlap': define({
     title: 'Docker network overlaps the container network',
     severity: 'warning',

@@ -34,10 +34,10 @@ import {
   evaluateTunnels,
   relayNotes,
 } from './checks/data-plane.ts';
+import { engineNotes, evaluateEngine } from './checks/docker.ts';
 import { evaluateFirewall } from './checks/firewall.ts';
 import {
   evaluateDisk,
-  evaluateEngine,
   evaluateLeftovers,
   evaluateSubnet,
   skipWithoutEngine,
@@ -167,8 +167,9 @@ export const CHECKS: readonly Check[] = [
   {
     code: 'D15',
     title: 'Docker subnet',
-    looksAt: 'whether containers of this host are in its subnet',
+    looksAt: 'whether containers of this host are in its subnet, and whether Docker can start with its --bip',
     evaluate: evaluateEngine,
+    notes: engineNotes,
   },
   {
     code: 'D16',

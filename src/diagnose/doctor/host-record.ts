@@ -17,6 +17,7 @@ import type { ConntrackUsage } from '../../linux/conntrack-usage.ts';
 import type { NftChain } from '../../linux/firewall/nft-chains.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
 import type { EngineState } from '../../runtime/engine/engine.ts';
+import type { ConfiguredBip } from '../../runtime/startup/configured-bip.ts';
 import type { HostSettings } from '../host/host-settings.ts';
 
 /** One part of the record, or why it could not be read. */
@@ -51,6 +52,8 @@ export interface HostRecord {
   readonly engine: Part<EngineState | null>;
   /** Set if Docker is Ubuntu's snap, whose paths and commands differ. */
   readonly isSnap?: true;
+  /** The `--bip` that Docker's configuration gives it at its next start; left out if none was found. */
+  readonly bip?: ConfiguredBip;
   /** What the agents of other hosts answered over TCP. */
   readonly contacts: readonly Contact[];
 }

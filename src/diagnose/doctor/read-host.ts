@@ -3,6 +3,7 @@
  * It changes nothing. A part that cannot be read is recorded as unknown, with the reason. Every part is bounded in time
  * and size.
  */
+
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { call } from '../../api/client.ts';
@@ -25,7 +26,9 @@ import {
   readStranded,
 } from '../../runtime/engine/engine.ts';
 import { EngineClient, EngineError, isAbsent } from '../../runtime/engine/engine-client.ts';
-import { engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
+import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
+import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
+import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { readHostSettings } from '../host/host-settings.ts';
 import { expectedNeeds } from './expected.ts';
 import type { AgentRecord, HostRecord, Part } from './host-record.ts';
@@ -55,12 +58,13 @@ export async function readHostRecord({
 }: ReadOptions): Promise<HostRecord> {
   const agentOptions = await optionsOf(dataDir, subnetFile);
   const { port, ipMasq, iptablesForwardRules: forwardRules } = agentOptions;
-  const [agent, { record: membership, known }, disk, firewall, engine] = await Promise.all([
+  const [agent, { record: membership, known }, disk, firewall, engine, bip] = await Promise.all([
     askAgent(runDir, timeoutMs),
     readMembership(dataDir),
     readDisk(dataDir),
     readFirewall(),
     readEngine(environment),
+    engineSocket(environment).path === DEFAULT_SOCKET ? readConfiguredBip(new DockerUnit()) : null,
   ]);
   const snapshot = await readSnapshot(dataDir, membership);
   const kernel = await readKernel(dataDir, agentOptions, snapshot);
@@ -82,6 +86,7 @@ export async function readHostRecord({
     firewall,
     engine,
     ...(engineSocket(environment).isSnap && { isSnap: true }),
+    ...(bip !== null && { bip }),
     ...kernel,
     options,
     subnetFile: await readSubnetFileRecord(agentOptions.subnetFile, dataDir, snapshot),

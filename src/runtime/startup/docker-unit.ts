@@ -13,7 +13,7 @@ const DIRECTORIES = ['etc', 'run', 'usr/local/lib', 'usr/lib', 'lib'].map((root)
 const UNIT_BYTES_MAX: number = 256 << 10;
 const DAEMON_JSON_BYTES_MAX: number = 1 << 20;
 
-interface UnitFile {
+export interface UnitFile {
   readonly path: string;
   readonly text: string;
 }
@@ -34,7 +34,7 @@ export class DockerUnit {
 
   /** The texts of Docker's unit and its drop-ins, without our drop-in. Empty if Docker has no unit. */
   async texts(): Promise<UnitTexts> {
-    return (await this.#files()).filter(({ path }) => path !== this.dropInPath).map(({ text }) => text);
+    return (await this.files()).filter(({ path }) => path !== this.dropInPath).map(({ text }) => text);
   }
 
   /** The text of our drop-in; undefined if there is none. */
@@ -59,7 +59,7 @@ export class DockerUnit {
 
   /** The files of Docker's unit that read `subnetFile`. */
   async readersOf(subnetFile: string): Promise<readonly string[]> {
-    return (await this.#files()).filter(({ text }) => readsFile(text, subnetFile)).map(({ path }) => path);
+    return (await this.files()).filter(({ text }) => readsFile(text, subnetFile)).map(({ path }) => path);
   }
 
   readDaemonJson(): Promise<string | undefined> {
@@ -67,9 +67,9 @@ export class DockerUnit {
   }
 
   /** Docker's unit and its drop-ins, in the order in which systemd applies them. Empty if Docker has no unit. */
-  async #files(): Promise<readonly UnitFile[]> {
+  async files(): Promise<readonly UnitFile[]> {
     for (const directory of DIRECTORIES) {
-      const unit = await this.#file(`${directory}/${this.name}`);
+      const unit = await this.readFile(`${directory}/${this.name}`);
       if (unit !== undefined) return [unit, ...(await this.#dropIns())];
     }
     return [];
@@ -81,11 +81,12 @@ export class DockerUnit {
       for (const name of await this.#names(`${directory}/${this.name}.d`))
         paths.set(name, `${directory}/${this.name}.d/${name}`);
     const sorted = [...paths].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, path]) => path);
-    const files = await Promise.all(sorted.map((path) => this.#file(path)));
+    const files = await Promise.all(sorted.map((path) => this.readFile(path)));
     return files.filter((file) => file !== undefined);
   }
 
-  async #file(name: string): Promise<UnitFile | undefined> {
+  /** A file of this host, such as one that the unit names; undefined if there is none. */
+  async readFile(name: string): Promise<UnitFile | undefined> {
     const path = join(this.root, name);
     const text = await readText(path, UNIT_BYTES_MAX);
     return text === undefined ? undefined : { path, text };

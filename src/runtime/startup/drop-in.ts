@@ -19,8 +19,16 @@ export interface LeasePlaces {
 
 /** The last ExecStart of a unit's texts, as it is written there; undefined if there is none, or the last one is empty. */
 export function execStart(texts: UnitTexts): string | undefined {
-  const commands = texts.flatMap(serviceLines).map((line) => /^ExecStart\s*=\s*(.*)$/.exec(line)?.[1]);
-  return commands.findLast((command) => command !== undefined) || undefined;
+  return serviceSetting(texts, 'ExecStart').at(-1);
+}
+
+/** The values of a setting of the section [Service] that may be repeated. An empty value discards those before it. */
+export function serviceSetting(texts: UnitTexts, name: string): readonly string[] {
+  const values = texts.flatMap(serviceLines).flatMap((line) => {
+    const [, key, value = ''] = /^(\w+)\s*=\s*(.*)$/.exec(line) ?? [];
+    return key === name ? [value] : [];
+  });
+  return values.slice(values.lastIndexOf('') + 1);
 }
 
 /** The text of our drop-in. `command` is an ExecStart as it stands in a unit. */

@@ -2,9 +2,9 @@
 import { expect, test } from 'vitest';
 import { Context } from '../../../src/cli/context.ts';
 import { type Environment, Flags } from '../../../src/cli/options.ts';
-import { parseEnvironmentFile } from '../../../src/cli/service/environment-file.ts';
 import { readSetupFlags } from '../../../src/cli/start/agent-start.ts';
 import { withServiceDocker } from '../../../src/cli/start/service-defaults.ts';
+import { parseEnvironmentFile } from '../../../src/linux/environment-file.ts';
 import { noServices } from './samples.ts';
 
 function contextWith(file: string, environment: Environment = {}, hasUnit = true): Context {

@@ -1,4 +1,4 @@
-/** Checks of the host itself: its disk, leftovers of earlier memberships, its subnet and its Docker engine. Pure. */
+/** Checks of the host itself: its disk, leftovers of earlier memberships and its subnet. Pure. */
 
 import { join } from 'node:path';
 import { problem, problemFromError } from '../../../api/problems/catalogue.ts';
@@ -9,7 +9,6 @@ import { NFT_TABLE } from '../../../dataplane/firewall/rules/ingress-filter.ts';
 import { networkConflicts } from '../../../dataplane/kernel/network-conflicts.ts';
 import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../../lib/net/cidr.ts';
 import { aliasOf, isOurRoute, wasMadeByUs } from '../../../linux/ownership.ts';
-import { isOnLease } from '../../../runtime/networks/problems.ts';
 import { gatewayCidr, SUBNET_FILE_COPY } from '../../../runtime/startup/subnet-file.ts';
 import { foreignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
 import type { HostRecord } from '../host-record.ts';
@@ -150,20 +149,4 @@ function conflictProblems(record: HostRecord): readonly Problem[] {
     const fix = 'Remove what uses it, or change the network of the cluster with "tsflannel config set".';
     return [problemFromError({ ...conflict, fix }), ...warnings];
   });
-}
-
-/**
- * Warns if no Docker network has this host's subnet and no containers run, because the next ones would start outside
- * the subnet. If containers do run, `status` already reports those outside the subnet.
- */
-export function evaluateEngine({ engine, snapshot }: HostRecord): Verdict {
-  if (isUnknown(engine)) return [];
-  if (engine.value === null) return NO_ENGINE;
-  if (snapshot?.own == null) return NO_SUBNET;
-  const leases = subnetsOf(snapshot.own);
-  const { networks } = engine.value;
-  const isOn = networks.some((network) => isOnLease(network, leases));
-  const runs = networks.some(({ driver, containers }) => driver === 'bridge' && containers.length > 0);
-  if (isOn || runs) return [];
-  return [problem('docker-not-on-lease', { subnets: leases })];
 }

@@ -10,6 +10,7 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { relayedPeer } from '../status/samples.ts';
 import {
   damages,
+  dockerDown,
   stopped,
   withContact,
   withForeignChain,
@@ -224,5 +225,20 @@ describe('a peer behind NAT', () => {
       state: 'ok',
       notes: ['vps relays the traffic to host-b, which is behind NAT'],
     });
+  });
+});
+
+describe('a stopped Docker that has the network tsflannel', () => {
+  test('gets a note about --bip, and no finding, if no file tells its options', () => {
+    expect(check('D15', dockerDown)).toMatchObject({
+      state: 'skipped',
+      notes: [expect.stringContaining('cannot start with a --bip in 10.5.1.0/24')],
+    });
+  });
+
+  test('gets neither if its --bip is elsewhere', () => {
+    const bip = { subnet: toCidr('172.18.0.0/16'), file: '/etc/docker/daemon.json' };
+    const { findings, notes } = check('D15', { ...dockerDown, bip });
+    expect([findings, notes]).toEqual([[], undefined]);
   });
 });

@@ -41,6 +41,12 @@ export function withPart<N extends PartName>(
 export function withKernel(change: Partial<ActualState>, record: HostRecord = stopped): HostRecord {
   return withPart('kernel', { state: { ...state, ...change } }, record);
 }
+/** Docker is not running, and has left the bridge of the network `tsflannel`. */
+export const dockerDown: HostRecord = {
+  ...withKernel({ addresses: [...state.addresses, address('tsfl0', '10.5.1.1', 24)] }, healthy),
+  engine: { value: null },
+};
+const bip = { subnet: toCidr('10.5.1.0/24'), file: '/etc/default/docker' };
 export function withStatus(change: Partial<Status>): HostRecord {
   return { ...healthy, agent: { ...running, status: { ...status, ...change } } };
 }
@@ -327,6 +333,8 @@ export const damages: Readonly<Record<string, readonly Damage[]>> = {
       'container proxy (not JSON)',
       withPart('engine', { unreadable: [{ kind: 'container', name: 'proxy', reason: 'not JSON' }] }),
     ],
+    ['docker-bip-taken', 'Docker cannot start: /etc/default/docker sets --bip', { ...dockerDown, bip }],
+    ['docker-bip-taken', 'will fail at its next start', { ...withNetwork({ name: 'tsflannel' }), bip }],
     ['docker-unreadable', 'it hangs', { ...healthy, engine: { unknown: 'it hangs' } }],
   ],
   D16: [

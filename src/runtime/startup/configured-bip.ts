@@ -1,0 +1,76 @@
+/**
+ * Finds the `--bip` that Docker gets at its next start, from its unit, the unit's environment files and daemon.json. It
+ * reads only files, so it also works for a Docker that fails to start.
+ */
+import { type Cidr, parseCidr } from '../../lib/net/cidr.ts';
+import { parseEnvironmentFile } from '../../linux/environment-file.ts';
+import type { DockerUnit } from './docker-unit.ts';
+import { execStart, serviceSetting } from './drop-in.ts';
+
+export interface ConfiguredBip {
+  /** The subnet that docker0 gets. */
+  readonly subnet: Cidr;
+  /** The file that sets the option. */
+  readonly file: string;
+}
+
+interface Variable {
+  readonly value: string;
+  /** The file that sets it. */
+  readonly file: string;
+}
+
+/** A variable in an ExecStart line, for systemd or for a shell that the line starts. */
+const VARIABLE = /\$+\{?(\w+)\}?/g;
+const OPTION = /--bip[= ]+["']?([\d./]+)/;
+const KEY = /"bip"\s*:\s*"([\d./]+)"/;
+/** One assignment of an `Environment=` line, with quotes around all of it, around its value, or none. */
+const ASSIGNMENT = /(["'])(\w+)=(.*?)\1|(\w+)=(?:(["'])(.*?)\5|(\S*))/g;
+
+/** Null if no `--bip` is set, or the files cannot be read. */
+export async function readConfiguredBip(unit: DockerUnit): Promise<ConfiguredBip | null> {
+  const ofUnit = await bipOfUnit(unit).catch(() => null);
+  const daemonJson = await unit.readDaemonJson().catch(() => undefined);
+  return ofUnit ?? bipIn(daemonJson ?? '', KEY, unit.daemonJsonPath);
+}
+
+async function bipOfUnit(unit: DockerUnit): Promise<ConfiguredBip | null> {
+  const files = await unit.files();
+  const command = execStart(files.map(({ text }) => text));
+  const source = files.findLast(({ text }) => execStart([text]) !== undefined);
+  if (command === undefined || source === undefined) return null;
+  const variables = await readVariables(unit);
+  // A variable such as DOCKER_OPTS may hold the whole option, and then its file is the one to edit.
+  for (const [, name = ''] of command.matchAll(VARIABLE)) {
+    const variable = variables.get(name);
+    const found = variable && bipIn(variable.value, OPTION, variable.file);
+    if (found) return found;
+  }
+  const expanded = command.replace(VARIABLE, (_, name: string) => variables.get(name)?.value ?? '');
+  return bipIn(expanded, OPTION, source.path);
+}
+
+/** The environment of the unit. As in systemd, files override `Environment=` lines. */
+async function readVariables(unit: DockerUnit): Promise<ReadonlyMap<string, Variable>> {
+  const files = await unit.files();
+  const variables = new Map<string, Variable>();
+  for (const { path, text } of files)
+    for (const found of serviceSetting([text], 'Environment').join(' ').matchAll(ASSIGNMENT))
+      variables.set(found[2] ?? found[4] ?? '', {
+        value: found[3] ?? found[6] ?? found[7] ?? '',
+        file: path,
+      });
+  const texts = files.map(({ text }) => text);
+  for (const setting of serviceSetting(texts, 'EnvironmentFile')) {
+    const file = await unit.readFile(setting.replace(/^-/, '').replaceAll('%%', '%'));
+    if (file === undefined) continue;
+    for (const [name, value] of Object.entries(parseEnvironmentFile(file.text)))
+      variables.set(name, { value, file: file.path });
+  }
+  return variables;
+}
+
+function bipIn(text: string, pattern: RegExp, file: string): ConfiguredBip | null {
+  const subnet = parseCidr(pattern.exec(text)?.[1] ?? '');
+  return subnet === undefined ? null : { subnet, file };
+}
