@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { byName, type Named } from '../lab/cluster.ts';
-import { becomes, eventually, passes, until } from '../lab/eventually.ts';
+import { becomes, eventually, passes } from '../lab/eventually.ts';
 import { listen, PORT } from '../lab/firewall/sockets.ts';
 import type { Host } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -131,9 +131,9 @@ describe('the guides in sequence', () => {
   });
 
   step('README: containers on two hosts reach each other by name', async () => {
-    const token = /tsf1\.\S+/.exec(await shell('host-a', commandLine(README, 'tsflannel init')))?.[0];
+    const token = /tsf1\.\S+/.exec(await shell('host-a', commandLine(README, 'init --docker')))?.[0];
     for (const host of ['host-b', 'host-c'])
-      await shell(host, commandLine(README, 'tsflannel join').replace('tsf1.…', `${token}`));
+      await shell(host, commandLine(README, '10.0.0.11 --docker').replace('TOKEN', `${token}`));
     await shell('host-b', commandLine(README, '--name db'));
     await shell('host-a', commandLine(README, '--name web'));
     addCheck('ping', 'host-a', commandLine(README, 'ping'), '1 packets received');
@@ -143,21 +143,9 @@ describe('the guides in sequence', () => {
       );
   });
 
-  step('README: a label gives a container a service address', async () => {
-    const server = 'busybox nc -ll -p 8000 -e busybox true';
-    await importImage(root('host-b'), 'example/api', [], server.split(' '));
-    const [create = '', run = ''] = codeBlock(README, 'network create').split('\n');
-    await shell('host-a', create);
-    const id = await shell('host-b', run);
-    await shell('host-a', 'docker run -dit --name unlisted --network shop busybox');
-    await until('the service responds', () => unlistedReaches('backend', 8000));
-    // The next guide brings the real API.
-    await shell('host-b', `docker rm --force ${id}`);
-  });
-
   step('services: nginx serves the shop', async () => {
-    // The guide says to skip its first command if the network exists.
-    for (const { host, line } of commands('services.md', 'network create').slice(1)) await shell(host, line);
+    await follow('services.md', 'network create');
+    await shell('host-a', 'docker run -dit --name unlisted --network shop busybox');
     await follow('services.md', 'DB_PASSWORD');
     addCheck('nginx', 'host-a', commandLine('services.md', 'curl'), '"visit"');
   });
@@ -261,16 +249,16 @@ describe('the guides in sequence', () => {
     await follow('restricted.md', '--policy enforce');
   });
 
-  step("README: its audit finds the other guides' clients and an nginx from docker run", async () => {
-    const [audit = '', suggest, enforce = ''] = codeBlock(README, '--policy audit').split('\n');
-    expect(suggest).toContain(SUGGEST);
-    await shell('host-a', audit);
+  step("restricted: an audit with only the proxy finds the other guides' clients and an nginx", async () => {
+    await shell('host-a', 'tsflannel network update shop --policy audit --allow-from traefik/traefik');
     const options = '--network shop -p 81:80 -v $PWD/nginx.conf:/etc/nginx/conf.d/default.conf';
     await shell('host-c', `docker run -d --name nginx ${options} nginx:1`);
     addCheck('nginx from docker run', 'host-c', 'curl -fsS localhost:81', '"visit"');
-    await addSuggestedLabels(/nginx/);
+    await addSuggestedLabels(
+      /^(?=.*\/nginx)(?=.*monitoring\/prometheus)(?=.*gateway\/gateway)(?=.*\/tailscale)/s,
+    );
     expect(await unlistedReaches('db', 5432)).toBe(true);
-    await shell('host-a', enforce);
+    await follow('restricted.md', '--policy enforce');
     checks.set('the policy denies', async () => expect(await unlistedReaches('db', 5432)).toBe(false));
   });
 
@@ -298,7 +286,6 @@ describe('the guides in sequence', () => {
     await importImage(root('host-b'), 'itzg/minecraft-server', [], game.split(' '));
     const renamed = (text: string): string => text.replace('vps', 'host-a').replace('nas', 'host-b');
     for (const { host, line } of commands('ports.md', 'port add')) await shell(renamed(host), renamed(line));
-    await shell('host-a', renamed(codeBlock(README, 'port add')));
     checks.set('forwarded port', async () =>
       expect(await neighbour.run('busybox nc -w 5 10.0.0.11 25565'.split(' '))).toBe('welcome\n'),
     );

@@ -81,7 +81,11 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'guides',
     description: 'the README and the guides in sequence on one cluster, and HTTPS with Pebble',
-    longOnly: { 'docker/guides': [], 'docker/https': [] },
+    longOnly: {
+      'docker/flannel-guide': ['scenarios/user-scenario', 'docker/service'],
+      'docker/guides': [],
+      'docker/https': [],
+    },
     needs: [
       'need_lab',
       'need_docker',

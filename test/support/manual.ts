@@ -11,6 +11,8 @@ export interface Command {
   /** The name in the prompt, such as `host-a`. */
   readonly host: string;
   readonly line: string;
+  /** The lines of output that the page shows below it. */
+  readonly shown: readonly string[];
 }
 
 /** The first code block that has these words. `page` is a path from docs/guides. */
@@ -23,9 +25,13 @@ export function codeBlock(page: string, words: string): string {
 
 /** The lines of that block that follow a prompt. */
 export function commands(page: string, words: string): readonly Command[] {
-  const matches = [...codeBlock(page, words).matchAll(/^([\w-]+)[$#] (.*)$/gm)];
+  const matches = [...codeBlock(page, words).matchAll(/^([\w-]+)[$#] (.*)((?:\n(?![\w-]+[$#] ).+)*)/gm)];
   if (matches.length === 0) throw new Error(`The block with "${words}" in ${page} has no prompt`);
-  return matches.map(([, host = '', line = '']) => ({ host, line }));
+  return matches.map(([, host = '', line = '', output = '']) => ({
+    host,
+    line,
+    shown: output.split('\n').slice(1),
+  }));
 }
 
 /** The first command that has these words, without its prompt. */
