@@ -2,16 +2,16 @@
  * Tracks the DNS servers that `--egress internet` has to permit. resolvers.json in the run directory passes them on to
  * the next agent, and exists while a container runs on a named network or a confined bridge.
  */
-import { rm } from 'node:fs/promises';
+
 import { join } from 'node:path';
 import type { NamedNetwork } from '../cluster/state/networks/named-network.ts';
 import { limitsEgress } from '../config/restrictions.ts';
-import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
 import { messageOf } from '../lib/errors.ts';
 import { reuse } from '../lib/immutable.ts';
 import type { Log } from '../lib/log.ts';
 import type { Ip } from '../lib/net/ip.ts';
-import { canonicalJson, parseJsonBytes, unlessMalformed } from '../lib/strict-json.ts';
+import { StateFile, type StateFormat } from '../lib/state-file.ts';
+import { canonicalJson } from '../lib/strict-json.ts';
 import { Worker } from '../lib/worker.ts';
 import { HostFiles } from '../linux/foreign-files.ts';
 import type { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
@@ -36,36 +36,37 @@ interface Sources {
   readonly onChange: () => void;
 }
 
-const FILE_BYTES_MAX: number = 16 << 20;
+const FORMAT: StateFormat<ResolverHistory> = {
+  schema: resolverHistory,
+  bytesMax: 16 << 20,
+  stringify: canonicalJson,
+  parentMode: 0o755,
+};
 
 export class ContainerResolvers implements AsyncDisposable {
   readonly #root: string;
-  readonly #path: string;
+  readonly #file: StateFile<ResolverHistory>;
   readonly #worker: Worker;
   #sources: Sources | null = null;
   #history: ResolverHistory;
-  /** What the file holds; null if there is none. */
-  #saved: ResolverHistory | null;
   #daemonArguments: readonly string[] = [];
   /** The connection to the run of Docker that has those arguments. */
   #argumentsOf: EngineWatcher['client'] = null;
 
   /** A file that cannot be read counts as missing. */
   static async open(root: string, runDir: string, log: Log): Promise<ContainerResolvers> {
-    const path = join(runDir, 'resolvers.json');
-    const bytes = await readFileBounded(path, FILE_BYTES_MAX).catch(() => undefined);
-    const saved = bytes && unlessMalformed(() => resolverHistory(parseJsonBytes(bytes, FILE_BYTES_MAX)));
-    return new ContainerResolvers(root, path, saved ?? null, log);
+    const file = new StateFile(join(runDir, 'resolvers.json'), FORMAT);
+    const saved = await file.read().catch(() => null);
+    return new ContainerResolvers(root, file, saved ?? NO_HISTORY, log);
   }
 
-  private constructor(root: string, path: string, saved: ResolverHistory | null, log: Log) {
+  private constructor(root: string, file: StateFile<ResolverHistory>, history: ResolverHistory, log: Log) {
     this.#root = root;
-    this.#path = path;
-    this.#saved = saved;
-    this.#history = saved ?? NO_HISTORY;
+    this.#file = file;
+    this.#history = history;
     this.#worker = new Worker({
       run: () => this.#refresh(),
-      onError: (error) => log.warn('resolvers-not-saved', `Cannot write ${path}: ${messageOf(error)}`),
+      onError: (error) => log.warn('resolvers-not-saved', `Cannot write ${file.path}: ${messageOf(error)}`),
     });
   }
 
@@ -125,7 +126,7 @@ export class ContainerResolvers implements AsyncDisposable {
     const isNeeded =
       this.#onConfinedBridges().size > 0 ||
       catalog.local.some(({ isRunning, networks }) => isRunning && networks.length > 0);
-    await this.#save(isNeeded ? this.#history : null);
+    await this.#file.update(isNeeded ? this.#history : null);
   }
 
   async #readArguments({ engine, onChange }: Sources): Promise<void> {
@@ -137,12 +138,5 @@ export class ContainerResolvers implements AsyncDisposable {
     this.#daemonArguments = reuse(before, await readDaemonArguments(new HostFiles(this.#root)));
     this.#argumentsOf = client;
     if (this.#daemonArguments !== before) onChange();
-  }
-
-  async #save(history: ResolverHistory | null): Promise<void> {
-    if (history === this.#saved) return;
-    if (history === null) await rm(this.#path, { force: true });
-    else await writeFileAtomic(this.#path, `${canonicalJson(history)}\n`, { mode: 0o600, parentMode: 0o755 });
-    this.#saved = history;
   }
 }

@@ -4,20 +4,12 @@
  * so that they can change with the program and the host. Pure except for the last two functions, which read and write
  * the file.
  */
+
 import { isAbsolute } from 'node:path';
-import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
 import { EXIT, TsflannelError, type UserError } from '../lib/errors.ts';
 import { type Family, type Ip, ipFamily, parseIp, toIp } from '../lib/net/ip.ts';
-import {
-  canonicalJson,
-  list,
-  object,
-  oneOf,
-  optional,
-  parseJsonBytes,
-  text,
-  unlessMalformed,
-} from '../lib/strict-json.ts';
+import { encodeFile, StateFile, type StateFormat } from '../lib/state-file.ts';
+import { canonicalJson, list, object, oneOf, optional, text } from '../lib/strict-json.ts';
 import {
   AGENT_OPTIONS_BYTES_MAX,
   DEFAULT_PORT,
@@ -99,7 +91,7 @@ function requireStorable(raw: RawAgentOptions): void {
   for (const { name } of lengths)
     if (raw[name]?.some((value) => value.length > VALUE_LENGTH_MAX))
       throw invalid(name, `--${name} may have at most ${VALUE_LENGTH_MAX} characters.`);
-  if (Buffer.byteLength(formatAgentOptions(raw)) <= AGENT_OPTIONS_BYTES_MAX) return;
+  if (Buffer.byteLength(encodeFile(AGENT_OPTIONS_FORMAT, raw)) <= AGENT_OPTIONS_BYTES_MAX) return;
   const { name } = lengths.reduce((a, b) => (b.length > a.length ? b : a));
   throw invalid(
     name,
@@ -269,15 +261,6 @@ export const AGENT_OPTIONS_FILE = 'agent.json';
 const FORMAT_VERSION = 1;
 const VALUE_LENGTH_MAX = 4_096;
 
-export function formatAgentOptions(options: RawAgentOptions): string {
-  return `${canonicalJson({ formatVersion: FORMAT_VERSION, options })}\n`;
-}
-
-/** Parses the content of agent.json. Undefined if it is damaged or has unknown options; values are checked later. */
-export function parseAgentOptions(bytes: Uint8Array): RawAgentOptions | undefined {
-  return unlessMalformed(() => optionsFile(parseJsonBytes(bytes, AGENT_OPTIONS_BYTES_MAX)).options);
-}
-
 const storedValues = optional(
   list(text(new RegExp(`^[^\\0]{0,${VALUE_LENGTH_MAX}}$`)), REPEATED_OPTIONS_MAX),
 );
@@ -286,24 +269,28 @@ const optionsFile = object({
   options: object(Object.fromEntries(AGENT_OPTION_NAMES.map((name) => [name, storedValues]))),
 });
 
+/** Unknown options count as damage. The values are checked later. */
+export const AGENT_OPTIONS_FORMAT: StateFormat<RawAgentOptions> = {
+  schema: (value) => optionsFile(value).options,
+  bytesMax: AGENT_OPTIONS_BYTES_MAX,
+  stringify: (options) => canonicalJson({ formatVersion: FORMAT_VERSION, options }),
+  damaged: (path) =>
+    TsflannelError.of(
+      'damaged-options',
+      EXIT.failed,
+      `The stored options in ${path} are corrupt.`,
+      'Delete the file, and start the agent once with all options of this host.',
+    ),
+};
+
 /** Reads agent.json; no options if there is no such file. Throws a TsflannelError if it is damaged. */
 export async function readAgentOptions(path: string): Promise<RawAgentOptions> {
-  const bytes = await readFileBounded(path, AGENT_OPTIONS_BYTES_MAX);
-  if (bytes === undefined) return {};
-  const options = parseAgentOptions(bytes);
-  if (options !== undefined) return options;
-  throw TsflannelError.of(
-    'damaged-options',
-    EXIT.failed,
-    `The stored options in ${path} are corrupt.`,
-    'Delete the file, and start the agent once with all options of this host.',
-  );
+  return (await new StateFile(path, AGENT_OPTIONS_FORMAT).read()) ?? {};
 }
 
+/** At most restarts the options are unchanged, and nothing waits for the disk. */
 export async function writeAgentOptions(path: string, options: RawAgentOptions): Promise<void> {
-  const content = Buffer.from(formatAgentOptions(options));
-  // Skip the write if the content is unchanged, as it is at most restarts, to avoid waiting for the disk.
-  const before = await readFileBounded(path, AGENT_OPTIONS_BYTES_MAX);
-  if (before !== undefined && content.equals(before)) return;
-  await writeFileAtomic(path, content, { mode: 0o600 });
+  const file = new StateFile(path, AGENT_OPTIONS_FORMAT);
+  await file.read().catch(() => null); // a damaged file is replaced
+  await file.update(options);
 }

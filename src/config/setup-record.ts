@@ -3,22 +3,13 @@
  * printed join commands take `--docker` from it. The agent does not depend on the file, and a host that an earlier
  * release set up has none.
  */
+
 import { join } from 'node:path';
-import { readFileBounded, writeFileAtomic } from '../lib/atomic-file.ts';
-import {
-  boolean,
-  looseObject,
-  nullable,
-  oneOf,
-  type Parsed,
-  parseJsonBytes,
-  string,
-  unlessMalformed,
-} from '../lib/strict-json.ts';
+import { StateFile } from '../lib/state-file.ts';
+import { boolean, looseObject, nullable, oneOf, type Parsed, string } from '../lib/strict-json.ts';
 
 export const SETUP_FILE = 'setup.json';
 const FORMAT_VERSION = 1;
-const SETUP_BYTES_MAX: number = 64 << 10;
 
 /** The arguments of `init` or `join` that are not agent options. One that was not given is the empty string. */
 const setupRequest = looseObject({
@@ -41,10 +32,19 @@ const setupRecord = looseObject({
 });
 export type SetupRecord = Parsed<typeof setupRecord>;
 
+function setupFile(dataDir: string): StateFile<SetupRecord> {
+  return new StateFile(join(dataDir, SETUP_FILE), {
+    schema: setupRecord,
+    bytesMax: 64 << 10,
+    parentMode: 0o700,
+  });
+}
+
 /** Reads setup.json; null if it is missing, unreadable or damaged. */
 export async function readSetupRecord(dataDir: string): Promise<SetupRecord | null> {
-  const bytes = await readFileBounded(join(dataDir, SETUP_FILE), SETUP_BYTES_MAX).catch(() => undefined);
-  return (bytes && unlessMalformed(() => setupRecord(parseJsonBytes(bytes, SETUP_BYTES_MAX)))) ?? null;
+  return await setupFile(dataDir)
+    .read()
+    .catch(() => null);
 }
 
 /** Records a successful command. A later command for the same cluster can only add `--docker`. */
@@ -52,9 +52,6 @@ export async function recordSetup(dataDir: string, setup: Omit<SetupRecord, 'for
   const before = await readSetupRecord(dataDir);
   const kept = before?.clusterId === setup.clusterId ? before : null;
   if (kept !== null && (kept.docker || !setup.docker)) return;
-  const record = { formatVersion: FORMAT_VERSION, ...setup, request: kept?.request ?? setup.request };
-  await writeFileAtomic(join(dataDir, SETUP_FILE), `${JSON.stringify(record)}\n`, {
-    mode: 0o600,
-    parentMode: 0o700,
-  });
+  const request = kept?.request ?? setup.request;
+  await setupFile(dataDir).write({ formatVersion: FORMAT_VERSION, ...setup, request });
 }

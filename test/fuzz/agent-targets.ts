@@ -1,4 +1,5 @@
 /** Fuzz targets of the agent: its input from other hosts, users, files, container engines and firewalls. */
+
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { toReplicaId, toTerm } from '../../raft/core/types.ts';
@@ -14,14 +15,14 @@ import {
   UnknownCommandError,
 } from '../../src/cluster/state/command.ts';
 import { parseFlannelDump } from '../../src/cluster/state/leases/flannel-dump.ts';
-import { decodeLeaseCache, encodeLeaseCache } from '../../src/cluster/state/leases/lease-cache.ts';
+import { LEASE_CACHE_FORMAT } from '../../src/cluster/state/leases/lease-cache.ts';
 import {
   decodeSnapshotFile,
   encodeSnapshotFile,
   SnapshotFileError,
 } from '../../src/cluster/state/snapshot-file.ts';
 import { decodeState, encodeState, view } from '../../src/cluster/state/state.ts';
-import { formatAgentOptions, parseAgentOptions } from '../../src/config/agent-options.ts';
+import { AGENT_OPTIONS_FORMAT } from '../../src/config/agent-options.ts';
 import { parseNetworkConfig } from '../../src/config/network-config.ts';
 import { parseAddressList, parseDuration } from '../../src/config/user-input.ts';
 import { parseDockerBridges } from '../../src/dataplane/firewall/inspection/docker-nftables.ts';
@@ -34,6 +35,7 @@ import {
 import { parseCidr } from '../../src/lib/net/cidr.ts';
 import { parseIp } from '../../src/lib/net/ip.ts';
 import { parseMac } from '../../src/lib/net/mac.ts';
+import { decodeFile, encodeFile } from '../../src/lib/state-file.ts';
 import { canonicalJson, DecodeError } from '../../src/lib/strict-json.ts';
 import { parseTables } from '../../src/linux/firewall/iptables-text.ts';
 import { parseNftRuleset } from '../../src/linux/firewall/nft-chains.ts';
@@ -182,8 +184,10 @@ const FILE_TARGETS: readonly Target[] = [
     ],
     parseClusterFile,
   ),
-  ofText('agent.json', [formatAgentOptions({ name: ['host-a'], iface: ['eth0', 'eth1'] })], (text) =>
-    parseAgentOptions(Buffer.from(text)),
+  ofText(
+    'agent.json',
+    [encodeFile(AGENT_OPTIONS_FORMAT, { name: ['host-a'], iface: ['eth0', 'eth1'] })],
+    (text) => decodeFile(AGENT_OPTIONS_FORMAT, Buffer.from(text)),
   ),
   ofText(
     'network configuration',
@@ -246,10 +250,15 @@ const FILE_TARGETS: readonly Target[] = [
     'lease cache',
     [
       Buffer.from(
-        encodeLeaseCache({ clusterId: 'c1', epoch: 1, nodeId: node(2), snapshot: view(state, node(2)) }),
+        encodeFile(LEASE_CACHE_FORMAT, {
+          clusterId: 'c1',
+          epoch: 1,
+          nodeId: node(2),
+          snapshot: view(state, node(2)),
+        }),
       ),
     ],
-    decodeLeaseCache,
+    (bytes) => decodeFile(LEASE_CACHE_FORMAT, bytes),
     [],
     { repair: withBodyDigest },
   ),

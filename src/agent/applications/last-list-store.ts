@@ -1,14 +1,15 @@
 /** Holds the last list of each host in memory, and in one file for each. The disk delays no reader. */
+
 import { existsSync } from 'node:fs';
-import { readdir, rm } from 'node:fs/promises';
+import { readdir } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { type NodeId, nodeId } from '../../cluster/state/members/node-id.ts';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
-import { accepts, parseJsonBytes, unlessMalformed } from '../../lib/strict-json.ts';
+import { StateFile, type StateFormat } from '../../lib/state-file.ts';
+import { accepts } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type LastList, lastList } from './last-list.ts';
 
-const FILE_BYTES_MAX: number = 4 << 20;
+const FORMAT: StateFormat<LastList> = { schema: lastList, bytesMax: 4 << 20, parentMode: 0o700 };
 /** How long changes gather before they are written. */
 const SAVE_MS = 60_000;
 const RETRY_MS = 60_000;
@@ -62,25 +63,21 @@ export class LastListStore implements AsyncDisposable {
     for (const name of await readdir(this.#directory)) {
       const host = basename(name, '.json');
       if (!accepts(nodeId, host)) continue;
-      const bytes = await readFileBounded(this.#pathOf(host), FILE_BYTES_MAX).catch(onError);
-      if (bytes === undefined) continue;
-      const list = unlessMalformed(() => lastList(parseJsonBytes(bytes, FILE_BYTES_MAX)));
-      if (list !== undefined && !this.#lists.has(host)) this.#lists.set(host, list);
+      const list = await this.#fileOf(host).read().catch(onError);
+      if (list && !this.#lists.has(host)) this.#lists.set(host, list);
     }
   }
 
   async #save(): Promise<void> {
     for (const host of [...this.#unsaved]) {
       const list = this.#lists.get(host);
-      const path = this.#pathOf(host);
-      if (list?.containers.length || list?.ranAtDrain?.length)
-        await writeFileAtomic(path, `${JSON.stringify(list)}\n`, { mode: 0o600, parentMode: 0o700 });
-      else await rm(path, { force: true });
+      const isNeeded = list?.containers.length || list?.ranAtDrain?.length;
+      await this.#fileOf(host).write(isNeeded ? list : null);
       if (this.#lists.get(host) === list) this.#unsaved.delete(host);
     }
   }
 
-  #pathOf(host: NodeId): string {
-    return join(this.#directory, `${host}.json`);
+  #fileOf(host: NodeId): StateFile<LastList> {
+    return new StateFile(join(this.#directory, `${host}.json`), FORMAT);
   }
 }

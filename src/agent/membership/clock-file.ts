@@ -2,6 +2,7 @@
  * clock.json: a checkpoint of the cluster time, from which the next agent continues. The log alone is not enough,
  * because the newest timestamp in a quiet cluster is up to a day old.
  */
+
 import { readdir, readFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
 import { join } from 'node:path';
@@ -16,15 +17,19 @@ import {
 } from '../../cluster/downtime.ts';
 import { type ClusterTime, clusterTime } from '../../cluster/state/leases/lease.ts';
 import { decodeSnapshotFile, SNAPSHOT_FILE_BYTES_MAX } from '../../cluster/state/snapshot-file.ts';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
-import { oneOf, openObject, parseJsonBytes, string, unlessMalformed } from '../../lib/strict-json.ts';
+import { readFileBounded } from '../../lib/atomic-file.ts';
+import { StateFile } from '../../lib/state-file.ts';
+import { oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';
 import { BACKUP_FILE, byBackupAge, dataFiles } from './data-directory.ts';
 
 const FORMAT = 1;
-const FILE_BYTES_MAX = 4_096;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
-const clockFile = openObject({ format: oneOf(FORMAT), clusterId: string, time: clusterTime, ...HOST_CLOCKS });
+const schema = openObject({ format: oneOf(FORMAT), clusterId: string, time: clusterTime, ...HOST_CLOCKS });
+
+function clockFile(dataDir: string): StateFile<Parsed<typeof schema>> {
+  return new StateFile(dataFiles(dataDir).clock, { schema, bytesMax: 4_096 });
+}
 
 /**
  * The present cluster time as far as this host's disk tells. Without a usable clock.json, as after an upgrade, it
@@ -43,13 +48,13 @@ export async function loadClock(
 /** Writes a checkpoint. `now` is called at the moment at which the clocks of the host are read. */
 export async function saveClock(dataDir: string, clusterId: string, now: () => ClusterTime): Promise<void> {
   const bootId = await readBootId();
-  const file = { format: FORMAT, clusterId, time: now(), ...hostClocks(bootId) };
-  await writeFileAtomic(dataFiles(dataDir).clock, `${JSON.stringify(file)}\n`, { mode: 0o600 });
+  await clockFile(dataDir).write({ format: FORMAT, clusterId, time: now(), ...hostClocks(bootId) });
 }
 
 async function readCheckpoint(dataDir: string, clusterId: string): Promise<Checkpoint | null> {
-  const bytes = await readFileBounded(dataFiles(dataDir).clock, FILE_BYTES_MAX).catch(() => undefined);
-  const file = bytes && unlessMalformed(() => clockFile(parseJsonBytes(bytes, FILE_BYTES_MAX)));
+  const file = await clockFile(dataDir)
+    .read()
+    .catch(() => null);
   return file?.clusterId === clusterId ? file : null;
 }
 

@@ -5,24 +5,13 @@
  * fast-path.json in the run directory is written before each change, so that the next agent or `down` can
  * resume the checks after `kill -9`. It is apart from found.json, in which 0.3.0 accepts no further sysctls.
  */
-import { rm } from 'node:fs/promises';
+
 import { join } from 'node:path';
-import { isDeepStrictEqual } from 'node:util';
-import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
 import { type Cidr, cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { serial } from '../../lib/serial.ts';
-import {
-  canonicalJson,
-  cidr,
-  list,
-  oneOf,
-  openObject,
-  type Parsed,
-  parseJsonBytes,
-  string,
-  unlessMalformed,
-} from '../../lib/strict-json.ts';
+import { StateFile, type StateFormat } from '../../lib/state-file.ts';
+import { canonicalJson, cidr, list, oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';
 import { ConntrackBypass } from '../../linux/netlink/conntrack-bypass.ts';
 import { BOOT_ID, procSysctls } from '../../linux/sysctl.ts';
 
@@ -31,7 +20,6 @@ const SYSCTLS = [
   'net/netfilter/nf_conntrack_tcp_ignore_invalid_rst',
 ] as const;
 const FORMAT_VERSION = 1;
-const FILE_BYTES_MAX: number = 16 << 10;
 /** Beyond this number the oldest ranges are forgotten. */
 const RANGES_MAX = 256;
 
@@ -44,16 +32,22 @@ const suspension = openObject({
   ranges: list(cidr, RANGES_MAX),
 });
 type Suspension = Parsed<typeof suspension>;
+const FORMAT: StateFormat<Suspension> = {
+  schema: suspension,
+  bytesMax: 16 << 10,
+  stringify: canonicalJson,
+  parentMode: 0o755,
+};
 
 /** The methods reject with a TsflannelError or a KernelError. */
 export class WindowChecks {
-  readonly #path: string;
+  readonly #file: StateFile<Suspension>;
   readonly #enqueue = serial();
   /** What this process has written to the file. */
   #recorded: Suspension | null = null;
 
   constructor(runDir: string) {
-    this.#path = join(runDir, 'fast-path.json');
+    this.#file = new StateFile(join(runDir, 'fast-path.json'), FORMAT);
   }
 
   /** Lets connections within these ranges bypass conntrack. Repeat it to undo another program's change. */
@@ -61,15 +55,14 @@ export class WindowChecks {
     return this.#enqueue(async () => {
       const values = await Promise.all(SYSCTLS.map((key) => procSysctls.read(key)));
       const off = SYSCTLS.filter((_, index) => values[index] === '0');
-      const before = this.#recorded ?? (await this.#read());
+      const before = await this.#read();
       const after: Suspension = {
         formatVersion: FORMAT_VERSION,
         bootId: await readBootId(),
         sysctls: [...new Set([...(before?.sysctls ?? []), ...off])],
         ranges: [...new Set([...ranges, ...(before?.ranges ?? [])])].slice(0, RANGES_MAX),
       };
-      if (!isDeepStrictEqual(before, after))
-        await writeFileAtomic(this.#path, `${canonicalJson(after)}\n`, { mode: 0o600, parentMode: 0o755 });
+      await this.#file.update(after);
       this.#recorded = after;
       for (const key of off) await procSysctls.write(key, '1');
     });
@@ -78,24 +71,21 @@ export class WindowChecks {
   /** Restores the sysctls after the programs have gone. Open connections between containers stay exempt. */
   resume(): Promise<void> {
     return this.#enqueue(async () => {
-      const found = this.#recorded ?? (await this.#read());
+      const found = await this.#read();
       if (found === null) return;
       const isContainer = (ip: Ip): boolean => found.ranges.some((range) => cidrContains(range, ip));
       using conntrack = new ConntrackBypass();
       await conntrack.relaxAll(({ src, dst }) => isContainer(src) && isContainer(dst));
       for (const key of found.sysctls)
         if ((await procSysctls.read(key)) === '1') await procSysctls.write(key, '0');
-      await rm(this.#path, { force: true });
+      await this.#file.write(null);
       this.#recorded = null;
     });
   }
 
   /** Null if the file is missing, malformed or older than the last boot. */
   async #read(): Promise<Suspension | null> {
-    const bytes = await readFileBounded(this.#path, FILE_BYTES_MAX);
-    if (bytes === undefined) return null;
-    const found = unlessMalformed(() => suspension(parseJsonBytes(bytes, FILE_BYTES_MAX)));
-    return found?.bootId === (await readBootId()) ? found : null;
+    return this.#recorded ?? (await this.#file.readOfBoot(await readBootId()));
   }
 }
 

@@ -4,14 +4,14 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   AGENT_OPTION_NAMES,
+  AGENT_OPTIONS_FORMAT,
   type AgentOptions,
-  formatAgentOptions,
-  parseAgentOptions,
   type RawAgentOptions,
   readAgentOptions,
   resolveAgentOptions,
   writeAgentOptions,
 } from '../../../src/config/agent-options.ts';
+import { decodeFile, encodeFile } from '../../../src/lib/state-file.ts';
 import { temporaryDirectory } from '../../support/temporary-directory.ts';
 
 function resolve(flags: RawAgentOptions, stored: RawAgentOptions = {}) {
@@ -160,7 +160,9 @@ describe('stored agent options', () => {
     );
     fc.assert(
       fc.property(raw, (given) => {
-        expect(parseAgentOptions(new TextEncoder().encode(formatAgentOptions(given)))).toEqual(given);
+        expect(
+          decodeFile(AGENT_OPTIONS_FORMAT, new TextEncoder().encode(encodeFile(AGENT_OPTIONS_FORMAT, given))),
+        ).toEqual(given);
       }),
     );
   });
@@ -171,8 +173,8 @@ describe('stored agent options', () => {
       '{"formatVersion":2,"options":{}}',
       '{"formatVersion":1,"options":{"x":["1"]}}',
     ])
-      expect(parseAgentOptions(new TextEncoder().encode(text))).toBeUndefined();
-    fc.assert(fc.property(fc.uint8Array(), (bytes) => void parseAgentOptions(bytes)));
+      expect(decodeFile(AGENT_OPTIONS_FORMAT, new TextEncoder().encode(text))).toBeUndefined();
+    fc.assert(fc.property(fc.uint8Array(), (bytes) => void decodeFile(AGENT_OPTIONS_FORMAT, bytes)));
   });
   it('are empty if their file is missing, and give an error if it is corrupt', async () => {
     const path = join(temporaryDirectory(), 'agent.json');

@@ -8,9 +8,10 @@ import { createHash } from 'node:crypto';
 import { LEASES_MAX, STATE_BYTES_MAX } from '../../../config/limits.ts';
 import { networkConfig } from '../../../config/network-config.ts';
 import { hasRestrictions, newerRestriction } from '../../../config/restrictions.ts';
-import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
+import { StateFile, type StateFormat } from '../../../lib/state-file.ts';
 import {
   canonicalJson,
+  DecodeError,
   integer,
   ip,
   list,
@@ -19,9 +20,7 @@ import {
   object,
   oneOf,
   optional,
-  parseJsonBytes,
   string,
-  unlessMalformed,
 } from '../../../lib/strict-json.ts';
 import { clusterId, epoch } from '../command.ts';
 import { nodeId } from '../members/node-id.ts';
@@ -54,27 +53,34 @@ const cacheFile = object({
   sha256: string,
 });
 
-export function encodeLeaseCache(cache: LeaseCache): string {
-  const body = canonicalJson({ formatVersion: formatVersion(cache.snapshot), ...cache });
-  return `{"body":${body},"sha256":"${digest(body)}"}\n`;
-}
-
-/** Decodes the cache file; undefined for anything that encodeLeaseCache did not write. */
-export function decodeLeaseCache(bytes: Uint8Array): LeaseCache | undefined {
-  const file = unlessMalformed(() => cacheFile(parseJsonBytes(bytes, STATE_BYTES_MAX)));
-  if (file === undefined || file.sha256 !== digest(canonicalJson(file.body))) return undefined;
-  const { formatVersion: version, ...cache } = file.body;
-  return version === formatVersion(cache.snapshot) ? cache : undefined;
-}
+export const LEASE_CACHE_FORMAT: StateFormat<LeaseCache> = {
+  schema: checkedCache,
+  bytesMax: STATE_BYTES_MAX,
+  stringify: withChecksum,
+};
 
 /** Reads the file. Undefined if it does not exist or is damaged. */
 export async function readLeaseCache(path: string): Promise<LeaseCache | undefined> {
-  const bytes = await readFileBounded(path, STATE_BYTES_MAX);
-  return bytes === undefined ? undefined : decodeLeaseCache(bytes);
+  return (await new StateFile(path, LEASE_CACHE_FORMAT).read()) ?? undefined;
 }
 
 export async function writeLeaseCache(path: string, cache: LeaseCache): Promise<void> {
-  await writeFileAtomic(path, encodeLeaseCache(cache), { mode: 0o600 });
+  await new StateFile(path, LEASE_CACHE_FORMAT).write(cache);
+}
+
+function withChecksum(cache: LeaseCache): string {
+  const body = canonicalJson({ formatVersion: formatVersion(cache.snapshot), ...cache });
+  return `{"body":${body},"sha256":"${digest(body)}"}`;
+}
+
+/** Accepts only what `withChecksum` has written. */
+function checkedCache(value: unknown): LeaseCache {
+  const { body, sha256 } = cacheFile(value);
+  if (sha256 !== digest(canonicalJson(body))) throw new DecodeError('sha256: not the checksum of the body');
+  const { formatVersion: version, ...cache } = body;
+  if (version !== formatVersion(cache.snapshot))
+    throw new DecodeError('formatVersion: not that of the content');
+  return cache;
 }
 
 /**

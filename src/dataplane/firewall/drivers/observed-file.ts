@@ -2,10 +2,10 @@
  * observed.json keeps what the agent has seen on this host and cannot read from the kernel again. It describes the running
  * kernel, and is ignored after a reboot. It is apart from found.json, in which earlier versions accept no further keys.
  */
-import { rm } from 'node:fs/promises';
+
 import { MEMBERS_MAX } from '../../../config/limits.ts';
-import { readFileBounded, writeFileAtomic } from '../../../lib/atomic-file.ts';
 import { FAMILIES, type Ip } from '../../../lib/net/ip.ts';
+import { StateFile, type StateFormat } from '../../../lib/state-file.ts';
 import {
   boolean,
   canonicalJson,
@@ -15,17 +15,14 @@ import {
   oneOf,
   openObject,
   optional,
-  parseJsonBytes,
+  type Parsed,
   string,
-  unlessMalformed,
 } from '../../../lib/strict-json.ts';
 import { RULE_PLACES, type SeenRules } from '../inspection/docker-rules.ts';
 import { BASELINE_ENTRIES_MAX, type Baseline } from '../inspection/routing-zones.ts';
 
 export const OBSERVED_FILE = 'observed.json';
 const FORMAT_VERSION = 1;
-/** Room for the largest baselines of both families, at a kilobyte for a rule. */
-const FILE_BYTES_MAX: number = 16 << 20;
 
 /** The observations of one address family. */
 export interface Observed {
@@ -65,19 +62,26 @@ const observedFile = openObject({
     list(openObject({ address: ip, isCertain: boolean }), FAMILIES.length * MEMBERS_MAX),
   ),
 });
+const FORMAT: StateFormat<Parsed<typeof observedFile>> = {
+  schema: observedFile,
+  // Room for the largest baselines of both families, at a kilobyte for a rule.
+  bytesMax: 16 << 20,
+  stringify: canonicalJson,
+  parentMode: 0o755,
+};
 
 /** Reads observed.json. A file that is missing, malformed or older than the last boot counts as empty. */
 export async function readObserved(path: string, bootId: string): Promise<Observations> {
-  const bytes = await readFileBounded(path, FILE_BYTES_MAX);
-  const file = bytes && unlessMalformed(() => observedFile(parseJsonBytes(bytes, FILE_BYTES_MAX)));
-  if (file?.bootId !== bootId) return { 4: NOTHING_OBSERVED, 6: NOTHING_OBSERVED, varyingPeers: [] };
+  const file = await new StateFile(path, FORMAT).readOfBoot(bootId);
+  if (file === null) return { 4: NOTHING_OBSERVED, 6: NOTHING_OBSERVED, varyingPeers: [] };
   return { 4: file[4], 6: file[6], varyingPeers: file.varyingPeers ?? [] };
 }
 
 /** Writes observed.json, or removes it if nothing is observed. */
 export async function writeObserved(path: string, bootId: string, all: Observations): Promise<void> {
-  const isEmpty = FAMILIES.every((f) => all[f].baseline === null && all[f].docker === null);
-  if (isEmpty && all.varyingPeers.length === 0) return await rm(path, { force: true });
-  const content = `${canonicalJson({ formatVersion: FORMAT_VERSION, bootId, ...all })}\n`;
-  await writeFileAtomic(path, content, { mode: 0o600, parentMode: 0o755 });
+  const hasFamily = FAMILIES.some((f) => all[f].baseline !== null || all[f].docker !== null);
+  const isNeeded = hasFamily || all.varyingPeers.length > 0;
+  await new StateFile(path, FORMAT).write(
+    isNeeded ? { formatVersion: FORMAT_VERSION, bootId, ...all } : null,
+  );
 }

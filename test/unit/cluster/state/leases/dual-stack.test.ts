@@ -1,4 +1,5 @@
 /** Leases with IPv6: each family is allocated on its own, and a network without IPv6 keeps the older formats. */
+
 import { describe, expect, it } from 'vitest';
 import {
   decodeCommand,
@@ -8,9 +9,10 @@ import {
   UnknownCommandError,
 } from '../../../../../src/cluster/state/command.ts';
 import { leaseSide, toClusterTime } from '../../../../../src/cluster/state/leases/lease.ts';
-import { decodeLeaseCache, encodeLeaseCache } from '../../../../../src/cluster/state/leases/lease-cache.ts';
+import { LEASE_CACHE_FORMAT } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { decodeFile, encodeFile } from '../../../../../src/lib/state-file.ts';
 import {
   acquireCommand,
   attributes,
@@ -152,7 +154,7 @@ describe('in an IPv6-only network', () => {
 describe('the format version', () => {
   const versionIn = (bytes: Uint8Array): unknown => JSON.parse(new TextDecoder().decode(bytes)).version;
   const cacheOf = (replica: Replica): string =>
-    encodeLeaseCache({
+    encodeFile(LEASE_CACHE_FORMAT, {
       clusterId: 'c1',
       epoch: 1,
       nodeId: node(1),
@@ -170,7 +172,7 @@ describe('the format version', () => {
     const dual = cluster(2, { config: DUAL });
     dual.expect('acquired', ask(2));
     expect(cacheOf(dual)).toContain('"formatVersion":2');
-    const read = decodeLeaseCache(Buffer.from(cacheOf(dual)));
+    const read = decodeFile(LEASE_CACHE_FORMAT, Buffer.from(cacheOf(dual)));
     expect(read?.snapshot).toEqual(view(dual.state, node(1)));
   });
 

@@ -3,13 +3,13 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
-  decodeLeaseCache,
-  encodeLeaseCache,
+  LEASE_CACHE_FORMAT,
   type LeaseCache,
   readLeaseCache,
   writeLeaseCache,
 } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
+import { decodeFile, encodeFile } from '../../../../../src/lib/state-file.ts';
 import { temporaryDirectory } from '../../../../support/temporary-directory.ts';
 import { acquireCommand, cluster, node } from '../samples.ts';
 
@@ -19,13 +19,13 @@ function sample(): LeaseCache {
   return { clusterId: 'c1', epoch: 1, nodeId: node(2), snapshot: view(replica.state, node(2)) };
 }
 
-const bytes = Buffer.from(encodeLeaseCache(sample()));
+const bytes = Buffer.from(encodeFile(LEASE_CACHE_FORMAT, sample()));
 
 it('the lease cache reads back what was written', () => {
-  expect(decodeLeaseCache(bytes)).toEqual(sample());
+  expect(decodeFile(LEASE_CACHE_FORMAT, bytes)).toEqual(sample());
   const none = cluster(1);
   const early = { ...sample(), snapshot: view(none.state, node(1)) };
-  expect(decodeLeaseCache(Buffer.from(encodeLeaseCache(early)))).toEqual(early);
+  expect(decodeFile(LEASE_CACHE_FORMAT, Buffer.from(encodeFile(LEASE_CACHE_FORMAT, early)))).toEqual(early);
 });
 
 it('the lease cache stores draining subnets under a separate format version', () => {
@@ -35,10 +35,10 @@ it('the lease cache stores draining subnets under a separate format version', ()
     ...rest,
     snapshot: { ...snapshot, draining: [{ ...snapshot.own, state: 'draining' as const }] },
   };
-  const text = encodeLeaseCache(moving);
+  const text = encodeFile(LEASE_CACHE_FORMAT, moving);
   expect(text).toContain('"formatVersion":3');
-  expect(encodeLeaseCache(sample())).toContain('"formatVersion":1');
-  expect(decodeLeaseCache(Buffer.from(text))).toEqual(moving);
+  expect(encodeFile(LEASE_CACHE_FORMAT, sample())).toContain('"formatVersion":1');
+  expect(decodeFile(LEASE_CACHE_FORMAT, Buffer.from(text))).toEqual(moving);
 });
 
 describe('the lease cache is ignored', () => {
@@ -47,24 +47,29 @@ describe('the lease cache is ignored', () => {
       fc.property(fc.nat({ max: bytes.length - 2 }), fc.integer({ min: 1, max: 255 }), (at, flip) => {
         const damaged = Buffer.from(bytes);
         damaged[at] = (damaged[at] ?? 0) ^ flip;
-        expect(decodeLeaseCache(damaged)).toBeUndefined();
+        expect(decodeFile(LEASE_CACHE_FORMAT, damaged)).toBeUndefined();
       }),
       { numRuns: 1_000 },
     );
   });
   it('if it is truncated at any point', () => {
     for (let length = 0; length < bytes.length - 1; length += 7)
-      expect(decodeLeaseCache(bytes.subarray(0, length))).toBeUndefined();
+      expect(decodeFile(LEASE_CACHE_FORMAT, bytes.subarray(0, length))).toBeUndefined();
   });
   it('if it was edited without updating the checksum', () => {
     expect(
-      decodeLeaseCache(Buffer.from(bytes.toString().replaceAll('10.5.2.0', '10.5.9.0'))),
+      decodeFile(LEASE_CACHE_FORMAT, Buffer.from(bytes.toString().replaceAll('10.5.2.0', '10.5.9.0'))),
     ).toBeUndefined();
   });
   it('if it has any other invalid content', () => {
-    fc.assert(fc.property(fc.uint8Array(), (other) => void expect(decodeLeaseCache(other)).toBeUndefined()));
+    fc.assert(
+      fc.property(
+        fc.uint8Array(),
+        (other) => void expect(decodeFile(LEASE_CACHE_FORMAT, other)).toBeUndefined(),
+      ),
+    );
     const deep = `{"body":${'['.repeat(100_000)}${']'.repeat(100_000)},"sha256":"${'0'.repeat(64)}"}`;
-    expect(decodeLeaseCache(Buffer.from(deep))).toBeUndefined();
+    expect(decodeFile(LEASE_CACHE_FORMAT, Buffer.from(deep))).toBeUndefined();
   });
 });
 

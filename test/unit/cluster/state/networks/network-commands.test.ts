@@ -1,11 +1,13 @@
 /** Named networks in the replicated state: ranges, the slots of hosts, and removal. */
+
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { decodeLeaseCache, encodeLeaseCache } from '../../../../../src/cluster/state/leases/lease-cache.ts';
+import { LEASE_CACHE_FORMAT } from '../../../../../src/cluster/state/leases/lease-cache.ts';
 import { hostCapacity, sliceOf } from '../../../../../src/cluster/state/networks/named-network.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';
 import { NETWORKS_MAX } from '../../../../../src/config/limits.ts';
 import { cidrCovers, cidrsOverlap, toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { decodeFile, encodeFile } from '../../../../../src/lib/state-file.ts';
 import { acquireCommand, bytesOf, cluster, configOf, joinCommand, node, type Replica } from '../samples.ts';
 
 const idOf = (n: number) => n.toString(16).padStart(10, '0');
@@ -118,5 +120,5 @@ test('networks and slots survive a snapshot and the lease cache', () => {
   const snapshot = view(replica.state, node(2));
   expect(snapshot.networks?.slots).toContainEqual({ nodeId: node(2), slot: 2 });
   const cache = { clusterId: 'c', epoch: 1, nodeId: node(2), snapshot };
-  expect(decodeLeaseCache(Buffer.from(encodeLeaseCache(cache)))).toEqual(cache);
+  expect(decodeFile(LEASE_CACHE_FORMAT, Buffer.from(encodeFile(LEASE_CACHE_FORMAT, cache)))).toEqual(cache);
 });

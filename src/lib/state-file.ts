@@ -1,0 +1,76 @@
+/**
+ * A JSON file in which tsflannel keeps state for a later process. It is read within a size limit, checked against a
+ * schema, replaced atomically, and readable only by its owner. docs/internals/formats.md lists these files.
+ */
+import { rm } from 'node:fs/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { readFileBounded, writeFileAtomic } from './atomic-file.ts';
+import { DecodeError, type Parser, parseJsonBytes, unlessMalformed } from './strict-json.ts';
+
+export interface StateFormat<T> {
+  readonly schema: Parser<T>;
+  /** A longer file counts as damaged. */
+  readonly bytesMax: number;
+  /** The JSON text that the schema accepts; `JSON.stringify` by default. */
+  readonly stringify?: (content: T) => string;
+  /** The mode for missing parent directories. Without it a missing directory is an error. */
+  readonly parentMode?: number;
+  /** The error for a damaged file. Without it such a file counts as missing. */
+  readonly damaged?: (path: string, cause: DecodeError) => Error;
+}
+
+/** The methods reject with the system's error if the file cannot be accessed. Writes must not overlap. */
+export class StateFile<T> {
+  readonly path: string;
+  readonly #format: StateFormat<T>;
+  /** What this object has last read or written. */
+  #content: T | null = null;
+
+  constructor(path: string, format: StateFormat<T>) {
+    this.path = path;
+    this.#format = format;
+  }
+
+  /** Null if there is no such file. */
+  async read(): Promise<T | null> {
+    const { schema, bytesMax, damaged } = this.#format;
+    const bytes = await readFileBounded(this.path, bytesMax);
+    this.#content = null;
+    try {
+      if (bytes !== undefined) this.#content = schema(parseJsonBytes(bytes, bytesMax));
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      if (damaged !== undefined) throw damaged(this.path, error);
+    }
+    return this.#content;
+  }
+
+  /** For a file that describes the running kernel. One that was written before the last boot counts as missing. */
+  async readOfBoot(this: StateFile<T & { readonly bootId: string }>, bootId: string): Promise<T | null> {
+    const content = await this.read();
+    return content?.bootId === bootId ? content : null;
+  }
+
+  /** Null removes the file. */
+  async write(content: T | null): Promise<void> {
+    const { parentMode } = this.#format;
+    const options = { mode: 0o600, ...(parentMode !== undefined && { parentMode }) };
+    if (content === null) await rm(this.path, { force: true });
+    else await writeFileAtomic(this.path, encodeFile(this.#format, content), options);
+    this.#content = content;
+  }
+
+  /** Like `write`, but does not touch the disk if this is what the object has last read or written. */
+  async update(content: T | null): Promise<void> {
+    if (!isDeepStrictEqual(content, this.#content)) await this.write(content);
+  }
+}
+
+export function encodeFile<T>({ stringify = JSON.stringify }: StateFormat<T>, content: T): string {
+  return `${stringify(content)}\n`;
+}
+
+/** Undefined if the bytes are damaged. */
+export function decodeFile<T>({ schema, bytesMax }: StateFormat<T>, bytes: Uint8Array): T | undefined {
+  return unlessMalformed(() => schema(parseJsonBytes(bytes, bytesMax)));
+}
