@@ -9,6 +9,7 @@ import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
 import type { LogLevel } from '../lib/log-level.ts';
+import type { Interfaces } from '../runtime/subnet-bridges.ts';
 import {
   DATA_DIR,
   DEFAULT_DATA_DIR,
@@ -43,6 +44,8 @@ export interface CliDeps {
   readonly terminal?: Terminal;
   /** A service manager for tests; the default is systemd. */
   readonly services?: ServiceManager;
+  /** Interfaces for tests; the default is the kernel's. */
+  readonly interfaces?: () => Promise<Interfaces>;
 }
 
 /** This host's copy of the cluster state is reported as stale from this age on. Heartbeats keep it far fresher. */

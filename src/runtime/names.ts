@@ -4,9 +4,13 @@ export type RuntimeName = 'Docker' | 'Podman';
 
 /** Docker's default bridge; no other network can have this name. */
 export const DEFAULT_BRIDGE = 'bridge';
+/** The device of Docker's default bridge. */
+export const DEFAULT_DEVICE = 'docker0';
 /** The Docker network that `docker-opts --apply` makes. */
 export const NETWORK_NAME = 'tsflannel';
 /** The bridge device of the network `tsflannel`. */
 export const NETWORK_DEVICE = 'tsfl0';
 /** The bridges that may have the lease of this host, or an earlier one. */
-export const LEASE_BRIDGES: readonly string[] = ['docker0', NETWORK_DEVICE];
+export const LEASE_BRIDGES: readonly string[] = [DEFAULT_DEVICE, NETWORK_DEVICE];
+/** The bridge of `docker-opts --format cni`. flannel's CNI plugin uses the same name. */
+export const CNI_BRIDGE = 'cni0';

@@ -1,19 +1,21 @@
 /**
- * `docker-opts`: prints the options that put Docker on the lease of this host, from subnet.env, or applies them. Needs no
- * agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
+ * `docker-opts`: prints the options that put Docker or a CNI runtime on the lease of this host, from subnet.env, or applies
+ * them. Needs no agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
  */
 
+import { CNI_CONFIG_PATH, cniConfig } from '../../runtime/startup/cni.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { LeasePlaces } from '../../runtime/startup/drop-in.ts';
 import { type DockerOptions, formatArgs, formatEnv, formatJson } from '../../runtime/startup/options.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { dockerOptionsOf, readLastSubnetEnv, readSubnetEnv } from '../docker/subnet-env.ts';
+import { requireFreeSubnet, warnOfTakenSubnet } from '../docker/subnet-holder.ts';
 import { SUBNET_FILE, switchOption, wordOption } from '../options.ts';
 import { isService } from '../service/service-manager.ts';
 import { usageError } from '../usage-errors.ts';
 
-const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin'], 'output format (default args)');
+const FORMAT = wordOption('format', ['args', 'env', 'json', 'dropin', 'cni'], 'output format (default args)');
 const APPLY = switchOption(
   'apply',
   'create the Docker network tsflannel; with --format dropin, write the systemd drop-in',
@@ -27,6 +29,7 @@ export const dockerOpts: CommandSpec = {
     'opts=$(tsflannel docker-opts) && dockerd $opts',
     'tsflannel docker-opts --format dropin --apply    docker0, when Docker restarts',
     'tsflannel docker-opts --apply                    a network, without a restart',
+    `tsflannel docker-opts --format cni > ${CNI_CONFIG_PATH}`,
   ],
   async run(context) {
     const { flags, directories, output } = context;
@@ -36,13 +39,21 @@ export const dockerOpts: CommandSpec = {
     const options = dockerOptionsOf(file);
     const places = { dataDir: directories.dataDir, subnetFile: file.path };
     if (flags.isOn(APPLY)) return await apply(context, format, options, places);
+    if (format === 'cni') return await printCniConfig(context, options);
     const text =
       format === 'dropin'
         ? await (await import('../docker/docker-apply.ts')).dropInText(places, new DockerUnit())
         : { args: formatArgs, env: formatEnv, json: formatJson }[format ?? 'args'](options);
     output.report({ document: { ...options, mtu: Number(options.mtu) }, text });
+    await warnOfTakenSubnet(context, options, 'docker0');
   },
 };
+
+async function printCniConfig(context: Context, options: DockerOptions): Promise<void> {
+  const document = cniConfig(options);
+  context.output.report({ document, text: JSON.stringify(document, null, 2) });
+  await warnOfTakenSubnet(context, options, 'cni');
+}
 
 async function apply(
   context: Context,
@@ -53,7 +64,9 @@ async function apply(
   if (format !== undefined && format !== 'dropin')
     throw usageError(
       `--apply does nothing with --format ${format}.`,
-      'Use it alone for a Docker network, or with --format dropin for docker0.',
+      format === 'cni'
+        ? `Omit it, and save the output as ${CNI_CONFIG_PATH}.`
+        : 'Use it alone for a Docker network, or with --format dropin for docker0.',
     );
   const { applyDropIn, applyNetwork, rememberNetwork, requireFreeOptions } = await import(
     '../docker/docker-apply.ts'
@@ -61,6 +74,7 @@ async function apply(
   const { environment } = context.terminal;
   const unit = new DockerUnit();
   await requireFreeOptions(unit);
+  await requireFreeSubnet(context, options, format === undefined ? 'network' : 'docker0');
   const { text, ...document } = await (format === undefined
     ? applyNetwork(options, unit, environment)
     : applyDropIn(places, unit, environment));

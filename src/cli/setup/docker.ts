@@ -14,6 +14,7 @@ import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import type { Context } from '../context.ts';
 import { type Applied, applyNetwork, checkEngine, rememberNetwork } from '../docker/docker-apply.ts';
 import { dockerOptionsOf, readLastSubnetEnv } from '../docker/subnet-env.ts';
+import { requireFreeSubnet } from '../docker/subnet-holder.ts';
 import { DEFAULT_WAIT_MS } from '../options.ts';
 
 const POLL_MS = 250;
@@ -71,6 +72,7 @@ export async function setUpDocker(context: Context): Promise<Applied> {
   const runtime = runtimeOf(engineSocket(context.terminal.environment));
   try {
     const options = dockerOptionsOf(await readLastSubnetEnv(context));
+    await requireFreeSubnet(context, options, 'network');
     const applied = await applyNetwork(options, new DockerUnit(), context.terminal.environment);
     await rememberNetwork(applied, context.directories.dataDir);
     if (applied.applied !== 'network') return applied;

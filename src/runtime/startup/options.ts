@@ -5,7 +5,7 @@
 import { MTU_MAX, MTU_MIN } from '../../config/limits.ts';
 import { parseInteger } from '../../config/user-input.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
-import { cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
 
 /** The values of dockerd's options. One that subnet.env does not have is null, and is left out. */
@@ -50,6 +50,11 @@ export function dockerOptions(variables: ReadonlyMap<string, string>): DockerOpt
       ipMasq: ipMasq === null ? null : ipMasq.toLowerCase() === 'false',
     },
   };
+}
+
+/** The subnets of the bridge's addresses, IPv4 first. */
+export function subnetsOfOptions({ bip, bip6 }: DockerOptions): readonly Cidr[] {
+  return [bip, bip6].flatMap((address) => parseCidr(address ?? '') ?? []);
 }
 
 function isCidr(text: string, family: Family): boolean {

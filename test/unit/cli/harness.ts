@@ -36,6 +36,7 @@ export async function cli(words: Words, options: CliOptions = {}): Promise<CliRe
     teardown: unexpected,
     recovery: unexpected,
     services: noServices,
+    interfaces: async () => ({ links: [], addresses: [] }),
     ...deps,
     terminal: {
       stdin: Object.assign(new PassThrough().end(stdin), { isTTY }),

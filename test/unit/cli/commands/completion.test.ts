@@ -40,7 +40,7 @@ const LINES: readonly (readonly [line: string, offered: readonly string[]])[] = 
   ['member promote x ', []],
   ['--timeout 3s member pro', ['promote']],
   ['--json docker-o', ['docker-opts']],
-  ['docker-opts --format ', ['args', 'dropin', 'env', 'json']],
+  ['docker-opts --format ', ['args', 'cni', 'dropin', 'env', 'json']],
   ['docker-opts --fo', ['--format']],
   ['--log-format ', ['json', 'pretty']],
   ['completion ', ['bash', 'fish', 'zsh']],

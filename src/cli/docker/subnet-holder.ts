@@ -1,0 +1,116 @@
+/**
+ * Keeps `docker-opts` and `--docker` from giving this host's subnet to a second runtime unnoticed. What changes the host is
+ * refused. What only prints gets a warning, because scripts start Docker with that output.
+ */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { commandWord } from '../../api/problems/definition.ts';
+import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { engineSocket } from '../../runtime/engine/engine-socket.ts';
+import { CNI_BRIDGE, DEFAULT_DEVICE, NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
+import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
+import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
+import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
+import { type DockerOptions, subnetsOfOptions } from '../../runtime/startup/options.ts';
+import { bridgeRanges, type Interfaces } from '../../runtime/subnet-bridges.ts';
+import type { Context } from '../context.ts';
+
+/** Who is about to get the subnet: the network `tsflannel`, Docker's default bridge, or a CNI runtime. */
+export type Recipient = 'network' | 'docker0' | 'cni';
+
+/** Throws TsflannelError (exit 7) if another bridge than the recipient's has this host's subnet. */
+export async function requireFreeSubnet(
+  context: Context,
+  options: DockerOptions,
+  recipient: Recipient,
+): Promise<void> {
+  const conflict = await findConflict(context, options, recipient);
+  if (conflict !== null) throw new TsflannelError(conflict);
+}
+
+export async function warnOfTakenSubnet(
+  context: Context,
+  options: DockerOptions,
+  recipient: Recipient,
+): Promise<void> {
+  const conflict = await findConflict(context, options, recipient);
+  if (conflict !== null) context.output.remark(`Warning: ${conflict.text}\n${conflict.fix}`);
+}
+
+async function findConflict(
+  context: Context,
+  options: DockerOptions,
+  recipient: Recipient,
+): Promise<UserError | null> {
+  const subnets = subnetsOfOptions(options);
+  const present = bridgeRanges(await readInterfaces(context), subnets).map(({ bridge }) => bridge);
+  const holder = await {
+    network: () => rivalOfNetwork(context, present),
+    docker0: () => present.find((bridge) => bridge !== DEFAULT_DEVICE),
+    cni: () => rivalOfCni(context, present),
+  }[recipient]();
+  if (holder === undefined) return null;
+  const { name, release } = describe(context, holder);
+  const alternative =
+    recipient === 'cni' || holder === CNI_BRIDGE
+      ? ' Containers beside a CNI runtime can use a named network: "tsflannel network create NAME".'
+      : '';
+  return userError(
+    holder === NETWORK_DEVICE ? 'subnet-in-docker' : 'subnet-on-bridge',
+    EXIT.conflict,
+    `${name} already has this host's subnet ${subnets.join(' and ')}, and only one bridge can use it.`,
+    `${release}${alternative}`,
+  );
+}
+
+/** The runtime's own networks do not count: `applyNetwork` compares the subnet with them. */
+async function rivalOfNetwork(context: Context, present: readonly string[]): Promise<string | undefined> {
+  const { environment } = context.terminal;
+  const isDocker = runtimeOf(engineSocket(environment)) === DOCKER;
+  const own = isDocker ? [NETWORK_DEVICE, DEFAULT_DEVICE] : [NETWORK_DEVICE];
+  const others = present.filter((bridge) => !own.includes(bridge));
+  if (others.length === 0) return undefined;
+  const networks = await (await import('./docker-apply.ts')).checkEngine(environment);
+  return others.find((bridge) => !networks.some(({ device }) => device === bridge));
+}
+
+/** A stopped Docker may have no bridge yet, and Podman creates it for the first container. Their files tell then. */
+async function rivalOfCni(context: Context, present: readonly string[]): Promise<string | undefined> {
+  const other = present.find((bridge) => bridge !== CNI_BRIDGE);
+  if (other !== undefined) return other;
+  if (existsSync(join(context.directories.dataDir, MANAGED_NETWORK_FILE))) return NETWORK_DEVICE;
+  return existsSync(new DockerUnit().dropInPath) ? DEFAULT_DEVICE : undefined;
+}
+
+/** What users call the owner of a bridge, and how they take the subnet from it. */
+function describe(context: Context, bridge: string): { readonly name: string; readonly release: string } {
+  if (bridge === DEFAULT_DEVICE)
+    return {
+      name: `Docker's default bridge ${bridge}`,
+      release: 'To free it, see "Switching" in docs/guides/docker.md.',
+    };
+  if (bridge === NETWORK_DEVICE) {
+    const runtime = runtimeOf(engineSocket(context.terminal.environment));
+    return {
+      name: `The ${runtime.name} network ${NETWORK_NAME} (bridge ${bridge})`,
+      release: `To free it, run "${runtime.cli} network rm ${NETWORK_NAME}".`,
+    };
+  }
+  return {
+    name: `The bridge ${bridge}`,
+    release: `To free it, remove its containers and the network or CNI configuration that creates it, then run "ip link delete ${commandWord(bridge, 'BRIDGE')}".`,
+  };
+}
+
+/** Uses netlink, because `os.networkInterfaces` omits a bridge without containers. A failure must not keep Docker from starting. */
+async function readInterfaces({ deps, output }: Context): Promise<Interfaces> {
+  try {
+    if (deps.interfaces !== undefined) return await deps.interfaces();
+    const { NetlinkKernel } = await import('../../linux/netlink/kernel.ts');
+    await using kernel = NetlinkKernel.open();
+    return await kernel.interfaces();
+  } catch (error) {
+    output.remark(`Cannot check whether another bridge has this host's subnet: ${systemReason(error)}.`);
+    return { links: [], addresses: [] };
+  }
+}

@@ -1,0 +1,29 @@
+/**
+ * Finds the bridges that have a host's subnet. Runtimes do not know of each other: if two get the subnet, both hand out the
+ * same addresses, and the kernel routes it to only one of their bridges. Pure.
+ */
+import { type Cidr, cidrContains, cidrOf } from '../lib/net/cidr.ts';
+import type { Link, LinkAddress } from '../lib/net/link.ts';
+
+export interface Interfaces {
+  readonly links: readonly Pick<Link, 'name' | 'kind'>[];
+  readonly addresses: readonly Pick<LinkAddress, 'iface' | 'ip' | 'prefixLength' | 'scope'>[];
+}
+
+/** A bridge and the range of one of its addresses. */
+export interface BridgeRange {
+  readonly bridge: string;
+  readonly range: Cidr;
+}
+
+/** The ranges of all bridges, apart from link-local ones. With `subnets`, only those whose address is in one of them. */
+export function bridgeRanges(
+  { links, addresses }: Interfaces,
+  subnets?: readonly Cidr[],
+): readonly BridgeRange[] {
+  const bridges = new Set(links.filter(({ kind }) => kind === 'bridge').map(({ name }) => name));
+  return addresses
+    .filter(({ iface, scope }) => bridges.has(iface) && scope === 'global')
+    .filter(({ ip }) => subnets === undefined || subnets.some((subnet) => cidrContains(subnet, ip)))
+    .map(({ iface, ip, prefixLength }) => ({ bridge: iface, range: cidrOf(ip, prefixLength) }));
+}
