@@ -13,6 +13,7 @@ import type { Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { RuleChanges } from '../../../linux/firewall/ruleset-watch.ts';
+import { cniZones } from '../inspection/cni-zones.ts';
 import { DOCKER_TABLE, parseDockerBridges } from '../inspection/docker-nftables.ts';
 import { bridgesBehindPolicy, missingRules, seeRules } from '../inspection/docker-rules.ts';
 import {
@@ -23,6 +24,7 @@ import {
   takeBaseline,
   withRoles,
 } from '../inspection/routing-zones.ts';
+import { withCniAccepts } from '../rules/cni-accepts.ts';
 import {
   type FirewallConfig,
   type FirewallEngine,
@@ -169,7 +171,7 @@ export class FamilyFirewall {
       routingRules(routingZones(host.interfaces, known.tables, observed.baseline, dockerBridges));
     const wanted = (checked: FirewallConfig | null): IptablesWanted => ({
       ...this.#accepts(checked, needs),
-      routing,
+      routing: withCniAccepts(routing, checked && cniZones(checked, family, host.interfaces, known)),
     });
     const iptables = isRead
       ? await this.#applyIptables(present.tables, main.checked, wanted, memory, failures).catch(unreadable)

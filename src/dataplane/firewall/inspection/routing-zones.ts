@@ -113,8 +113,13 @@ export function servesDockerAlone(
   return guests.length === 0 && lanBridges.length === 0 && newRules(tables, baseline).length === 0;
 }
 
+/** Whether a name is one that Docker or tsflannel gives to the bridge of a network. */
+export function isDockerBridge(name: string): boolean {
+  return DOCKER_BRIDGE.test(name);
+}
+
 /** The interfaces of the baseline, all that lead to a LAN, and the bridges that have one of those as a port. */
-function lansOf(links: HostInterfaces['links'], { interfaces }: Baseline): ReadonlySet<string> {
+export function lansOf(links: HostInterfaces['links'], { interfaces }: Baseline): ReadonlySet<string> {
   const before = new Set(interfaces);
   const direct = links.filter(
     ({ name, kind, loopback }) =>

@@ -9,7 +9,7 @@
 import { iptablesName } from '../../../linux/firewall/interface-names.ts';
 import { type ChainTable, fill, jumpLast, withdraw } from '../../../linux/firewall/iptables-text.ts';
 
-/** The chain that FORWARD jumps to last. */
+/** The chain that FORWARD jumps to last. It also takes the rules of cni-accepts.ts. */
 export const ROUTING_CHAIN = 'TSFLANNEL-ROUTING';
 /** The chain for packets that come from a LAN. */
 export const FROM_LAN_CHAIN = 'TSFLANNEL-FROM-LAN';
@@ -66,13 +66,15 @@ export function routingRules(zones: RoutingZones): RoutingRules {
 /** Drops what comes into a bridge of Docker from elsewhere. Containers of one network need no rule of Docker's to talk. */
 function dockerRules({ dockerBridges, lans, guests }: RoutingZones): readonly string[] {
   if (dockerBridges === null) return [];
+  return bridgeMatches(dockerBridges, [...lans, ...guests]).map((name) => `! -i ${name} -o ${name} -j DROP`);
+}
+
+/** The names for rules that match `bridges` and, where possible, Docker's later bridges, but none of `others`. */
+export function bridgeMatches(bridges: readonly string[], others: readonly string[]): readonly string[] {
   const isLikeDocker = (name: string): boolean => matchesAny([DOCKER_PATTERN], name);
-  const drop = (name: string): string => `! -i ${name} -o ${name} -j DROP`;
   // The pattern is of no use where it matches another program's interface, such as `br-lan`.
-  const bridges = [...lans, ...guests].some(isLikeDocker)
-    ? dockerBridges.map(iptablesName)
-    : [DOCKER_PATTERN, ...dockerBridges.filter((name) => !isLikeDocker(name)).map(iptablesName)];
-  return bridges.map(drop);
+  if (others.some(isLikeDocker)) return bridges.map(iptablesName);
+  return [DOCKER_PATTERN, ...bridges.filter((name) => !isLikeDocker(name)).map(iptablesName)];
 }
 
 /** The iptables-restore lines that bring the filter to `rules`; null removes it. */

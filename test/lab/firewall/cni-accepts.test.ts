@@ -1,0 +1,154 @@
+/**
+ * Pods on a CNI bridge of a host whose FORWARD policy is DROP, in both address families. The real plugins create them from
+ * the configuration of `docker-opts --format cni`, with a bridge name that no rule knows.
+ *
+ *     external host ── eth0 ─ host ─┬─ pods0 ── web (with a hostPort), db
+ *                                   └─ Docker's bridges, and one of virtual machines
+ */
+import { describe, expect, test } from 'vitest';
+import type { HostFirewall } from '../../../src/dataplane/firewall/host-firewall.ts';
+import { FAMILIES } from '../../../src/lib/net/ip.ts';
+import { FORWARDING } from '../../../src/linux/sysctl.ts';
+import { cniConfig } from '../../../src/runtime/startup/cni.ts';
+import { addPod, type PortMapping } from '../../support/cni.ts';
+import type { Host, Lab } from '../lab.ts';
+import type { Namespace } from '../namespace.ts';
+import { useLab } from '../use-lab.ts';
+import { firewallOn, labConfig, MEMBERS, runTool, sysctlsOf, withIpv6 } from './lab-firewall.ts';
+import { arrives, listen, PORT, seenAs } from './sockets.ts';
+
+const CONFIG = { ...withIpv6(labConfig('10.5.1.0/24', MEMBERS), 1), ipMasq: false };
+const OPTIONS = { bip: '10.5.1.1/24', bip6: 'fd00:5:0:1::1/64', mtu: '1450', ipMasq: true };
+const CNI_CONFIG = JSON.stringify(cniConfig(OPTIONS)).replace('"cni0"', '"pods0"');
+const HOST_ADDRESSES = ['10.99.1.11', 'fd00:99:1::11'];
+const HOST_PORT = 81;
+
+/** A namespace that listens, with its IPv4 and its IPv6 address. */
+interface Endpoint {
+  readonly namespace: Namespace;
+  readonly addresses: readonly string[];
+}
+
+/** The source addresses with which connections arrive. Rejects if one fails. */
+function sources(from: Endpoint, to: readonly string[], port = PORT): Promise<readonly string[]> {
+  return Promise.all(to.map((address) => seenAs(from.namespace, address, port)));
+}
+
+/** The addresses of `to` at which a packet arrives although none should. */
+async function leaks(from: Endpoint, to: Endpoint): Promise<readonly string[]> {
+  const found = to.addresses.map(async (destination) =>
+    (await arrives({ from: from.namespace, to: to.namespace, destination }, false)) ? [destination] : [],
+  );
+  return (await Promise.all(found)).flat();
+}
+
+describe('a CNI bridge under the FORWARD policy DROP', () => {
+  let lab: Lab;
+  let host: Host;
+  let firewall: HostFirewall;
+  let external: Endpoint;
+  let web: Endpoint;
+  let db: Endpoint;
+
+  async function bothTools(rule: string): Promise<string> {
+    const printed = ['iptables', 'ip6tables'].map((tool) => runTool(host, `${tool}-nft --wait ${rule}`));
+    return (await Promise.all(printed)).join('');
+  }
+
+  async function pod(name: string, ports: readonly PortMapping[] = []): Promise<Endpoint> {
+    const namespace = await lab.namespace(name);
+    await namespace.sysctl('net.ipv6.conf.default.accept_dad', 0);
+    await listen(namespace);
+    return { namespace, addresses: await addPod(host, namespace, CNI_CONFIG, ports) };
+  }
+
+  async function guest(bridge: string, n: number): Promise<Endpoint> {
+    const namespace = await lab.container(`g${n}`, host, {
+      bridge,
+      address: `172.20.${n}.2/24`,
+      gateway: `172.20.${n}.1/24`,
+      second: { address: `fd20:${n}::2/64`, gateway: `fd20:${n}::1/64` },
+    });
+    return { namespace, addresses: namespace.addresses };
+  }
+
+  useLab(async (made) => {
+    lab = made;
+    const l2 = await lab.l2('x');
+    host = await lab.host('a', { l2, address: '10.99.1.11/24' });
+    const other = await lab.host('o', { l2, address: '10.99.1.99/24' });
+    await host.configure(['address add fd00:99:1::11/64 dev eth0 nodad']);
+    await other.configure([
+      'address add fd00:99:1::99/64 dev eth0 nodad',
+      'route add 10.5.1.0/24 via 10.99.1.11',
+      'route add fd00:5:0:1::/64 via fd00:99:1::11',
+    ]);
+    await listen(other);
+    external = { namespace: other, addresses: ['10.99.1.99', 'fd00:99:1::99'] };
+    // Another program has turned forwarding on, so only the policy protects this host.
+    for (const family of FAMILIES) await sysctlsOf(host).write(FORWARDING[family], '1');
+    await host.sysctl('net.ipv6.conf.default.accept_dad', 0);
+    await host.sysctl('net.bridge.bridge-nf-call-iptables', 1);
+    await host.sysctl('net.bridge.bridge-nf-call-ip6tables', 1);
+    await bothTools('-P FORWARD DROP');
+    ({ firewall } = firewallOn(host));
+    await firewall.apply(CONFIG);
+    web = await pod('web', [{ hostPort: HOST_PORT, containerPort: PORT, protocol: 'tcp' }]);
+    db = await pod('db');
+  });
+
+  test('stays closed with --iptables-forward-rules=false', async () => {
+    await firewall.apply({ ...CONFIG, forwardRules: false });
+    expect(await bothTools('-S')).not.toContain('pods0');
+    expect(await leaks(web, external)).toEqual([]);
+  });
+
+  test('passes outbound connections, host ports, and traffic between pods', async () => {
+    await firewall.apply(CONFIG);
+    expect(await sources(db, external.addresses)).toEqual(HOST_ADDRESSES);
+    expect(await sources(external, HOST_ADDRESSES, HOST_PORT)).toEqual(external.addresses);
+    expect(await sources(web, db.addresses)).toEqual(web.addresses);
+  });
+
+  test('a new agent finds the rules intact', async () => {
+    expect(await firewallOn(host).firewall.apply(CONFIG)).toBe(false);
+  });
+
+  test('keeps unpublished ports and other bridges closed, also a Docker network that the agent has not seen', async () => {
+    const guests = [await guest('backend', 1), await guest('virbr0', 2)];
+    await firewall.apply(CONFIG);
+    guests.push(await guest('br-0123456789ab', 3), await guest('docker0', 4));
+    const pairs = [
+      leaks(external, web),
+      ...guests.flatMap((other) => [leaks(web, other), leaks(other, web), leaks(other, external)]),
+    ];
+    expect((await Promise.all(pairs)).flat()).toEqual([]);
+    for (const other of guests)
+      expect(await sources(other, HOST_ADDRESSES, HOST_PORT)).toEqual(other.addresses);
+  });
+
+  test('yields to a drop that is appended later, also in a chain as ufw has them', async () => {
+    await bothTools('-N ufw-user-forward');
+    await bothTools('-A ufw-user-forward -p udp -j DROP');
+    await bothTools('-A FORWARD -j ufw-user-forward');
+    await firewall.apply(CONFIG);
+    expect(await leaks(web, external)).toEqual([]);
+    expect(await sources(web, external.addresses)).toEqual(HOST_ADDRESSES);
+    await bothTools('-D FORWARD -j ufw-user-forward');
+  });
+
+  test('has no rules under the policy ACCEPT', async () => {
+    await bothTools('-P FORWARD ACCEPT');
+    await firewall.apply(CONFIG);
+    expect(await bothTools('-S')).not.toContain('TSFLANNEL-ROUTING');
+  });
+
+  test('is closed again after removal', async () => {
+    await bothTools('-P FORWARD DROP');
+    await firewall.apply(CONFIG);
+    expect(await sources(web, external.addresses)).toEqual(HOST_ADDRESSES);
+    await firewall.remove();
+    expect(await bothTools('-S')).not.toContain('TSFLANNEL');
+    expect(await leaks(web, external)).toEqual([]);
+  });
+});
