@@ -105,6 +105,16 @@ export const FIREWALL_PROBLEMS = {
         : `In ${tool} the jump to the chain ${chain} is missing, or comes after rules of other programs.`,
     fix: () => RESTORE,
   }),
+  'firewall-contested': define({
+    title: "Another program keeps changing tsflannel's firewall rules",
+    severity: 'warning',
+    check: 'D04',
+    examples: [{ places: ['nftables table ip tsflannel', 'chains in iptables'] as readonly string[] }],
+    text: ({ places }) =>
+      `Another program on this host keeps changing tsflannel's ${shortList(places)}. The agent restores the rules each time; until then, containers may be exposed or unreachable.`,
+    fix: () =>
+      'Find the program with "nft monitor", which names the process after each change (often a VPN client or a firewall manager), and configure it to leave these rules alone.',
+  }),
   'foreign-drop': define({
     title: 'Foreign rule drops container traffic',
     severity: 'error',

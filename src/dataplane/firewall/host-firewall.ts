@@ -5,6 +5,7 @@
  * changes. A feature that fails is reported and tried again later, and the others go on. Calls are queued.
  */
 
+import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
@@ -157,6 +158,7 @@ export class HostFirewall implements Firewall {
       ...this.#problems,
       ...this.#isolation.problems,
       ...this.#foreignDrops,
+      ...this.#contestedProblems,
     ];
   }
 
@@ -193,6 +195,12 @@ export class HostFirewall implements Firewall {
 
   remove(keepsTunnelClosed = false): Promise<FirewallRemains> {
     return this.#enqueue(() => this.#remove(keepsTunnelClosed));
+  }
+
+  get #contestedProblems(): readonly Problem[] {
+    const tables = [...this.tables.contested, ...this.urgentTables.contested];
+    const places = tables.map((table) => `nftables table ${table}`);
+    return places.length === 0 ? [] : [problem('firewall-contested', { places })];
   }
 
   async #apply(given: FirewallConfig): Promise<boolean> {

@@ -1,5 +1,5 @@
 /** Keeps the table of the transit tunnel up to date. VXLAN accepts any sender, so the device exists only behind that table. */
-import { isDeepStrictEqual } from 'node:util';
+
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Lease } from '../../cluster/state/leases/lease.ts';
@@ -8,6 +8,7 @@ import { subnetRange } from '../../config/network-config.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
+import type { Table } from '../../linux/firewall/nft-description.ts';
 import type { NftTables, TableClaim } from '../../linux/firewall/nft-tables.ts';
 import type { HostState } from '../render.ts';
 import { type TransitLayout, type TransitPeer, transitLayout } from './layout.ts';
@@ -15,22 +16,20 @@ import { TRANSIT_TABLE, type TransitRules, transitTable } from './transit-table.
 
 /** The bridges that the table's patterns cover. */
 const USUAL_BRIDGE: RegExp = /^(docker0$|br-|tsfl|podman)/;
+/** The sets and chains that decide which senders and ports the table admits. */
+const ADMITTING: RegExp = /^tsf-(senders|entries|ports-\d+|unwrapped|outer-forward)$/;
 
 export class TransitFilter {
-  readonly #tables: Pick<NftTables, 'list'>;
   readonly #claim: TableClaim;
   #isInPlace = false;
   #isPrepared = false;
-  /** What the last accepted table admits. */
-  #admitted: unknown = null;
 
   /** `onWrite` is also called when a table that was refused is accepted. */
-  constructor(tables: Pick<NftTables, 'claim' | 'list'>, onWrite: () => void) {
-    this.#tables = tables;
+  constructor(tables: Pick<NftTables, 'claim'>, onWrite: () => void) {
     this.#claim = tables.claim(TRANSIT_TABLE, ['ip'], onWrite);
   }
 
-  /** After a refused change the earlier table counts, unless it admits other senders or ports. */
+  /** After a refused change the earlier table counts, also that of an earlier agent, unless it admits other senders or ports. */
   get isInPlace(): boolean {
     return this.#isInPlace;
   }
@@ -49,24 +48,17 @@ export class TransitFilter {
   /** Resolves to whether `isInPlace` has changed. */
   async apply(state: HostState): Promise<boolean> {
     const layout = transitLayout(state.leases);
-    await this.#claim.set(layout === null ? [] : [transitTable(transitRules(layout, state))]);
+    const table = layout && transitTable(transitRules(layout, state));
+    await this.#claim.set(table === null ? [] : [table]);
     const wasInPlace = this.#isInPlace;
-    const admitted = layout && [
-      layout.device,
-      layout.peers.map(({ subnet, near, arriving }) => [subnet, near, arriving]),
-    ];
-    const isAccepted = this.#claim.error === null;
-    if (isAccepted) this.#admitted = admitted;
-    this.#isInPlace =
-      layout !== null &&
-      isDeepStrictEqual(admitted, this.#admitted) &&
-      (isAccepted || (await this.#exists()));
+    this.#isInPlace = table !== null && (this.#claim.error === null || (await this.#admitsLike(table)));
     return this.#isInPlace !== wasInPlace;
   }
 
-  async #exists(): Promise<boolean> {
-    const listing = await this.#tables.list('ip', TRANSIT_TABLE).catch(() => null);
-    return listing?.includes('@tsf-senders') === true;
+  async #admitsLike({ sets, chains }: Table): Promise<boolean> {
+    const inKernel = await this.#claim.inspect();
+    const parts = [...sets, ...chains].filter(({ name }) => ADMITTING.test(name));
+    return inKernel.state === 'present' && parts.every((part) => inKernel.has(part));
   }
 }
 

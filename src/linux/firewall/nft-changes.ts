@@ -1,15 +1,13 @@
-/** The nft commands that change a table in place, so that it keeps what packets have recorded in its sets. Pure. */
+/**
+ * The nft commands that change a table in place, so that it keeps what packets have recorded in its sets. Pure.
+ *
+ * They never declare a chain that exists, because the kernel would announce it as new. NetBird responds to that event by
+ * inserting an `accept` into every input and forward chain, so each repair would cause the next.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { differingParts } from '../../lib/immutable.ts';
 import { missingFrom } from '../../lib/set-union.ts';
-import {
-  type Chain,
-  changesByItself,
-  hasFlag,
-  type NamedSet,
-  regularChain,
-  type Table,
-} from './nft-description.ts';
+import { type Chain, changesByItself, hasFlag, type NamedSet, type Table } from './nft-description.ts';
 import { setKeyword, tableText } from './nft-text.ts';
 
 /** The sets or chains of two tables, matched by name. Those that are the same object are left out. */
@@ -33,30 +31,31 @@ export function tableChanges(name: string, before: Table, after: Table): readonl
   const table = `${family} ${name}`;
   const rewritten = chains.kept
     .filter((chain) => !isDeepStrictEqual(chain.before.rules, chain.after.rules))
-    .map((chain) => regularChain(chain.after.name, chain.after.rules));
-  const written: Table = { family, sets: sets.added, chains: [...chains.added, ...rewritten] };
-  const hasWritten = written.sets.length + written.chains.length > 0;
+    .map((chain) => chain.after);
   return [
     ...[...rewritten, ...chains.removed].map((chain) => `flush chain ${table} ${chain.name}`),
     // Deletions come first: they make room in a set that is full.
     ...sets.kept.flatMap((set) => elementCommand(`delete element ${table}`, set.before, set.after)),
-    ...(hasWritten ? [tableText(name, written).trimEnd()] : []),
+    ...declarations(name, { family, sets: sets.added, chains: chains.added }),
+    ...ruleCommands(table, rewritten),
     ...sets.kept.flatMap((set) => elementCommand(`add element ${table}`, set.after, set.before)),
     ...deletions(table, sets.removed, chains.removed),
   ];
 }
 
-/** Like `tableChanges`, for a table that has the sets and chains of `before`, but unknown elements and rules. */
+/** Like `tableChanges`, for a table that has the sets, chains and hooks of `before`, but unknown elements and rules. */
 export function tableRefill(name: string, before: Table, after: Table): readonly string[] | null {
   if (tableChanges(name, before, after) === null) return null;
   const table = `${after.family} ${name}`;
   const sets = matchByName(before.sets, after.sets);
   const chains = matchByName(before.chains, after.chains);
   const filled = before.sets.filter((set) => !changesByItself(set));
+  const kept = after.chains.filter((chain) => !chains.added.includes(chain));
   return [
     `flush table ${table}`,
     ...filled.map((set) => `flush ${setKeyword(set)} ${table} ${set.name}`),
-    tableText(name, after).trimEnd(),
+    ...declarations(name, { ...after, chains: chains.added }),
+    ...ruleCommands(table, kept),
     ...deletions(table, sets.removed, chains.removed),
   ];
 }
@@ -91,6 +90,14 @@ function changesHooks({ added, removed, kept }: Matched<Chain>): boolean {
 function canBecome(before: NamedSet, after: NamedSet): boolean {
   if (!isDeepStrictEqual(before.declaration, after.declaration)) return false;
   return !hasFlag(after, 'interval') || isDeepStrictEqual(before.elements, after.elements);
+}
+
+function declarations(name: string, parts: Table): readonly string[] {
+  return parts.sets.length + parts.chains.length === 0 ? [] : [tableText(name, parts).trimEnd()];
+}
+
+function ruleCommands(table: string, chains: readonly Chain[]): readonly string[] {
+  return chains.flatMap(({ name, rules }) => rules.map((rule) => `add rule ${table} ${name} ${rule}`));
 }
 
 /** The command for the elements of `set` that `other` lacks, if there are any. */

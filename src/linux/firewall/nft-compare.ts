@@ -18,7 +18,7 @@ export interface Listing {
 const SET_WITH_ELEMENTS = /^(\t(?:set|map) (\S+) \{\n(?:\t\t.*\n)*?)\t\telements = \{ ([\s\S]*?) \}\n/gm;
 
 /** Parses the listing of the table that `table` describes. */
-export function parseListing(text: string, table: Table): Listing {
+export function parseListing(text: string, table: Pick<Table, 'sets'>): Listing {
   const ignored: readonly string[] = table.sets.filter(changesByItself).map(({ name }) => name);
   const elements = new Map<string, readonly string[]>();
   const frame = text.replace(SET_WITH_ELEMENTS, (_, head: string, name: string, list: string) => {
@@ -26,6 +26,11 @@ export function parseListing(text: string, table: Table): Listing {
     return head;
   });
   return { frame: frame.replace(/\s*# count \d+$/gm, ''), elements };
+}
+
+/** The lines that give the base chains their type, hook, priority and policy, sorted. */
+export function hooksOf({ frame }: Listing): readonly string[] {
+  return frame.match(/(?<=^\t\t)type \w+ hook .*/gm)?.sort() ?? [];
 }
 
 /** Like `hasObjectsOf`, and each chain has as many rules, and each set as many elements, as described. */

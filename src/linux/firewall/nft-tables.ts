@@ -5,7 +5,10 @@
  *
  * Tables that have failed are tried again after growing pauses.
  */
+
 import { isDeepStrictEqual } from 'node:util';
+import { TsflannelError } from '../../lib/errors.ts';
+import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
 import { type Exec, isRefusal, runNft } from './exec.ts';
@@ -21,6 +24,7 @@ import {
 import { dropTable } from './nft-text.ts';
 import { retryPauseMs } from './retry-pause.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
+import { TableContent } from './table-content.ts';
 import { type TableWatch, TableWriter } from './table-writer.ts';
 
 type Watch = TableWatch & Pick<RulesetWatch, 'generation' | 'onChange'>;
@@ -42,6 +46,8 @@ export interface TableClaim {
   readonly choice: number | null;
   /** Why the kernel does not have `tables`, usually a TsflannelError; null if it has them. */
   readonly error: unknown;
+  /** Reads what the kernel has now of the table in the claim's first family, also before the first `set`. */
+  inspect(): Promise<TableContent>;
 }
 
 /** Like `claim.set`, but rejects if the write fails. */
@@ -69,6 +75,7 @@ export class NftTables {
   readonly #exec: Exec;
   readonly #watch: Watch | null;
   readonly #claims: Claim[] = [];
+  readonly #repairs = new RecentRepairs();
   #repairer: Worker | null = null;
   #checkedGeneration: number | undefined;
   readonly #enqueue = serial();
@@ -79,10 +86,15 @@ export class NftTables {
     this.#watch = watch;
   }
 
+  /** The tables that another program keeps changing, each as its family and name. */
+  get contested(): readonly string[] {
+    return this.#repairs.contested;
+  }
+
   /** Claims the tables of this name in these families. `onWrite` is called after each write, repairs included. */
   claim(
     name: TableName,
-    families: readonly TableFamily[] = TABLE_FAMILIES,
+    families: readonly [TableFamily, ...TableFamily[]] = TABLE_FAMILIES,
     onWrite?: () => void,
   ): TableClaim {
     const state = { choices: [], hasWritten: false, choice: null, error: null, failures: 0, retryAtMs: 0 };
@@ -96,6 +108,7 @@ export class NftTables {
         claim.hasWritten = true;
         onWrite?.();
       },
+      onRepair: (family) => this.#repairs.note([`${family} ${name}`]),
     });
     const claim: Claim = { name, families, writer, ...state };
     this.#claims.push(claim);
@@ -111,6 +124,7 @@ export class NftTables {
     };
     return {
       set,
+      inspect: () => this.#inspect(families[0], name),
       get choice() {
         return claim.choice;
       },
@@ -190,6 +204,15 @@ export class NftTables {
     const { code, stdout } = await this.#exec(['nft', '--stateless', 'list', 'table', family, name]);
     if (code === 0) return stdout;
     return this.#watch === null ? null : '';
+  }
+
+  async #inspect(family: TableFamily, name: TableName): Promise<TableContent> {
+    try {
+      return new TableContent(await this.list(family, name));
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+      return new TableContent('');
+    }
   }
 
   async #check(): Promise<void> {

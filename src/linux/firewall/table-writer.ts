@@ -8,7 +8,14 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type Exec, isRefusal, isTooLong, runNft } from './exec.ts';
 import { tableChanges, tableRefill } from './nft-changes.ts';
-import { hasObjectsOf, hasShapeOf, type Listing, parseListing, spelledAlike } from './nft-compare.ts';
+import {
+  hasObjectsOf,
+  hasShapeOf,
+  hooksOf,
+  type Listing,
+  parseListing,
+  spelledAlike,
+} from './nft-compare.ts';
 import { spareName, type Table, type TableFamily, type TableName } from './nft-description.ts';
 import { dropTable, tableText } from './nft-text.ts';
 import type { RulesetWatch } from './ruleset-watch.ts';
@@ -25,6 +32,8 @@ export interface TableWriterOptions {
   /** See `NftTables.list`. */
   readonly list: (family: TableFamily) => Promise<string | null>;
   readonly onWrite: () => void;
+  /** Called after a write for each table that another program had damaged. */
+  readonly onRepair: (family: TableFamily) => void;
 }
 
 /** What the kernel has for as long as the table has this version. */
@@ -33,6 +42,8 @@ interface Known {
   readonly version: number;
   /** How nft lists it; null if it has not been listed since it changed. */
   readonly listing: Listing | null;
+  /** How nft lists its hooks, which no change in place affects. */
+  readonly hooks: readonly string[];
 }
 
 /** How one table is written. `version` is the one that it has afterwards, unless another program interferes. */
@@ -42,6 +53,7 @@ type Write =
       readonly table: Table;
       readonly commands: readonly string[];
       readonly version: number;
+      readonly hooks: Known['hooks'];
     }
   | { readonly kind: 'refill'; readonly table: Table; readonly commands: readonly string[] }
   | { readonly kind: 'replace'; readonly table: Table };
@@ -52,6 +64,8 @@ const NO_VERSION = Number.NaN;
 export class TableWriter {
   readonly #options: TableWriterOptions;
   readonly #known = new Map<TableFamily, Known>();
+  /** The families whose table was found damaged, and has not been written since. */
+  readonly #damaged = new Set<TableFamily>();
 
   constructor(options: TableWriterOptions) {
     this.#options = options;
@@ -67,12 +81,12 @@ export class TableWriter {
   async check(): Promise<void> {
     for (const [family, known] of this.#known) {
       const listing = await this.#list(known.table);
-      const isIntact =
-        known.listing === null ? hasShapeOf(listing, known.table) : isDeepStrictEqual(listing, known.listing);
       const isUntouched = this.#versionOf(family) === known.version;
       this.#known.set(
         family,
-        isIntact && isUntouched ? { ...known, listing } : { ...known, version: NO_VERSION },
+        seemsIntact(listing, known) && isUntouched
+          ? { ...known, listing }
+          : { ...known, version: NO_VERSION },
       );
     }
   }
@@ -99,8 +113,9 @@ export class TableWriter {
     let wasUndisturbed = true;
     for (const write of done) {
       const { table } = write;
+      if (this.#damaged.delete(table.family)) this.#options.onRepair(table.family);
       if (write.kind === 'change') {
-        this.#known.set(table.family, { table, version: write.version, listing: null });
+        this.#known.set(table.family, { table, version: write.version, listing: null, hooks: write.hooks });
         wasUndisturbed &&= this.#versionOf(table.family) === write.version;
       } else await this.#learnListing(table, versionsBefore.get(table));
     }
@@ -115,11 +130,18 @@ export class TableWriter {
     if (known?.version === version) return this.#planChange(known, table);
 
     const listing = await this.#list(known?.table ?? table);
+    if (known !== undefined && !seemsIntact(listing, known)) this.#damaged.add(table.family);
     if (listing.frame === '') return { kind: 'replace', table };
     if (known !== undefined && isDeepStrictEqual(listing, known.listing))
       return this.#planChange({ ...known, version }, table);
-    if (spelledAlike(listing, name, table)) return this.#planChange({ table, version, listing }, table);
-    const canRefill = watch !== null && known !== undefined && hasObjectsOf(listing, known.table);
+    const hooks = hooksOf(listing);
+    if (spelledAlike(listing, name, table))
+      return this.#planChange({ table, version, listing, hooks }, table);
+    const canRefill =
+      watch !== null &&
+      known !== undefined &&
+      hasObjectsOf(listing, known.table) &&
+      isDeepStrictEqual(hooks, known.hooks);
     const commands = canRefill ? tableRefill(name, known.table, table) : null;
     return commands === null ? { kind: 'replace', table } : { kind: 'refill', table, commands };
   }
@@ -132,7 +154,7 @@ export class TableWriter {
       return null;
     }
     if (commands === null || watch === null) return { kind: 'replace', table };
-    return { kind: 'change', table, commands, version: intact.version + 1 };
+    return { kind: 'change', table, commands, version: intact.version + 1, hooks: intact.hooks };
   }
 
   /** The script that deletes the tables of other families, and what an interrupted stepwise load has left. */
@@ -192,7 +214,9 @@ export class TableWriter {
     const listing = await this.#list(table);
     // Somebody else may have damaged the table between the write and the listing.
     const wasAlone = this.#versionOf(table.family) - 1 === versionBefore;
-    if (wasAlone || hasShapeOf(listing, table)) this.#known.set(table.family, { table, version, listing });
+    if (wasAlone || hasShapeOf(listing, table))
+      this.#known.set(table.family, { table, version, listing, hooks: hooksOf(listing) });
+    else this.#damaged.add(table.family);
   }
 
   async #list(table: Table): Promise<Listing> {
@@ -202,6 +226,13 @@ export class TableWriter {
   #versionOf(family: TableFamily): number {
     return this.#options.watch?.versionOf(family, this.#options.name) ?? NO_VERSION;
   }
+}
+
+/** Without an earlier listing, only the numbers of rules and elements can be compared. */
+function seemsIntact(listing: Listing, known: Known): boolean {
+  return known.listing === null
+    ? hasShapeOf(listing, known.table)
+    : isDeepStrictEqual(listing, known.listing);
 }
 
 function replacements(tables: readonly Table[]): readonly Write[] {

@@ -33,7 +33,7 @@ import { enterNamespace } from '../../support/in-namespace.ts';
 import { composeLabels } from '../../support/restricted.ts';
 import { node } from '../../unit/cluster/state/samples.ts';
 import { anyChange, ChangingShop } from '../../unit/services/changing-shop.ts';
-import { passes } from '../eventually.ts';
+import { passes, until } from '../eventually.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
 import { runTool, toolsOf } from './lab-firewall.ts';
@@ -290,6 +290,53 @@ describe.each(CONTAINER_TABLES)('the table %s, which follows containers,', (name
     expect(calls.join()).not.toMatch(/(list|delete|flush) table/);
     expect(agent.watch.hostState(), 'the other rules need no check').toBe(hostState);
   });
+});
+
+/** The kernel's events during an action, as `nft monitor` prints them. */
+async function eventsOf(action: () => Promise<void>): Promise<string> {
+  const monitor = host.start(['stdbuf', '-oL', 'nft', 'monitor']);
+  onTestFinished(() => monitor.kill('SIGKILL'));
+  const mark = (table: string): Promise<void> =>
+    until(`the monitor prints ${table}`, async () => {
+      await nft(`add table ip ${table}; delete table ip ${table}`);
+      return monitor.stdout.includes(table);
+    });
+  await mark('before');
+  await action();
+  await mark('after');
+  return monitor.stdout;
+}
+
+test('a foreign accept is removed without announcing a chain or table, which would make NetBird insert it again', async () => {
+  await using agent = startAgent('tsflannel', 'tsflannel-networks', 'tsflannel-policy');
+  await agent.follow(first, second);
+  const intact = await content();
+  const insertions = intact
+    .filter((entry) => /^table ip .* hook (input|forward) /.test(entry))
+    .map((entry) =>
+      entry.replace(/^table (\S+ \S+) \{ chain (\S+) .*/, 'insert rule $1 $2 iifname "wt0" accept'),
+    );
+  const events = await eventsOf(async () => {
+    await nft(insertions.join('\n'));
+    await holds(intact);
+  });
+  expect(events).toContain('add rule ip tsflannel tsf-forward');
+  expect(events).not.toMatch(/^add (chain|table) \w+ tsflannel/m);
+});
+
+test.each([
+  ['policy', 'chain ip tsflannel tsf-forward { policy drop; }'],
+  [
+    'priority',
+    `flush chain ip tsflannel tsf-forward; delete chain ip tsflannel tsf-forward
+    add chain ip tsflannel tsf-forward { type filter hook forward priority 300; }`,
+  ],
+])("a chain's %s is repaired", async (_, damage) => {
+  await using agent = startAgent('tsflannel');
+  await agent.follow(first);
+  const intact = await content();
+  await nft(damage);
+  await holds(intact);
 });
 
 test('a refused change of the policy removes the earlier permissions', async () => {

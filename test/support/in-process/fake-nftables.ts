@@ -212,6 +212,14 @@ function apply(tables: Tables, statement: string): readonly string[] {
     return [declared];
   }
 
+  const [, verb, owner = '', chain = '', rule = ''] =
+    /^(add|insert) rule (\w+ \S+) (\S+) (.*)$/.exec(statement) ?? [];
+  if (verb !== undefined) {
+    const block = blockOf(tables, owner, chain);
+    block.items = verb === 'add' ? [...block.items, rule] : [rule, ...block.items];
+    return [owner];
+  }
+
   const [, command, key = '', name = '', list = ''] =
     /^(\w+ \w+) (\w+ \S+)(?: (\S+))?(?: \{ (.*) \})?$/.exec(statement) ?? [];
   const table = tables.get(key);

@@ -13,7 +13,10 @@ test.each([
   "%s leaves the previous agent's table until the catalog has caught up and knows the cluster",
   async (_, Feature) => {
     const set = vi.fn();
-    const tables = { claim: () => ({ set, choice: 0, error: null }), deleteElements: vi.fn() };
+    const tables = {
+      claim: () => ({ set, choice: 0, error: null, inspect: vi.fn() }),
+      deleteElements: vi.fn(),
+    };
     await using feature = new Feature({
       tables,
       system: Object(),

@@ -2,8 +2,10 @@ import { beforeEach, describe, expect, test, vi } from 'vitest';
 import type { Lease } from '../../../../src/cluster/state/leases/lease.ts';
 import type { HostState } from '../../../../src/dataplane/render.ts';
 import { TransitFilter } from '../../../../src/dataplane/transit/transit-filter.ts';
+import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { NftTables } from '../../../../src/linux/firewall/nft-tables.ts';
 import type { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { lease, networkConfig } from '../../../support/leases.ts';
 import { settle, type TableBench, tableBench } from '../../../support/table-bench.ts';
@@ -127,6 +129,19 @@ describe('when nft refuses', () => {
     expect(filter.isInPlace).toBe(true);
   });
 
+  test.each([
+    ['counts if it admits the same packets', SMALLER_MTU, true],
+    ['does not count if it admits another port', hostState(leasesWith(forwarded('81', [2], [1]))), false],
+  ])("a restarted agent's first table, the earlier one %s", async (_, state, isInPlace) => {
+    await refuseAfterFirstTable();
+    const restarted = new TransitFilter(
+      new NftTables(async (argv, input) => nftables.run(argv, input), nftables),
+      onWrite,
+    );
+    await restarted.prepare(state);
+    expect([restarted.isInPlace, restarted.problems.length]).toEqual([isInPlace, 1]);
+  });
+
   test.each([`delete table ip ${TABLE}`, `flush table ip ${TABLE}`])(
     'a change after "%s", the earlier table does not count',
     async (command) => {
@@ -140,7 +155,9 @@ describe('when nft refuses', () => {
 
   test('a change and cannot list the earlier table, that does not count', async () => {
     await refuseAfterFirstTable();
-    vi.spyOn(bench.tables, 'list').mockRejectedValue(new Error('nft has crashed'));
+    vi.spyOn(bench.tables, 'list').mockRejectedValue(
+      TsflannelError.of('firewall-tool-failed', EXIT.failed, 'nft has crashed.', ''),
+    );
     await filter.apply(SMALLER_MTU);
     expect(filter.isInPlace).toBe(false);
   });
