@@ -10,7 +10,7 @@ import { checkApi } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import { parseCidr } from '../../lib/net/cidr.ts';
+import { cidrsOverlap, parseCidr } from '../../lib/net/cidr.ts';
 import { type EngineNetwork, readEngineInfo, readNetworks } from '../../runtime/engine/engine.ts';
 import { EngineClient, EngineError, isAbsent } from '../../runtime/engine/engine-client.ts';
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
@@ -20,6 +20,7 @@ import { MANAGED_NETWORK_FILE, setMarker } from '../../runtime/networks/network-
 import { placementProblem } from '../../runtime/networks/problems.ts';
 import type { Runtime } from '../../runtime/runtime.ts';
 import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
+import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
 import type { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../../runtime/startup/drop-in.ts';
 import { type DockerOptions, routesDirectly, setInDaemonJson } from '../../runtime/startup/options.ts';
@@ -73,8 +74,7 @@ export async function applyNetwork(
       networkSettings(options),
       runtime,
     );
-    // Our drop-in gives docker0 the subnet that the network would get, so Docker would fail at its next start.
-    if (plan.kind === 'create' && (await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
+    if (plan.kind === 'create') await requireNoWaitingBip(unit, options, socket === DEFAULT_SOCKET);
     const applied = await applyPlan(plan, client, options, runtime);
     // Only now does it show for an engine that had no bridge, or whose docker0 has a namesake on the host.
     if (plan.kind === 'create')
@@ -89,6 +89,26 @@ export async function applyNetwork(
     if (!(error instanceof EngineError)) throw error;
     throw new TsflannelError(engineFailure(error, socket, runtime), { cause: error });
   }
+}
+
+/**
+ * Throws TsflannelError (exit 7) if docker0 gets the network's subnet at Docker's next start, which would then fail.
+ * `isOfUnit` says whether the engine is the one that Docker's unit starts.
+ */
+export async function requireNoWaitingBip(
+  unit: DockerUnit,
+  options: DockerOptions,
+  isOfUnit: boolean,
+): Promise<void> {
+  if ((await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
+  const bip = isOfUnit ? await readConfiguredBip(unit) : null;
+  if (bip === null || !networkSettings(options).subnets.some((subnet) => cidrsOverlap(subnet, bip.subnet)))
+    return;
+  throw conflict(
+    'drop-in-waits',
+    `${bip.file} assigns ${bip.subnet} to docker0 when Docker restarts, so no other network can use it.`,
+    'Restart Docker to use docker0. To use a network, take --bip out of that file, run "systemctl daemon-reload" and this command again.',
+  );
 }
 
 /** Reads the engine's networks. Throws TsflannelError (exit 1) if no other host could reach them, and EngineError. */

@@ -1,7 +1,12 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { applyDropIn, applyNetwork, requireFreeOptions } from '../../../src/cli/docker/docker-apply.ts';
+import {
+  applyDropIn,
+  applyNetwork,
+  requireFreeOptions,
+  requireNoWaitingBip,
+} from '../../../src/cli/docker/docker-apply.ts';
 import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
 import { FakeEngine } from '../../support/fake-engine.ts';
@@ -84,6 +89,16 @@ describe('the managed Docker network', () => {
       exitCode: 7,
     });
     expect(changes(fake)).toEqual([]);
+  });
+
+  test("is refused if the user's own --bip will take the subnet, but not for another subnet or engine", async () => {
+    const withBip = (bip: string) => unitOf({ 'etc/docker/daemon.json': JSON.stringify({ bip }) });
+    expect(await userErrorOf(requireNoWaitingBip(withBip('10.5.42.1/24'), OPTIONS, true))).toMatchObject({
+      code: 'drop-in-waits',
+      text: expect.stringContaining('/etc/docker/daemon.json assigns 10.5.42.0/24'),
+    });
+    await expect(requireNoWaitingBip(withBip('172.18.0.1/16'), OPTIONS, true)).resolves.toBeUndefined();
+    await expect(requireNoWaitingBip(withBip('10.5.42.1/24'), OPTIONS, false)).resolves.toBeUndefined();
   });
 
   test("needs a running Docker, and Docker's errors are quoted", async () => {
