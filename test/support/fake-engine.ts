@@ -25,6 +25,7 @@ export interface FakeContainer {
   readonly running?: boolean;
   /** Replaces the state in the list. */
   readonly State?: string;
+  readonly Status?: string;
   readonly NetworkMode?: string;
   /** The container's address on each of its networks. */
   readonly address?: string;
@@ -190,6 +191,7 @@ export class FakeEngine implements AsyncDisposable {
           Image,
           Ports,
           State,
+          Status,
           NetworkMode,
           networks,
           address = '',
@@ -198,6 +200,7 @@ export class FakeEngine implements AsyncDisposable {
           running = true,
         }) => ({
           State: State ?? (running ? 'running' : 'exited'),
+          Status,
           HostConfig: { NetworkMode },
           Id,
           Names,

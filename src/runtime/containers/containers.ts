@@ -96,6 +96,8 @@ export function parseContainer(value: unknown): ListedContainer {
     id,
     name: name.replace(/^\//, ''),
     ...(optionalField(fields, 'State', parseState) ?? { state: 'running' }),
+    // Podman 6 gives a stopping container the state `running`.
+    ...(optionalField(fields, 'Status', word)?.startsWith('Stopping') && { isStopping: true }),
     // A list that is too long to keep counts as empty, and not as missing, which would grant more.
     labels: { ...(ALLOW_FROM_LABEL in labels && { [ALLOW_FROM_LABEL]: '' }), ...containerLabels(labels) },
     labelPrefixes: prefixesOf(Object.keys(labels)),
@@ -183,7 +185,7 @@ function stopSignal(value: unknown): string {
   return typeof value === 'number' ? String(value) : word(value);
 }
 
-/** Only Podman has the state `stopping`. */
+/** Only Podman 4 and 5 have the state `stopping`. */
 function parseState(value: unknown): Pick<ListedContainer, 'state' | 'isStopping'> {
   const state = word(value);
   if (state === 'stopping') return { state: 'running', isStopping: true };

@@ -1,17 +1,33 @@
 /**
- * Recognises the containers of Compose's `pre_start` steps. Pure.
+ * Recognises the containers of Compose's `pre_start` steps and `jobs`. Pure.
  *
- * Before Compose 5.5.1 they have only the labels that a plain `docker run` inherits from an image that Compose has built.
+ * Before Compose 5.5.1 init containers have only the labels that a plain `docker run` inherits from an image that Compose has built.
  * But they also take the volumes of their service's container, by its full id.
  */
 import { COMPOSE_PROJECT, type EngineContainer } from './containers.ts';
 
 const HOOK = 'com.docker.compose.hook';
+const JOB_ID = 'com.docker.job.id';
+const COMPOSE_VERSION = 'com.docker.compose.version';
 export const COMPOSE_ONE_OFF = 'com.docker.compose.oneoff';
 const SERVICE_KEYS: readonly string[] = [COMPOSE_PROJECT, 'com.docker.compose.service'];
 
 export function isInitContainer(labels: EngineContainer['labels']): boolean {
   return Boolean(labels[HOOK]);
+}
+
+/** Whether a container does some work and ends. It serves nobody, whatever labels and ports it has inherited. */
+export function isTask(labels: EngineContainer['labels']): boolean {
+  return isInitContainer(labels) || isJob(labels);
+}
+
+/**
+ * Docker labels the jobs that it runs. Compose runs a job itself if another depends on it, and labels that one like a
+ * service, but without its own version.
+ */
+function isJob(labels: EngineContainer['labels']): boolean {
+  const isFromCompose = COMPOSE_ONE_OFF in labels && `${COMPOSE_PROJECT}.working_dir` in labels;
+  return JOB_ID in labels || (isFromCompose && !(COMPOSE_VERSION in labels));
 }
 
 /** Gives the init containers of earlier versions the label of later ones. */

@@ -1,4 +1,5 @@
-/** Init containers and Podman's pods, from the runtime's descriptions to what the host announces. */
+/** Init containers, jobs and Podman's pods, from the runtime's descriptions to what the host announces. */
+
 import { describe, expect, test } from 'vitest';
 import { isShortId } from '../../../src/cluster/state/containers/names.ts';
 import {
@@ -9,17 +10,17 @@ import {
 import { markInitContainers } from '../../../src/runtime/containers/init-containers.ts';
 import { labelProblems } from '../../../src/services/announce/service-label-problems.ts';
 import { composeLabels } from '../../support/restricted.ts';
-import { catalogOf, idOf, SHOP, shopCluster } from './shop.ts';
+import { catalogOf, container, idOf, ROUTED, SHOP, shopCluster } from './shop.ts';
 
 const SERVICE = 'io.tsflannel.service';
 
 function inspected(
   name: string,
-  { Labels = {}, Aliases = [] as string[], HostConfig = {}, State = {} },
+  { Labels = {}, Aliases = [] as string[], HostConfig = {}, State = {}, Config = {} },
 ): EngineContainer {
   const NetworkSettings = { Networks: { shop: { IPAddress: '10.6.1.2', Aliases } } };
   const listed = parseContainer({ Id: idOf(name), Names: [`/${name}`], Labels });
-  return parseInspection(listed, { HostConfig, NetworkSettings, State });
+  return parseInspection(listed, { Config, HostConfig, NetworkSettings, State });
 }
 
 function announced(...containers: readonly EngineContainer[]) {
@@ -57,7 +58,7 @@ describe("a container with only the labels of Compose's images", () => {
   ])('belongs to its project, and is no replica, if it has %s', (_, fields) => {
     const { records, identities } = announced(
       ...services,
-      inspected('step', { ...fields, Aliases: ['api', 'www'] }),
+      inspected('step', { ...fields, Aliases: ['api', 'www'], Config: { Hostname: 'api-host' } }),
     );
     expect(records).toEqual([{ names: 'step', project: 'staging' }]);
     expect(identities).toMatchObject([{ project: 'staging', service: 'api' }]);
@@ -66,6 +67,33 @@ describe("a container with only the labels of Compose's images", () => {
   test.each([[[]], [[idOf('prod-api-1')]]])('has no project with the volumes of %j', (VolumesFrom) => {
     const { identities } = announced(...services, inspected('job', { Labels, HostConfig: { VolumesFrom } }));
     expect(identities).toMatchObject([{ project: null }]);
+  });
+});
+
+describe('a container with the labels of a service and of a proxy', () => {
+  const { 'com.docker.compose.oneoff': _, ...ofService } = composeLabels('shop', 'api');
+  const started = { 'com.docker.compose.oneoff': 'False', 'com.docker.compose.project.working_dir': '/srv' };
+  const version = { 'com.docker.compose.version': '5.8.1' };
+
+  test.each([
+    ['a service', true, { ...started, ...version }],
+    ['a service of podman-compose', true, { 'com.docker.compose.project.working_dir': '/srv' }],
+    ['an init container', false, { ...version, 'com.docker.compose.hook': 'pre_start' }],
+    [
+      "a job of Docker, with its image's version",
+      false,
+      { ...started, ...version, 'com.docker.job.id': '1' },
+    ],
+    ['a job that another depends on', false, started],
+  ])('%s is a replica and a backend: %s', (_kind, serves, more) => {
+    const { 'com.docker.compose.version': _version, ...common } = ofService;
+    const labels = { ...common, ...ROUTED, [SERVICE]: 'backend', ...more };
+    const { log } = shopCluster(2, 9);
+    const { own } = catalogOf(log.state, [container('box', '10.6.1.2', { labels, published: [80] })]);
+    expect({
+      isReplica: own?.containers.some(({ service }) => service === 'backend'),
+      isBackend: own?.groups?.length === 1,
+    }).toEqual({ isReplica: serves, isBackend: serves });
   });
 });
 

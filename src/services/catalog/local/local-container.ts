@@ -34,6 +34,8 @@ export interface Client {
 export interface Listing {
   /** True while it runs, and neither it nor the owner of its network namespace is stopping. */
   readonly isServing: boolean;
+  /** True for an init container or a job, which is neither a proxy's backend nor the target of a forwarded port. */
+  readonly isTask: boolean;
   /** Its address on each named network, by the network's id. A sidecar has those of its owner. */
   readonly addresses: ReadonlyMap<string, Ip>;
   readonly isSidecar: boolean;

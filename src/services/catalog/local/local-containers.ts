@@ -4,8 +4,8 @@ import { isShortId, LABEL } from '../../../cluster/state/containers/names.ts';
 import { cached } from '../../../lib/immutable.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
-import type { EngineContainer, EngineEndpoint } from '../../../runtime/containers/containers.ts';
-import { isInitContainer } from '../../../runtime/containers/init-containers.ts';
+import type { EngineContainer } from '../../../runtime/containers/containers.ts';
+import { isInitContainer, isTask } from '../../../runtime/containers/init-containers.ts';
 import type { EngineNetwork } from '../../../runtime/engine/engine.ts';
 import type { NetworkWithSlice } from '../container-networks.ts';
 import { composeOf, isOneOff } from './compose.ts';
@@ -45,9 +45,9 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
   const { id, name, labels, details, state } = container;
   const compose = composeOf(labels);
   const settings = parseLabels(labels);
-  const names = namesOf({ ...container, endpoints: namedEndpoints(container, owner) }, compose, kinds);
+  const names = namesOf(withOwnNames(container, owner), compose, kinds);
 
-  const serviceLabel = isOneOff(labels) ? null : settings.service;
+  const serviceLabel = isOneOff(labels) || isTask(labels) ? null : settings.service;
   const service = settings.isPublished ? usableService(serviceLabel, names.attachments) : null;
   const isWithdrawn = service !== null && container.isStopping === true;
   const hasLocalData = Boolean(details?.volumes.length) && !settings.hasVolumesPerHost;
@@ -80,14 +80,23 @@ function describe(container: EngineContainer, owner: EngineContainer, kinds: End
   };
 }
 
-/** The endpoints on which a container has names. */
-function namedEndpoints(container: EngineContainer, owner: EngineContainer): readonly EngineEndpoint[] {
+/** The container without the names and addresses that belong to another. */
+function withOwnNames(container: EngineContainer, owner: EngineContainer): EngineContainer {
+  const { details, labels } = container;
   // The addresses and aliases are the pod's.
-  if (container.details?.isInPod)
-    return owner.endpoints.map(({ network }) => ({ network, addresses: [], aliases: [], links: [] }));
-  // Compose gives an init container the aliases of its service, for which it does not stand in.
-  if (isInitContainer(container.labels)) return container.endpoints.map((each) => ({ ...each, aliases: [] }));
-  return container.endpoints;
+  if (details?.isInPod) {
+    const endpoints = owner.endpoints.map(({ network }) => ({
+      network,
+      addresses: [],
+      aliases: [],
+      links: [],
+    }));
+    return { ...container, endpoints };
+  }
+  if (!isInitContainer(labels)) return container;
+  // Compose gives an init container the aliases and host name of its service, for which it does not stand in.
+  const endpoints = container.endpoints.map((each) => ({ ...each, aliases: [] }));
+  return { ...container, endpoints, details: details && { ...details, hostname: '' } };
 }
 
 function clientOf(
@@ -118,6 +127,7 @@ function listingOf(container: EngineContainer, owner: EngineContainer, kinds: En
   }
   return {
     isServing: container.state === 'running' && !container.isStopping && !owner.isStopping,
+    isTask: isTask(container.labels),
     addresses,
     isSidecar: owner !== container,
     usesHostNetwork: owner.endpoints.some(kinds.isHost),

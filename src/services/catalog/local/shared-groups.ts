@@ -96,7 +96,7 @@ class GroupList {
 /** A container's entries, or why it lacks one. */
 const entriesOn = cached((networks: readonly SharingNetwork[]) =>
   cached((local: LocalContainer): readonly (Entry | Cause)[] => {
-    if (!local.listing.isServing) return [];
+    if (!local.listing.isServing || local.listing.isTask) return [];
     const attached = networks.filter(({ id }) => local.networks.includes(id));
     if (attached.length > 0) return attached.flatMap((network) => entryOf(local, network) ?? []);
     if (!local.isPublished || !networks.some((network) => asksForProxy(local, network))) return [];

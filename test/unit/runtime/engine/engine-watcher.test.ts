@@ -299,20 +299,26 @@ describe('a container on the network', () => {
     },
   );
 
-  test('is polled for Podman\'s state "stopping" only if it is a replica, and keeps its address then', async () => {
-    await watcher[Symbol.asyncDispose]();
-    engine.version = PODMAN_VERSION;
-    startWatcher();
-    await found();
-    await idle();
-    expect(engine.requests.filter(({ path }) => path.includes('stopping'))).toEqual([]);
-    const replica = { ...WEB, Labels: { 'io.tsflannel.service': 'backend' } };
-    engine.containers = [replica];
-    await watcher.refresh();
-    engine.containers = [{ ...replica, State: 'stopping' }];
-    await idle();
-    expect([isStopping(), addresses()]).toEqual([true, [WEB.address]]);
-  });
+  test.each([
+    ['5', { State: 'stopping' }],
+    ['6', { State: 'running', Status: 'Stopping' }],
+  ])(
+    'is polled for a stop in Podman %s only if it is a replica, and keeps its address then',
+    async (_, stopping) => {
+      await watcher[Symbol.asyncDispose]();
+      engine.version = PODMAN_VERSION;
+      startWatcher();
+      await found();
+      await idle();
+      expect(engine.requests.filter(({ path }) => path.includes('stopping'))).toEqual([]);
+      const replica = { ...WEB, Labels: { 'io.tsflannel.service': 'backend' } };
+      engine.containers = [replica];
+      await watcher.refresh();
+      engine.containers = [{ ...replica, ...stopping }];
+      await idle();
+      expect([isStopping(), addresses()]).toEqual([true, [WEB.address]]);
+    },
+  );
 
   test('stays stopped although the list of Docker 20.10 lags behind', async () => {
     const listed = [
