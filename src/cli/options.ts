@@ -29,6 +29,8 @@ export interface OptionSpec<T> extends OptionHelp {
   readonly expected: string;
   /** Parses the option's value; undefined if it is invalid. */
   readonly parse: (text: string) => T | undefined;
+  /** For a list that `parse` has rejected: a sentence about its first wrong item, if one is to blame. */
+  readonly explain?: (text: string) => string | undefined;
 }
 
 export type Environment = Readonly<Record<string, string | undefined>>;
@@ -61,7 +63,8 @@ export class Flags {
     return source?.texts.map((text) => {
       const value = option.parse(text);
       if (value !== undefined) return value;
-      throw usageError(`${source.name}: ${JSON.stringify(excerpt(text))} is not ${option.expected}.`);
+      const cause = option.explain?.(text) ?? `${JSON.stringify(excerpt(text))} is not ${option.expected}.`;
+      throw usageError(`${source.name}: ${cause}`);
     });
   }
 
@@ -82,6 +85,19 @@ export class Flags {
 
 function excerpt(text: string): string {
   return text.length > 128 ? `${text.slice(0, 125)}...` : text;
+}
+
+/** Names the first item that is not valid. `mistakeOf` completes the sentence. */
+export function wrongItem(
+  items: readonly string[],
+  isValid: (item: string) => boolean,
+  mistakeOf: (item: string) => string,
+): string | undefined {
+  const item = items.find((each) => !isValid(each));
+  if (item === undefined) return undefined;
+  if (item === '')
+    return items.length > 1 ? 'the list has an empty item. Remove the extra comma.' : undefined;
+  return `${JSON.stringify(excerpt(item))} ${mistakeOf(excerpt(item))}`;
 }
 
 export function environmentName(option: string): string {

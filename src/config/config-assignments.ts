@@ -1,8 +1,10 @@
 /** Applies the `KEY=VALUE` arguments of `config set` to a network configuration. Pure. */
+
 import { EXIT, orThrow, TsflannelError } from '../lib/errors.ts';
 import { type NetworkConfig, networkConfigFromJson } from './network-config.ts';
 import { SETTINGS } from './setting-levels.ts';
 import { findSetting } from './setting-values.ts';
+import { listItems } from './user-input.ts';
 
 export interface Assignment {
   /** The key, or a section and its key: `Backend.VNI`. */
@@ -34,7 +36,7 @@ function parseValue(key: string, text: string): unknown {
   try {
     return JSON.parse(/^(true|false)$/i.test(text) ? text.toLowerCase() : text);
   } catch {
-    return isSameKey(key, 'AllowedSources') ? text.split(',').map((item) => item.trim()) : text;
+    return isSameKey(key, 'AllowedSources') ? listItems(text) : text;
   }
 }
 

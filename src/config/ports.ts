@@ -2,6 +2,8 @@
 
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import { PORT_MAX } from './limits.ts';
+import { mappingMistake } from './list-mistakes.ts';
+import { listItems } from './user-input.ts';
 
 /** The most forwarded ports of a cluster. A range counts once. */
 export const FORWARDED_PORTS_MAX = 256;
@@ -36,24 +38,23 @@ export function parseMapping(text: string): PortMapping | undefined {
   return { protocol: protocol === 'udp' ? 'udp' : 'tcp', ...entry, target: target.first };
 }
 
-/** Parses the arguments of a command, and drops repetitions. Throws TsflannelError. */
-export function parseMappings(texts: readonly string[]): readonly PortMapping[] {
+/** Parses the arguments of a command, each an item or a list, and drops repetitions. Throws TsflannelError. */
+export function parseMappings(lists: readonly string[]): readonly PortMapping[] {
+  const texts = lists.flatMap(listItems);
   if (texts.length > FORWARDED_PORTS_MAX)
     throw invalidPorts(`At most ${FORWARDED_PORTS_MAX} ports or ranges can be given.`);
   const distinct = new Map<string, PortMapping>();
   for (const text of texts) {
     const mapping = parseMapping(text);
     if (mapping === undefined)
-      throw invalidPorts(
-        `${JSON.stringify(text.slice(0, 64))} is not a port (1 to ${PORT_MAX}), FIRST-LAST or PORT:TARGET.`,
-      );
+      throw invalidPorts(`${JSON.stringify(text.slice(0, 64))} ${mappingMistake(text.slice(0, 64))}`);
     distinct.set(mappingText(mapping), mapping);
   }
   return [...distinct.values()];
 }
 
 function invalidPorts(text: string): TsflannelError {
-  const fix = 'Examples: 443, 19132/udp, 27015-27030/udp, 2222:22. A range keeps its numbers.';
+  const fix = 'Examples: 443, 19132/udp, 27015-27030/udp, 2222:22.';
   return TsflannelError.of('usage', EXIT.usage, text, fix);
 }
 

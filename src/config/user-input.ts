@@ -36,9 +36,20 @@ export function parseAddress(text: string): Address | undefined {
   return port === undefined ? undefined : { ip, port };
 }
 
+/**
+ * Splits a list at its commas, with optional spaces and a trailing comma. Any other empty item stays, and so is rejected:
+ * it is probably an unset variable.
+ */
+export function listItems(text: string): readonly string[] {
+  return text
+    .replace(/,\s*$/, '')
+    .split(',')
+    .map((item) => item.trim());
+}
+
 /** Parses a comma-separated list with optional spaces. Undefined if it is empty or an address is invalid. */
 export function parseAddressList(text: string): readonly Address[] | undefined {
-  const addresses = text.split(',').map((item) => parseAddress(item.trim()));
+  const addresses = listItems(text).map((item) => parseAddress(item));
   return addresses.every((address) => address !== undefined) ? addresses : undefined;
 }
 

@@ -13,14 +13,14 @@ import {
   type NetworkOptions,
   networkConfigFromOptions,
 } from '../../config/network-config.ts';
-import { type Address, parseAddressList } from '../../config/user-input.ts';
+import { type Address, listItems, parseAddress, parseAddressList } from '../../config/user-input.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrCovers } from '../../lib/net/cidr.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { errorInFile, readInputFile } from '../input-file.ts';
-import { type Flags, type OptionSpec, switchOption, textOption } from '../options.ts';
+import { type Flags, type OptionSpec, switchOption, textOption, wrongItem } from '../options.ts';
 import { closingWarning } from '../setup/closing-warning.ts';
 import { readCredentials } from '../setup/credentials.ts';
 import { DOCKER, IF_NEEDED, setUpHost } from '../setup/host-setup.ts';
@@ -39,6 +39,12 @@ const PEERS: OptionSpec<readonly Address[]> = {
     const addresses = parseAddressList(text);
     return addresses !== undefined && addresses.length <= PEERS_MAX ? addresses : undefined;
   },
+  explain: (text) =>
+    wrongItem(
+      listItems(text),
+      (item) => parseAddress(item) !== undefined,
+      () => 'is not an address (IP, IP:PORT or [IPv6]:PORT; ports from 1 to 65535). Names cannot be used.',
+    ),
 };
 const CONFIG_FILE = textOption(
   'config',

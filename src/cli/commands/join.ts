@@ -1,8 +1,15 @@
 /** `join`: makes this host a member of the cluster that the token belongs to, and runs its agent. */
+
 import type { Readable } from 'node:stream';
 import type { MemberRole } from '../../api/answers.ts';
 import { findToken, formatToken } from '../../cluster/admission/token.ts';
-import { type Contact, parseAddressList, parseContact, parseDuration } from '../../config/user-input.ts';
+import {
+  type Contact,
+  listItems,
+  parseAddressList,
+  parseContact,
+  parseDuration,
+} from '../../config/user-input.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrFamily, parseCidr } from '../../lib/net/cidr.ts';
 import type { CommandSpec } from '../command-tree.ts';
@@ -20,8 +27,8 @@ const SUBNET: OptionSpec<readonly Cidr[]> = {
   help: 'the subnet to request, or one of each address family',
   expected: 'a network such as 10.5.42.0/24, or one of each family as in 10.5.42.0/24,fd00:5:0:42::/64',
   parse(text) {
-    const items = text.split(',');
-    const subnets = items.flatMap((item) => parseCidr(item.trim()) ?? []);
+    const items = listItems(text);
+    const subnets = items.flatMap((item) => parseCidr(item) ?? []);
     return new Set(subnets.map(cidrFamily)).size === items.length ? subnets : undefined;
   },
 };
@@ -121,11 +128,13 @@ async function readTokenText(source: string, stdin: Readable): Promise<string> {
 
 /** Parses one argument into addresses to join. It may be a list with commas, as for --peers. */
 function readContacts(word: string): readonly Contact[] {
-  const contacts = word.split(',').map((item) => parseContact(item.trim()));
-  if (contacts.every((contact) => contact !== undefined)) return contacts;
-  throw usageError(
-    `${JSON.stringify(word)} is not an address (IP, IP:PORT, [IPv6]:PORT, NAME or NAME:PORT; ports from 1 to 65535).`,
-  );
+  return listItems(word).map((item) => {
+    const contact = parseContact(item);
+    if (contact !== undefined) return contact;
+    throw usageError(
+      `${JSON.stringify(item)} is not an address (IP, IP:PORT, [IPv6]:PORT, NAME or NAME:PORT; ports from 1 to 65535).`,
+    );
+  });
 }
 
 function readRole(flags: Flags): MemberRole | null {

@@ -1,4 +1,5 @@
 /** The options of `network create` and `network update` that restrict a network, and how they are shown. */
+
 import {
   bypassText,
   CONFINE_ADVICE,
@@ -10,6 +11,7 @@ import {
 import type { NetworkDetails } from '../../api/networks.ts';
 import { andMore } from '../../api/problems/definition.ts';
 import { ALLOW_ENTRIES_MAX } from '../../config/limits.ts';
+import { destinationMistake, sourceMistake } from '../../config/list-mistakes.ts';
 import {
   destinationEntry,
   EGRESS_MODES,
@@ -25,7 +27,7 @@ import {
 } from '../../config/restrictions.ts';
 import { shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { type Flags, type OptionHelp, type OptionSpec, parseBoolean } from '../options.ts';
+import { type Flags, type OptionHelp, type OptionSpec, parseBoolean, wrongItem } from '../options.ts';
 import { projectSections } from '../text/egress-text.ts';
 import { table, wrap } from '../text/format.ts';
 import { usageError } from '../usage-errors.ts';
@@ -47,7 +49,7 @@ const ALLOW_FROM: ListOption = {
   help: 'the containers that all others accept, such as edge/traefik; replaces the list',
   expected:
     'a list of PROJECT/SERVICE, PROJECT/*, */* or /CONTAINER, each with an optional :PORT[-PORT][/udp]',
-  parse: (text) => parseList(text, (entry) => (isAddressOrPort(entry) ? undefined : networkEntry(entry))),
+  ...listOf((entry) => (isAddressOrPort(entry) ? undefined : networkEntry(entry)), sourceMistake),
 };
 const EGRESS: OptionSpec<(typeof EGRESS_MODES)[number]> = {
   name: 'egress',
@@ -63,7 +65,10 @@ const EGRESS_PROJECTS: ListOption = {
   repeatable: true,
   help: 'extend --egress to the own networks of these Compose projects; replaces the list',
   expected: 'a list of Compose projects, such as blog,wiki',
-  parse: (text) => parseList(text, projectEntry),
+  ...listOf(
+    projectEntry,
+    () => 'is not the name of a Compose project, which has only letters, digits, - and _.',
+  ),
 };
 const ALLOW_TO: ListOption = {
   name: 'allow-to',
@@ -73,7 +78,7 @@ const ALLOW_TO: ListOption = {
   help: 'exceptions to --egress internet, such as 192.168.1.5:25, or for one project wiki=192.168.1.5:445; replaces the list',
   expected:
     'a list of IPv4 addresses or subnets with an optional PROJECT= and :PORT[-PORT], such as 192.168.1.5:25,wiki=10.1.0.0/16',
-  parse: (text) => parseList(text, destinationEntry),
+  ...listOf(destinationEntry, destinationMistake),
 };
 
 export const RESTRICTION_OPTIONS: readonly OptionHelp[] = [
@@ -83,6 +88,19 @@ export const RESTRICTION_OPTIONS: readonly OptionHelp[] = [
   EGRESS_PROJECTS,
   ALLOW_TO,
 ];
+
+function listOf(
+  parseEntry: (entry: string) => string | undefined,
+  mistakeOf: (entry: string) => string,
+): Pick<ListOption, 'parse' | 'explain'> {
+  const isValid = (entry: string): boolean => parseEntry(entry) !== undefined;
+  const explain = (entry: string): string =>
+    entry.toLowerCase() === NO_ENTRY ? `must stand alone, as "${NO_ENTRY}" in lower case.` : mistakeOf(entry);
+  return {
+    parse: (text) => parseList(text, parseEntry),
+    explain: (text) => wrongItem(splitEntries(text), isValid, explain),
+  };
+}
 
 /** An empty text is invalid: it is more likely an unset variable than the wish to cut off the proxy. */
 function parseList(
@@ -108,6 +126,19 @@ export function givenRestrictions(flags: Flags): Restrictions {
     ...(egressProjects && { egressProjects }),
     ...(allowTo && { allowTo }),
   };
+}
+
+/** In `wiki=A,B` the project looks as if it applied to B too. Undefined if no value of `--allow-to` has that form. */
+export function unscopedRemark(flags: Flags): string | undefined {
+  const isScoped = (entry: string): boolean => entry.includes('=');
+  for (const entries of flags.all(ALLOW_TO) ?? []) {
+    const scopedAt = entries.findIndex(isScoped);
+    const unscoped = entries.slice(scopedAt + 1).filter((entry) => !isScoped(entry));
+    if (scopedAt < 0 || unscoped.length === 0) continue;
+    const [project] = entries[scopedAt]?.split('=') ?? [];
+    return `--allow-to opens ${shortList(unscoped)} for all projects. PROJECT= applies only to its own item, as in ${project}=${unscoped[0]}.`;
+  }
+  return undefined;
 }
 
 function givenList(flags: Flags, option: ListOption): readonly string[] | undefined {

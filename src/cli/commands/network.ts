@@ -6,13 +6,14 @@ import { labelPrefixes, networkNameError } from '../../cluster/state/networks/na
 import { LABEL_PREFIXES_MAX, NETWORK_LENGTH_MAX, NETWORK_LENGTH_MIN } from '../../config/limits.ts';
 import { containerRangeText, parseContainerRange } from '../../config/network-pool.ts';
 import { hasRestrictions, type Restrictions } from '../../config/restrictions.ts';
+import { listItems } from '../../config/user-input.ts';
 import { EXIT, shortList, TsflannelError } from '../../lib/errors.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { unlessMalformed } from '../../lib/strict-json.ts';
 import { forEach } from '../batch.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { type OptionSpec, parseBoolean, switchOption, YES } from '../options.ts';
+import { type OptionSpec, parseBoolean, switchOption, wrongItem, YES } from '../options.ts';
 import { count, orDash, pairs, table, wrap } from '../text/format.ts';
 import { serviceTables } from '../text/service-text.ts';
 import { usageError } from '../usage-errors.ts';
@@ -24,6 +25,7 @@ import {
   permissionTables,
   policyText,
   RESTRICTION_OPTIONS,
+  unscopedRemark,
 } from './network-restrictions.ts';
 
 const LENGTHS = [NETWORK_LENGTH_MIN, NETWORK_LENGTH_MAX] as const;
@@ -35,6 +37,8 @@ const SUBNET: OptionSpec<Cidr> = {
   parse: (text) => parseContainerRange(text, LENGTHS),
 };
 const INTERNAL = switchOption('internal', 'give containers no access to external networks');
+const isOneWord = (item: string): boolean => /^\S{1,255}$/.test(item);
+
 const HOST_ACCESS: OptionSpec<'all' | readonly string[]> = {
   name: 'host-access',
   hint: null,
@@ -44,9 +48,11 @@ const HOST_ACCESS: OptionSpec<'all' | readonly string[]> = {
   parse(text) {
     const isOn = parseBoolean(text);
     if (isOn !== undefined) return isOn ? 'all' : [];
-    const hosts = text.split(',').map((host) => host.trim());
-    return hosts.every((host) => /^\S{1,255}$/.test(host)) ? hosts : undefined;
+    const hosts = listItems(text);
+    return hosts.every(isOneWord) ? hosts : undefined;
   },
+  explain: (text) =>
+    wrongItem(listItems(text), isOneWord, () => 'is not one host. Separate hosts with commas.'),
 };
 const SHARE_LABELS: OptionSpec<readonly string[]> = {
   name: 'share-labels',
@@ -58,7 +64,7 @@ const SHARE_LABELS: OptionSpec<readonly string[]> = {
     // "true" would be a valid prefix, but whoever writes it takes the option for a switch.
     const isOn = parseBoolean(text);
     if (isOn !== undefined) return isOn ? undefined : [];
-    const prefixes = text.split(',').map((prefix) => prefix.trim().toLowerCase().replace(/\.$/, ''));
+    const prefixes = listItems(text).map((prefix) => prefix.toLowerCase().replace(/\.$/, ''));
     return unlessMalformed(() => labelPrefixes([...new Set(prefixes)]));
   },
 };
@@ -114,12 +120,15 @@ async function requestCreation(
 
 type NetworkOptions = Pick<NetworkDetails, 'hostAccess' | 'shareLabels'> & Restrictions;
 
-function optionsOf({ flags }: Context): NetworkOptions {
+function optionsOf({ flags, output }: Context): NetworkOptions {
+  const restrictions = givenRestrictions(flags);
+  const remark = unscopedRemark(flags);
+  if (remark !== undefined) output.remark(remark);
   const [hostAccess, shareLabels] = [flags.get(HOST_ACCESS), flags.get(SHARE_LABELS)];
   return {
     ...(hostAccess && { hostAccess }),
     ...(shareLabels && { shareLabels }),
-    ...givenRestrictions(flags),
+    ...restrictions,
   };
 }
 

@@ -1,9 +1,11 @@
 /** `port ...`: forwards ports of some hosts to the ports that containers publish on others. */
+
 import { PORT_HOSTS_MAX, parseMappings } from '../../config/ports.ts';
-import { shortList } from '../../lib/errors.ts';
+import { listItems } from '../../config/user-input.ts';
+import { shortList, TsflannelError } from '../../lib/errors.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
-import { DEFAULT_WAIT_MS, type OptionSpec, switchOption } from '../options.ts';
+import { DEFAULT_WAIT_MS, type OptionSpec, switchOption, wrongItem } from '../options.ts';
 import { portListText } from '../text/port-text.ts';
 import { usageError } from '../usage-errors.ts';
 
@@ -15,9 +17,10 @@ const TO = hostsOption('to', 'the hosts on which a container publishes the port'
 const QUIET = { ...switchOption('quiet', 'print only the ports'), short: 'q' };
 
 function hostsOption(name: string, help: string): HostsOption {
+  const isHost = (item: string): boolean => /^[\w.:-]{1,64}$/.test(item);
   const parse = (text: string): readonly string[] | undefined => {
-    const hosts = text.split(',').map((host) => host.trim());
-    return hosts.every((host) => /^[\w.:-]{1,64}$/.test(host)) ? hosts : undefined;
+    const hosts = listItems(text);
+    return hosts.every(isHost) ? hosts : undefined;
   };
   return {
     name,
@@ -26,6 +29,12 @@ function hostsOption(name: string, help: string): HostsOption {
     repeatable: true,
     expected: 'a list of hosts, separated by commas',
     parse,
+    explain: (text) =>
+      wrongItem(
+        listItems(text),
+        isHost,
+        () => "is not a host's name, id or address. Separate hosts with commas.",
+      ),
   };
 }
 
@@ -39,6 +48,21 @@ function hostsOf({ flags }: Context, option: HostsOption): readonly string[] {
   return hosts;
 }
 
+/** One port or range in each item, which agents of all versions take. Throws TsflannelError. */
+function portsOf(lists: readonly string[]): readonly string[] {
+  parseMappings(lists);
+  return lists.flatMap(listItems);
+}
+
+/** `ALL` may be the name of a host, so it never means all hosts. */
+function withHintAtAll(error: unknown, on: readonly string[]): unknown {
+  if (!(error instanceof TsflannelError) || error.refusal.code !== 'no-such-member') return error;
+  const { text, fix } = error.refusal;
+  if (!on.some((host) => host.toLowerCase() === 'all' && text.includes(`"${host}"`))) return error;
+  const hint = `For all hosts, write "--on all" in lower case. ${fix}`;
+  return new TsflannelError({ ...error.refusal, fix: hint }, { cause: error });
+}
+
 const add: CommandSpec = {
   usage: 'add <port...>',
   summary: 'forward ports, or replace the hosts of forwarded ones',
@@ -48,18 +72,16 @@ const add: CommandSpec = {
     'tsflannel port add 80 443 --on all --to host-a,host-b',
     'tsflannel port add 27015-27030/udp --on vps --to nas',
   ],
-  async run(context, ports) {
-    parseMappings(ports);
+  async run(context, lists) {
+    const ports = portsOf(lists);
     const on = hostsOf(context, ON);
     const to = hostsOf(context, TO);
     const isOnAll = on.includes('all');
     if (to.includes('all') || (isOnAll && on.length > 1))
       throw usageError('"all" is valid only as the whole value of --on.');
-    const added = await context.ask(
-      'portAdd',
-      { ports, on: isOnAll ? null : on, to },
-      context.timeoutMs(DEFAULT_WAIT_MS),
-    );
+    const added = await context
+      .ask('portAdd', { ports, on: isOnAll ? null : on, to }, context.timeoutMs(DEFAULT_WAIT_MS))
+      .catch((error: unknown) => Promise.reject(withHintAtAll(error, on)));
     context.output.report({ document: added, text: portListText(added) });
   },
 };
@@ -83,8 +105,8 @@ const remove: CommandSpec = {
   aliases: ['remove'],
   summary: 'stop forwarding ports, which also cuts their connections',
   examples: ['tsflannel port rm 2222 19132/udp'],
-  async run(context, ports) {
-    parseMappings(ports);
+  async run(context, lists) {
+    const ports = portsOf(lists);
     const result = await context.ask('portRemove', { ports }, context.timeoutMs(DEFAULT_WAIT_MS));
     context.output.report({ document: { ...result, changed: true }, text: result.removed.join('\n') });
     if (result.unconfirmed.length > 0)

@@ -1,6 +1,6 @@
 /**
  * Finds the member that a user means by the argument HOST: a name, id or address, or a prefix of a name or id that only
- * one member has. Pure.
+ * one member has. If nothing else matches, a whole name may differ in case. Pure.
  */
 import { EXIT, type UserError, userError } from '../../../lib/errors.ts';
 import type { ClusterState } from '../state.ts';
@@ -27,9 +27,18 @@ export function matchMember<M extends Named>(members: readonly M[], text: string
       ? atAddress
       : members.filter(({ name, nodeId }) => name.startsWith(text) || nodeId.startsWith(text));
   const [first, ...others] = text === '' ? [] : matches;
-  if (first === undefined) return { ok: false, refusal: unknown(text) };
+  if (first === undefined) return matchInAnyCase(members, text);
   if (others.length > 0) return { ok: false, refusal: ambiguous(text, matches) };
   return { ok: true, member: first };
+}
+
+/** Never takes `ALL` for a host named `all`, since whoever types it means all hosts. */
+function matchInAnyCase<M extends Named>(members: readonly M[], text: string): MatchedMember<M> {
+  const wanted = text.toLowerCase();
+  const matches = wanted === 'all' ? [] : members.filter(({ name }) => name.toLowerCase() === wanted);
+  const [first, ...others] = matches;
+  if (first === undefined) return { ok: false, refusal: unknown(text) };
+  return others.length > 0 ? { ok: false, refusal: ambiguous(text, matches) } : { ok: true, member: first };
 }
 
 /**

@@ -22,6 +22,19 @@ describe('the HOST argument', () => {
     expect(match(members[2]?.address ?? '')).toBe('db');
     expect(match(members[2]?.address.slice(0, -1) ?? '')).toBe('no-such-member');
   });
+  it('matches a whole name in another case, if nothing else matches and the result is unique', () => {
+    const mixed = ['NAS', 'nas-2', 'Pi', 'PI', 'all'].map((name, i) => member(i + 1, { name }));
+    const found = ['Nas', 'nas', 'NAS-2', 'Na', 'Pi', 'pi', 'ALL'].map((text) => matchMember(mixed, text));
+    expect(found.map((each) => (each.ok ? each.member.name : each.refusal.code))).toEqual([
+      'NAS',
+      'nas-2',
+      'nas-2',
+      'no-such-member',
+      'Pi',
+      'ambiguous-member',
+      'no-such-member',
+    ]);
+  });
   it('is rejected if it matches no member or several', () => {
     expect(match('x')).toBe('no-such-member');
     expect(match('')).toBe('no-such-member');
