@@ -3,10 +3,12 @@
  * the kernel. A restarted agent finds its entries by these marks alone and removes those that are no longer desired. An
  * unmarked entry belongs to another program and is never changed. Pure.
  */
+
 import { ipFamily } from '../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../lib/net/link.ts';
 import type { Mac } from '../lib/net/mac.ts';
 import { type Route, TRANSIT_DEVICE } from './desired-state.ts';
+import { MARKS } from './firewall/marks.ts';
 import type { ActualRoute, ActualRule, ActualWireguard } from './kernel.ts';
 import { PROBE_ROUTING } from './probe-routing.ts';
 
@@ -33,7 +35,7 @@ const BUILT_IN_TABLES: readonly number[] = [LOCAL_TABLE, MAIN_TABLE, 253];
 const PROBE_TABLES: readonly number[] = Object.values(PROBE_ROUTING).map(({ table }) => table);
 
 /** The tables for replies to forwarded ports, one for each entry. */
-export const TRANSIT_TABLES = { first: 0x0200_0000, count: 4_096 } as const;
+export const TRANSIT_TABLES = { first: MARKS.transitReply.value, count: 4_096 } as const;
 
 function isOurTable(table: number): boolean {
   const { first, count } = TRANSIT_TABLES;

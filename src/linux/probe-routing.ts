@@ -1,5 +1,7 @@
 /** The values by which routes, routing rules, sockets and the firewall tell the probes of each path apart. Pure. */
+
 import { DEFAULT_PORT } from '../config/limits.ts';
+import { MARKS } from './firewall/marks.ts';
 
 /** What sends a probe, and the kernel's reply to it, along one path. */
 export interface ProbeRouting {
@@ -25,9 +27,9 @@ export const AGENT_PROBES = { sourcePort: 61_000, logGroup: 6475 } as const;
 const DISCARD_PORT = 9;
 
 /** The bits of a packet's mark that tsflannel uses for IPv6 probes. */
-export const PROBE_MARK_MASK = 0x3000_0000;
+export const PROBE_MARK_MASK: number = MARKS.directProbe.mask;
 /** A route compares only the three low bits of the DSCP. These are 7 and 3, which share theirs with no standard class. */
 export const PROBE_ROUTING = {
-  direct: { tos: 0x1c, mark: 0x1000_0000, table: 6473, priority: 64, port: DISCARD_PORT },
-  tunnel: { tos: 0x0c, mark: 0x2000_0000, table: 6474, priority: 65, port: DEFAULT_PORT },
+  direct: { tos: 0x1c, mark: MARKS.directProbe.value, table: 6473, priority: 64, port: DISCARD_PORT },
+  tunnel: { tos: 0x0c, mark: MARKS.tunnelProbe.value, table: 6474, priority: 65, port: DEFAULT_PORT },
 } as const satisfies Record<string, ProbeRouting>;

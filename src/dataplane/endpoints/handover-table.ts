@@ -3,16 +3,16 @@
  * peer's endpoint, so packets in flight undo a move at once. For a moment, the table makes those from the old endpoint
  * look as if they came from the new one. The kernel ends that by itself, also if the agent dies. Pure.
  */
+
 import { FAMILIES, ipFamily } from '../../lib/net/ip.ts';
-import { filterChain, type NamedSet, type Table } from '../../linux/firewall/nft-description.ts';
+import { INPUT } from '../../linux/firewall/hooks.ts';
+import { baseChain, type NamedSet, type Table } from '../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS } from '../../linux/firewall/nft-text.ts';
 import type { Move } from './peer-search.ts';
 
 export const HANDOVER_TABLE = 'tsflannel-handover';
 /** Longer than any round trip, after which the peer has moved too and nothing is in flight to the old endpoint. */
 export const HANDOVER_MS = 2_000;
-/** After all filters and NAT, which have to see the true source. */
-const PRIORITY = '300';
 /** WireGuard's data messages. Endpoint probes have to keep their source. */
 const IS_DATA = '@th,64,8 0x4';
 
@@ -34,5 +34,5 @@ export function handoverTables(moves: readonly Pick<Move, 'from' | 'to'>[], port
     const action = ipFamily(to.ip) === family ? `${ip} saddr set ${to.ip} udp sport set ${to.port}` : 'drop';
     return `${ip} saddr ${from.ip} udp sport ${from.port} udp dport ${port} ${IS_DATA} ${ip} saddr . udp sport @tsf-leaving-${family} ${action}`;
   });
-  return [{ family: 'inet', sets, chains: [filterChain('tsf-input', 'input', PRIORITY, rules)] }];
+  return [{ family: 'inet', sets, chains: [baseChain('tsf-input', INPUT.handover, rules)] }];
 }

@@ -3,15 +3,14 @@
  * program cannot read conntrack itself, so the last chain that a packet passes sets a mark, which the program
  * removes again. Without the table nothing is admitted. Pure.
  */
+
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
-import { filterChain, type Table } from '../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS, hex } from '../../linux/firewall/nft-text.ts';
-import { SAME_NETWORK_MARK } from '../firewall/rules/isolation-tables.ts';
+import { POSTROUTING } from '../../linux/firewall/hooks.ts';
+import { hasMark, hex, MARKS, setMark, UNMARKED_BUT_ACCEPTED } from '../../linux/firewall/marks.ts';
+import { baseChain, type Table } from '../../linux/firewall/nft-description.ts';
+import { FAMILY_WORDS } from '../../linux/firewall/nft-text.ts';
 
-export const ADMITTED_MARK = 0x0400_0000;
-/** After all other chains, so that none sees the mark. */
-const PRIORITY = '2147483646';
 /** IPS_HELPER. nft has no name for it, and `ct helper` matches only the connections that a helper expects. */
 const HAS_HELPER = '0x2000';
 
@@ -23,7 +22,7 @@ const CONDITIONS: readonly string[] = [
   // Only forwarded packets.
   'iif != 0',
   // Other programs route, shape or count by marks.
-  `meta mark & ${hex(~SAME_NETWORK_MARK >>> 0)} == ${hex(0)}`,
+  hasMark(UNMARKED_BUT_ACCEPTED),
   `ct mark ${hex(0)}`,
   // The agent finds entries only in the default zone.
   'ct zone 0',
@@ -33,8 +32,8 @@ const CONDITIONS: readonly string[] = [
 export function admissionTables(family: Family, ranges: readonly Cidr[]): readonly Table[] {
   const { ip } = FAMILY_WORDS[family];
   if (ranges.length === 0) return [];
-  const admit = `${CONDITIONS.join(' ')} meta mark set meta mark | ${hex(ADMITTED_MARK)}`;
+  const admit = `${CONDITIONS.join(' ')} ${setMark(MARKS.admitted)}`;
   const rules = ranges.map((range) => `${ip} saddr ${range} ${ip} daddr ${range} ${admit}`);
-  const chains = [filterChain('tsf-postrouting', 'postrouting', PRIORITY, rules)];
+  const chains = [baseChain('tsf-postrouting', POSTROUTING.admission, rules)];
   return [{ family: ip, sets: [], chains }];
 }

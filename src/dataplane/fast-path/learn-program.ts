@@ -8,6 +8,7 @@
  *
  * The note may be lost if a packet waits in a queue or changes processors. Then a later packet is learned instead.
  */
+import { MARKS } from '../../linux/firewall/marks.ts';
 import { IP_PROTOCOL } from '../../linux/netlink/conntrack.ts';
 import {
   type Address,
@@ -23,8 +24,6 @@ import {
   setToMap,
   store,
 } from '../../linux/syscalls/ebpf-assembler.ts';
-import { SAME_NETWORK_MARK } from '../firewall/rules/isolation-tables.ts';
-import { ADMITTED_MARK } from './admission-table.ts';
 import { discardNote, fetchNote } from './batch-notes.ts';
 import {
   add,
@@ -67,12 +66,12 @@ export function learnProgram(variant: Variant, hasIpsec: boolean): Code {
     direction === 'outbound' ? recogniseOutbound(variant) : recogniseInbound(variant),
     direction === 'inbound' && hasIpsec ? rejectDecrypted() : [],
     // Other programs route, shape or count by marks.
-    when(packet('mark'), 'u32', '&', ~SAME_NETWORK_MARK, 'not cacheable'),
+    when(packet('mark'), 'u32', '&', ~MARKS.sameNetwork.mask, 'not cacheable'),
     findOrCreateRecord(variant),
     recordRound(maps),
     widenCurrentVerdict(variant),
     recordFlow(variant),
-    jumpIf('r9', '!=', ADMITTED_MARK, 'pass'),
+    jumpIf('r9', '!=', MARKS.admitted.value, 'pass'),
     requireReverseFlow(variant),
     [call('ktime_get_coarse_ns'), compute('r0', '+=', VERDICT_MS * NS_PER_MS)],
     [store(flow('expiresAt'), 'u64', 'r0'), jump('pass')],
@@ -83,12 +82,12 @@ export function learnProgram(variant: Variant, hasIpsec: boolean): Code {
   ];
 }
 
-/** Sets r9 to ADMITTED_MARK if the packet has it, and removes it, since a tunnel's outer packet would inherit it. */
+/** Sets r9 to the mark `admitted` if the packet has it, and removes it, since a tunnel's outer packet would inherit it. */
 function takeAdmittedMark(): Code {
   return [
-    [load('r1', 'u32', packet('mark')), set('r9', 'r1'), compute('r9', '&=', ~SAME_NETWORK_MARK)],
-    jumpIf('r9', '!=', ADMITTED_MARK, 'mark taken'),
-    [compute('r1', '^=', ADMITTED_MARK), store(packet('mark'), 'u32', 'r1'), label('mark taken')],
+    [load('r1', 'u32', packet('mark')), set('r9', 'r1'), compute('r9', '&=', ~MARKS.sameNetwork.mask)],
+    jumpIf('r9', '!=', MARKS.admitted.value, 'mark taken'),
+    [compute('r1', '^=', MARKS.admitted.value), store(packet('mark'), 'u32', 'r1'), label('mark taken')],
   ];
 }
 
@@ -195,7 +194,7 @@ function sentRemoteIp(variant: Variant): Address {
 /** If the packet took the ordinary path only because of its size, records that size and passes. */
 function widenCurrentVerdict(variant: Variant): Code {
   return [
-    jumpIf('r9', '!=', ADMITTED_MARK, 'new verdict'),
+    jumpIf('r9', '!=', MARKS.admitted.value, 'new verdict'),
     [call('ktime_get_coarse_ns'), when(flow('expiresAt'), 'u64', '<', 'r0', 'new verdict')],
     whenDifferent(workspace('arrival'), flow('arrival'), ARRIVAL.bytes, 'new verdict'),
     when(packet('interfaceIndex'), 'u32', '!=', flow('interfaceIndex'), 'new verdict'),

@@ -2,21 +2,16 @@
  * Describes the nftables table of the transit tunnel. It admits only forwarded ports from their entries, keeps the client's
  * address, and sends replies back through the entry. docs/internals/ports.md gives the reason for each rule. Pure.
  */
+
 import { numbersText } from '../../config/ports.ts';
 import { type Cidr, cidrBase } from '../../lib/net/cidr.ts';
 import { type Ip, ipv4Number } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE, type VxlanDevice } from '../../linux/desired-state.ts';
+import { FORWARD, INPUT, OUTPUT, POSTROUTING, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
-import {
-  type Chain,
-  filterChain,
-  natChain,
-  regularChain,
-  type Table,
-} from '../../linux/firewall/nft-description.ts';
-import { growingSet, hex, verdictMap } from '../../linux/firewall/nft-text.ts';
-import { TRANSIT_TABLES } from '../../linux/ownership.ts';
-import { SAME_NETWORK_MARK } from '../firewall/rules/isolation-tables.ts';
+import { clearMark, hex, MARKS, setMark } from '../../linux/firewall/marks.ts';
+import { baseChain, type Chain, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
+import { growingSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 import { REFUSE_CHAIN } from '../firewall/rules/resets.ts';
 import { CONTAINER_BRIDGES, vxlanPacket } from '../firewall/rules/tunnel-filter.ts';
 import { TRANSIT_PROBE_PORT, TRANSIT_RANGE } from './addressing.ts';
@@ -38,16 +33,10 @@ export interface TransitRules {
 }
 
 const DEVICE = nftName(TRANSIT_DEVICE);
-/** Only the kernel's tunnel packets have this mark, because they inherit it from their inner packet. */
-const TUNNEL_MARK = hex(SAME_NETWORK_MARK);
-/** An inner packet inherits this mark from an outer one that was checked. No host has the slot 0, so it selects no table. */
-const CHECKED_MARK = hex(TRANSIT_TABLES.first);
 /** The fields of the inner frame, by their bits from the start of the outer UDP header. */
 const INNER = { etherType: '@th,224,16', source: '@th,336,32', destination: '@th,368,32' } as const;
 /** VXLAN, and the headers of IP and TCP. */
 const SEGMENT_OVERHEAD = 50 + 40;
-/** After NAT, and after other programs have set their marks. */
-const LATE = '200';
 
 export function transitTable(rules: TransitRules): Table {
   const { peers, targetAddresses } = rules;
@@ -88,7 +77,7 @@ export function transitTable(rules: TransitRules): Table {
 function outerChains({ vxlan, peers }: TransitRules): readonly Chain[] {
   const fromPeer = `ip daddr ${vxlan.local} ${vxlanPacket(vxlan)} ${INNER.etherType} 0x800`;
   const toPeer = `udp dport ${vxlan.port} ip daddr @tsf-peers`;
-  const admit = `meta mark set ${CHECKED_MARK} accept`;
+  const admit = `${setMark(MARKS.transitChecked)} accept`;
   const senderChain = ({ slot, near, far }: TransitPeer): Chain =>
     regularChain(`tsf-sender-${slot}`, [
       `${INNER.destination} ${hex(ipv4Number(near))} ${admit}`,
@@ -96,15 +85,17 @@ function outerChains({ vxlan, peers }: TransitRules): readonly Chain[] {
     ]);
   return [
     ...peers.map(senderChain),
-    filterChain('tsf-outer-input', 'input', LATE, [`${fromPeer} ip saddr vmap @tsf-senders`]),
-    filterChain('tsf-unwrapped', 'prerouting', 'raw - 10', [
+    baseChain('tsf-outer-input', INPUT.transitSenders, [`${fromPeer} ip saddr vmap @tsf-senders`]),
+    baseChain('tsf-unwrapped', PREROUTING.transitUnwrapped, [
       `iifname != ${DEVICE} accept`,
-      `meta mark != ${CHECKED_MARK} drop`,
-      `meta mark set ${hex(0)}`,
+      `meta mark != ${hex(MARKS.transitChecked.value)} drop`,
+      clearMark(MARKS.transitChecked),
     ]),
-    filterChain('tsf-outer-forward', 'forward', '-11', [`${toPeer} drop`]),
+    baseChain('tsf-outer-forward', FORWARD.transitForgeries, [`${toPeer} drop`]),
     // Before the table of named networks gives the packets of users the same mark.
-    filterChain('tsf-outer-output', 'output', 'raw - 10', [`${toPeer} meta mark != ${TUNNEL_MARK} drop`]),
+    baseChain('tsf-outer-output', OUTPUT.transitUsers, [
+      `${toPeer} meta mark != ${hex(MARKS.transitDeparture.value)} drop`,
+    ]),
   ];
 }
 
@@ -123,12 +114,12 @@ function arrivalChains(entries: readonly TransitPeer[]): readonly Chain[] {
       'ct state related ip protocol icmp accept',
       'drop',
     ]),
-    filterChain('tsf-prerouting', 'prerouting', 'mangle + 10', [
+    baseChain('tsf-prerouting', PREROUTING.transitArrivals, [
       `iifname ${DEVICE} goto tsf-arrivals`,
       `ip daddr ${TRANSIT_RANGE} iif != "lo" drop`,
     ]),
     // What Docker's NAT has not taken would reach a program of this host.
-    filterChain('tsf-input', 'input', '-12', [`iifname ${DEVICE} ct direction original goto tsf-refuse`]),
+    baseChain('tsf-input', INPUT.transitRefusal, [`iifname ${DEVICE} ct direction original goto tsf-refuse`]),
   ];
 }
 
@@ -142,7 +133,7 @@ function sourceChain({ address, network, bridges, uplink }: TransitRules): Chain
     'ip saddr @tsf-targets',
     ...fromContainers,
   ];
-  return natChain('tsf-sources', 'postrouting', 'srcnat - 4', [
+  return baseChain('tsf-sources', POSTROUTING.transitNat, [
     `oifname != ${DEVICE} accept`,
     ...ambiguous.map((match) => `ct status dnat ${match} snat to ${address}`),
     // Only the first NAT counts, so this one keeps another program from masquerading.
@@ -157,11 +148,11 @@ function departureChains({ peers }: TransitRules): readonly Chain[] {
     return [`ip saddr ${near} ${clamp}`, `ip daddr ${far} ${clamp}`];
   });
   return [
-    filterChain('tsf-replies', 'prerouting', LATE, [markReply]),
-    { name: 'tsf-own-replies', base: { type: 'route', hook: 'output', priority: LATE }, rules: [markReply] },
+    baseChain('tsf-replies', PREROUTING.transitReplies, [markReply]),
+    baseChain('tsf-own-replies', OUTPUT.transitReplies, [markReply]),
     regularChain('tsf-clamp', clamps),
-    regularChain('tsf-departures', ['tcp flags syn jump tsf-clamp', `meta mark set ${TUNNEL_MARK}`]),
-    filterChain('tsf-postrouting', 'postrouting', LATE, [
+    regularChain('tsf-departures', ['tcp flags syn jump tsf-clamp', setMark(MARKS.transitDeparture)]),
+    baseChain('tsf-postrouting', POSTROUTING.transitDepartures, [
       `oifname ${DEVICE} goto tsf-departures`,
       `ip saddr ${TRANSIT_RANGE} oif != "lo" drop`,
       `ip daddr ${TRANSIT_RANGE} oif != "lo" drop`,

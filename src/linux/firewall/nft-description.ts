@@ -1,4 +1,5 @@
 /** The data with which a feature describes an nftables table to its owner, NftTables. Rules are in nft's syntax. */
+import type { Stage } from './hooks.ts';
 
 /** The names of all tables that tsflannel creates, in any family. No other table is ever changed or removed. */
 export const TABLE_NAMES = [
@@ -65,28 +66,14 @@ export interface NamedSet {
 export interface Chain {
   readonly name: ObjectName;
   /** Where the kernel runs a base chain, whose policy is accept. Left out for a chain that rules jump to. */
-  readonly base?: {
-    readonly type: 'filter' | 'nat' | 'route';
-    readonly hook: string;
-    readonly priority: string;
-  };
+  readonly base?: Stage;
   /** One entry for each rule. */
   readonly rules: readonly string[];
 }
 
-/** A base chain of type filter. */
-export function filterChain(
-  name: ObjectName,
-  hook: string,
-  priority: string,
-  rules: readonly string[],
-): Chain {
-  return { name, base: { type: 'filter', hook, priority }, rules };
-}
-
-/** A base chain of type nat. */
-export function natChain(name: ObjectName, hook: string, priority: string, rules: readonly string[]): Chain {
-  return { name, base: { type: 'nat', hook, priority }, rules };
+/** A chain that the kernel runs at a stage of hooks.ts. */
+export function baseChain(name: ObjectName, stage: Stage, rules: readonly string[]): Chain {
+  return { name, base: stage, rules };
 }
 
 /** A chain that rules jump to. */

@@ -2,8 +2,10 @@
  * Writes nftables tables and parts of rules as text. It uses the spelling in which nft lists a table, so that a restarted
  * agent recognises a table that is right and leaves it alone. Pure.
  */
+
 import { type Cidr, cidrBase, cidrLength, cidrSize } from '../../lib/net/cidr.ts';
 import { compareIp } from '../../lib/net/ip.ts';
+import type { Stage } from './hooks.ts';
 import { nftName } from './interface-names.ts';
 import type { NamedSet, ObjectName, Table } from './nft-description.ts';
 
@@ -28,11 +30,6 @@ export function dropTable(family: string, name: string): string {
 export function anyOf(names: readonly string[]): string {
   const quoted = [...new Set(names)].sort().map(nftName);
   return quoted.length === 1 ? quoted.join('') : `{ ${quoted.join(', ')} }`;
-}
-
-/** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */
-export function hex(value: number): string {
-  return `0x${(value >>> 0).toString(16).padStart(8, '0')}`;
 }
 
 /** The DSCP within a type of service, as nft prints one that has no name. */
@@ -110,22 +107,40 @@ export function tableText(name: string, { family, sets, chains }: Table): string
       return block(`${setKeyword(set)} ${set.name}`, [...set.declaration, ...content]);
     }),
     ...chains.map(({ name, base, rules }) =>
-      base ? baseChain(name, base.type, base.hook, base.priority, rules) : block(`chain ${name}`, rules),
+      block(`chain ${name}`, base ? [declarationOf(base), ...rules] : rules),
     ),
   ];
   return `table ${family} ${name} {\n${blocks.join('\n')}}\n`;
 }
 
-/** A chain that the kernel runs at `hook`, with the policy accept. */
-function baseChain(
-  name: string,
-  type: string,
-  hook: string,
-  priority: string,
-  rules: readonly string[],
-): string {
-  const head = `type ${type} hook ${hook} priority ${priority}; policy accept;`;
-  return block(`chain ${name}`, [head, ...rules]);
+function declarationOf(stage: Stage): string {
+  return `type ${stage.type ?? 'filter'} hook ${stage.hook} priority ${priorityText(stage)}; policy accept;`;
+}
+
+/** nft lists a priority that is at most this far from a named one as an offset from it. */
+const PRIORITY_OFFSET_MAX = 10;
+
+function priorityText(stage: Stage): string {
+  for (const [name, value] of Object.entries(namedPriorities(stage))) {
+    const offset = stage.priority - value;
+    if (offset === 0) return name;
+    if (Math.abs(offset) <= PRIORITY_OFFSET_MAX)
+      return `${name} ${offset < 0 ? '-' : '+'} ${Math.abs(offset)}`;
+  }
+  return String(stage.priority);
+}
+
+/** The names that every version of nft knows at a hook. */
+function namedPriorities({ family, hook }: Stage): Readonly<Record<string, number>> {
+  if (family === 'arp') return { filter: 0 };
+  if (family === 'bridge') return { filter: -200, ...(hook === 'prerouting' && { dstnat: -300 }) };
+  return {
+    raw: -300,
+    mangle: -150,
+    filter: 0,
+    ...(hook === 'prerouting' && { dstnat: -100 }),
+    ...(hook === 'postrouting' && { srcnat: 100 }),
+  };
 }
 
 function block(head: string, lines: readonly string[]): string {

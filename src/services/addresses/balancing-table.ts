@@ -4,20 +4,16 @@
  * The client's host applies destination NAT, and only to packets from the network's own bridge, or from a host with access.
  * Afterwards the packet is one between two containers of the network, and takes their usual path.
  */
+
 import { ANY_BRIDGE } from '../../dataplane/firewall/rules/bridge-filter.ts';
 import { portRecord, UNSERVED_SET } from '../../dataplane/firewall/rules/drop-record.ts';
 import { REFUSAL, REFUSE_CHAIN, RETRY_CHAIN, RETRY_SETS } from '../../dataplane/firewall/rules/resets.ts';
 import { cached, concat } from '../../lib/immutable.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
+import { OUTPUT, POSTROUTING, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
-import {
-  filterChain,
-  type NamedSet,
-  natChain,
-  regularChain,
-  type Table,
-} from '../../linux/firewall/nft-description.ts';
+import { baseChain, type NamedSet, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
 import { growingSet, intervalSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 
 export const SERVICES_TABLE = 'tsflannel-services';
@@ -44,10 +40,6 @@ export interface BalancedService {
   readonly awaitsList?: true;
 }
 
-/** Before Docker's destination NAT. nft lists this number as it is written. */
-const DNAT_PRIORITY = '-111';
-/** Before the isolation table, whose source NAT would decide otherwise. */
-const SNAT_PRIORITY = 'srcnat - 3';
 /**
  * A replica's segment outside the TCP window is invalid to conntrack, and misses the NAT. The client, or this host
  * if it masquerades, knows no such connection and sends a reset, which the replica would accept. Dropping that
@@ -86,11 +78,11 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
       portRecord(UNSERVED_SET).rule,
       'goto tsf-refuse',
     ]),
-    natChain('tsf-prerouting', 'prerouting', DNAT_PRIORITY, [
+    baseChain('tsf-prerouting', PREROUTING.services, [
       'ip daddr != @tsf-pools accept',
       ...networks.map(({ bridge, pool }) => `iifname ${nftName(bridge)} ip daddr ${pool} goto tsf-balance`),
     ]),
-    natChain('tsf-output', 'output', DNAT_PRIORITY, [
+    baseChain('tsf-output', OUTPUT.services, [
       ...networks.flatMap(({ hasHostAccess, pool }) =>
         hasHostAccess ? `ip daddr ${pool} goto tsf-balance` : [],
       ),
@@ -98,19 +90,19 @@ export function balancingTables(networks: readonly BalancedNetwork[]): readonly 
     ]),
     // A replica on this host must reply through the NAT, and not straight to the client. With br_netfilter the NAT sees the
     // frames between two containers, which then have no input interface here and keep their source.
-    natChain('tsf-postrouting', 'postrouting', SNAT_PRIORITY, [
+    baseChain('tsf-postrouting', POSTROUTING.services, [
       `iifname ${ANY_BRIDGE} ${toService} masquerade`,
       `ip saddr . ip daddr @tsf-loops ${toService} masquerade`,
       `${toService} fib saddr type local masquerade`,
     ]),
     RETRY_CHAIN,
-    filterChain('tsf-replies', 'prerouting', 'mangle', [
+    baseChain('tsf-replies', PREROUTING.resets, [
       `${REFUSAL} ct original ip daddr @tsf-pools goto tsf-retry`,
       // Packets that conntrack does not accept miss the NAT, and would circle on the pool's route.
       'iif "lo" ip daddr @tsf-pools drop',
       `iifname ${ANY_BRIDGE} ${DROP_STRAY_RESET}`,
     ]),
-    filterChain('tsf-own-resets', 'output', 'mangle', [DROP_STRAY_RESET]),
+    baseChain('tsf-own-resets', OUTPUT.resets, [DROP_STRAY_RESET]),
   ];
   return [{ family: 'ip', sets, chains }];
 }

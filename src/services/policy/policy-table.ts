@@ -6,25 +6,26 @@
  * grows with the containers, and not with their pairs, and no change of containers replaces it: the names
  * of its chains follow from their content.
  */
+
 import { createHash } from 'node:crypto';
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { type Grant, grantText, portsText } from '../../config/restrictions.ts';
 import { isGateway } from '../../dataplane/firewall/rules/egress.ts';
-import { SAME_NETWORK_MARK } from '../../dataplane/firewall/rules/isolation-tables.ts';
-import { POLICY_PRIORITY } from '../../dataplane/firewall/rules/restriction-tables.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
+import { FORWARD } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
+import { CONNECTION_MARKS, hex, MARKS, setMark } from '../../linux/firewall/marks.ts';
 import {
+  baseChain,
   type Chain,
-  filterChain,
   type NamedSet,
   type ObjectName,
   regularChain,
   type Table,
 } from '../../linux/firewall/nft-description.ts';
-import { growingSet, hex, verdictMap } from '../../linux/firewall/nft-text.ts';
+import { growingSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';
 import { ATTEMPT_RECORD, CLIENT_PORT_MIN } from './attempt-record.ts';
 import { closedSet, closingRules } from './closed-addresses.ts';
@@ -38,8 +39,7 @@ interface ServerGroup {
   readonly addresses: readonly Ip[];
 }
 
-/** The conntrack mark of a connection whose client conntrack takes for the server. */
-const REVERSED = hex(0x4000_0000);
+const REVERSED = hex(CONNECTION_MARKS.reversed.value);
 
 export function policyTables(networks: readonly PolicyNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
@@ -66,10 +66,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     ATTEMPT_RECORD.chain,
     ...networks.flatMap(networkChains),
     ...marks.chains,
-    filterChain('tsf-forward', 'forward', POLICY_PRIORITY, [
-      'iifname vmap @tsf-networks',
-      'oifname vmap @tsf-networks',
-    ]),
+    baseChain('tsf-forward', FORWARD.policy, ['iifname vmap @tsf-networks', 'oifname vmap @tsf-networks']),
   ];
   return [{ family: 'ip', sets, chains }];
 }
@@ -109,7 +106,7 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     `ip daddr != ${range} accept`,
     ...closing.jumps,
     // The mark leaves this chain only on packets that are not dropped below.
-    `meta mark set meta mark | ${hex(SAME_NETWORK_MARK)}`,
+    setMark(MARKS.permitted),
     ...asRequest('ct direction original'),
     ...asReply('ct direction reply'),
     // Hosts with access send from their gateway's address.

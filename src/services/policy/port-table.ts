@@ -5,19 +5,17 @@
  * nor the address's next owner has that container's permissions. With `audit`, neighbours are still bridged,
  * and it records their traffic.
  */
+
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
-import {
-  AFTER_IP_PRIORITY,
-  type FrameMatch,
-  IS_PERMITTED,
-  isEnforced,
-} from '../../dataplane/firewall/rules/restriction-tables.ts';
+import { type FrameMatch, isEnforced } from '../../dataplane/firewall/rules/restriction-tables.ts';
 import { mergeCidrs } from '../../lib/net/cidr-set.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
+import { BRIDGE_FORWARD, BRIDGE_POSTROUTING, BRIDGE_PREROUTING } from '../../linux/firewall/hooks.ts';
+import { hasMark, MARKS } from '../../linux/firewall/marks.ts';
 import {
-  filterChain,
+  baseChain,
   type NamedSet,
   type ObjectName,
   regularChain,
@@ -98,18 +96,18 @@ function bindingRules(
       // The host takes a frame with VLAN 0 as untagged, but the rules above would not.
       'ether type { 0x8100, 0x88a8 } @ll,112,16 & 0xfff == 0x0 drop',
     ]),
-    filterChain('tsf-prerouting', 'prerouting', 'dstnat', [
+    baseChain('tsf-prerouting', BRIDGE_PREROUTING.senders, [
       'iif . ether saddr . ip saddr @tsf-senders accept',
       'iif . ether saddr . arp saddr ip @tsf-senders accept',
       'iif @tsf-ports drop',
       `${fromPortOf(networks, match)} goto tsf-unbound`,
     ]),
-    filterChain('tsf-postrouting', 'postrouting', 'filter', [
+    baseChain('tsf-postrouting', BRIDGE_POSTROUTING.receivers, [
       'oif . ip daddr @tsf-receivers accept',
       'ether type arp accept',
       'oif @tsf-ports drop',
       // Packets for other slices pass this hook too if the host's uplink is a bridge.
-      `${IS_PERMITTED} ip daddr @tsf-slices drop`,
+      `${hasMark(MARKS.sameNetwork)} ip daddr @tsf-slices drop`,
     ]),
   ];
   return { sets, chains };
@@ -128,9 +126,9 @@ function auditRules(networks: Networks, match: FrameMatch): Omit<Table, 'family'
       `udp sport < ${CLIENT_PORT_MIN} udp dport >= ${CLIENT_PORT_MIN} accept`,
       `ip protocol != tcp ${record}`,
     ]),
-    filterChain('tsf-forward', 'forward', AFTER_IP_PRIORITY, [
+    baseChain('tsf-forward', BRIDGE_FORWARD.neighbours, [
       // With br_netfilter, the `ip` table has seen the packet.
-      `${IS_PERMITTED} accept`,
+      `${hasMark(MARKS.sameNetwork)} accept`,
       `${fromPortOf(networks, match)} ip saddr @tsf-audited goto tsf-bridged`,
     ]),
   ];

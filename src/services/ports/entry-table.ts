@@ -1,16 +1,12 @@
 /** Describes the nftables table with which an entry sends new connections to the transit address of a target. Pure. */
+
 import { numbersText, type PortRange } from '../../config/ports.ts';
 import { REFUSAL, REFUSE_CHAIN, RETRY_CHAIN, RETRY_SETS } from '../../dataplane/firewall/rules/resets.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
+import { OUTPUT, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
-import {
-  type Chain,
-  filterChain,
-  natChain,
-  regularChain,
-  type Table,
-} from '../../linux/firewall/nft-description.ts';
+import { baseChain, type Chain, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
 
 export const PORTS_TABLE = 'tsflannel-ports';
 
@@ -36,11 +32,14 @@ export function entryTables(forwards: readonly Forward[], bases: readonly Ip[]):
     'fib daddr type != local accept',
     ...bases.map((base) => `ip daddr ${base} meta l4proto udp accept`),
   ];
-  const stage = (name: string, priority: string, chosen: readonly Forward[]): readonly Chain[] => [
+  const natChains = (
+    name: string,
+    stage: 'forwardedPorts' | 'portFallbacks',
+    chosen: readonly Forward[],
+  ): readonly Chain[] => [
     regularChain(`tsf-${name}`, [...exemptions, ...chosen.map(forwardRule)]),
-    ...['prerouting', 'output'].map((hook) =>
-      natChain(`tsf-${name}-${hook}`, hook, priority, [`goto tsf-${name}`]),
-    ),
+    baseChain(`tsf-${name}-prerouting`, PREROUTING[stage], [`goto tsf-${name}`]),
+    baseChain(`tsf-${name}-output`, OUTPUT[stage], [`goto tsf-${name}`]),
   ];
   const remote = forwards.filter(({ isLocal }) => !isLocal);
   const fallbacks = forwards.filter(({ isLocal, addresses }) => isLocal && addresses.length > 0);
@@ -49,11 +48,11 @@ export function entryTables(forwards: readonly Forward[], bases: readonly Ip[]):
     .map(retryRule);
   const chains = [
     REFUSE_CHAIN,
-    ...stage('before-docker', '-112', remote),
-    ...stage('after-docker', '-88', fallbacks),
+    ...natChains('before-docker', 'forwardedPorts', remote),
+    ...natChains('after-docker', 'portFallbacks', fallbacks),
     RETRY_CHAIN,
     regularChain('tsf-refusals', retries),
-    filterChain('tsf-replies', 'prerouting', 'mangle', [`${REFUSAL} goto tsf-refusals`]),
+    baseChain('tsf-replies', PREROUTING.resets, [`${REFUSAL} goto tsf-refusals`]),
   ];
   return [{ family: 'ip', sets: RETRY_SETS, chains }];
 }

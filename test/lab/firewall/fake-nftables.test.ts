@@ -1,8 +1,10 @@
 /** Keeps the nftables of the unit tests faithful: the same transactions have the same outcome on a real kernel. */
+
 import { expect, test } from 'vitest';
 import { readRecord } from '../../../src/dataplane/firewall/drivers/read-drops.ts';
+import { INPUT, OUTPUT } from '../../../src/linux/firewall/hooks.ts';
 import { tableChanges, tableRefill } from '../../../src/linux/firewall/nft-changes.ts';
-import { filterChain, regularChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
+import { baseChain, regularChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
 import { dropTable, growingSet, tableText } from '../../../src/linux/firewall/nft-text.ts';
 import { LINUX } from '../../../src/linux/system.ts';
 import { ATTEMPT_RECORD, POLICY_TABLE } from '../../../src/services/policy/attempt-record.ts';
@@ -29,7 +31,7 @@ useLab(async (lab) => {
 function table(address: string, chain: `tsf-${string}`): Table {
   const chains = [
     regularChain(chain, ['ip saddr @tsf-clients accept']),
-    filterChain('tsf-input', 'input', 'filter', [`jump ${chain}`]),
+    baseChain('tsf-input', INPUT.isolation, [`jump ${chain}`]),
   ];
   return { family: 'ip', sets: [growingSet('tsf-clients', 'ipv4_addr', [address])], chains };
 }
@@ -63,7 +65,7 @@ test.each([
 
 test('a recorded packet reads the same, and can be deleted from both', async () => {
   const { sets, chain } = ATTEMPT_RECORD;
-  const output = filterChain('tsf-output', 'output', 'filter', [`tcp dport 5432 jump ${chain.name}`]);
+  const output = baseChain('tsf-output', OUTPUT.hostAccess, [`tcp dport 5432 jump ${chain.name}`]);
   const script = replacement({ family: 'ip', sets, chains: [chain, output] });
   const real = toolsOf(host, 'nft');
   await real(LOAD, script);

@@ -1,9 +1,11 @@
 /** Tables that exceed one transaction in a user namespace, as in an unprivileged LXC container. */
+
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { type Exec, exec, runNft } from '../../../src/linux/firewall/exec.ts';
+import { OUTPUT } from '../../../src/linux/firewall/hooks.ts';
 import {
+  baseChain,
   CONTAINER_TABLES,
-  filterChain,
   regularChain,
   type Table,
 } from '../../../src/linux/firewall/nft-description.ts';
@@ -63,7 +65,7 @@ function permitting(first: number): Table {
     ],
     chains: [
       ...ports.map((port) => regularChain(`tsf-to-${port}`, [...others, 'accept'])),
-      filterChain('tsf-output', 'output', 'filter', ['udp dport vmap @tsf-ports', 'drop']),
+      baseChain('tsf-output', OUTPUT.hostAccess, ['udp dport vmap @tsf-ports', 'drop']),
     ],
   };
 }

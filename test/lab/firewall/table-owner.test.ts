@@ -1,7 +1,9 @@
 /** The owner of nftables tables on a real kernel, with keys and rules that nft lists differently from how they are written. */
+
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
-import { filterChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
+import { OUTPUT } from '../../../src/linux/firewall/hooks.ts';
+import { baseChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
 import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
 import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
@@ -46,9 +48,7 @@ function table(first: number, count: number, family: Table['family'] = 'inet'): 
     ],
     chains: [
       { name: 'tsf-query', rules: ['update @tsf-seen { udp sport } counter'] },
-      filterChain('tsf-output', 'output', '-305', [
-        'udp dport 0x35 @th,160,128 | 0x2020 @tsf-starts jump tsf-query',
-      ]),
+      baseChain('tsf-output', OUTPUT.dns, ['udp dport 0x35 @th,160,128 | 0x2020 @tsf-starts jump tsf-query']),
     ],
   };
 }

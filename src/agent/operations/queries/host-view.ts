@@ -15,7 +15,6 @@ import {
 } from '../../../cluster/state/leases/lease.ts';
 import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
-import { SAME_NETWORK_MARK } from '../../../dataplane/firewall/rules/isolation-tables.ts';
 import { hostAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
@@ -25,6 +24,7 @@ import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import { MARKS } from '../../../linux/firewall/marks.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import { PROBE_ROUTING } from '../../../linux/probe-routing.ts';
 import type { RunningAgent } from '../operation.ts';
@@ -117,7 +117,7 @@ function tracedHost(
     system: agent.system,
     host: agent.options.name,
     lease,
-    ...(isInNamedNetwork(snapshot, dst) && { mark: SAME_NETWORK_MARK }),
+    ...(isInNamedNetwork(snapshot, dst) && { mark: MARKS.sameNetwork.value }),
     uplink: host?.iface ?? null,
     device: tunnel?.device(family) ?? null,
     tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },

@@ -11,6 +11,7 @@ import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
+import { MARKS } from '../../../linux/firewall/marks.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,
@@ -18,7 +19,6 @@ import {
   peerSources,
 } from '../rules/config.ts';
 import { POLICY_FILE } from '../rules/firewalld-policy.ts';
-import { SAME_NETWORK_MARK } from '../rules/isolation-tables.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
 import { evaluatePacket, type Packet, type Ruleset } from './evaluator.ts';
 
@@ -58,7 +58,7 @@ export function foreignDrops(
   const blocked = parts.flatMap((part) => {
     if (part.peer === undefined) return [];
     const [local, remote] = [containerIn(part.subnet), containerIn(part.peer.subnet)];
-    const mark = part.named && { mark: SAME_NETWORK_MARK };
+    const mark = part.named && { mark: MARKS.sameNetwork.value };
     const rule =
       dropped({ ...mark, src: remote, dst: local, in: part.peer.iface, out: part.bridge }) ??
       dropped({ ...mark, src: local, dst: remote, in: part.bridge, out: part.peer.iface });

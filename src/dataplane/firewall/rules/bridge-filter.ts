@@ -4,8 +4,11 @@
  * the bridges are gone. Outbound traffic and published ports pass, because their inbound packets are addressed to the
  * host. Pure.
  */
+
 import { BRIDGE_PREFIX } from '../../../cluster/state/networks/named-network.ts';
-import { type Chain, filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { FORWARD, INPUT, PREROUTING } from '../../../linux/firewall/hooks.ts';
+import { hasMark, MARKS, setMark } from '../../../linux/firewall/marks.ts';
+import { baseChain, type Chain, type Table } from '../../../linux/firewall/nft-description.ts';
 import type { VxlanId } from './config.ts';
 import { departuresChain } from './tunnel-filter.ts';
 
@@ -13,9 +16,6 @@ import { departuresChain } from './tunnel-filter.ts';
 export const ISOLATION_TABLE = 'tsflannel-networks';
 /** Matches the bridge of any named network, in nft's syntax. */
 export const ANY_BRIDGE: string = `"${BRIDGE_PREFIX}*"`;
-/** After defragmentation, and before conntrack and the main table: `raw - 11`, as nft lists it. */
-export const SOURCES_PRIORITY = '-311';
-const ONLY_BRIDGED_MARK = '0x08000000';
 
 export function isNetworkBridge(name: string): boolean {
   return name.startsWith(BRIDGE_PREFIX);
@@ -29,8 +29,8 @@ export function isNetworkBridge(name: string): boolean {
  */
 export function closedBridges(bridges: string): { rules: readonly string[]; chains: readonly Chain[] } {
   const fromGuest = `meta iifkind "bridge" iifname != ${ANY_BRIDGE}`;
-  const stamp = `notrack meta pkttype set other meta mark set ${ONLY_BRIDGED_MARK}`;
-  const escaped = `meta mark ${ONLY_BRIDGED_MARK} ct state invalid,untracked meta iifkind != "bridge" drop`;
+  const stamp = `notrack meta pkttype set other ${setMark(MARKS.onlyBridged)}`;
+  const escaped = `${hasMark(MARKS.onlyBridged)} ct state invalid,untracked meta iifkind != "bridge" drop`;
   const entering = `oifname ${bridges} iifname != ${ANY_BRIDGE} ct state invalid,untracked drop`;
   return {
     rules: [
@@ -40,8 +40,8 @@ export function closedBridges(bridges: string): { rules: readonly string[]; chai
     ],
     chains: [
       { name: 'tsf-only-bridged', rules: [`${fromGuest} ${stamp} accept`, 'drop'] },
-      filterChain('tsf-closed-input', 'input', 'raw', ['meta pkttype other drop', escaped]),
-      filterChain('tsf-closed-forward', 'forward', 'raw', [entering, escaped]),
+      baseChain('tsf-closed-input', INPUT.closedBridges, ['meta pkttype other drop', escaped]),
+      baseChain('tsf-closed-forward', FORWARD.closedBridges, [entering, escaped]),
     ],
   };
 }
@@ -49,6 +49,6 @@ export function closedBridges(bridges: string): { rules: readonly string[]; chai
 /** With `vxlan`, it also keeps this host's containers out of the cluster's tunnel. */
 export function bridgeFilterTable(vxlan: VxlanId | null): Table {
   const { rules, chains } = closedBridges(ANY_BRIDGE);
-  const closed = [...chains, filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, rules)];
+  const closed = [...chains, baseChain('tsf-prerouting', PREROUTING.namedSources, rules)];
   return { family: 'ip', sets: [], chains: vxlan === null ? closed : [...closed, departuresChain(vxlan)] };
 }

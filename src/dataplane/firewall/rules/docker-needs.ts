@@ -11,6 +11,7 @@
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { type Cidr, cidrFamily, cidrsOverlap } from '../../../lib/net/cidr.ts';
+import { hex, MARKS } from '../../../linux/firewall/marks.ts';
 import { NETWORK_DEVICE } from '../../../runtime/names.ts';
 import { isNetworkBridge } from './bridge-filter.ts';
 import { containerSubnets, type FirewallConfig, type FirewallEngine, type FirewallFamily } from './config.ts';
@@ -20,7 +21,7 @@ import type { DockerBridges, KernelRules } from './kernel-rules.ts';
 import type { TableNeeds } from './main-table.ts';
 
 /** The mark that we advise users to configure in Docker. Any other mark works as well. */
-const ACCEPT_MARK = '0x40000000/0x40000000';
+const ACCEPT_MARK = `${hex(MARKS.dockerAccepts.value)}/${hex(MARKS.dockerAccepts.mask)}`;
 /** The first major version of Docker that drops packets to containers in iptables' `raw` table. */
 const RAW_DROP_MAJOR = 28;
 

@@ -1,4 +1,5 @@
 /** The rules of `--egress internet`, which keep containers from the hosts and the networks around them. Pure. */
+
 import { gatewayOf, sliceLength } from '../../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../../config/domain.ts';
 import {
@@ -15,32 +16,27 @@ import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength } from '../..
 import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { ipFamily, ipFromBigInt } from '../../../lib/net/ip.ts';
 import { PRIVATE_RANGES } from '../../../lib/net/private-ranges.ts';
+import { INPUT, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
+import { hasMark, MARKS } from '../../../linux/firewall/marks.ts';
 import {
-  filterChain,
+  baseChain,
   type NamedSet,
   type ObjectName,
   regularChain,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet, hex, intervalSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
+import { anyOf, hashSet, intervalSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
 import { ANY_BRIDGE } from './bridge-filter.ts';
 import type { FirewallNetwork, Surroundings } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
-import { SAME_NETWORK_MARK } from './isolation-tables.ts';
 
 /** The table that confines the bridges of Compose projects, and records attempts for a week. */
 export const EGRESS_TABLE = 'tsflannel-egress';
 
 const DNS_PORT = 53;
-/** After conntrack and before destination NAT, so that a published port counts as a port of its host. */
-export const EGRESS_PRIORITY = { mark: '-141', record: '-140', drop: '-139', unmark: '-138' } as const;
-/** Before the agent takes a query, which it might pass on as the host. */
-export const QUERY_PRIORITY = { mark: 'raw - 8', record: 'raw - 7', drop: 'raw - 6' } as const;
 export const IS_QUERY: string = `udp dport ${DNS_PORT}`;
 export const TO_DNS_PORT: string = toPorts({ first: DNS_PORT, last: DNS_PORT });
-/** Between `mark` and `unmark`, it is on the packets that an exception of their project permits. */
-export const EXCEPTED_MARK: number = SAME_NETWORK_MARK;
 
 /** Matches the gateway of any host's slice, in a field whose address is known to be in `range`. */
 export function isGateway(field: 'ip saddr' | 'ip daddr', range: Cidr): string {
@@ -76,16 +72,14 @@ export function egressRules(
       ...confined.map((network) =>
         regularChain(chainOf(network), namedBridgeRules(network, RECORD_AND_DROP)),
       ),
-      filterChain('tsf-queries', 'prerouting', QUERY_PRIORITY.drop, [
-        `${IS_QUERY} iifname vmap @tsf-confined`,
-      ]),
-      filterChain('tsf-egress', 'prerouting', EGRESS_PRIORITY.drop, [
+      baseChain('tsf-queries', PREROUTING.queryLimit, [`${IS_QUERY} iifname vmap @tsf-confined`]),
+      baseChain('tsf-egress', PREROUTING.egressLimit, [
         `iifname != ${ANY_BRIDGE} accept`,
         'ct direction reply accept',
         'iifname vmap @tsf-confined',
       ]),
       // Broadcast and multicast may reach the neighbours, but not the host.
-      filterChain('tsf-input', 'input', 'filter', [
+      baseChain('tsf-input', INPUT.egressBroadcasts, [
         `iifname ${bridgesOf(confined)} fib daddr type != local drop`,
       ]),
     ],
@@ -107,10 +101,9 @@ export function namedBridgeRules(
   deny: string,
 ): readonly string[] {
   const { range, slice } = network;
-  const isMarked = `meta mark & ${hex(EXCEPTED_MARK)} != ${hex(0)}`;
   return [
     ...exceptionRules(network, null),
-    ...(exceptedProjects(network).length > 0 ? [`${isMarked} accept`] : []),
+    ...(exceptedProjects(network).length > 0 ? [`${hasMark(MARKS.excepted)} accept`] : []),
     // Podman's DNS server listens on the gateway.
     `ip daddr { ${dnsAddressOf(range)}, ${gatewayOf(slice)} } ${TO_DNS_PORT} accept`,
     `ip daddr ${range} ${isGateway('ip daddr', range)} ${deny}`,
@@ -149,7 +142,7 @@ function toPorts(ports: PortRange): string {
 /** Named networks have no IPv6, but a container could reach the bridge's link-local address. */
 export function egressIpv6Tables(confined: readonly FirewallNetwork[]): readonly Table[] {
   if (confined.length === 0) return [];
-  const chain = filterChain('tsf-egress', 'prerouting', 'raw', [`iifname ${bridgesOf(confined)} drop`]);
+  const chain = baseChain('tsf-egress', PREROUTING.ipv6Limit, [`iifname ${bridgesOf(confined)} drop`]);
   return [{ family: 'ip6', sets: [], chains: [chain] }];
 }
 

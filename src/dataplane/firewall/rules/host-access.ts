@@ -2,8 +2,10 @@
  * The rules that let this host's programs reach a named network on other hosts. Source NAT gives their connections the
  * address of this host's gateway, which peers accept as they accept any container, so no other host changes. Pure.
  */
+
 import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
-import { type Chain, filterChain } from '../../../linux/firewall/nft-description.ts';
+import { OUTPUT } from '../../../linux/firewall/hooks.ts';
+import { baseChain, type Chain } from '../../../linux/firewall/nft-description.ts';
 import type { FirewallNetwork } from './config.ts';
 
 /** The NAT rules for postrouting. `leaves` matches packets for other hosts. A forwarded packet has no local source. */
@@ -23,5 +25,5 @@ export function hostAccessChains(local: readonly FirewallNetwork[]): readonly Ch
       ({ range, slice }) =>
         `ip daddr ${range} ip daddr != ${slice} ct direction original fib saddr type local drop`,
     );
-  return ended.length > 0 ? [filterChain('tsf-access-ended', 'output', 'filter', ended)] : [];
+  return ended.length > 0 ? [baseChain('tsf-access-ended', OUTPUT.hostAccess, ended)] : [];
 }

@@ -3,15 +3,15 @@
  * were opened for us. The rules name bridges and no peers, so they stay correct without an agent, also after `down`
  * and after a reboot. Pure.
  */
+
 import type { Family } from '../../../lib/net/ip.ts';
+import { FORWARD } from '../../../linux/firewall/hooks.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
-import { filterChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { baseChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import { anyOf, FAMILY_WORDS, tableText } from '../../../linux/firewall/nft-text.ts';
 
 /** The name of our main nftables table. It holds the agent's rules, and after `down` only the ingress filter. */
 export const NFT_TABLE = 'tsflannel';
-/** The priority of our filter chains: before every chain that others are likely to have. */
-export const FILTER_PRIORITY = 'filter - 10';
 
 /**
  * The rule that lets only replies and packets for published ports into Docker's bridges. `sources` is an optional nft
@@ -27,7 +27,7 @@ export function bridgeFilter(openBridges: readonly string[], sources = ''): read
 /** Our main table with only the ingress filter; none if nothing needs protection. */
 export function ingressFilterTables(family: Family, openBridges: readonly string[]): readonly Table[] {
   const rules = bridgeFilter(openBridges);
-  const chains = [filterChain('tsf-forward', 'forward', FILTER_PRIORITY, rules)];
+  const chains = [baseChain('tsf-forward', FORWARD.ingressFilter, rules)];
   return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
 }
 

@@ -3,6 +3,7 @@
  * chain TSFLANNEL-FORWARD and the jump to it at the head of DOCKER-USER. Where they are missing, we also add
  * DOCKER-USER itself and the jump to it from FORWARD. routing-filter.ts has the rules at the end of FORWARD. Pure.
  */
+
 import { BRIDGE_PREFIX } from '../../../cluster/state/networks/named-network.ts';
 import { type Cidr, hostCidr } from '../../../lib/net/cidr.ts';
 import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
@@ -15,10 +16,9 @@ import {
   rulesOf,
   withdraw,
 } from '../../../linux/firewall/iptables-text.ts';
-import { hex } from '../../../linux/firewall/nft-text.ts';
+import { hex, MARKS } from '../../../linux/firewall/marks.ts';
 import { containerSubnets, type FirewallFamily, memberAddresses } from './config.ts';
 import { repairTransit } from './iptables-transit.ts';
-import { SAME_NETWORK_MARK } from './isolation-tables.ts';
 import { type RoutingRules, repairRouting } from './routing-filter.ts';
 
 /** The iptables chain that Docker reserves for the rules of other programs, and runs before its own rules. */
@@ -106,7 +106,7 @@ export function forwardChainRules(family: FirewallFamily, former: readonly Cidr[
 function namedNetworks({ named }: FirewallFamily): readonly string[] {
   const ranges = mergeCidrs(named?.local.map(({ range }) => range) ?? []);
   if (ranges.length === 0) return [];
-  const isMarked = `-m mark --mark ${hex(SAME_NETWORK_MARK)}/${hex(SAME_NETWORK_MARK)}`;
+  const isMarked = `-m mark --mark ${hex(MARKS.sameNetwork.value)}/${hex(MARKS.sameNetwork.mask)}`;
   return [
     ...ranges.map((range) => `-s ${range} -d ${range} ${isMarked} -j ACCEPT`),
     `-o ${BRIDGE_PREFIX}+ -p icmp -m conntrack --ctstate RELATED ${isMarked} -j ACCEPT`,

@@ -9,22 +9,18 @@
 
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../lib/net/cidr-set.ts';
+import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
+import { MARKS, setMark } from '../../../linux/firewall/marks.ts';
 import {
+  baseChain,
   type Chain,
-  filterChain,
   type NamedSet,
   regularChain,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet, hex, intervalSet } from '../../../linux/firewall/nft-text.ts';
-import {
-  ANY_BRIDGE,
-  bridgeFilterTable,
-  closedBridges,
-  isNetworkBridge,
-  SOURCES_PRIORITY,
-} from './bridge-filter.ts';
+import { anyOf, hashSet, intervalSet } from '../../../linux/firewall/nft-text.ts';
+import { ANY_BRIDGE, bridgeFilterTable, closedBridges, isNetworkBridge } from './bridge-filter.ts';
 import { type Exemption, exemptBridged } from './bridged-frames.ts';
 import {
   type FirewallConfig,
@@ -35,7 +31,6 @@ import {
 } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
 import { hostAccessChains, hostAccessNat } from './host-access.ts';
-import { FILTER_PRIORITY } from './ingress-filter.ts';
 import {
   clampLookups,
   clusterAddresses,
@@ -47,11 +42,7 @@ import {
 import { REFUSAL_RECORD } from './refusal-record.ts';
 import { arrivalsChain, usersChains, vxlanPacket } from './tunnel-filter.ts';
 
-/** The bit of the packet mark by which iptables accepts. Docker's nftables backend is advised to accept the same. */
-export const SAME_NETWORK_MARK = 0x4000_0000;
-const MARK_AND_ACCEPT = `meta mark set meta mark | ${hex(SAME_NETWORK_MARK)} accept`;
-/** Before Docker's masquerade and the main table: the first NAT rule that matches a connection decides. */
-const NAT_PRIORITY = 'srcnat - 2';
+const MARK_AND_ACCEPT = `${setMark(MARKS.sameNetwork)} accept`;
 /** Multicast and the limited broadcast address. */
 const NOT_ROUTED = '224.0.0.0/3';
 
@@ -147,7 +138,7 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
     chains: [
       ...(closed?.chains ?? []),
       ...(unrelated.length > 0 ? [regularChain('tsf-unrelated', unrelated)] : []),
-      filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, rules),
+      baseChain('tsf-prerouting', PREROUTING.namedSources, rules),
     ],
   };
 }
@@ -158,7 +149,7 @@ function input({ named, bridged }: Context): Part {
   const hasInternal = named.local.some(({ internal }) => internal);
   const rules = [...bridged.routed, ...(hasInternal ? [`ip saddr @tsf-internal ${isNew} drop`] : [])];
   if (rules.length === 0) return NOTHING;
-  return { sets: [], chains: [filterChain('tsf-input', 'input', FILTER_PRIORITY, rules)] };
+  return { sets: [], chains: [baseChain('tsf-input', INPUT.isolation, rules)] };
 }
 
 /** The drops for packets that come neither from a network's bridge nor from the holder of their source. */
@@ -176,7 +167,7 @@ function tunnel({ config, family }: Context): Part {
   if (id === null) return NOTHING;
   return {
     sets: [],
-    chains: [arrivalsChain(uplinks(config, family)), ...usersChains(id, SAME_NETWORK_MARK)],
+    chains: [arrivalsChain(uplinks(config, family)), ...usersChains(id)],
   };
 }
 
@@ -232,7 +223,7 @@ function forward({ config, family, named, all, strays, vxlan, bridged }: Context
       ...DROP_RECORD.sets,
       REFUSAL_RECORD.set,
     ],
-    chains: [...DROP_RECORD.chains, filterChain('tsf-forward', 'forward', FILTER_PRIORITY, rules)],
+    chains: [...DROP_RECORD.chains, baseChain('tsf-forward', FORWARD.isolation, rules)],
   };
 }
 
@@ -250,8 +241,7 @@ function postrouting({ config, named, bridged }: Context): Part {
     `ip saddr @tsf-ranges ip daddr @tsf-ranges ${leaves} snat to ip saddr`,
     ...(config.ipMasq ? [`ip saddr @tsf-ranges ip daddr != ${NOT_ROUTED} ${leaves} ${masquerade}`] : []),
   ];
-  const base = { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY } as const;
-  return { sets: [], chains: [{ name: 'tsf-postrouting', base, rules }] };
+  return { sets: [], chains: [baseChain('tsf-postrouting', POSTROUTING.namedNat, rules)] };
 }
 
 /** Drops packets for other hosts that a foreign route would send unencrypted. */
@@ -266,6 +256,6 @@ function clearText({ family: { tunnel, clearTextPeers }, all, bridged }: Context
   ];
   return {
     sets: [hashSet('tsf-direct-peers', 'ipv4_addr', clearTextPeers)],
-    chains: [filterChain('tsf-clear-text', 'postrouting', FILTER_PRIORITY, rules)],
+    chains: [baseChain('tsf-clear-text', POSTROUTING.clearText, rules)],
   };
 }

@@ -1,5 +1,6 @@
 /** Describes the nftables tables of named networks that see ARP and bridged frames. Pure. */
-import { filterChain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { ARP_INPUT, BRIDGE_FORWARD } from '../../../linux/firewall/hooks.ts';
+import { baseChain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import { anyOf, expiringSet } from '../../../linux/firewall/nft-text.ts';
 import { ANY_BRIDGE } from './bridge-filter.ts';
 import { type FirewallConfig, type FirewallNetwork, localNetworks } from './config.ts';
@@ -24,7 +25,7 @@ export function arpTables(local: readonly FirewallNetwork[]): readonly Table[] {
     ...lookups.map(({ rule }) => `${rule} accept`),
     `iifname ${anyOf(local.map(({ bridge }) => bridge))} arp operation request drop`,
   ];
-  const chains = [filterChain('tsf-input', 'input', 'filter', rules)];
+  const chains = [baseChain('tsf-input', ARP_INPUT.proxyArp, rules)];
   return [{ family: 'arp', sets: lookups.map(({ set }) => set), chains }];
 }
 
@@ -52,7 +53,7 @@ export function bridgePortTables(config: FirewallConfig): readonly Table[] {
     'arp saddr ip 0.0.0.0 accept',
     `meta ibrname ${anyOf(local.map(({ bridge }) => bridge))} ether type { ip, arp, vlan, 8021ad } drop`,
   ];
-  const chains = [REPLIES, filterChain('tsf-forward', 'forward', 'filter', rules)];
+  const chains = [REPLIES, baseChain('tsf-forward', BRIDGE_FORWARD.sources, rules)];
   return [
     {
       family: 'bridge',

@@ -2,12 +2,15 @@
  * Describes our main nftables table in one address family. docs/internals/firewall.md says what each chain is for. In nftables a
  * drop is final and an accept is not: another table may still drop a packet that ours accepts. Pure.
  */
+
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../../lib/net/ip.ts';
+import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
+import { type Mark, setMark } from '../../../linux/firewall/marks.ts';
 import {
+  baseChain,
   type Chain,
-  filterChain,
   type ObjectName,
   regularChain,
   type Table,
@@ -17,7 +20,6 @@ import {
   dscpOf,
   FAMILY_WORDS,
   hashSet,
-  hex,
   intervalSet,
   prefixLengths,
   type SetLookup,
@@ -41,17 +43,7 @@ import {
   tunnelDevice,
   uplinks,
 } from './config.ts';
-import { bridgeFilter, FILTER_PRIORITY } from './ingress-filter.ts';
-
-/** The priority at which forged sources are dropped: after defragmentation, before any other chain sees the packet. */
-const SOURCES_PRIORITY = 'raw - 10';
-/** The priority at which we set packet marks: after other programs, which may overwrite all bits; before routing. */
-const MARKS_PRIORITY = 'mangle + 10';
-/**
- * The priority of our NAT chain: before Docker's masquerade, in iptables and in nftables. The first NAT rule that matches a
- * connection decides.
- */
-const NAT_PRIORITY = 'srcnat - 1';
+import { bridgeFilter } from './ingress-filter.ts';
 
 /** The length of the IP and TCP headers together. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
@@ -59,12 +51,6 @@ const MULTICAST = { 4: '224.0.0.0/4', 6: 'ff00::/8' } as const;
 const ECHO_REQUEST = { 4: 'icmp type echo-request', 6: 'icmpv6 type echo-request' } as const;
 const NEIGHBOUR_DISCOVERY =
   'icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept';
-
-/** A value for some bits of a packet's mark. */
-export interface Mark {
-  readonly value: number;
-  readonly mask: number;
-}
 
 /** The parts of the table that depend on Docker, on the kernel, and on whether we turned forwarding on. */
 export interface TableNeeds {
@@ -155,7 +141,7 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
   const { family, ip, uplinks } = context;
   const { bridge } = family;
   const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
-  return filterChain('tsf-prerouting', 'prerouting', SOURCES_PRIORITY, [
+  return baseChain('tsf-prerouting', PREROUTING.sources, [
     ...(hasBridge ? [`${fromSubnet(context)} iifname ${nftName(bridge)} accept`] : []),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
     ...(family.clearTextPeers ? containerSubnets(family) : []).map(
@@ -245,7 +231,7 @@ function marksChain(context: Context, acceptMark: Mark | null): readonly Chain[]
     ),
   );
   const allowed = forAllowedSources(context, containerSubnets(family), setMark(acceptMark));
-  return [filterChain('tsf-marks', 'prerouting', MARKS_PRIORITY, [...rules, ...allowed])];
+  return [baseChain('tsf-marks', PREROUTING.dockerMark, [...rules, ...allowed])];
 }
 
 /**
@@ -262,7 +248,7 @@ function inputChain(context: Context, needs: TableNeeds, bridged: Exemption): re
     rules.push(`udp dport ${port} ${isNonMember} @th,96,24 0x${vni.toString(16)} drop`);
   }
   rules.push(...probeRules(context, needs));
-  return rules.length === 0 ? [] : [filterChain('tsf-input', 'input', FILTER_PRIORITY, rules)];
+  return rules.length === 0 ? [] : [baseChain('tsf-input', INPUT.tunnelAndProbes, rules)];
 }
 
 /**
@@ -308,7 +294,7 @@ function forwardChains(context: Context, needs: TableNeeds, bridged: Exemption):
   ];
   return [
     ...(clamps.length > 0 ? [regularChain('tsf-clamp', clamps)] : []),
-    ...(rules.length > 0 ? [filterChain('tsf-forward', 'forward', FILTER_PRIORITY, rules)] : []),
+    ...(rules.length > 0 ? [baseChain('tsf-forward', FORWARD.ingressFilter, rules)] : []),
   ];
 }
 
@@ -367,11 +353,7 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
     ...relayRules(context, random),
     ...(config.ipMasq ? parts.map(masquerade) : []),
   ];
-  return {
-    name: 'tsf-postrouting',
-    base: { type: 'nat', hook: 'postrouting', priority: NAT_PRIORITY },
-    rules,
-  };
+  return baseChain('tsf-postrouting', POSTROUTING.mainNat, rules);
 }
 
 /**
@@ -423,7 +405,7 @@ function clearTextChain(context: Context, bridged: Exemption): readonly Chain[] 
   const { tunnel, clearTextPeers } = family;
   if (tunnel === null || clearTextPeers === undefined) return [];
   return [
-    filterChain('tsf-clear-text', 'postrouting', FILTER_PRIORITY, [
+    baseChain('tsf-clear-text', POSTROUTING.clearText, [
       `${outsideNetwork(context, 'daddr')} accept`,
       ...bridged.postrouting,
       `oifname ${nftName(tunnel.device)} accept`,
@@ -432,11 +414,4 @@ function clearTextChain(context: Context, bridged: Exemption): readonly Chain[] 
       'drop',
     ]),
   ];
-}
-
-function setMark({ value, mask }: Mark): string {
-  // nft prints the mask with the bits of `value` set, and omits a mask that keeps all bits.
-  const keep = (~mask | value) >>> 0;
-  const kept = keep === 0xffff_ffff ? 'meta mark' : `meta mark & ${hex(keep)}`;
-  return `meta mark set ${kept} | ${hex(value)}`;
 }

@@ -5,9 +5,10 @@
  * It uses connection tracking, and no stateless rewriting, because firewalld and most hand-written firewalls forward
  * what has destination NAT. An entry holds nothing that the rules do not say, so a packet of either side recreates it.
  */
+import { OUTPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import {
+  baseChain,
   type Chain,
-  filterChain,
   type NamedSet,
   type ObjectName,
   type Table,
@@ -55,7 +56,7 @@ export function relayTables(family: FirewallFamily): readonly Table[] {
   const ifOffered = (...rules: readonly string[]): readonly string[] => (isOffered ? rules : []);
   const chains = [
     // Runs after the main table has checked the source, and before connection tracking.
-    filterChain('tsf-prerouting', 'prerouting', 'raw', [
+    baseChain('tsf-prerouting', PREROUTING.relayZone, [
       // A forwarded packet is not WireGuard's, whatever source it claims.
       `${toRelay} drop`,
       ...ifOffered(
@@ -63,13 +64,13 @@ export function relayTables(family: FirewallFamily): readonly Table[] {
         `${toThisRelay} ${ip} daddr @${RELAYED_SET} ct zone set ${ZONE}`,
       ),
     ]),
-    filterChain('tsf-output', 'output', 'raw', [
+    baseChain('tsf-output', OUTPUT.relaySource, [
       // A direct route has no preferred source, so WireGuard would send from the address of the interface.
       `${toRelay} ${ip} saddr set ${base}`,
       ...ifOffered(`${toRelay} ${WIREGUARD_DATA} update @tsf-indirect { udp dport }`),
     ]),
     // Masquerading may give any packet the base address and WireGuard's port.
-    filterChain('tsf-masqueraded', 'postrouting', 'srcnat + 1', [`${toRelay} ct status snat drop`]),
+    baseChain('tsf-masqueraded', POSTROUTING.masqueraded, [`${toRelay} ct status snat drop`]),
   ];
   if (!isOffered) return [{ family: ip, sets, chains }];
   const relaySets: readonly NamedSet[] = [
@@ -93,15 +94,11 @@ function natChains(family: FirewallFamily, { listenPort }: FirewallRelay): reado
   const base = ip === 'ip' ? family.base : `[${family.base}]`;
   const relayed = `udp sport ${listenPort} ct zone ${ZONE} ${ip} saddr @tsf-peers`;
   return [
-    {
-      name: 'tsf-destination',
-      base: { type: 'nat', hook: 'prerouting', priority: 'dstnat - 2' },
-      rules: [`${relayed} dnat to udp dport map @tsf-peer-by-port:${listenPort}`],
-    },
-    {
-      name: 'tsf-source',
-      base: { type: 'nat', hook: 'postrouting', priority: 'srcnat - 2' },
-      rules: [`${relayed} snat to ${base}:${ip} saddr map @tsf-port-by-peer`],
-    },
+    baseChain('tsf-destination', PREROUTING.relay, [
+      `${relayed} dnat to udp dport map @tsf-peer-by-port:${listenPort}`,
+    ]),
+    baseChain('tsf-source', POSTROUTING.relay, [
+      `${relayed} snat to ${base}:${ip} saddr map @tsf-port-by-peer`,
+    ]),
   ];
 }

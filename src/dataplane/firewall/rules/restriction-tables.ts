@@ -5,22 +5,18 @@
  * They close a network that enforces a policy: a packet between its containers passes only with the mark that
  * the policy's own table gives to permitted ones. So a missing or refused policy permits nothing.
  */
+
 import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
+import { BRIDGE_FORWARD, FORWARD, OUTPUT } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
-import { filterChain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
-import { anyOf, hashSet, hex, intervalSet } from '../../../linux/firewall/nft-text.ts';
+import { hasMark, MARKS } from '../../../linux/firewall/marks.ts';
+import { baseChain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { anyOf, hashSet, intervalSet } from '../../../linux/firewall/nft-text.ts';
 import type { FirewallNetwork, Surroundings } from './config.ts';
 import { egressIpv6Tables, egressRules } from './egress.ts';
 import { sameNetwork } from './isolation-sets.ts';
-import { SAME_NETWORK_MARK } from './isolation-tables.ts';
 
 export const RESTRICTION_TABLE = 'tsflannel-restricted';
-/** The policy decides first, then these tables drop what it has not marked, then the isolation follows. */
-export const POLICY_PRIORITY = '-13';
-const CLOSING_PRIORITY = '-12';
-/** After br_netfilter has passed a frame through the `ip` tables. */
-export const AFTER_IP_PRIORITY = '200';
-export const IS_PERMITTED: string = `meta mark & ${hex(SAME_NETWORK_MARK)} != ${hex(0)}`;
 
 /**
  * How a `bridge` table recognises the frames of a network. `bridge` needs the kernel module nft_meta_bridge.
@@ -63,13 +59,13 @@ function closingRules(enforced: readonly FirewallNetwork[]): Omit<Table, 'family
         'tsf-closed',
         same.map(({ rule }) => `${rule} drop`),
       ),
-      filterChain('tsf-forward', 'forward', CLOSING_PRIORITY, [
-        `${IS_PERMITTED} accept`,
+      baseChain('tsf-forward', FORWARD.enforcement, [
+        `${hasMark(MARKS.permitted)} accept`,
         'iifname @tsf-enforced goto tsf-closed',
         'oifname @tsf-enforced goto tsf-closed',
       ]),
       // The kernel would tell neighbours to send to each other directly.
-      filterChain('tsf-output', 'output', 'filter', ['icmp type redirect oifname @tsf-enforced drop']),
+      baseChain('tsf-output', OUTPUT.icmpRedirects, ['icmp type redirect oifname @tsf-enforced drop']),
     ],
   };
 }
@@ -88,8 +84,8 @@ export function closedBridgeTables(
       ? [`meta ibrname ${anyOf(enforced.map(({ bridge }) => bridge))} drop`]
       : addressFields.map((field) => `iifname "veth*" ${field} @tsf-ranges drop`);
   // br_netfilter bridges a connection to a service address after its NAT, and one to a published port.
-  const chain = filterChain('tsf-forward', 'forward', AFTER_IP_PRIORITY, [
-    `${IS_PERMITTED} accept`,
+  const chain = baseChain('tsf-forward', BRIDGE_FORWARD.neighbours, [
+    `${hasMark(MARKS.sameNetwork)} accept`,
     ...drops,
   ]);
   return [{ family: 'bridge', sets: match === 'bridge' ? [] : [ranges], chains: [chain] }];

@@ -9,11 +9,12 @@
  */
 
 import { cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
-import { filterChain, type ObjectName, type Table } from '../../../linux/firewall/nft-description.ts';
+import { POSTROUTING } from '../../../linux/firewall/hooks.ts';
+import { hex } from '../../../linux/firewall/marks.ts';
+import { baseChain, type ObjectName, type Table } from '../../../linux/firewall/nft-description.ts';
 import {
   dscpOf,
   FAMILY_WORDS,
-  hex,
   prefixLengths,
   type SetLookup,
   sortedCidrs,
@@ -28,9 +29,6 @@ import { slotCounters } from './isolation-sets.ts';
  */
 export const TRAFFIC_TABLE = 'tsflannel-traffic';
 
-/** The priority of the counting chain: after everything that may drop or change a packet. */
-const PRIORITY = 'srcnat + 10';
-
 /** The name of the set that counts for peers whose subnets have this prefix length. */
 export function trafficSet(length: number): ObjectName {
   return `tsf-peers-${length}`;
@@ -41,7 +39,7 @@ export function trafficTables(config: FirewallConfig, family: FirewallFamily): r
   const counters = [...trafficCounters(config, family), ...sliceCounters(config, family)];
   if (counters.length === 0) return [];
   const rules = [...skipProbes(config, family), ...counters.map(({ rule }) => rule)];
-  const chains = [filterChain('tsf-postrouting', 'postrouting', PRIORITY, rules)];
+  const chains = [baseChain('tsf-postrouting', POSTROUTING.traffic, rules)];
   return [{ family: FAMILY_WORDS[familyOf(family)].ip, sets: counters.map(({ set }) => set), chains }];
 }
 

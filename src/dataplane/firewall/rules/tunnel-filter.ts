@@ -2,16 +2,13 @@
  * The rules that keep a member's containers and unprivileged users from sending the cluster's VXLAN packets. Peers trust the
  * member's address, so such a packet could carry any source into any named network. Pure.
  */
-import { type Chain, filterChain, regularChain } from '../../../linux/firewall/nft-description.ts';
-import { anyOf, hex } from '../../../linux/firewall/nft-text.ts';
+
+import { OUTPUT, POSTROUTING } from '../../../linux/firewall/hooks.ts';
+import { hasMark, MARKS, setMark, UNMARKED } from '../../../linux/firewall/marks.ts';
+import { baseChain, type Chain, regularChain } from '../../../linux/firewall/nft-description.ts';
+import { anyOf } from '../../../linux/firewall/nft-text.ts';
 import type { VxlanId } from './config.ts';
 
-/** Before other programs set or clear marks. */
-const CHECK_PRIORITY = 'raw - 10';
-/** After NAT and other programs' marks. */
-const MARK_PRIORITY = '110';
-/** After masquerading. */
-const MASQUERADED_PRIORITY = 'srcnat + 1';
 /** The usual names of container bridges. */
 export const CONTAINER_BRIDGES = ['"docker0"', '"br-*"', '"tsfl*"', '"podman*"'];
 
@@ -41,12 +38,12 @@ export function arrivalsChain(uplinks: readonly string[]): Chain {
  * to a user if a program of this host talks to a remote container. They also inherit its mark, which such a user cannot set.
  * Needs `tsf-default-network`, in which the tunnel's next hops are.
  */
-export function usersChains(vxlan: VxlanId, mark: number): readonly Chain[] {
-  const unprivileged = `meta skuid != 0 meta mark ${hex(0)}`;
+export function usersChains(vxlan: VxlanId): readonly Chain[] {
+  const unprivileged = `meta skuid != 0 ${hasMark(UNMARKED)}`;
   return [
-    filterChain('tsf-output', 'output', CHECK_PRIORITY, [`${vxlanPacket(vxlan)} ${unprivileged} drop`]),
-    filterChain('tsf-marks', 'output', MARK_PRIORITY, [
-      `${unprivileged} rt ip nexthop @tsf-default-network meta mark set ${hex(mark)}`,
+    baseChain('tsf-output', OUTPUT.tunnelUsers, [`${vxlanPacket(vxlan)} ${unprivileged} drop`]),
+    baseChain('tsf-marks', OUTPUT.userMark, [
+      `${unprivileged} rt ip nexthop @tsf-default-network ${setMark(MARKS.userTraffic)}`,
     ]),
   ];
 }
@@ -58,5 +55,5 @@ export function departuresChain(vxlan: VxlanId): Chain {
     ...CONTAINER_BRIDGES.map((name) => `iifname ${name}`),
   ];
   const rules = senders.map((sender) => `${vxlanPacket(vxlan)} ${sender} drop`);
-  return filterChain('tsf-masqueraded', 'postrouting', MASQUERADED_PRIORITY, rules);
+  return baseChain('tsf-masqueraded', POSTROUTING.masqueraded, rules);
 }

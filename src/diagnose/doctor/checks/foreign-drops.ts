@@ -2,6 +2,7 @@
  * Finds foreign firewall rules that drop packets between containers of different hosts. Sample packets to and from each
  * peer are followed through all rules by the evaluator that `why` uses. Pure.
  */
+
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
@@ -12,11 +13,11 @@ import {
   type Packet,
   type Ruleset,
 } from '../../../dataplane/firewall/inspection/evaluator.ts';
-import { SAME_NETWORK_MARK } from '../../../dataplane/firewall/rules/isolation-tables.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd } from '../../../lib/net/ip.ts';
+import { MARKS } from '../../../linux/firewall/marks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
 import { type FirewallRecord, type HostRecord, type IptablesRecord, isUnknown } from '../host-record.ts';
@@ -126,7 +127,7 @@ function namedSamples(record: HostRecord): readonly { range: Cidr; packets: read
     packets: [...byInterface].flatMap(([iface, [{ slot }]]) => {
       const remote = sliceOf(range, slot);
       const packets = remote === null ? [] : pings(slice, bridge, { ip: ipAdd(cidrBase(remote), 2), iface });
-      return packets.map((packet) => ({ ...packet, mark: SAME_NETWORK_MARK }));
+      return packets.map((packet) => ({ ...packet, mark: MARKS.sameNetwork.value }));
     }),
   }));
 }

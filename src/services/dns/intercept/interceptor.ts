@@ -17,6 +17,7 @@ import { pollUntil } from '../../../lib/poll.ts';
 import { Worker } from '../../../lib/worker.ts';
 import { isInUserNamespace } from '../../../linux/capabilities.ts';
 import { descriptorStore } from '../../../linux/descriptor-store.ts';
+import { MARKS } from '../../../linux/firewall/marks.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { KernelError } from '../../../linux/kernel.ts';
@@ -38,7 +39,6 @@ import {
   type Interception,
   LOG_GROUP,
   LOOPBACK,
-  NAMES_MARK,
   namesTables,
   SAMPLE_GROUP,
 } from './ruleset.ts';
@@ -283,7 +283,7 @@ export function markedSocket(
   type?: number,
 ): Socket | null {
   const socket = system.openSocket(ADDRESS_FAMILY[family], protocol, type);
-  if (socket?.setOption(SOL_SOCKET, SO_MARK, NAMES_MARK)) return socket;
+  if (socket?.setOption(SOL_SOCKET, SO_MARK, MARKS.agentDns.value)) return socket;
   socket?.close();
   return null;
 }

@@ -14,15 +14,17 @@ import { groupBy } from '../../../lib/group-by.ts';
 import { cached } from '../../../lib/immutable.ts';
 import { type Cidr, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, toIp } from '../../../lib/net/ip.ts';
+import { OUTPUT, PREROUTING } from '../../../linux/firewall/hooks.ts';
+import { hasMark, hex, MARKS, setMark } from '../../../linux/firewall/marks.ts';
 import {
+  baseChain,
   type Chain,
-  filterChain,
   type NamedSet,
   type ObjectName,
   regularChain,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
-import { FAMILY_WORDS, hex } from '../../../linux/firewall/nft-text.ts';
+import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
 import { DNS_PORT } from '../resolve/message.ts';
 import {
@@ -41,25 +43,15 @@ export const LOG_GROUP = 6474;
 /** The group of the copies of queries for other short names. These queries go on to their resolver. */
 export const SAMPLE_GROUP = 6476;
 const SAMPLES_PER_SECOND_MAX = 20;
-/** The firewall mark on the DNS packets that the agent sends. Probe marks use other values of the same bits. */
-export const NAMES_MARK = 0x3000_0000;
 /** The destination ports of the agent's control packets, whose source port is 53. */
 export const HEARTBEAT_PORT = 3;
 export const GOODBYE_PORT = 4;
 export const LOOPBACK: Readonly<Record<Family, Ip>> = { 4: toIp('127.0.0.1'), 6: toIp('::1') };
 
-/** The mark of a query of this host that the agent has a copy of. */
-const TAKEN_MARK = NAMES_MARK + 1;
-/** After the host's firewall, which has to see such a query as it was sent. */
-const DISCARD_PRIORITY = 'security + 50';
-/** Before the NAT rules of other programs, because the first that matches decides. */
-const REDIRECT_PRIORITY = '-110';
 /** The conntrack zone of redirected queries. Without it, the next query from the same socket would follow them. */
 const REDIRECT_ZONE = 6474;
 /** The main table checks packets from foreign bridges only after routing. */
 const HAS_TRUE_SOURCE = 'fib saddr . iif oif exists';
-/** After most packets with forged sources are dropped, and before connection tracking. */
-const PRIORITY = 'raw - 5';
 /**
  * A container that sends more queries for the cluster's names than this gets no response until a second after it has slowed
  * down. Serving it up to the limit would keep the agent busy, and its neighbours waiting.
@@ -125,14 +117,14 @@ function namesTable(
   listed: readonly Match[],
 ): Table {
   const { ip, type } = FAMILY_WORDS[family];
-  const taken = `meta mark ${hex(TAKEN_MARK)}`;
+  const taken = hasMark(MARKS.takenQuery);
   const fromHost = 'oif != 0';
   const fromContainer = 'iif != 0';
   // The kernel reads the field of the IPv4 header inline. In IPv6, extension headers may come before UDP.
   const acceptUnlessUdp = `${family === 4 ? 'ip protocol' : 'meta l4proto'} != udp accept`;
   const hasNetworks = networks.length > 0;
   const chains: readonly Chain[] = [
-    filterChain('tsf-prerouting', 'prerouting', PRIORITY, [
+    baseChain('tsf-prerouting', PREROUTING.dns, [
       // Every packet of the host passes this chain, and most leave at its first two rules, which the kernel evaluates inline.
       acceptUnlessUdp,
       `th dport != ${DNS_PORT} ${ip} daddr != ${LOOPBACK[family]} accept`,
@@ -145,23 +137,15 @@ function namesTable(
             `udp dport ${DNS_PORT} ${ip} saddr ${subnet} iif != "lo" ${HAS_TRUE_SOURCE} goto tsf-query`,
         ),
     ]),
-    filterChain('tsf-output', 'output', PRIORITY, [
+    baseChain('tsf-output', OUTPUT.dns, [
       acceptUnlessUdp,
-      `meta mark ${hex(NAMES_MARK)} goto tsf-agent`,
+      `${hasMark(MARKS.agentDns)} goto tsf-agent`,
       `udp dport ${DNS_PORT} goto tsf-query`,
     ]),
     // A drop in the output hook would make the sender's call fail, so a query goes to loopback and is dropped there.
     diversion === 'rewrite'
-      ? {
-          name: 'tsf-discard',
-          base: { type: 'route', hook: 'output', priority: DISCARD_PRIORITY },
-          rules: [`${taken} ${ip} daddr set ${LOOPBACK[family]}`],
-        }
-      : {
-          name: 'tsf-discard',
-          base: { type: 'nat', hook: 'output', priority: REDIRECT_PRIORITY },
-          rules: [`${taken} redirect`],
-        },
+      ? baseChain('tsf-discard', OUTPUT.dnsDiscard, [`${taken} ${ip} daddr set ${LOOPBACK[family]}`])
+      : baseChain('tsf-discard', OUTPUT.dnsRedirect, [`${taken} redirect`]),
     {
       name: 'tsf-agent',
       rules: [
@@ -213,7 +197,7 @@ function namesTable(
         `${fromContainer} ${ip} saddr @tsf-flooders drop`,
         `log group ${LOG_GROUP}`,
         ...(diversion === 'redirect' ? [`${fromHost} ct zone set ${REDIRECT_ZONE}`] : []),
-        `${fromHost} meta mark set ${hex(TAKEN_MARK)} accept`,
+        `${fromHost} ${setMark(MARKS.takenQuery)} accept`,
         'drop',
       ],
     },

@@ -3,28 +3,23 @@
  * would deny. On a named network's bridge they only record, and restriction-tables.ts drops. They hold no
  * container's address, so they are right after a boot too. Pure.
  */
+
 import { bridgeOf, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../../../dataplane/firewall/rules/drop-record.ts';
 import {
-  EGRESS_PRIORITY,
   exceptionRules,
   IS_QUERY,
   leavingRules,
   namedBridgeRules,
-  QUERY_PRIORITY,
   surroundingSets,
   TO_DNS_PORT,
 } from '../../../dataplane/firewall/rules/egress.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
+import { FORWARD, INPUT, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
-import {
-  type Chain,
-  filterChain,
-  regularChain,
-  type Table,
-} from '../../../linux/firewall/nft-description.ts';
+import { baseChain, type Chain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
 import { growingSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
 import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
 import { ATTEMPT_RECORD } from '../attempt-record.ts';
@@ -38,9 +33,6 @@ export interface EgressPlan {
   readonly bridges: readonly ConfinedBridge[];
   readonly around: Surroundings;
 }
-
-/** A drop by another table would keep the client waiting. */
-const BEFORE_FIREWALLS = '-12';
 
 const AUDIT = regularChain('tsf-audit', [
   // A late segment of an inbound connection would look like an attempt to reach its client.
@@ -79,15 +71,13 @@ export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): re
     ...named.map((network) =>
       regularChain(`tsf-from-${bridgeOf(network)}`, namedBridgeRules(network, `goto ${AUDIT.name}`)),
     ),
-    filterChain('tsf-queries', 'prerouting', QUERY_PRIORITY.record, [
-      `${IS_QUERY} iifname vmap @tsf-bridges`,
-    ]),
-    filterChain('tsf-egress', 'prerouting', EGRESS_PRIORITY.record, [
+    baseChain('tsf-queries', PREROUTING.queryRecord, [`${IS_QUERY} iifname vmap @tsf-bridges`]),
+    baseChain('tsf-egress', PREROUTING.egressRecord, [
       'ct direction reply accept',
       'iifname vmap @tsf-bridges',
     ]),
     // Broadcast and multicast may reach the neighbours, but not the host.
-    filterChain('tsf-input', 'input', 'filter', ['iifname @tsf-closed fib daddr type != local drop']),
+    baseChain('tsf-input', INPUT.egressBroadcasts, ['iifname @tsf-closed fib daddr type != local drop']),
   ];
   return [{ family: 'ip', sets, chains }];
 }
@@ -131,14 +121,14 @@ export function ipv6Tables({ networks, bridges, around }: EgressPlan): readonly 
       'reject',
     ]),
     // The agent would pass a query on as the host.
-    filterChain('tsf-queries', 'prerouting', QUERY_PRIORITY.record, [
+    baseChain('tsf-queries', PREROUTING.queryRecord, [
       `${IS_QUERY} iifname @tsf-closed ip6 daddr != @tsf-resolvers fib daddr . iif oif missing drop`,
     ]),
-    filterChain('tsf-input', 'input', BEFORE_FIREWALLS, [
+    baseChain('tsf-input', INPUT.ipv6Limit, [
       'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept',
       'iifname @tsf-closed goto tsf-leaving',
     ]),
-    filterChain('tsf-forward', 'forward', BEFORE_FIREWALLS, [
+    baseChain('tsf-forward', FORWARD.ipv6Limit, [
       'iifname @tsf-closed iifname . oifname != @tsf-bridged goto tsf-leaving',
     ]),
   ];

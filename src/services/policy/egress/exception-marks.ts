@@ -2,27 +2,19 @@
  * The part of the policy table that marks the packets which an exception of their project permits. On a named
  * network only addresses tell the project, and that table binds each address to its container. Pure.
  */
+
 import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';
 import { exceptedProjects, limitsEgress } from '../../../config/restrictions.ts';
-import {
-  EGRESS_PRIORITY,
-  EXCEPTED_MARK,
-  exceptionRules,
-  IS_QUERY,
-  QUERY_PRIORITY,
-} from '../../../dataplane/firewall/rules/egress.ts';
+import { exceptionRules, IS_QUERY } from '../../../dataplane/firewall/rules/egress.ts';
+import { PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
-import {
-  type Chain,
-  filterChain,
-  regularChain,
-  type Table,
-} from '../../../linux/firewall/nft-description.ts';
-import { anyOf, hex, verdictMap } from '../../../linux/firewall/nft-text.ts';
+import { clearMark, MARKS, setMark } from '../../../linux/firewall/marks.ts';
+import { baseChain, type Chain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import { anyOf, verdictMap } from '../../../linux/firewall/nft-text.ts';
 import type { PolicyNetwork } from '../policy-networks.ts';
 
-const MARK = `meta mark set meta mark | ${hex(EXCEPTED_MARK)}`;
-const UNMARK = `meta mark set meta mark & ${hex(~EXCEPTED_MARK)}`;
+const MARK = setMark(MARKS.excepted);
+const UNMARK = clearMark(MARKS.excepted);
 
 export function exceptionMarks(all: readonly PolicyNetwork[]): Omit<Table, 'family'> {
   const networks = all.filter((network) => limitsEgress(network) && exceptedProjects(network).length > 0);
@@ -40,10 +32,10 @@ export function exceptionMarks(all: readonly PolicyNetwork[]): Omit<Table, 'fami
     ],
     chains: [
       ...projects.map(({ chain }) => chain),
-      filterChain('tsf-mark-queries', 'prerouting', QUERY_PRIORITY.mark, [`${IS_QUERY} ${lookUp}`]),
-      filterChain('tsf-mark', 'prerouting', EGRESS_PRIORITY.mark, [`${fromBridges} ${UNMARK} ${lookUp}`]),
+      baseChain('tsf-mark-queries', PREROUTING.queryExceptions, [`${IS_QUERY} ${lookUp}`]),
+      baseChain('tsf-mark', PREROUTING.egressExceptions, [`${fromBridges} ${UNMARK} ${lookUp}`]),
       // To later chains, the same bit means that a policy permits the packet.
-      filterChain('tsf-unmark', 'prerouting', EGRESS_PRIORITY.unmark, [`${fromBridges} ${UNMARK}`]),
+      baseChain('tsf-unmark', PREROUTING.egressDone, [`${fromBridges} ${UNMARK}`]),
     ],
   };
 }

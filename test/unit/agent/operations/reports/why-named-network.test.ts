@@ -1,8 +1,9 @@
 /** `why` on named networks: slices, host access, DNS names and services. */
+
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { resolveAs } from '../../../../../src/agent/operations/reports/resolve-as.ts';
-import { SAME_NETWORK_MARK } from '../../../../../src/dataplane/firewall/rules/isolation-tables.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { MARKS } from '../../../../../src/linux/firewall/marks.ts';
 import { containing } from '../../../../lab/expected.ts';
 import type { TestCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
@@ -96,7 +97,7 @@ describe("another host's slice", () => {
   });
 
   test("is not blocked by a foreign rule that exempts tsflannel's mark", async () => {
-    dropOn(a, `-m mark ! --mark ${SAME_NETWORK_MARK}/${SAME_NETWORK_MARK}`);
+    dropOn(a, `-m mark ! --mark ${MARKS.sameNetwork.value}/${MARKS.sameNetwork.value}`);
     await whyShows(a, at.db, { conclusion: { kind: 'works' } });
     await whyShows(a, addressOn(b, 1), { conclusion: { text: /firewall rule on a .*--mark/ } });
   });

@@ -1,12 +1,12 @@
 /** Rules of other programs as nft and iptables-save print them, and the problems that are reported for them. */
+
 import { describe, expect, test } from 'vitest';
 import { foreignDrops } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
 import type { FirewallConfig, FirewallEngine } from '../../../../../src/dataplane/firewall/rules/config.ts';
-import { SAME_NETWORK_MARK } from '../../../../../src/dataplane/firewall/rules/isolation-tables.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
+import { hex, MARKS } from '../../../../../src/linux/firewall/marks.ts';
 import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
-import { hex } from '../../../../../src/linux/firewall/nft-text.ts';
 import { firewallConfig, firewallFamily } from '../config.ts';
 
 /** The ruleset of firewalld 1.3 with docker0 in the zone `docker`; `policies` are the rules that its policies add. */
@@ -167,7 +167,7 @@ describe('with named networks', () => {
   });
 
   test("tsflannel's accept by mark counts, and a leftover policy is found without a shared bridge", () => {
-    const mark = hex(SAME_NETWORK_MARK);
+    const mark = hex(MARKS.sameNetwork.value);
     const saved = `*filter\n:FORWARD DROP [0:0]\n-A FORWARD -m mark --mark ${mark}/${mark} -s 10.6.0.0/15 -d 10.6.0.0/15 -j ACCEPT\nCOMMIT\n`;
     expect(problems('', { saved, hasShared: false })).toEqual([
       expect.stringMatching(/^The FORWARD policy DROP/),

@@ -1,0 +1,171 @@
+/**
+ * The map of the firewall: the stages of each netfilter hook in the order in which a packet meets them, with the marks that
+ * they read, clear and set. A base chain can only be declared at one of these stages. test/rulesets/hooks.test.ts compares
+ * the map with the rules, and fails if a stage writes a bit on its way from a setter to a reader. Pure.
+ *
+ * The lowest priority comes first. Chains with the same priority run in no defined order. Of all NAT chains of a hook, the
+ * first with a matching rule decides.
+ */
+import { MARKS, type Mark, UNMARKED, UNMARKED_BUT_ACCEPTED } from './marks.ts';
+
+/** A stage reads first, then clears, then sets. */
+export interface MarkUse {
+  readonly reads?: readonly Mark[];
+  readonly clears?: readonly Mark[];
+  readonly sets?: readonly Mark[];
+}
+
+type HookName = 'prerouting' | 'input' | 'forward' | 'output' | 'postrouting';
+
+interface Place extends MarkUse {
+  readonly priority: number;
+  /** The type of its chains; `filter` if left out. */
+  readonly type?: 'nat' | 'route';
+}
+
+declare const IS_ON_THE_MAP: unique symbol;
+
+/** Where a base chain runs. Only this file can create one. */
+export interface Stage extends Place {
+  readonly hook: HookName;
+  /** `ip` stands for `ip6` and `inet` too. */
+  readonly family: 'ip' | 'bridge' | 'arp';
+  readonly [IS_ON_THE_MAP]: true;
+}
+
+function stages<Name extends string>(
+  family: Stage['family'],
+  hook: HookName,
+  places: Record<Name, Place>,
+): Readonly<Record<Name, Stage>> {
+  const entries = Object.entries<Place>(places).map(([name, place]) => [name, { ...place, family, hook }]);
+  return Object.fromEntries(entries);
+}
+
+const PROBES = [MARKS.directProbe, MARKS.tunnelProbe];
+
+export const PREROUTING = stages('ip', 'prerouting', {
+  // -400: defragmentation. Forged sources are dropped before any other chain sees them.
+  namedSources: { priority: -311, sets: [MARKS.onlyBridged] },
+  sources: { priority: -310 },
+  transitUnwrapped: { priority: -310, reads: [MARKS.transitChecked], clears: [MARKS.transitChecked] },
+  // Egress limits apply to a query before the agent takes it, and perhaps passes it on as the host.
+  queryExceptions: { priority: -308, sets: [MARKS.excepted] },
+  queryRecord: { priority: -307, reads: [MARKS.excepted] },
+  queryLimit: { priority: -306, reads: [MARKS.excepted] },
+  dns: { priority: -305, reads: [MARKS.takenQuery] },
+  relayZone: { priority: -300 },
+  ipv6Limit: { priority: -300 },
+  // -200: conntrack.
+  resets: { priority: -150 },
+  // Before destination NAT, so that a published port counts as a port of its host.
+  egressExceptions: { priority: -141, clears: [MARKS.excepted], sets: [MARKS.excepted] },
+  egressRecord: { priority: -140, reads: [MARKS.excepted] },
+  transitArrivals: { priority: -140 },
+  // After other programs, which may overwrite all bits at -150.
+  dockerMark: { priority: -140, sets: [MARKS.dockerAccepts] },
+  egressLimit: { priority: -139, reads: [MARKS.excepted] },
+  egressDone: { priority: -138, clears: [MARKS.excepted] },
+  forwardedPorts: { priority: -112, type: 'nat' },
+  services: { priority: -111, type: 'nat' },
+  relay: { priority: -102, type: 'nat' },
+  // -100: Docker's destination NAT.
+  portFallbacks: { priority: -88, type: 'nat' },
+  // After NAT, and after other programs have set their marks.
+  transitReplies: { priority: 200, sets: [MARKS.transitReply] },
+});
+
+export const INPUT = stages('ip', 'input', {
+  closedBridges: { priority: -300, reads: [MARKS.onlyBridged] },
+  // These refuse a connection before another table's drop would keep the client waiting.
+  ipv6Limit: { priority: -12 },
+  transitRefusal: { priority: -12 },
+  isolation: { priority: -10 },
+  tunnelAndProbes: { priority: -10, sets: PROBES },
+  // 0: the host's firewall.
+  egressBroadcasts: { priority: 0 },
+  transitSenders: { priority: 200, sets: [MARKS.transitChecked] },
+  // After all filters and NAT, which have to see the true source.
+  handover: { priority: 300 },
+});
+
+export const FORWARD = stages('ip', 'forward', {
+  closedBridges: { priority: -300, reads: [MARKS.onlyBridged] },
+  policy: { priority: -13, sets: [MARKS.permitted] },
+  // Drops what no policy has permitted, so a missing policy permits nothing.
+  enforcement: { priority: -12, reads: [MARKS.permitted] },
+  ipv6Limit: { priority: -12 },
+  transitForgeries: { priority: -11 },
+  isolation: { priority: -10, sets: [MARKS.sameNetwork] },
+  ingressFilter: { priority: -10 },
+  // 0: Docker, iptables and the host's firewall.
+});
+
+export const OUTPUT = stages('ip', 'output', {
+  // Tunnel packets are checked before other programs set or clear marks.
+  tunnelUsers: { priority: -310, reads: [MARKS.userTraffic] },
+  transitUsers: { priority: -310, reads: [MARKS.transitDeparture] },
+  dns: { priority: -305, reads: [MARKS.agentDns, UNMARKED], sets: [MARKS.takenQuery] },
+  relaySource: { priority: -300 },
+  // -200: conntrack.
+  resets: { priority: -150 },
+  forwardedPorts: { priority: -112, type: 'nat' },
+  services: { priority: -111, type: 'nat' },
+  dnsRedirect: { priority: -110, type: 'nat', reads: [MARKS.takenQuery] },
+  // -100: Docker's destination NAT.
+  portFallbacks: { priority: -88, type: 'nat' },
+  // 0: the host's firewall, which has to see a query as it was sent.
+  hostAccess: { priority: 0 },
+  icmpRedirects: { priority: 0 },
+  dnsDiscard: { priority: 100, type: 'route', reads: [MARKS.takenQuery] },
+  // After NAT, and after other programs have set their marks.
+  userMark: { priority: 110, reads: [UNMARKED], sets: [MARKS.userTraffic] },
+  transitReplies: { priority: 200, type: 'route', sets: [MARKS.transitReply] },
+});
+
+export const POSTROUTING = stages('ip', 'postrouting', {
+  clearText: { priority: -10 },
+  transitNat: { priority: 96, type: 'nat' },
+  services: { priority: 97, type: 'nat' },
+  namedNat: { priority: 98, type: 'nat' },
+  relay: { priority: 98, type: 'nat' },
+  mainNat: { priority: 99, type: 'nat' },
+  // 100: Docker's masquerade.
+  masqueraded: { priority: 101 },
+  // After the chains that drop or change a packet for a peer.
+  traffic: { priority: 110, reads: PROBES },
+  transitDepartures: { priority: 200, sets: [MARKS.transitDeparture] },
+  // After all other chains, so that none sees the mark.
+  admission: { priority: 2_147_483_646, reads: [UNMARKED_BUT_ACCEPTED], sets: [MARKS.admitted] },
+});
+
+export const BRIDGE_PREROUTING = stages('bridge', 'prerouting', {
+  senders: { priority: -300 },
+  // 0: br_netfilter passes the frame through PREROUTING.
+});
+
+export const BRIDGE_FORWARD = stages('bridge', 'forward', {
+  sources: { priority: -200 },
+  // -1: br_netfilter passes the frame through FORWARD.
+  neighbours: { priority: 200, reads: [MARKS.sameNetwork] },
+});
+
+export const BRIDGE_POSTROUTING = stages('bridge', 'postrouting', {
+  receivers: { priority: -200, reads: [MARKS.sameNetwork] },
+});
+
+export const ARP_INPUT = stages('arp', 'input', {
+  proxyArp: { priority: 0 },
+});
+
+/** What uses our marks apart from our nftables chains. */
+export const OUTSIDE = {
+  /** The agent's own, before OUTPUT. */
+  sockets: { sets: [MARKS.agentDns, ...PROBES] },
+  /** After PREROUTING and after OUTPUT. The kernel's reply to a probe inherits its mark. */
+  routingRules: { reads: [MARKS.transitReply, ...PROBES] },
+  /** Docker's nftables backend, or our chain in iptables, after the stages of FORWARD. */
+  docker: { reads: [MARKS.dockerAccepts, MARKS.sameNetwork] },
+  /** The eBPF program on the outgoing interface, after POSTROUTING. */
+  fastPath: { reads: [MARKS.admitted], clears: [MARKS.admitted] },
+} as const satisfies Record<string, MarkUse>;

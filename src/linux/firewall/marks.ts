@@ -1,0 +1,85 @@
+/**
+ * Every mark that tsflannel puts on a packet or a connection, with one name for each meaning. Several meanings share their
+ * bits; hooks.ts says where each one holds. Pure.
+ */
+
+/** A value for some bits of a mark. */
+export interface Mark {
+  readonly value: number;
+  readonly mask: number;
+}
+
+export interface DeclaredMark extends Mark {
+  /** The marked packets, as the manual describes them. */
+  readonly meaning: string;
+}
+
+/** The mask of a mark that replaces any other. */
+export const ALL_BITS = 0xffff_ffff;
+/** Docker's nftables backend accepts only one mark, so whatever has to pass it shares this bit. */
+const ACCEPT_BIT = 0x4000_0000;
+const PROBE_BITS = 0x3000_0000;
+
+function bit(value: number, meaning: string): DeclaredMark {
+  return { value, mask: value, meaning };
+}
+
+function whole(value: number, meaning: string): DeclaredMark {
+  return { value, mask: ALL_BITS, meaning };
+}
+
+export const MARKS = {
+  /** The first of 4,096. The entry's slot is added, and the sum is also the number of its routing table. */
+  transitReply: whole(0x0200_0000, 'replies through the entry of a forwarded port'),
+  /** An inner packet inherits it from the outer one. No host has the slot 0, so it selects no table. */
+  transitChecked: whole(0x0200_0000, 'checked arrivals from the transit tunnel'),
+  admitted: bit(0x0400_0000, 'admitted to the fast path'),
+  onlyBridged: whole(0x0800_0000, "frames of a foreign bridge with a closed network's addresses"),
+  directProbe: { value: 0x1000_0000, mask: PROBE_BITS, meaning: 'IPv6 probes of the direct path' },
+  tunnelProbe: { value: 0x2000_0000, mask: PROBE_BITS, meaning: 'IPv6 probes of the tunnel' },
+  agentDns: whole(0x3000_0000, "the agent's DNS packets"),
+  takenQuery: whole(0x3000_0001, "the host's DNS queries that the agent takes"),
+  excepted: bit(ACCEPT_BIT, "permitted by a project's egress exception"),
+  /** The value that we advise. Docker may be configured with any other, which is then set instead. */
+  dockerAccepts: bit(ACCEPT_BIT, "accepted by Docker's nftables backend"),
+  permitted: bit(ACCEPT_BIT, 'permitted by a policy'),
+  sameNetwork: bit(ACCEPT_BIT, 'within a named network'),
+  /** The kernel's tunnel packets inherit these two from their inner packets. An unprivileged user can set no mark. */
+  userTraffic: whole(ACCEPT_BIT, 'from unprivileged programs to the shared network'),
+  transitDeparture: whole(ACCEPT_BIT, 'entering the transit tunnel'),
+} as const satisfies Record<string, DeclaredMark>;
+
+/** What a stage reads that leaves packets with any mark alone. */
+export const UNMARKED: Mark = { value: 0, mask: ALL_BITS };
+/** The same, for a stage that sees the packets of named networks. */
+export const UNMARKED_BUT_ACCEPTED: Mark = { value: 0, mask: ~ACCEPT_BIT >>> 0 };
+
+/** The marks in conntrack, which are apart from those of packets. */
+export const CONNECTION_MARKS = {
+  reversed: bit(0x4000_0000, 'under a policy, connections whose client conntrack takes for the server'),
+} as const satisfies Record<string, DeclaredMark>;
+
+/** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */
+export function hex(value: number): string {
+  return `0x${(value >>> 0).toString(16).padStart(8, '0')}`;
+}
+
+/** The nft match for packets that have the mark. */
+export function hasMark({ value, mask }: Mark): string {
+  if (mask === ALL_BITS) return `meta mark ${hex(value)}`;
+  return `meta mark & ${hex(mask)} ${value === mask ? `!= ${hex(0)}` : `== ${hex(value)}`}`;
+}
+
+/** The nft statement that sets the mark, and keeps the bits outside its mask. */
+export function setMark({ value, mask }: Mark): string {
+  if (mask === ALL_BITS) return `meta mark set ${hex(value)}`;
+  // nft prints the mask with the bits of `value` set, and omits a mask that keeps all bits.
+  const keep = (~mask | value) >>> 0;
+  const kept = keep === ALL_BITS ? 'meta mark' : `meta mark & ${hex(keep)}`;
+  return `meta mark set ${kept} | ${hex(value)}`;
+}
+
+/** The nft statement that clears the bits of the mark. */
+export function clearMark({ mask }: Mark): string {
+  return `meta mark set ${mask === ALL_BITS ? hex(0) : `meta mark & ${hex(~mask)}`}`;
+}
