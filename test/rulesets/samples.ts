@@ -197,7 +197,10 @@ const RESTRICTED = localNetworks(PLAIN).map(
   (network): FirewallNetwork => ({
     ...network,
     policy: 'enforce',
-    ...(!network.internal && { egress: 'internet', allowTo: ['192.168.1.5:25', '172.20.0.0/16'] }),
+    ...(!network.internal && {
+      egress: 'internet',
+      allowTo: ['192.168.1.5:25', '172.20.0.0/16', 'edge=0.0.0.0/0'],
+    }),
   }),
 );
 const SURROUNDINGS = {

@@ -40,7 +40,7 @@ export const SERVICE_PARTS = ['addresses', 'announce', 'catalog', 'discovery', '
 
 const FIREWALL_BASICS = [
   'dataplane/firewall/rules/',
-  'linux/firewall/(interface-names|iptables-text|nft-(chains|compare|description|text))\\.ts$',
+  'linux/firewall/(hooks|interface-names|iptables-text|marks|nft-(chains|compare|description|text))\\.ts$',
 ].join('|');
 /** Values, types and messages, which pure code may import from anywhere. */
 const VALUES =

@@ -1,6 +1,6 @@
 /**
  * The map of the firewall: the stages of each netfilter hook in the order in which a packet meets them, with the marks that
- * they read, clear and set. A base chain can only be declared at one of these stages. test/rulesets/hooks.test.ts compares
+ * they read, clear and set. A base chain can only be declared at one of these stages. Its test compares
  * the map with the rules, and fails if a stage writes a bit on its way from a setter to a reader. Pure.
  *
  * The lowest priority comes first. Chains with the same priority run in no defined order. Of all NAT chains of a hook, the
@@ -62,10 +62,10 @@ export const PREROUTING = stages('ip', 'prerouting', {
   egressExceptions: { priority: -141, clears: [MARKS.excepted], sets: [MARKS.excepted] },
   egressRecord: { priority: -140, reads: [MARKS.excepted] },
   transitArrivals: { priority: -140 },
-  // After other programs, which may overwrite all bits at -150.
-  dockerMark: { priority: -140, sets: [MARKS.dockerAccepts] },
   egressLimit: { priority: -139, reads: [MARKS.excepted] },
   egressDone: { priority: -138, clears: [MARKS.excepted] },
+  // After other programs, which may overwrite all bits at -150, and after the egress limit, which shares the bit.
+  dockerMark: { priority: -137, sets: [MARKS.dockerAccepts] },
   forwardedPorts: { priority: -112, type: 'nat' },
   services: { priority: -111, type: 'nat' },
   relay: { priority: -102, type: 'nat' },

@@ -9,7 +9,11 @@ export interface Mark {
   readonly mask: number;
 }
 
+/** Kinds of packets that exclude each other, so that marks of different kinds never meet. */
+type Packets = 'containers' | 'foreign guests' | 'host programs' | 'dns' | 'probes' | 'transit';
+
 export interface DeclaredMark extends Mark {
+  readonly on: Packets;
   /** The marked packets, as the manual describes them. */
   readonly meaning: string;
 }
@@ -20,33 +24,42 @@ export const ALL_BITS = 0xffff_ffff;
 const ACCEPT_BIT = 0x4000_0000;
 const PROBE_BITS = 0x3000_0000;
 
-function bit(value: number, meaning: string): DeclaredMark {
-  return { value, mask: value, meaning };
+function bit(value: number, on: Packets, meaning: string): DeclaredMark {
+  return { value, mask: value, on, meaning };
 }
 
-function whole(value: number, meaning: string): DeclaredMark {
-  return { value, mask: ALL_BITS, meaning };
+function whole(value: number, on: Packets, meaning: string): DeclaredMark {
+  return { value, mask: ALL_BITS, on, meaning };
 }
 
 export const MARKS = {
   /** The first of 4,096. The entry's slot is added, and the sum is also the number of its routing table. */
-  transitReply: whole(0x0200_0000, 'replies through the entry of a forwarded port'),
+  transitReply: whole(0x0200_0000, 'transit', 'replies through the entry of a forwarded port'),
   /** An inner packet inherits it from the outer one. No host has the slot 0, so it selects no table. */
-  transitChecked: whole(0x0200_0000, 'checked arrivals from the transit tunnel'),
-  admitted: bit(0x0400_0000, 'admitted to the fast path'),
-  onlyBridged: whole(0x0800_0000, "frames of a foreign bridge with a closed network's addresses"),
-  directProbe: { value: 0x1000_0000, mask: PROBE_BITS, meaning: 'IPv6 probes of the direct path' },
-  tunnelProbe: { value: 0x2000_0000, mask: PROBE_BITS, meaning: 'IPv6 probes of the tunnel' },
-  agentDns: whole(0x3000_0000, "the agent's DNS packets"),
-  takenQuery: whole(0x3000_0001, "the host's DNS queries that the agent takes"),
-  excepted: bit(ACCEPT_BIT, "permitted by a project's egress exception"),
+  transitChecked: whole(0x0200_0000, 'transit', 'checked arrivals from the transit tunnel'),
+  admitted: bit(0x0400_0000, 'containers', 'admitted to the fast path'),
+  onlyBridged: whole(
+    0x0800_0000,
+    'foreign guests',
+    "frames of a foreign bridge with a closed network's addresses",
+  ),
+  directProbe: {
+    value: 0x1000_0000,
+    mask: PROBE_BITS,
+    on: 'probes',
+    meaning: 'IPv6 probes of the direct path',
+  },
+  tunnelProbe: { value: 0x2000_0000, mask: PROBE_BITS, on: 'probes', meaning: 'IPv6 probes of the tunnel' },
+  agentDns: whole(0x3000_0000, 'dns', "the agent's DNS packets"),
+  takenQuery: whole(0x3000_0001, 'dns', "the host's DNS queries that the agent takes"),
+  excepted: bit(ACCEPT_BIT, 'containers', "permitted by a project's egress exception"),
   /** The value that we advise. Docker may be configured with any other, which is then set instead. */
-  dockerAccepts: bit(ACCEPT_BIT, "accepted by Docker's nftables backend"),
-  permitted: bit(ACCEPT_BIT, 'permitted by a policy'),
-  sameNetwork: bit(ACCEPT_BIT, 'within a named network'),
+  dockerAccepts: bit(ACCEPT_BIT, 'containers', "accepted by Docker's nftables backend"),
+  permitted: bit(ACCEPT_BIT, 'containers', 'permitted by a policy'),
+  sameNetwork: bit(ACCEPT_BIT, 'containers', 'within a named network'),
   /** The kernel's tunnel packets inherit these two from their inner packets. An unprivileged user can set no mark. */
-  userTraffic: whole(ACCEPT_BIT, 'from unprivileged programs to the shared network'),
-  transitDeparture: whole(ACCEPT_BIT, 'entering the transit tunnel'),
+  userTraffic: whole(ACCEPT_BIT, 'host programs', 'from unprivileged programs to the shared network'),
+  transitDeparture: whole(ACCEPT_BIT, 'transit', 'entering the transit tunnel'),
 } as const satisfies Record<string, DeclaredMark>;
 
 /** What a stage reads that leaves packets with any mark alone. */
@@ -56,7 +69,11 @@ export const UNMARKED_BUT_ACCEPTED: Mark = { value: 0, mask: ~ACCEPT_BIT >>> 0 }
 
 /** The marks in conntrack, which are apart from those of packets. */
 export const CONNECTION_MARKS = {
-  reversed: bit(0x4000_0000, 'under a policy, connections whose client conntrack takes for the server'),
+  reversed: bit(
+    0x4000_0000,
+    'containers',
+    'under a policy, connections whose client conntrack takes for the server',
+  ),
 } as const satisfies Record<string, DeclaredMark>;
 
 /** Formats a packet mark or mask as nft prints it: `0x` and eight hex digits. */

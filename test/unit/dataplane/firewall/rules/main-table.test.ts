@@ -197,7 +197,7 @@ describe('dual-stack firewall rules', () => {
       	}
 
       	chain tsf-marks {
-      		type filter hook prerouting priority mangle + 10; policy accept;
+      		type filter hook prerouting priority -137; policy accept;
       		ip daddr 10.5.1.0/24 ip saddr 10.5.0.0/16 iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
       		ip daddr 10.5.1.0/24 ip saddr @tsf-members iifname { "eth0", "flannel.1", "wg0" } meta mark set meta mark | 0x40000000
       	}
@@ -264,7 +264,7 @@ describe('dual-stack firewall rules', () => {
       	}
 
       	chain tsf-marks {
-      		type filter hook prerouting priority mangle + 10; policy accept;
+      		type filter hook prerouting priority -137; policy accept;
       		ip6 daddr fd00:5:1::/64 ip6 saddr fd00:5::/32 iifname { "eth0", "flannel-v6.1" } meta mark set meta mark | 0x40000000
       		ip6 daddr fd00:5:1::/64 ip6 saddr @tsf-members iifname { "eth0", "flannel-v6.1" } meta mark set meta mark | 0x40000000
       	}
