@@ -2,7 +2,7 @@
  * Types docs/guides/flannel.md as it is printed, on three hosts with systemd and Docker, one of them behind a router.
  * Then it makes the mistake that the guide warns of, and follows the advice. Only in the long run.
  */
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { byName, type Named } from '../lab/cluster.ts';
 import { becomes, passes } from '../lab/eventually.ts';
@@ -93,9 +93,8 @@ describe('docs/guides/flannel.md', { timeout: 300_000 }, () => {
   test('containers connect on both paths and by name, with generated and edited drop-ins', async () => {
     for (const host of ['host-a', 'host-c'])
       for (const { line } of commands(GUIDE, '--format dropin')) await type(host, line);
-    await root('host-b').run(['install', '-Dm644', '/dev/stdin', OWN_DROP_IN], {
-      input: codeBlock(GUIDE, 'ExecStart='),
-    });
+    await type('host-b', `mkdir -p ${dirname(OWN_DROP_IN)}`);
+    await root('host-b').run(['tee', OWN_DROP_IN], { input: codeBlock(GUIDE, 'ExecStart=') });
     await type('host-b', RESTART);
     await follow('docker run', (line) => line.startsWith('docker run'));
     await expectConnections();
