@@ -6,9 +6,13 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { problem } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
+import { isEmpty } from '../cluster/lists/host-list.ts';
 import type { ListExchange } from '../cluster/lists/list-exchange.ts';
+import type { ListVersion } from '../cluster/lists/protocol.ts';
 import type { NodeId } from '../cluster/state/members/node-id.ts';
+import { deadline, untilAborted } from '../lib/deadline.ts';
 import { messageOf } from '../lib/errors.ts';
+import { pollUntil } from '../lib/poll.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Kernel } from '../linux/kernel.ts';
 import { Balancer } from '../services/addresses/balancer.ts';
@@ -24,23 +28,29 @@ import { Discovery } from '../services/discovery/discovery.ts';
 import { NameService } from '../services/dns/name-service.ts';
 import { Enforcer } from '../services/policy/enforcer.ts';
 import { Forwarder } from '../services/ports/forwarder.ts';
+import { NatWatch } from '../services/ports/nat-watch.ts';
+import type { TargetFault } from '../services/ports/targets.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
 import { hostTopologyProblems } from './host-topology.ts';
 import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import type { RunningAgent } from './operations/operation.ts';
-import { queryHost } from './operations/queries/query-host.ts';
+import { queryAll, queryHost } from './operations/queries/query-host.ts';
 import { Parts } from './parts.ts';
 
 /** How long the last list of a host that shuts down gets to reach the other hosts and the log. */
 const LAST_LIST_MS = 1_000;
 /** How long the events of a new bridge port gather. */
 const PORTS_MS = 200;
+/** How long a command waits for the runtime of one host, and for the lists of all. */
+const RUNTIME_MS = 2_000;
+const LISTS_MS = 3_000;
 
 export class ContainerServices {
   readonly names: NameService;
   readonly enforcer: Enforcer;
   readonly forwarder: Forwarder;
+  readonly nat: NatWatch;
   readonly lastLists: LastListKeeper;
   /** Resolves when containers can look up names, and the sockets for proxies exist. */
   readonly started: Promise<unknown>;
@@ -60,6 +70,14 @@ export class ContainerServices {
     const { nodeId, log, options, dataPlane, engine } = agent;
     this.#agent = agent;
     this.#lists = lists;
+    this.nat = new NatWatch({
+      nodeId,
+      exec: system.exec,
+      rules: resources.ruleChanges,
+      kernel,
+      onChange: () => this.refresh(),
+      onError: (error) => log.warn('ports-not-forwarded', messageOf(error)),
+    });
     this.#keeper = new CatalogKeeper({
       nodeId,
       replica: () => agent.connectedReplica,
@@ -68,6 +86,7 @@ export class ContainerServices {
       system,
       dataPlane,
       wantsDns: options.names,
+      undelivered: () => this.nat.current.undelivered,
       responds: (host, signal) => this.#responds(host, signal),
       onReachability: (host) => agent.connectedReplica?.sessions.check(host),
       onCatalog: (catalog) => this.#distribute(catalog),
@@ -102,6 +121,9 @@ export class ContainerServices {
       kernel,
       system,
       tables: urgentTables,
+      nat: this.nat,
+      engine,
+      queryFaults: (host, signal) => this.#queryFaults(host, signal),
       log,
     });
     this.#balancer = new Balancer({ tables: urgentTables, system, log });
@@ -123,6 +145,7 @@ export class ContainerServices {
     this.#features = [
       this.enforcer,
       this.#balancer,
+      this.nat,
       this.forwarder,
       this.names,
       this.#discovery,
@@ -149,7 +172,7 @@ export class ContainerServices {
   /** Follows a change of the leases, the paths, or the lists that other hosts have sent. */
   refresh(): void {
     this.#keeper.refreshSoon();
-    this.forwarder.followTunnel();
+    this.forwarder.followHost();
   }
 
   followEngine(): void {
@@ -160,6 +183,36 @@ export class ContainerServices {
   followLog(): void {
     this.#keeper.refreshSoon();
     this.#announce(this.catalog);
+  }
+
+  /**
+   * Resolves when the catalog has the containers that have started on this host, or the runtime has taken too long. Returns
+   * the version of the list that other hosts can wait for; null if that is empty.
+   */
+  async catchUp(): Promise<ListVersion | null> {
+    const signal = deadline(RUNTIME_MS);
+    for (const source of [this.#agent.engine, this.nat]) {
+      this.#keeper.refresh();
+      await untilAborted(source.catchUp(), signal);
+    }
+    this.#keeper.refresh();
+    const { own } = this.catalog;
+    return own === null || isEmpty(own) ? null : this.#lists.ownVersion;
+  }
+
+  /** Like `catchUp`, and also for those of the chosen hosts whose agents respond. */
+  async catchUpWith(isChosen: (host: NodeId) => boolean, parent: AbortSignal): Promise<void> {
+    const signal = deadline(LISTS_MS, parent);
+    const running = this.catalog.hosts.filter(
+      ({ liveness }) => liveness !== 'lost' && liveness !== 'agent-gone',
+    );
+    const others = running.filter(({ nodeId, isOwn }) => !isOwn && isChosen(nodeId));
+    const lists = queryAll(this.#agent, others, async ({ nodeId }) => {
+      const { response } = await queryHost(this.#agent, nodeId, { method: 'catch-up' }, signal);
+      if (response) await pollUntil(() => !this.#lists.awaits(nodeId, response.version), signal);
+    });
+    await untilAborted(Promise.all([this.catchUp(), lists]), signal);
+    this.#keeper.refresh();
   }
 
   /** Brings the kernel and the sockets up to date with the local log. False if that is not possible now. */
@@ -242,6 +295,11 @@ export class ContainerServices {
   async #responds(host: NodeId, signal: AbortSignal): Promise<boolean> {
     const { failure } = await queryHost(this.#agent, host, { method: 'containers', known: null }, signal);
     return failure !== 'unreachable';
+  }
+
+  async #queryFaults(host: NodeId, signal: AbortSignal): Promise<readonly TargetFault[]> {
+    const { response } = await queryHost(this.#agent, host, { method: 'port-faults' }, signal);
+    return response?.faults.map((fault) => ({ ...fault, runtime: response.runtime })) ?? [];
   }
 
   /** Names the running hosts whose changes reach this one neither directly nor through the log. */

@@ -1,5 +1,14 @@
 /** What agents report about forwarded ports, and the words for it. */
-import { array, boolean, looseObject, nullable, oneOf, type Parsed, string } from '../lib/strict-json.ts';
+import {
+  array,
+  boolean,
+  looseObject,
+  nullable,
+  oneOf,
+  optional,
+  type Parsed,
+  string,
+} from '../lib/strict-json.ts';
 
 const targetState = oneOf(
   'ready',
@@ -38,10 +47,22 @@ export const portDetails = looseObject({
 });
 export type PortDetails = Parsed<typeof portDetails>;
 
-/** The result of an entry's TCP connection to its own port; null if it has made none. */
-export const portConnection = nullable(oneOf('open', 'closed', 'filtered'));
+const connectionResult = oneOf('open', 'closed', 'filtered');
 
-export const portExamination = looseObject({ entry: string, status: portStatus, connection: portConnection });
+/** The result of an entry host's TCP connection to its own port; null if it has made none. */
+export const portConnection = nullable(connectionResult);
+
+/** The result of its connection straight to one target host. */
+export const targetConnection = looseObject({ name: string, result: connectionResult });
+export type TargetConnection = Parsed<typeof targetConnection>;
+
+export const portExamination = looseObject({
+  entry: string,
+  status: portStatus,
+  connection: portConnection,
+  /** Left out by agents up to 0.5.0. A target host that gets all connections is tested by `connection`. */
+  targetConnections: optional(array(targetConnection)),
+});
 export type PortExamination = Parsed<typeof portExamination>;
 
 /** `served by nas`, `not served`. */
@@ -56,3 +77,7 @@ export function portStateText({ state, targets }: PortVerdict): string {
   };
   return texts[state];
 }
+
+/** A forwarded port of which a host is the only entry host or the only target host. */
+export const lastRole = looseObject({ port: string, role: oneOf('entry', 'target') });
+export type LastRole = Parsed<typeof lastRole>;

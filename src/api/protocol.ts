@@ -26,7 +26,7 @@ import { applications } from './applications.ts';
 import { withChanged } from './changed.ts';
 import { reportedCheck } from './checks.ts';
 import { networkDetails, networkEntry, networkOptions, serviceEntry } from './networks.ts';
-import { portDetails, portExamination } from './ports.ts';
+import { lastRole, portDetails, portExamination } from './ports.ts';
 import { status, WAIT_TARGETS } from './status.ts';
 import { tcpPort, whyFields } from './why.ts';
 
@@ -125,6 +125,8 @@ export const METHODS = {
   /** `service` is NAME or NAME.NETWORK. */
   serviceInspect: { params: looseObject({ service: string }), answer: serviceEntry },
   serviceRemove: { params: looseObject({ service: string, yes: boolean }), answer: serviceEntry },
+  /** Returns when the agent knows the containers that have started, on its own host or on all. Waits up to 3 s. */
+  catchUp: { params: looseObject({ scope: oneOf('host', 'cluster') }), answer: none },
   /** `ports` are written as on the command line. A null `on` means all hosts. */
   portAdd: {
     params: looseObject({ ports: array(string), on: nullable(portHosts), to: portHosts }),
@@ -135,7 +137,7 @@ export const METHODS = {
     params: looseObject({ ports: array(string) }),
     answer: looseObject({ removed: array(string), unconfirmed: array(string) }),
   },
-  /** Null unless `host` is the name or address of an entry of the port. */
+  /** Null unless `host` is the name or address of an entry host of the port. */
   portWhy: {
     params: looseObject({ host: string, protocol: oneOf(...PORT_PROTOCOLS), port: tcpPort }),
     answer: nullable(portExamination),
@@ -161,6 +163,8 @@ export const METHODS = {
     params: looseObject({ node: nullable(string), drained: boolean }),
     answer: withChanged(answers.drainChange),
   },
+  /** The forwarded ports that the removal of a member would leave without an entry host or a target host. */
+  memberPorts: { params: looseObject({ node: string }), answer: array(lastRole) },
   memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
   transferLeader: { params: looseObject({ node: nullable(string) }), answer: withChanged(answers.newLeader) },
   /** Connects to the member at an address or DNS name, and returns that member's name. */

@@ -10,6 +10,7 @@ import { EXIT, TsflannelError } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
 import type { LogLevel } from '../lib/log-level.ts';
 import type { Interfaces } from '../runtime/subnet-bridges.ts';
+import { CatchUp } from './catch-up.ts';
 import {
   DATA_DIR,
   DEFAULT_DATA_DIR,
@@ -60,6 +61,7 @@ export class Context {
   readonly argv: readonly string[];
   /** The options of all commands. Slow, because it loads every command. */
   readonly allOptions: () => Promise<readonly OptionHelp[]>;
+  readonly #catchUp = new CatchUp();
 
   constructor(parts: Pick<Context, 'flags' | 'output' | 'terminal' | 'deps' | 'argv' | 'allOptions'>) {
     this.flags = parts.flags;
@@ -92,7 +94,9 @@ export class Context {
     timeoutMs: number = this.timeoutMs(),
   ): Promise<Answer<M>> {
     const { call } = await import('../api/client.ts');
-    return await call(this.directories.runDir, method, params, { timeoutMs });
+    const { runDir } = this.directories;
+    await this.#catchUp.before(method, (scope) => call(runDir, 'catchUp', { scope }, { timeoutMs }));
+    return await call(runDir, method, params, { timeoutMs });
   }
 
   /** Prints data from this host's copy of the cluster state, with a warning if that copy is stale. */

@@ -74,9 +74,11 @@ export class Publisher extends Agent implements AsyncDisposable {
     );
     const rules = [
       '*nat',
+      ':DOCKER -',
+      '-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER',
       ...Ports.map(
         ({ Type, PublicPort }) =>
-          `-A PREROUTING -m addrtype --dst-type LOCAL -p ${Type} --dport ${PublicPort} -j DNAT --to ${container.address}`,
+          `-A DOCKER -p ${Type} --dport ${PublicPort} -j DNAT --to ${container.address}`,
       ),
       '-A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE',
       'COMMIT',

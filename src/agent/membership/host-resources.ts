@@ -44,6 +44,7 @@ export interface HostResources extends FormerPlace, AsyncDisposable {
   readonly kernel: HostKernel;
   readonly watcher: InterfaceWatcher;
   readonly firewall: Firewall;
+  readonly ruleChanges: RuleChanges;
   readonly tables: NftTables;
   /** For policies, projects and services, so that withdrawing a permission or a replica does not wait for DNS. */
   readonly urgentTables: NftTables;
@@ -99,6 +100,7 @@ export async function openHostResources(
       lastLease: own,
       lastSlot: leases?.networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot ?? null,
       firewall,
+      ruleChanges: watch,
       tables: firewall.tables,
       urgentTables: firewall.urgentTables,
       resolvers,

@@ -28,7 +28,7 @@ import {
 import { byNetworkAndName, findService, removeService } from './networks/services.ts';
 import { localState, type Operation, type RunningAgent } from './operation.ts';
 import { forwardPorts, removeForwardedPorts } from './ports/port-changes.ts';
-import { describePorts, examinePort } from './ports/port-reports.ts';
+import { describePorts, examinePort, lastRolesOf } from './ports/port-reports.ts';
 import { hostChecks, whyOnHost } from './queries/diagnoses.ts';
 import { hostStatus } from './queries/host-status.ts';
 import { listNames } from './reports/names.ts';
@@ -69,6 +69,10 @@ export function agentApi(agent: RunningAgent): AgentApi {
     status: () => examinedStatus(agent),
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
+    catchUp: async ({ scope }, { signal }) => {
+      await agent.services?.catchUpWith(() => scope === 'cluster', signal);
+      return {};
+    },
     routes: () => listRoutes(agent),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
@@ -106,6 +110,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     members: async () => read(listMembers),
     memberRole: async ({ node, role }, call) => changeRole(asVoter(call), node, role),
     memberDrain: async ({ node, drained }, call) => setDrained(asMember(call), node, drained),
+    memberPorts: async ({ node }) => read((_, state) => lastRolesOf(state, node)).data,
     memberRemove: async ({ node, yes }, call) => removeMember(await afterBackup(call), node, yes),
     transferLeader: async ({ node }, call) => transferLeader(asVoter(call), node),
     contact: async (endpoint, call) => contactMember(asMember(call), endpoint),

@@ -1,6 +1,12 @@
 /** The problems of forwarded ports. */
 import { define, list } from './definition.ts';
 
+/** For a port that lacks hosts of one role. After `recover` or `snapshot restore`, they may only have to join again. */
+export function otherHostsAdvice(port: string, mayRejoin: boolean): string {
+  const name = `with "tsflannel port add ${port} --on HOST --to HOST", or remove the port with "tsflannel port rm ${port}".`;
+  return mayRejoin ? `Join them again, name other hosts ${name}` : `Name other hosts ${name}`;
+}
+
 export const PORT_PROBLEMS = {
   'port-not-served': define({
     title: 'Forwarded port is not served',
@@ -11,11 +17,20 @@ export const PORT_PROBLEMS = {
       {
         port: '25565/tcp',
         reason: 'No running container on nas publishes 25565/tcp.',
-        advice: 'Start one there with "-p 25565:PORT/tcp".',
+        advice: 'Start one there with "-p 0.0.0.0:25565:PORT/tcp".',
       },
     ],
     text: ({ port, reason }) => `Forwarded port ${port} is not served. ${reason}`,
     fix: ({ advice }) => advice,
+  }),
+  'port-without-entry': define({
+    title: 'Forwarded port has no entry host',
+    severity: 'warning',
+    check: 'D23',
+    examples: [false, true].map((mayRejoin) => ({ port: '25565/tcp', mayRejoin })),
+    text: ({ port }) =>
+      `Forwarded port ${port} is not served. None of its entry hosts is a member of the cluster.`,
+    fix: ({ port, mayRejoin }) => otherHostsAdvice(port, mayRejoin),
   }),
   'port-clash': define({
     title: 'Forwarded port is also used on this host',
@@ -26,9 +41,9 @@ export const PORT_PROBLEMS = {
       `Forwarded port ${port} is also used on this host: ${list(uses)}. ` +
       (isKept
         ? 'The host keeps what it uses, and does not forward it.'
-        : 'IPv4 clients reach the target instead, except on loopback.'),
+        : 'IPv4 clients reach the target host instead, except on loopback.'),
     fix: ({ port }) =>
-      `Free the port on this host, or choose other entries with "tsflannel port add ${port} --on HOST --to HOST".`,
+      `Free the port on this host, or choose other entry hosts with "tsflannel port add ${port} --on HOST --to HOST".`,
   }),
   'ports-not-forwarded': define({
     title: 'Cannot update forwarded ports',
@@ -47,6 +62,6 @@ export const PORT_PROBLEMS = {
     examples: [{ reason: 'The request timed out.' }],
     text: ({ reason }) => `Cannot store in the cluster which forwarded ports this host serves: ${reason}`,
     fix: () =>
-      'Check "tsflannel status --all". The agent keeps trying, and tells the entries directly meanwhile.',
+      'Check "tsflannel status --all". The agent keeps trying, and tells the entry hosts directly meanwhile.',
   }),
 };

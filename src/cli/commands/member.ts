@@ -1,11 +1,14 @@
 /** `member ...`: lists the hosts of the cluster, changes which of them are voters, and removes them. */
 import type { Member, MemberRole, RemovedMember } from '../../api/answers.ts';
+import type { LastRole } from '../../api/ports.ts';
 import type { PeerStatus } from '../../api/status.ts';
+import { TsflannelError } from '../../lib/errors.ts';
 import type { CommandGroup, CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { containersOf, disconnectNotice, reachablePeers } from '../docker/disconnected-containers.ts';
 import { DEFAULT_WAIT_MS, YES } from '../options.ts';
 import { duration, hostAddresses, hostName, orDash, shortId, table } from '../text/format.ts';
+import { lastRoleWarning } from '../text/port-text.ts';
 import { drain, resume } from './drain.ts';
 import { matchPeer } from './paths.ts';
 
@@ -69,8 +72,12 @@ const remove: CommandSpec = {
   async run(context, [node = '']) {
     const yes = context.flags.isOn(YES);
     const peer = await findReachable(context, node);
-    if (peer !== undefined && !yes)
-      await context.confirmAtTerminal(`${peer.name} is running. If you remove it, ${CONSEQUENCE}.`);
+    const forwardedPorts = await lastRolesOf(context, node);
+    const ofPorts = lastRoleWarning(node, forwardedPorts);
+    const ofPeer = peer === undefined ? [] : [`${peer.name} is running. If you remove it, ${CONSEQUENCE}.`];
+    const warning = [...ofPeer, ...ofPorts].join(' ');
+    if (warning !== '' && context.isInteractive && !yes) await context.confirm(warning);
+    else for (const sentence of ofPorts) context.output.remark(sentence);
     const removed = await context.ask('memberRemove', { node, yes });
     const cutOff = peer !== undefined && removed.released ? [containersOf(peer)] : [];
     const text = [
@@ -81,7 +88,7 @@ const remove: CommandSpec = {
       ...disconnectNotice(cutOff),
       `${peer === undefined ? 'If it still runs, ' : ''}"tsflannel leave" on ${removed.node.name} cleans it up.`,
     ].join('\n');
-    context.output.report({ document: { ...removed, cutOff, changed: true }, text });
+    context.output.report({ document: { ...removed, cutOff, forwardedPorts, changed: true }, text });
   },
 };
 
@@ -91,6 +98,14 @@ const CONSEQUENCE = 'its containers cannot reach hosts that join later';
 async function findReachable(context: Context, node: string): Promise<PeerStatus | undefined> {
   const found = matchPeer(await reachablePeers(context), node);
   return found.ok ? found.member.peer : undefined;
+}
+
+/** An older agent cannot tell. Any other error is left to the removal, which would meet it too. */
+async function lastRolesOf(context: Context, node: string): Promise<readonly LastRole[]> {
+  return await context.ask('memberPorts', { node }).catch((error: unknown) => {
+    if (error instanceof TsflannelError) return [];
+    throw error;
+  });
 }
 
 function removedText({ node, subnet, released }: RemovedMember): string {

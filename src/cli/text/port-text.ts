@@ -1,5 +1,5 @@
 /** Forwarded ports in the output of `port` and `status`. Pure. */
-import { type PortDetails, type PortStatus, portStateText } from '../../api/ports.ts';
+import { type LastRole, type PortDetails, type PortStatus, portStateText } from '../../api/ports.ts';
 import { shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { table, wrap } from './format.ts';
@@ -16,8 +16,7 @@ export function portListText(ports: readonly PortDetails[]): string {
 
 function rowsOf({ port, onAll, to, entries }: PortDetails): readonly (readonly string[])[] {
   const targets = shortList(to, NAMED_MAX) || '-';
-  if (entries.length === 0)
-    return [[port, '-', targets, 'not served: all its entries have left the cluster']];
+  if (entries.length === 0) return [[port, '-', targets, 'not served: no entry host is a member']];
   const byState = groupBy(entries, portStateText);
   return [...byState].map(([state, same]) => {
     const names = shortList(same.map(({ name }) => name).sort(), NAMED_MAX);
@@ -29,4 +28,13 @@ function rowsOf({ port, onAll, to, entries }: PortDetails): readonly (readonly s
 export function portStatusText(ports: readonly PortStatus[]): string {
   const rows = ports.map((status) => [status.port, portStateText(status)]);
   return table(['FORWARDED PORT', 'STATE'], rows);
+}
+
+/** The warning before a host is removed; empty if no port depends on it. */
+export function lastRoleWarning(host: string, roles: readonly LastRole[]): readonly string[] {
+  if (roles.length === 0) return [];
+  const ports = roles.map(({ port, role }) => `${port} (last ${role} host)`).join(', ');
+  return [
+    `Without ${host}, these forwarded ports are not served until "tsflannel port add" names other hosts: ${ports}.`,
+  ];
 }

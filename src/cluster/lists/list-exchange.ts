@@ -20,7 +20,7 @@ import { ListFeed } from './list-feed.ts';
 import { ListPoll } from './list-poll.ts';
 import { DirectSources, FEW_LEARNERS_MAX, peersToPoll } from './list-sources.ts';
 import { OwnList } from './own-list.ts';
-import type { ListsRequest, Offer, Update } from './protocol.ts';
+import type { ListsRequest, ListVersion, Offer, Update } from './protocol.ts';
 import { Receipts } from './receipts.ts';
 import { ReceivedLists } from './received-lists.ts';
 
@@ -118,6 +118,21 @@ export class ListExchange {
   versionOf(host: NodeId): string | null {
     const offer = this.#received.offerOf(host);
     return offer && `${offer.run} ${offer.sequence}`;
+  }
+
+  get ownVersion(): ListVersion {
+    return this.#own.version;
+  }
+
+  /**
+   * Whether a version of a host's list is still on its way here. Null stands for any empty list, because their versions are
+   * passed on late. A list that travels only through the log does not count.
+   */
+  awaits(host: NodeId, version: ListVersion | null): boolean {
+    const offer = this.#received.offerOf(host);
+    if (offer === null) return false;
+    if (version === null) return !isEmpty(offer.list);
+    return offer.run !== version.run || offer.sequence < version.sequence;
   }
 
   /** Those of `hosts` that may not know all of `own`, which are this host's present identities. */

@@ -45,7 +45,7 @@ export type SentOffer = Parsed<typeof sentOffer>;
 const update = openObject({ nodeId, offer: nullable(sentOffer) });
 export type Update = Parsed<typeof update>;
 
-const listVersion = openObject({ run, sequence: integer(0) });
+export const listVersion = openObject({ run, sequence: integer(0) });
 export type ListVersion = Parsed<typeof listVersion>;
 
 export const LISTS_REQUEST = {

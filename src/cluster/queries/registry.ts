@@ -5,11 +5,11 @@
  */
 import { whyAnswer } from '../../api/answers.ts';
 import { reportedCheck } from '../../api/checks.ts';
-import { portConnection, portStatus } from '../../api/ports.ts';
+import { portConnection, portStatus, targetConnection } from '../../api/ports.ts';
 import { WIREGUARD_OBSTACLES } from '../../api/problems/kernel.ts';
 import { status } from '../../api/status.ts';
 import { hostView, whyFields } from '../../api/why.ts';
-import { FORWARDED_PORTS_MAX } from '../../config/ports.ts';
+import { FORWARDED_PORTS_MAX, PORT_HOSTS_MAX } from '../../config/ports.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { withoutControls } from '../../lib/printable.ts';
 import {
@@ -30,9 +30,10 @@ import {
   text,
   type Variant,
 } from '../../lib/strict-json.ts';
+import { listVersion } from '../lists/protocol.ts';
 import { port, replicaId } from '../state/members/member.ts';
 import { networkId } from '../state/networks/named-network.ts';
-import { portRanges } from '../state/ports/forwarded-ports.ts';
+import { portFault, portRanges } from '../state/ports/forwarded-ports.ts';
 import { containerReport, flowReport, networkReport, rangesReport } from './reports.ts';
 
 export interface QueryDefinition {
@@ -110,6 +111,25 @@ export const HOST_QUERIES = {
     timeoutMs: 4_000,
     needsOpenSession: true,
   },
+  /** The version of the host's list, once that has the containers which have started; null for an empty list. The host waits up to 2 s. */
+  'catch-up': {
+    allowed: 'member',
+    request: {},
+    response: openObject({ version: nullable(listVersion) }),
+    timeoutMs: 3_000,
+    needsOpenSession: true,
+  },
+  /** Why the host's containers do not serve the ports that are forwarded to it. */
+  'port-faults': {
+    allowed: 'member',
+    request: {},
+    response: openObject({
+      runtime: oneOf('Docker', 'Podman'),
+      faults: list(portFault, FORWARDED_PORTS_MAX),
+    }),
+    timeoutMs: 2_000,
+    needsOpenSession: true,
+  },
   /** What uses these ports on the host, and what keeps it from having the tunnel for forwarded ports. */
   'port-check': {
     allowed: 'voter',
@@ -117,12 +137,20 @@ export const HOST_QUERIES = {
     response: forTerminal(openObject({ uses: nullable(string), obstacle: nullable(string) })),
     timeoutMs: 5_000,
   },
-  /** The host's forwarded ports, once it follows the log up to `index`. An entry tests the TCP port `connectTo`. */
+  /**
+   * The host's forwarded ports, once it follows the log up to `index`. An entry host tests the TCP port `connectTo`. With `at`,
+   * a host that lacks this address does neither; agents up to 0.5.0 ignore it, and leave out `hasAddress`.
+   */
   ports: {
     allowed: 'member',
-    request: { index: integer(0), connectTo: optional(port) },
+    request: { index: integer(0), connectTo: optional(port), at: optional(address) },
     response: forTerminal(
-      openObject({ ports: list(portStatus, FORWARDED_PORTS_MAX), connection: portConnection }),
+      openObject({
+        ports: list(portStatus, FORWARDED_PORTS_MAX),
+        connection: portConnection,
+        targetConnections: optional(list(targetConnection, PORT_HOSTS_MAX)),
+        hasAddress: optional(boolean),
+      }),
     ),
     timeoutMs: 12_000,
     needsOpenSession: true,

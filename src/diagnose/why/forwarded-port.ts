@@ -1,20 +1,66 @@
-/** The conclusion of `why` about a forwarded port. A real connection counts for more than the entry's verdict. Pure. */
-import type { PortExamination } from '../../api/ports.ts';
+/** The conclusion of `why` about a forwarded port. A real connection counts for more than the entry host's verdict. Pure. */
+import type { PortExamination, TargetConnection } from '../../api/ports.ts';
 import type { CauseCode } from '../../api/problems/cause-codes.ts';
 import type { Conclusion } from '../../api/why.ts';
+import { type PortProtocol, type PortRange, rangeText } from '../../config/ports.ts';
 
-export function concludePort({ entry, status, connection }: PortExamination): Conclusion {
+type Failure = Exclude<TargetConnection['result'], 'open'>;
+
+const ADVICE: Readonly<Record<Failure, Pick<Conclusion, 'code' | 'fix'>>> = {
+  closed: {
+    code: 'port-closed',
+    fix: 'Check that the program in the container listens on 0.0.0.0, at the port that it publishes.',
+  },
+  filtered: {
+    code: 'port-filtered',
+    fix: "Check the target host's DOCKER-USER and FORWARD chains, and the container's own firewall and routes.",
+  },
+};
+
+export function concludePort(examination: PortExamination): Conclusion {
+  const { entry, status, connection, targetConnections } = examination;
   const { port, state, reason, fix, targets } = status;
   const active = targets.filter((target) => target.active).map(({ name }) => name);
-  const forwards = `${entry} forwards ${port} to ${active.join(', ') || 'a target'}`;
+  const failed = (targetConnections ?? []).filter(({ result }) => result !== 'open');
+  const failedActive = failed.filter(({ name }) => active.includes(name));
+  const failedStandby = failed.filter(({ name }) => !active.includes(name));
+  const forwards = `${entry} forwards ${port} to ${active.join(', ') || 'a target host'}`;
   const outside = `If external clients fail, check the firewall in front of ${entry}, its forwarding rules, and DOCKER-USER.`;
-  if (connection === 'open' && state !== 'kept' && active.length > 0)
+  const notes = [
+    reason,
+    ...failedStandby.map((each) => `${failureText(each)}, but it gets no connections at present.`),
+  ];
+  const withNotes = (text: string): string => [text, ...notes].filter(Boolean).join(' ');
+
+  const isOpen = connection === 'open' && state !== 'kept' && active.length > 0;
+  const [firstFailure] = failedActive;
+  if (firstFailure !== undefined && (isOpen || state === 'served')) {
+    const text = withNotes(`${forwards}. ${failedActive.map((each) => `${failureText(each)}.`).join(' ')}`);
+    return { kind: 'cause', text, ...ADVICE[firstFailure.result === 'closed' ? 'closed' : 'filtered'] };
+  }
+  if (
+    isOpen &&
+    active.length > 1 &&
+    !active.every((name) => targetConnections?.some((each) => each.name === name))
+  )
+    return {
+      kind: 'unknown',
+      code: 'unknown',
+      text: withNotes(
+        `${forwards}. A connection from ${entry} succeeds, but not every target host was tested.`,
+      ),
+      fix: `Upgrade tsflannel on ${entry}, or try the published port on each target host.`,
+    };
+  if (isOpen) {
+    const connections =
+      active.length > 1 ? `a connection from ${entry} to each` : `a connection from ${entry}`;
     return {
       kind: 'works',
       code: 'works',
-      text: `${forwards}, and a connection from ${entry} succeeds. ${reason}`.trim(),
+      text: withNotes(`${forwards}, and ${connections} succeeds.`),
       fix: outside,
     };
+  }
   if (state === 'unknown') return { kind: 'unknown', code: 'unknown', text: reason, fix };
   if (state !== 'served')
     return {
@@ -26,23 +72,48 @@ export function concludePort({ entry, status, connection }: PortExamination): Co
   if (connection === 'closed')
     return {
       kind: 'cause',
-      code: 'port-closed',
-      text: `${forwards}, where the connection is refused. ${reason}`.trim(),
-      fix: 'Check that the program in the container listens on 0.0.0.0, at the port that it publishes.',
+      text: withNotes(`${forwards}, where the connection is refused.`),
+      ...ADVICE.closed,
     };
-  if (connection === 'filtered')
-    return {
-      kind: 'cause',
-      code: 'port-filtered',
-      text: `${forwards}, and the tunnel works, but a connection from ${entry} gets no response.`,
-      fix: "Check the target's DOCKER-USER chain, and the container's own firewall and routes.",
-    };
+  if (connection === 'filtered') {
+    const text = `${forwards}, and the tunnel works, but a connection from ${entry} gets no response.`;
+    return { kind: 'cause', text, ...ADVICE.filtered };
+  }
   return {
     kind: 'unknown',
     code: 'unknown',
-    text: `${forwards}, which it reaches, and where a healthy container publishes it. No connection was made to test it. ${reason}`.trim(),
+    text: withNotes(
+      `${forwards}, which it reaches, and where a healthy container publishes it. No connection was made to test it.`,
+    ),
     fix: outside,
   };
+}
+
+function failureText({ name, result }: TargetConnection): string {
+  return result === 'closed'
+    ? `Target host ${name} refuses a connection`
+    : `Target host ${name} does not respond to a connection`;
+}
+
+/**
+ * For a port of which the host forwards only the other protocol. `ofAddress` is the conclusion about the host's own TCP port;
+ * null for UDP, which cannot be tested.
+ */
+export function concludeOtherProtocol(
+  { entry, status }: PortExamination,
+  asked: PortRange,
+  ofAddress: Conclusion | null,
+): Conclusion {
+  const other = `${asked.first}/${otherProtocol(asked.protocol)}`;
+  const text = `${entry} forwards ${status.port}, but not ${rangeText(asked)}.`;
+  const fix = `Run "tsflannel why ${entry}:${other}", or forward ${rangeText(asked)} too with "tsflannel port add".`;
+  if (ofAddress?.kind === 'works') return { ...ofAddress, text: `${ofAddress.text} ${text}` };
+  if (ofAddress === null) return { kind: 'cause', code: 'port-not-served', text, fix };
+  return { ...ofAddress, text: `${text} ${ofAddress.text}`, fix: `${fix} ${ofAddress.fix}`.trim() };
+}
+
+export function otherProtocol(protocol: PortProtocol): PortProtocol {
+  return protocol === 'tcp' ? 'udp' : 'tcp';
 }
 
 /** The causes that stop a sender before the entry's NAT, which the examination of addresses does not know. */

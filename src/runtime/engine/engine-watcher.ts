@@ -65,6 +65,8 @@ export class EngineWatcher implements AsyncDisposable {
   #failure: string | null = null;
   #isCurrent = false;
   #session: EngineSession | null = null;
+  /** The calls of `refresh` that are waiting. */
+  #refreshes = 0;
 
   constructor(options: EngineWatcherOptions) {
     this.#options = options;
@@ -107,7 +109,15 @@ export class EngineWatcher implements AsyncDisposable {
 
   /** Reads the engine's state now, without the usual pause. Never resolves while the engine hangs. */
   async refresh(): Promise<void> {
+    this.#refreshes += 1;
     await this.#session?.refresh();
+    this.#refreshes -= 1;
+  }
+
+  /** Resolves when `containers` reflects every event so far. Waits for no engine that is known to hang. */
+  async catchUp(): Promise<void> {
+    const isBehind = !this.#isCurrent || this.#refreshes > 0;
+    if (isBehind && this.#failure === null) await this.refresh();
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -7,6 +7,7 @@ import type { Member } from '../../cluster/state/members/member.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { HOST_LABELS_BYTES_MAX } from '../../config/limits.ts';
+import type { PortRange } from '../../config/ports.ts';
 import { NONE, reuse } from '../../lib/immutable.ts';
 import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
 import { hostAddresses } from './hosts.ts';
@@ -32,6 +33,8 @@ export interface CatalogInputs {
   readonly liveness: ReadonlyMap<NodeId, Liveness>;
   readonly outdated?: ReadonlySet<NodeId>;
   readonly local: readonly LocalContainer[] | null;
+  /** The published ports that the firewall does not lead to their container. */
+  readonly undelivered?: readonly PortRange[];
 }
 
 /** Returns `previous` itself if nothing has changed. */
@@ -84,7 +87,7 @@ function sharingOf({ nodeId, state, settings, local }: CatalogInputs, previous?:
 }
 
 function ownList(
-  { nodeId, state, settings }: CatalogInputs,
+  { nodeId, state, settings, undelivered = NONE }: CatalogInputs,
   local: readonly LocalContainer[],
   hosts: readonly CatalogHost[],
   sharing: Sharing | null,
@@ -94,7 +97,7 @@ function ownList(
   const groups = sharing?.groups ?? before.groups;
   const roomBytes = identityRoom(state?.identities ?? new Map(), nodeId);
   const identities = localIdentities(local, settings.networks.named, roomBytes, before.identities);
-  const publications = localPublications(local, settings.ports?.list ?? NONE, nodeId);
+  const publications = localPublications({ nodeId, ports: settings.ports?.list ?? NONE, local, undelivered });
   if (!settings.hasDns) return reuseList(previous, { ...EMPTY_LIST, groups, identities, publications });
   const others = hosts.filter(({ isOwn }) => !isOwn);
   const networks = settings.networks.named.map(({ id }) => id);

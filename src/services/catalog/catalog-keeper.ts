@@ -8,10 +8,11 @@ import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
 import type { Replica } from '../../cluster/replica.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import type { PortRange } from '../../config/ports.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { reuse } from '../../lib/immutable.ts';
+import { NONE, reuse } from '../../lib/immutable.ts';
 import { Worker } from '../../lib/worker.ts';
 import { buildCatalog, type CatalogInputs } from './build-catalog.ts';
 import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
@@ -36,6 +37,8 @@ export interface CatalogKeeperOptions
     readonly paths: { readonly current: Paths };
   };
   readonly wantsDns: boolean;
+  /** Keeps its identity until it changes. */
+  readonly undelivered?: () => readonly PortRange[];
   /** Gets each catalog after the first. */
   readonly onCatalog: (catalog: Catalog) => void;
 }
@@ -172,6 +175,7 @@ export class CatalogKeeper implements AsyncDisposable {
       liveness: this.#hosts.read(snapshot?.peers ?? [], paths.current),
       outdated: this.#hosts.outdated,
       local: this.#readLocal(settings),
+      undelivered: this.#options.undelivered?.() ?? NONE,
     };
   }
 
@@ -233,7 +237,7 @@ export class CatalogKeeper implements AsyncDisposable {
 }
 
 function areSame(a: CatalogInputs, b: CatalogInputs): boolean {
-  const others = ['isCaughtUp', 'settings', 'lists', 'liveness', 'outdated', 'local'] as const;
+  const others = ['isCaughtUp', 'settings', 'lists', 'liveness', 'outdated', 'local', 'undelivered'] as const;
   return (
     others.every((key) => a[key] === b[key]) && STATE_PARTS.every((key) => a.state?.[key] === b.state?.[key])
   );

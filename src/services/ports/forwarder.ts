@@ -5,6 +5,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { PortStatus } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';
+import type { RuntimeTerms } from '../../api/problems/runtime-terms.ts';
 import type { Problem } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { isEntry } from '../../cluster/state/ports/forwarded-ports.ts';
@@ -21,13 +22,16 @@ import { Worker } from '../../lib/worker.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
+import { localFaults } from '../catalog/local/published-ports.ts';
 import { entryTables, PORTS_TABLE } from './entry-table.ts';
 import { EntryWatch, type WatchedSystem } from './entry-watch.ts';
+import { FaultPoll, type QueryFaults } from './fault-poll.ts';
+import type { NatWatch } from './nat-watch.ts';
 import { type PortPlan, planPorts } from './plan.ts';
 import { clusterPorts, containerPorts, portUses } from './port-uses.ts';
 import { type FlowRules, flowRules, isStale } from './stale-flows.ts';
-import { targetsOf } from './targets.ts';
-import { entryStatus, planProblems, targetStatus, unknownVerdict } from './verdicts.ts';
+import { type TargetFault, type TargetFaults, targetsOf } from './targets.ts';
+import { entryProblems, entryStatus, planProblems, targetStatus, unknownVerdict } from './verdicts.ts';
 
 export interface ForwarderOptions {
   readonly nodeId: NodeId;
@@ -36,6 +40,9 @@ export interface ForwarderOptions {
   readonly kernel: Pick<HostKernel, 'interfaces'>;
   readonly system: WatchedSystem & Pick<System, 'deleteConntrackEntries'>;
   readonly tables: Pick<NftTables, 'claim'>;
+  readonly nat: Pick<NatWatch, 'current' | 'awaitFirstRead'>;
+  readonly engine: { readonly runtime: Pick<RuntimeTerms, 'name'>; readonly state: object | null };
+  readonly queryFaults: QueryFaults;
   readonly log: Log;
 }
 
@@ -43,6 +50,7 @@ export class Forwarder implements Feature {
   readonly #options: ForwarderOptions;
   readonly #claim: TableClaim;
   readonly #watch: EntryWatch;
+  readonly #faultPoll: FaultPoll;
   readonly #writer: Worker;
   readonly #cleaner: Worker;
   /** A read of the conntrack table takes long on a busy host. */
@@ -63,6 +71,7 @@ export class Forwarder implements Feature {
       onError,
     });
     this.#watch = new EntryWatch(options.system, () => this.#writer.wake(), onError);
+    this.#faultPoll = new FaultPoll(options.queryFaults, () => this.#writer.wake(), onError);
   }
 
   /** The ports of which this host is an entry, and then those of which it is only a target. */
@@ -70,22 +79,44 @@ export class Forwarder implements Feature {
     const isRefused = this.#claim.error !== null;
     const ofEntry = this.#plans.map((plan) =>
       isRefused
-        ? { port: mappingText(plan.port), ...unknownVerdict('The entry cannot update its rules.') }
+        ? { port: mappingText(plan.port), ...unknownVerdict('The entry host cannot update its rules.') }
         : entryStatus(plan, this.#tunnelPort),
     );
     const ownHost = this.#catalog?.hosts.filter(({ isOwn }) => isOwn) ?? [];
     const others =
       this.#catalog?.settings.ports?.list.filter((port) => !isEntry(port, this.#options.nodeId)) ?? [];
+    const faults = this.#allFaults();
     const ofTarget = others.flatMap((port) =>
-      targetsOf(port, ownHost, new Set()).map((own) => targetStatus(port, own, this.#tunnelPort)),
+      targetsOf(port, ownHost, new Set(), faults).map((own) => targetStatus(port, own, this.#tunnelPort)),
     );
     return [...ofEntry, ...ofTarget];
+  }
+
+  /** Why the containers of this host do not serve the ports that are forwarded to it. */
+  get faults(): readonly TargetFault[] {
+    const { nodeId, nat, engine } = this.#options;
+    const faults = localFaults({
+      nodeId,
+      ports: this.#catalog?.settings.ports?.list ?? [],
+      local: this.#catalog?.local ?? [],
+      undelivered: nat.current.undelivered,
+      unattended: engine.state === null ? nat.current.ports.filter(({ isPublished }) => isPublished) : [],
+    });
+    return faults.map((fault) => ({ ...fault, runtime: engine.runtime.name }));
+  }
+
+  /** What this host does with each port of which it is an entry host. */
+  get plans(): readonly PortPlan[] {
+    return this.#plans;
   }
 
   get problems(): readonly Problem[] {
     const error = this.#claim.error ?? this.#writer.error ?? this.#cleaner.error;
     if (error !== null) return [problem('ports-not-forwarded', { reason: messageOf(error) })];
-    return this.#plans.flatMap((plan) => planProblems(plan, this.#tunnelPort));
+    return [
+      ...entryProblems(this.#catalog?.settings.ports?.list ?? [], this.#catalog?.hosts ?? []),
+      ...this.#plans.flatMap((plan) => planProblems(plan, this.#tunnelPort)),
+    ];
   }
 
   update(catalog: Catalog): void {
@@ -96,8 +127,8 @@ export class Forwarder implements Feature {
     if (!wasIdle || catalog.settings.ports !== undefined) this.#writer.wake();
   }
 
-  /** Follows a change of the transit tunnel, which the catalog does not show. */
-  followTunnel(): void {
+  /** Follows a change of the transit tunnel or of other programs' NAT, which the catalog does not show. */
+  followHost(): void {
     if (this.#catalog?.settings.ports !== undefined) this.#writer.wake();
   }
 
@@ -109,21 +140,30 @@ export class Forwarder implements Feature {
 
   /** Probes the targets now, so that `statuses` are current. */
   async verify(): Promise<void> {
-    await this.flush();
-    await this.#watch.refresh();
+    for (const source of [this.#watch, this.#faultPoll]) {
+      await this.flush();
+      await source.refresh();
+    }
     await this.flush();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([this.#watch[Symbol.asyncDispose](), this.#writer.close(), this.#cleaner.close()]);
+    const parts = [this.#watch, this.#faultPoll, this.#writer, this.#cleaner];
+    await Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
   }
 
   get #bases(): readonly Ip[] {
     return this.#catalog?.settings.subnets.map(cidrBase).filter((ip) => ipFamily(ip) === 4) ?? [];
   }
 
+  #allFaults(): TargetFaults {
+    return new Map(this.#faultPoll.faults).set(this.#options.nodeId, this.faults);
+  }
+
   async #write(): Promise<void> {
-    const { nodeId, agentPort, dataPlane } = this.#options;
+    const { nodeId, agentPort, dataPlane, nat } = this.#options;
+    // A host that joins must not lose its own ports for a moment.
+    await nat.awaitFirstRead();
     const { snapshot, hasTransit } = dataPlane;
     const catalog = this.#catalog;
     if (catalog === null || snapshot === null) return;
@@ -135,8 +175,10 @@ export class Forwarder implements Feature {
     this.#watch.watch({ ports, published, addresses: [...addresses.values()] });
 
     const { sockets, unresponsive } = this.#watch;
-    const uses = portUses(clusterPorts(snapshot.config, agentPort), published, sockets);
-    const plans = planPorts({ nodeId, catalog, uses, addresses, unresponsive });
+    const cluster = clusterPorts(snapshot.config, agentPort);
+    const uses = portUses({ cluster, containers: published, nat: nat.current.ports, sockets });
+    const plans = planPorts({ nodeId, catalog, uses, addresses, unresponsive, faults: this.#allFaults() });
+    this.#faultPoll.watch(plans.flatMap((plan) => plan.targets));
     const before = this.#flowRules;
     this.#flowRules = flowRules(plans, peers);
     this.#tunnelPort = transitVxlan(snapshot.config).port;

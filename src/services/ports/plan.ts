@@ -7,7 +7,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import type { Catalog } from '../catalog/catalog.ts';
 import type { Forward } from './entry-table.ts';
 import { clashesWith, type PortUse } from './port-uses.ts';
-import { activeTargets, isServing, type Target, targetsOf } from './targets.ts';
+import { activeTargets, isServing, type Target, type TargetFaults, targetsOf } from './targets.ts';
 
 export interface EntryFacts {
   readonly nodeId: NodeId;
@@ -17,6 +17,7 @@ export interface EntryFacts {
   readonly addresses: ReadonlyMap<NodeId, Ip>;
   /** Those of them that do not respond. */
   readonly unresponsive: ReadonlySet<Ip>;
+  readonly faults: TargetFaults;
 }
 
 export interface PortPlan {
@@ -39,7 +40,7 @@ export function planPorts(facts: EntryFacts): readonly PortPlan[] {
 
 function planPort(
   port: ForwardedPort,
-  { nodeId, catalog, uses, addresses, unresponsive }: EntryFacts,
+  { nodeId, catalog, uses, addresses, unresponsive, faults }: EntryFacts,
 ): PortPlan {
   const isCutOff = (host: NodeId): boolean => {
     const address = addresses.get(host);
@@ -47,7 +48,7 @@ function planPort(
   };
   const addressesOf = (some: readonly Target[]): readonly Ip[] =>
     some.flatMap(({ host }) => addresses.get(host.nodeId) ?? []);
-  const targets = targetsOf(port, catalog.hosts, new Set(port.to.filter(isCutOff)));
+  const targets = targetsOf(port, catalog.hosts, new Set(port.to.filter(isCutOff)), faults);
   const active = activeTargets(targets);
   const isLocal = active.some(({ host }) => host.isOwn);
   const standby = targets.filter((target) => !target.host.isOwn && isServing(target));

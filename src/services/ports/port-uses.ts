@@ -3,10 +3,12 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import { type PortRange, rangesOverlap, rangeText, singlePort } from '../../config/ports.ts';
 import { transitVxlan } from '../../dataplane/transit/addressing.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
+import { shortList } from '../../lib/errors.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
+import type { NatPort } from './nat-ports.ts';
 
 export interface PortUse extends PortRange {
-  readonly by: 'the cluster' | 'a container' | 'a program';
+  readonly by: 'the cluster' | 'a container' | 'a NAT rule' | 'a program';
 }
 
 export function clusterPorts(config: NetworkConfig, agentPort: number): readonly PortRange[] {
@@ -19,19 +21,33 @@ export function containerPorts(local: readonly LocalContainer[] | null): readonl
   return (local ?? []).flatMap(({ bindings = [] }) => bindings.filter(({ scope }) => scope !== 'loopback'));
 }
 
-/** The sockets of the agent and of docker-proxy do not count as programs. */
-export function portUses(
-  cluster: readonly PortRange[],
-  containers: readonly PortRange[],
-  sockets: readonly PortRange[],
-): readonly PortUse[] {
-  const explained = [...cluster, ...containers];
-  const programs = sockets.filter((socket) => !explained.some((range) => rangesOverlap(range, socket)));
-  return [
-    ...cluster.map((range): PortUse => ({ ...range, by: 'the cluster' })),
-    ...containers.map((range): PortUse => ({ ...range, by: 'a container' })),
-    ...programs.map((range): PortUse => ({ ...range, by: 'a program' })),
+export interface PortUsers {
+  readonly cluster: readonly PortRange[];
+  readonly containers: readonly PortRange[];
+  readonly nat: readonly NatPort[];
+  readonly sockets: readonly PortRange[];
+}
+
+/** The cluster and containers explain their own sockets and rules. Docker's rule shows a container that is not known yet. */
+export function portUses({ cluster, containers, nat, sockets }: PortUsers): readonly PortUse[] {
+  const uses = [
+    ...cluster.map((range) => useOf(range, 'the cluster')),
+    ...containers.map((range) => useOf(range, 'a container')),
   ];
+  const others = [
+    ...nat.map((port) => useOf(port, port.isPublished ? 'a container' : 'a NAT rule')),
+    ...sockets.map((socket) => useOf(socket, 'a program')),
+  ];
+  for (const use of others) if (!uses.some((known) => covers(known, use))) uses.push(use);
+  return uses;
+}
+
+function useOf({ protocol, first, last }: PortRange, by: PortUse['by']): PortUse {
+  return { protocol, first, last, by };
+}
+
+function covers(outer: PortRange, inner: PortRange): boolean {
+  return outer.protocol === inner.protocol && outer.first <= inner.first && inner.last <= outer.last;
 }
 
 /** On a target, a container that publishes the port is what the port leads to. */
@@ -45,4 +61,9 @@ export function clashesWith(
 
 export function useText(use: PortUse): string {
   return `${rangeText(use)} by ${use.by}`;
+}
+
+/** Null if there are none. */
+export function usesText(uses: readonly PortUse[]): string | null {
+  return uses.length === 0 ? null : shortList(uses.map(useText));
 }

@@ -1,20 +1,37 @@
 /** The targets of a forwarded port, and which of them get new connections. Pure. */
 import type { TargetState } from '../../api/ports.ts';
+import type { RuntimeTerms } from '../../api/problems/runtime-terms.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
-import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
+import {
+  type ForwardedPort,
+  isEntry,
+  isTarget,
+  type PortFault,
+} from '../../cluster/state/ports/forwarded-ports.ts';
 import { mappingText, rangeText, targetRange } from '../../config/ports.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
+import { ANNOUNCED_STATE } from '../catalog/local/published-ports.ts';
 
 export interface Target {
   readonly host: CatalogHost;
   readonly state: TargetState;
+  /** What the host itself says of that state, once it has been queried. */
+  readonly fault?: TargetFault;
 }
+
+export interface TargetFault extends PortFault {
+  readonly runtime: RuntimeTerms['name'];
+}
+
+/** By target host. */
+export type TargetFaults = ReadonlyMap<NodeId, readonly TargetFault[]>;
 
 /** `cutOff` are the hosts that do not respond through the transit tunnel. */
 export function targetsOf(
   port: ForwardedPort,
   hosts: readonly CatalogHost[],
   cutOff: ReadonlySet<NodeId>,
+  faults: TargetFaults = new Map(),
 ): readonly Target[] {
   const published = rangeText(targetRange(port));
   const stateOf = ({ nodeId, liveness, publications }: CatalogHost): TargetState => {
@@ -22,11 +39,23 @@ export function targetsOf(
     if (liveness === 'lost' || liveness === 'agent-gone') return 'unknown';
     return publications.find((each) => each.port === published)?.state ?? 'unpublished';
   };
-  return hosts.filter(({ nodeId }) => isTarget(port, nodeId)).map((host) => ({ host, state: stateOf(host) }));
+  const targetOf = (host: CatalogHost): Target => {
+    const state = stateOf(host);
+    const fault = faults.get(host.nodeId)?.find((each) => each.port === published);
+    const explainsState = fault !== undefined && (ANNOUNCED_STATE[fault.cause] ?? 'unpublished') === state;
+    if (!explainsState) return { host, state };
+    return { host, state: fault.cause === 'no-runtime' ? 'unknown' : state, fault };
+  };
+  return hosts.filter(({ nodeId }) => isTarget(port, nodeId)).map(targetOf);
 }
 
 export function isServing({ state }: Pick<Target, 'state'>): boolean {
   return state === 'ready' || state === 'partial';
+}
+
+/** Whether the host's own agent can tell more about the state. */
+export function mayHaveFault({ state, fault }: Target): boolean {
+  return fault !== undefined || ['one-address', 'stopping', 'unhealthy', 'unpublished'].includes(state);
 }
 
 function isSubstitute({ host, state }: Target): boolean {

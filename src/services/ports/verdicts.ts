@@ -2,12 +2,14 @@
 import type { PortStatus, PortVerdict, TargetState } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { list } from '../../api/problems/definition.ts';
+import { otherHostsAdvice } from '../../api/problems/ports.ts';
 import type { Problem } from '../../api/status.ts';
-import type { ForwardedPort } from '../../cluster/state/ports/forwarded-ports.ts';
-import { mappingText, numbersText, rangeText, targetRange } from '../../config/ports.ts';
+import { type ForwardedPort, isEntry } from '../../cluster/state/ports/forwarded-ports.ts';
+import { mappingText, numbersText, type PortRange, rangeText, targetRange } from '../../config/ports.ts';
+import type { CatalogHost } from '../catalog/catalog.ts';
 import type { PortPlan } from './plan.ts';
 import { useText } from './port-uses.ts';
-import { isServing, type Target } from './targets.ts';
+import { isServing, type Target, type TargetFault } from './targets.ts';
 
 type Explanation = Pick<PortVerdict, 'reason' | 'fix'>;
 
@@ -19,7 +21,7 @@ export function entryStatus(plan: PortPlan, tunnelPort: number): PortStatus {
   const { port, targets, active, kept, forwards } = plan;
   const ofTargets = forwards.length === 0 ? [] : explainTargets(port, targets, tunnelPort);
   const ofHost = {
-    reason: `The entry itself uses ${list(kept.map(useText))}.`,
+    reason: `The entry host itself uses ${list(kept.map(useText))}.`,
     fix: 'Free the port there to have it forwarded.',
   };
   return {
@@ -57,10 +59,23 @@ export function planProblems(plan: PortPlan, tunnelPort: number): readonly Probl
   return problems;
 }
 
+/** No host has a verdict for a port without an entry host, so every host reports it. */
+export function entryProblems(
+  ports: readonly ForwardedPort[],
+  hosts: readonly CatalogHost[],
+): readonly Problem[] {
+  const orphans = ports.filter((port) => !hosts.some(({ nodeId }) => isEntry(port, nodeId)));
+  return orphans.map((port) =>
+    problem('port-without-entry', { port: mappingText(port), mayRejoin: port.on.length > 0 }),
+  );
+}
+
 function stateOf({ forwards, active }: PortPlan): PortVerdict['state'] {
   if (forwards.length === 0) return 'kept';
   if (active.some(isServing)) return 'served';
-  return active.some(({ state }) => state === 'unknown') ? 'unknown' : 'unserved';
+  // Without Docker's rules, docker-proxy may still serve the clients of its own host.
+  const mayBeProxied = active.some(({ host, fault }) => host.isOwn && fault?.cause === 'no-rules');
+  return mayBeProxied || active.some(({ state }) => state === 'unknown') ? 'unknown' : 'unserved';
 }
 
 function joined(explanations: readonly Explanation[]): Explanation {
@@ -77,15 +92,21 @@ function explainTargets(
   tunnelPort: number,
 ): readonly Explanation[] {
   if (targets.length > 0) return targets.flatMap((target) => explainTarget(port, target, tunnelPort) ?? []);
-  const fix = `Name others with "tsflannel port add", or run "tsflannel port rm ${rangeText(port)}".`;
-  return [{ reason: 'All its targets have left the cluster.', fix }];
+  const fix = otherHostsAdvice(mappingText(port), port.to.length > 0);
+  return [{ reason: 'None of its target hosts is a member of the cluster.', fix }];
 }
 
-function explainTarget(port: ForwardedPort, { host, state }: Target, tunnelPort: number): Explanation | null {
+function explainTarget(
+  port: ForwardedPort,
+  { host, state, fault }: Target,
+  tunnelPort: number,
+): Explanation | null {
   const name = host.memberName;
   const range = targetRange(port);
-  const container = `The container that publishes ${rangeText(range)} on ${name}`;
-  const option = `"-p ${numbersText(range)}:PORT/${range.protocol}"`;
+  const container = `The container ${fault?.container ? `${fault.container} ` : ''}that publishes ${rangeText(range)} on ${name}`;
+  const option = publishOption(range);
+  const ofFault = fault && explainFault(fault, container, name);
+  if (ofFault) return ofFault;
   const explanations: Record<TargetState, Explanation | null> = {
     ready: null,
     partial: {
@@ -96,13 +117,16 @@ function explainTarget(port: ForwardedPort, { host, state }: Target, tunnelPort:
     stopping: { reason: `${container} is stopping or paused.`, fix: 'See "tsflannel ps".' },
     'one-address': {
       reason: `${container} does so on one address only.`,
-      fix: `Publish it without an address: ${option}.`,
+      fix: `Publish it on all addresses: ${option}.`,
     },
     unpublished: {
       reason: `No running container on ${name} publishes ${rangeText(range)}.`,
       fix: `Start one there with ${option}.`,
     },
-    unreachable: { reason: `Host ${name} is unreachable.`, fix: `Run "tsflannel why ${name}" on the entry.` },
+    unreachable: {
+      reason: `Host ${name} is unreachable.`,
+      fix: `Run "tsflannel why ${name}" on the entry host.`,
+    },
     'no-tunnel': {
       reason: `Host ${name} does not respond through the tunnel for forwarded ports.`,
       fix: `Open UDP port ${tunnelPort} in the firewalls of both hosts. ${SEE_STATUS}`,
@@ -113,4 +137,40 @@ function explainTarget(port: ForwardedPort, { host, state }: Target, tunnelPort:
     },
   };
   return explanations[state];
+}
+
+/** Null if the state says as much. `container` begins a sentence. */
+function explainFault(fault: TargetFault, container: string, host: string): Explanation | null {
+  const cli = fault.runtime.toLowerCase();
+  const inspect = `Run "${cli} inspect --format '{{json .Config.Healthcheck}} {{json .State.Health}}' ${fault.container}" on ${host} to see the check and its results.`;
+  switch (fault.cause) {
+    case 'starting':
+      return {
+        reason: `${container} has not passed its first health check yet.`,
+        fix: `Wait for it: the first check runs after its interval, which is 30 s unless --health-interval sets it. ${inspect}`,
+      };
+    case 'unhealthy':
+      return { reason: `${container} fails its health check.`, fix: inspect };
+    case 'no-rules':
+      return {
+        reason: `${container} gets no forwarded connections, because ${fault.runtime}'s firewall rules for the port are missing, as after a flush.`,
+        fix:
+          fault.runtime === 'Podman'
+            ? `Run "podman network reload --all" on ${host}.`
+            : `Restart Docker on ${host}: "systemctl restart docker". It must not be rootless, nor have "iptables": false.`,
+      };
+    case 'no-runtime':
+      return {
+        reason: `${fault.runtime} on ${host} is not responding, so its containers are not known.`,
+        fix: `Start ${fault.runtime} there. Forwarding goes on without it.`,
+      };
+    default:
+      return null;
+  }
+}
+
+/** With the address, because the runtime or a network may have another default. */
+function publishOption(range: PortRange): string {
+  const inContainer = range.first === range.last ? 'PORT' : numbersText(range);
+  return `"-p 0.0.0.0:${numbersText(range)}:${inContainer}/${range.protocol}"`;
 }

@@ -27,6 +27,7 @@ import { NameService } from '../../../src/services/dns/name-service.ts';
 import { EgressKeeper } from '../../../src/services/policy/egress/egress-keeper.ts';
 import { Enforcer } from '../../../src/services/policy/enforcer.ts';
 import { Forwarder } from '../../../src/services/ports/forwarder.ts';
+import { NO_NAT } from '../../../src/services/ports/host-nat.ts';
 import { NFT_SAMPLES } from '../../rulesets/samples.ts';
 import { DEBIAN_RELEASES, writeTools } from '../../support/firewall-tools.ts';
 import { enterNamespace } from '../../support/in-namespace.ts';
@@ -130,7 +131,18 @@ function createWriter(name: TableName, tables: NftTables): Writer {
   if (name === 'tsflannel-ports') {
     const dataPlane = { snapshot: shop.snapshot, hasTransit: true };
     const kernel = { interfaces: async () => ({ links: [], addresses: [] }) };
-    return new Forwarder({ nodeId: node(1), agentPort: 6473, dataPlane, kernel, system: LINUX, tables, log });
+    return new Forwarder({
+      nodeId: node(1),
+      agentPort: 6473,
+      dataPlane,
+      kernel,
+      system: LINUX,
+      tables,
+      log,
+      nat: { current: NO_NAT, awaitFirstRead: async () => undefined },
+      engine: { runtime: { name: 'Docker' }, state: null },
+      queryFaults: async () => [],
+    });
   }
   if (name === 'tsflannel-policy')
     return new Enforcer({ tables, system: LINUX, log, denialFile: join(directory, 'denials') });

@@ -9,6 +9,7 @@ import { BRIDGE_NAME } from '../../../src/runtime/engine/engine.ts';
 import { eventually } from '../../lab/eventually.ts';
 import { type FakeContainer, FakeEngine, type FakeNetwork } from '../fake-engine.ts';
 import * as sample from '../kernel-samples.ts';
+import type { FakeIptables } from './fake-iptables.ts';
 import type { FakeHostKernel } from './host-kernel.ts';
 
 /** The options of `docker run`. */
@@ -49,14 +50,18 @@ const PUBLISHED = /^(?:([\d.]+):)?(\d+):(\d+)(?:\/(\w+))?$/;
 
 export class FakeDocker extends FakeEngine {
   readonly #kernel: FakeHostKernel;
+  readonly #iptables: FakeIptables;
   readonly #root: string;
   readonly #running = new Map<string, RunningContainer>();
+  /** The NAT rules of each running container that publishes ports. */
+  readonly #natRules = new Map<string, readonly string[]>();
   #lastPid = 1_000;
 
   /** `root` has the host's files. */
-  constructor(kernel: FakeHostKernel, root: string) {
+  constructor(kernel: FakeHostKernel, iptables: FakeIptables, root: string) {
     super();
     this.#kernel = kernel;
+    this.#iptables = iptables;
     this.#root = root;
     this.onNetwork = (action, network) => this.#followNetwork(action, network);
   }
@@ -119,6 +124,13 @@ export class FakeDocker extends FakeEngine {
       },
     ];
     this.#running.set(name, container);
+    if (publish.length > 0) {
+      this.#natRules.set(
+        name,
+        publish.map((published) => natRuleOf(published, address)),
+      );
+      this.writeNatRules();
+    }
     for (const path of this.#portFiles(container)) {
       mkdirSync(join(path, '..'), { recursive: true });
       writeFileSync(path, '');
@@ -132,11 +144,19 @@ export class FakeDocker extends FakeEngine {
     const container = this.#running.get(name);
     if (container === undefined) throw new Error(`container ${name} is not running`);
     this.#running.delete(name);
+    if (this.#natRules.delete(name)) this.writeNatRules();
     for (const path of this.#portFiles(container)) rmSync(path);
     this.containers = this.containers.map((each) =>
       each.Id === container.id ? { ...each, running: false, pid: 0, Ports: [] } : each,
     );
     this.emit({ Type: 'container', Action: 'die', Actor: { ID: container.id, Attributes: { name } } });
+  }
+
+  /** Writes the rules of all published ports, as a restart of Docker does after a flush. */
+  writeNatRules(): void {
+    const jump = '-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER';
+    const jumps = this.#iptables.text.includes(jump) ? [] : [jump];
+    this.#iptables.change('nat', ':DOCKER -', ...jumps, ...[...this.#natRules.values()].flat());
   }
 
   /** `docker rm --force`. */
@@ -199,6 +219,12 @@ function gatewayOf(network: FakeNetwork): Ip {
 function portOf(published: string): object {
   const [, IP = '0.0.0.0', hostPort, port, Type = 'tcp'] = PUBLISHED.exec(published) ?? [];
   return { IP, PublicPort: Number(hostPort), PrivatePort: Number(port), Type };
+}
+
+function natRuleOf(published: string, address: Ip): string {
+  const [, ip = '0.0.0.0', hostPort, port, protocol = 'tcp'] = PUBLISHED.exec(published) ?? [];
+  const destination = ip === '0.0.0.0' ? '' : ` -d ${ip}/32`;
+  return `-A DOCKER${destination} -p ${protocol} -m ${protocol} --dport ${hostPort} -j DNAT --to-destination ${address}:${port}`;
 }
 
 function socketOf(socket: number | string): BoundSocket {

@@ -61,7 +61,7 @@ export class FakeSystem implements System, Machine {
   constructor({ root, address, router, network }: FakeSystemOptions) {
     this.root = root;
     this.kernel = new FakeHostKernel(address, router);
-    this.docker = new FakeDocker(this.kernel, root);
+    this.docker = new FakeDocker(this.kernel, this.iptables[4], root);
     this.environment = { DOCKER_HOST: `unix://${this.docker.socket}` };
     this.#network = network;
     network.machines.add(this);

@@ -139,7 +139,7 @@ async function checkHost(
       'port-in-use',
       EXIT.conflict,
       `Cannot forward a port that is in use on ${name}: ${response.uses}.`,
-      'Choose another port, as in 2222:22, or free it there. "ss -tulpn" names the program.',
+      'Choose another port, as in 2222:22, or free it there. "ss -tulpn" names a program, and "iptables-save -t nat" or "nft list ruleset" shows a NAT rule.',
     );
   if (response?.obstacle)
     throw TsflannelError.of(

@@ -1,25 +1,22 @@
 /** This host's responses to the queries about forwarded ports. */
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import { isEntry, isTarget } from '../../../cluster/state/ports/forwarded-ports.ts';
-import { isSameRange, rangesOverlap, singlePort } from '../../../config/ports.ts';
+import { isSameRange } from '../../../config/ports.ts';
 import { TRANSIT_RANGE, transitVxlan } from '../../../dataplane/transit/addressing.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
-import { shortList } from '../../../lib/errors.ts';
 import { cidrCovers } from '../../../lib/net/cidr.ts';
-import { nextProbePort } from '../../../linux/probe-ports.ts';
 import {
   clashesWith,
   clusterPorts,
   containerPorts,
   portUses,
-  useText,
+  usesText,
 } from '../../../services/ports/port-uses.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
 import type { RunningAgent } from '../operation.ts';
+import { hasAddress, testPort } from './port-probes.ts';
 
 const CATCH_UP_MS = 7_000;
-/** An entry with several targets holds back a refusal for three seconds. */
-const CONNECT_MS = 4_000;
 
 /** What keeps this host from its role in a `port add`. */
 export async function checkPorts(
@@ -29,14 +26,20 @@ export async function checkPorts(
   const { nodeId, system, dataPlane, services, options } = agent;
   const { snapshot } = dataPlane;
   const cluster = snapshot === null ? [] : clusterPorts(snapshot.config, options.port);
-  const uses = portUses(cluster, containerPorts(services?.catalog.local ?? null), system.listeningPorts());
+  const [nat] = await Promise.all([services?.nat.readOnce(), services?.catchUp()]);
+  const uses = portUses({
+    cluster,
+    containers: containerPorts(services?.catalog.local ?? null),
+    nat: nat?.ports ?? [],
+    sockets: system.listeningPorts(),
+  });
   const clashes = query.ports.flatMap((range) => {
     // A port may move away from the container that has served it so far.
     const wasTarget = snapshot?.ports?.list.some((old) => isSameRange(old, range) && isTarget(old, nodeId));
     return clashesWith(range, uses, query.isTarget || wasTarget === true);
   });
   return {
-    uses: clashes.length === 0 ? null : shortList(clashes.map(useText)),
+    uses: usesText(clashes),
     obstacle: await tunnelObstacle(agent),
   };
 }
@@ -57,34 +60,27 @@ async function tunnelObstacle(agent: RunningAgent): Promise<string | null> {
 
 export async function reportPorts(
   agent: RunningAgent,
-  { index, connectTo }: QueryOf<'ports'>,
+  { index, connectTo, at }: QueryOf<'ports'>,
 ): Promise<ResponseTo<'ports'>> {
+  if (at !== undefined && !(await hasAddress(agent, at))) return { ports: [], connection: null };
   const signal = deadline(CATCH_UP_MS);
   await untilAborted(catchUp(agent, index, signal), signal);
-  const ports = agent.services?.forwarder.statuses ?? [];
-  return { ports, connection: connectTo === undefined ? null : await connect(agent, connectTo) };
+  return {
+    ports: agent.services?.forwarder.statuses ?? [],
+    ...(connectTo === undefined ? { connection: null } : await testPort(agent, connectTo)),
+    ...(at !== undefined && { hasAddress: true }),
+  };
 }
 
 async function catchUp(
-  { replica, dataPlane, services }: RunningAgent,
+  { nodeId, replica, dataPlane, services }: RunningAgent,
   index: number,
   signal: AbortSignal,
 ): Promise<void> {
   await replica?.until(() => (replica.state?.index ?? 0) >= index || undefined, signal);
   await dataPlane.flush();
+  const entering = dataPlane.snapshot?.ports?.list.filter((port) => isEntry(port, nodeId)) ?? [];
+  await services?.catchUpWith((host) => entering.some((port) => isTarget(port, host)), signal);
   await services?.flush();
   await services?.forwarder.verify();
-}
-
-/** Connects only to a port that this host forwards. */
-async function connect(
-  { nodeId, system, dataPlane }: RunningAgent,
-  port: number,
-): Promise<ResponseTo<'ports'>['connection']> {
-  const to = dataPlane.host?.address;
-  const forwarded = dataPlane.snapshot?.ports?.list.find((each) =>
-    rangesOverlap(each, singlePort('tcp', port)),
-  );
-  if (!to || forwarded === undefined || !isEntry(forwarded, nodeId)) return null;
-  return await system.probePort({ to, port, sourcePort: nextProbePort() }, deadline(CONNECT_MS));
 }

@@ -1,15 +1,20 @@
-/** `port ls` and `why HOST:PORT`. Each entry gives its own verdict, because only it knows which targets it reaches. */
-import type { PortDetails, PortExamination, PortVerdict } from '../../../api/ports.ts';
+/** `port ls` and `why HOST:PORT`. Each entry host gives its own verdict, because only it knows which target hosts it reaches. */
+import type { LastRole, PortDetails, PortExamination, PortVerdict } from '../../../api/ports.ts';
 import type { Params } from '../../../api/protocol.ts';
-import type { ResponseTo } from '../../../cluster/queries/registry.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
-import { type ForwardedPort, isEntry } from '../../../cluster/state/ports/forwarded-ports.ts';
+import { memberToChange } from '../../../cluster/state/members/member-match.ts';
+import { type ForwardedPort, isEntry, isTarget } from '../../../cluster/state/ports/forwarded-ports.ts';
+import type { ClusterState } from '../../../cluster/state/state.ts';
 import { DOMAIN } from '../../../config/domain.ts';
 import { mappingText, rangesOverlap, singlePort } from '../../../config/ports.ts';
+import { orThrow } from '../../../lib/errors.ts';
+import { ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { hostNames } from '../../../services/catalog/name-grammar.ts';
 import { unknownVerdict } from '../../../services/ports/verdicts.ts';
 import { localState, nodeRef, type Operation } from '../operation.ts';
 import { queryAll, queryHost } from '../queries/query-host.ts';
+import { hasAddress } from './port-probes.ts';
 
 interface Report {
   readonly member: Member;
@@ -21,10 +26,10 @@ interface Report {
 export async function gatherReports(
   { agent, replica, signal }: Operation,
   isChosen: (member: Member) => boolean,
-  connectTo?: number,
+  examined: Pick<QueryOf<'ports'>, 'connectTo' | 'at'> = {},
 ): Promise<readonly Report[]> {
   const { members, index } = localState(replica);
-  const query = { method: 'ports', index, ...(connectTo && { connectTo }) } as const;
+  const query = { method: 'ports', index, ...examined } as const;
   return await queryAll(agent, [...members.values()].filter(isChosen), async (member) => {
     const { response } = await queryHost(agent, member.nodeId, query, signal);
     return { member, response };
@@ -46,7 +51,7 @@ export async function describePorts(
   }));
 }
 
-/** Null unless `host` is the name or address of an entry of that port. */
+/** Null unless `host` is a name or an IPv4 address of an entry host of that port. */
 export async function examinePort(
   operation: Operation,
   { host, protocol, port: number }: Params<'portWhy'>,
@@ -55,15 +60,49 @@ export async function examinePort(
     rangesOverlap(each, singlePort(protocol, number)),
   );
   if (port === undefined) return null;
-  const isMeant = (member: Member): boolean =>
-    isEntry(port, member.nodeId) && spellingsOf(member).includes(host);
-  const [report] = await gatherReports(operation, isMeant, protocol === 'tcp' ? number : undefined);
+  const report = await reportOfEntry(operation, port, host, protocol === 'tcp' ? { connectTo: number } : {});
   if (report === undefined) return null;
   return {
     entry: report.member.name,
     status: { port: mappingText(port), ...verdictOf(port, report) },
     connection: report.response?.connection ?? null,
+    targetConnections: report.response?.targetConnections ?? [],
   };
+}
+
+/** The member records have only some of a host's addresses, so the entry hosts are queried for any other. */
+async function reportOfEntry(
+  operation: Operation,
+  port: ForwardedPort,
+  host: string,
+  examined: Pick<QueryOf<'ports'>, 'connectTo'>,
+): Promise<Report | undefined> {
+  const { agent } = operation;
+  const isNamed = (member: Member): boolean =>
+    isEntry(port, member.nodeId) && spellingsOf(member).includes(host);
+  const [named] = await gatherReports(operation, isNamed, examined);
+  const at = parseIp(host);
+  if (named !== undefined || at === undefined || ipFamily(at) !== 4) return named;
+
+  // Many hosts have an address such as 172.17.0.1. It means this host, or else the only entry host that has it.
+  const isOwn = await hasAddress(agent, at);
+  const mayHaveIt = ({ nodeId }: Member): boolean =>
+    isEntry(port, nodeId) && isOwn === (nodeId === agent.nodeId);
+  const reports = await gatherReports(operation, mayHaveIt, { ...examined, at });
+  const owners = reports.filter(({ response }) => response?.hasAddress);
+  return owners.length === 1 ? owners[0] : undefined;
+}
+
+/** Throws TsflannelError unless `node` is a member. */
+export function lastRolesOf(state: ClusterState, node: string): readonly LastRole[] {
+  const leaving = orThrow(memberToChange(state, node)).member.nodeId;
+  const staying = [...state.members.keys()].filter((host) => host !== leaving);
+  return state.ports.flatMap((port): readonly LastRole[] => {
+    const isLast = (hasRole: typeof isEntry): boolean =>
+      hasRole(port, leaving) && !staying.some((host) => hasRole(port, host));
+    if (isLast(isEntry)) return [{ port: mappingText(port), role: 'entry' }];
+    return isLast(isTarget) ? [{ port: mappingText(port), role: 'target' }] : [];
+  });
 }
 
 function spellingsOf({ name, address, localAddress, dnsName }: Member): readonly (string | undefined)[] {

@@ -17,6 +17,7 @@ type Responders = { readonly [M in QueryMethod]: (query: QueryOf<M>) => Promise<
 export function queryResponder(agent: RunningAgent, directories: Directories): RunningAgent['respond'] {
   const admitLearner = rateLimit({ burst: 50, intervalMs: 20 });
   const admitConfirmation = rateLimit({ burst: 50, intervalMs: 20 });
+  const admitCatchUp = rateLimit({ burst: 50, intervalMs: 20 });
   const responders: Responders = {
     'host-view': packetViewer(agent),
     status: (query) => answerStatus(agent, query),
@@ -27,6 +28,14 @@ export function queryResponder(agent: RunningAgent, directories: Directories): R
       admitConfirmation();
       return await confirmCatalog(agent, query);
     },
+    'catch-up': async () => {
+      admitCatchUp();
+      return { version: (await agent.services?.catchUp()) ?? null };
+    },
+    'port-faults': async () => ({
+      runtime: agent.engine.runtime.name,
+      faults: agent.services?.forwarder.faults ?? [],
+    }),
     'port-check': (query) => checkPorts(agent, query),
     ports: async (query) => {
       admitConfirmation();

@@ -1,5 +1,5 @@
 /**
- * The records of forwarded ports. An *entry* is a host that takes a port's traffic, and a *target* one on which a container
+ * The records of forwarded ports. An *entry host* takes a port's traffic, and a *target host* is one on which a container
  * publishes the port. Only voters name both; a target only reports the state of its containers. Pure.
  */
 import { LEASES_MAX, PORT_MAX } from '../../../config/limits.ts';
@@ -18,6 +18,8 @@ import {
   list,
   object,
   oneOf,
+  openObject,
+  optional,
   type Parsed,
   type Parser,
   text,
@@ -59,15 +61,26 @@ function mappingList<T extends PortMapping>(parse: Parser<T>): Parser<readonly T
 export const portsView = object({ list: forwardedPorts, slots: list(hostSlot, LEASES_MAX) });
 export type PortsView = Parsed<typeof portsView>;
 
+/** As `22/tcp`. */
+const publishedPort = text(/^\d{1,5}(-\d{1,5})?\/(tcp|udp)$/);
+
 /** What a target says of a port or range that its containers publish. */
 const publication = object({
-  /** As `22/tcp`. */
-  port: text(/^\d{1,5}(-\d{1,5})?\/(tcp|udp)$/),
+  port: publishedPort,
   /** `partial`: ready for some ports of the range. `one-address`: not published on 0.0.0.0. */
   state: oneOf('ready', 'partial', 'unhealthy', 'stopping', 'one-address'),
 });
 export type Publication = Parsed<typeof publication>;
 export const publications = list(publication, FORWARDED_PORTS_MAX);
+
+/** Why a container that publishes a port does not serve it. Not replicated: entry hosts query the target host for it. */
+export const portFault = openObject({
+  port: publishedPort,
+  /** `no-rules`: the runtime's firewall rules do not lead to the container. `no-runtime`: only those rules tell of one. */
+  cause: oneOf('one-address', 'stopping', 'starting', 'unhealthy', 'no-rules', 'no-runtime'),
+  container: optional(text(/^[\w.-]{1,255}$/)),
+});
+export type PortFault = Parsed<typeof portFault>;
 
 export function isEntry({ on }: PortHosts, host: NodeId): boolean {
   return on === 'all' || on.includes(host);

@@ -1,9 +1,10 @@
-/** What this host tells the entries about the ports that are forwarded to it. Pure. */
+/** What this host tells the entry hosts about the ports that are forwarded to it. Pure. */
 
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import {
   type ForwardedPort,
   isTarget,
+  type PortFault,
   type Publication,
 } from '../../../cluster/state/ports/forwarded-ports.ts';
 import {
@@ -15,33 +16,76 @@ import {
 } from '../../../config/ports.ts';
 import type { LocalContainer } from './local-container.ts';
 
-/** A port that no running container publishes is left out. */
-export function localPublications(
-  local: readonly LocalContainer[],
-  ports: readonly ForwardedPort[],
-  host: NodeId,
-): readonly Publication[] {
-  const byPort = new Map<string, Publication>();
-  for (const range of ports.filter((port) => isTarget(port, host)).map(targetRange)) {
-    const port = rangeText(range);
-    const state = stateOf(range, local);
-    if (state !== null) byPort.set(port, { port, state });
-  }
-  return [...byPort.values()];
+export interface TargetFacts {
+  readonly nodeId: NodeId;
+  readonly ports: readonly ForwardedPort[];
+  readonly local: readonly LocalContainer[];
+  /** The published ports that the firewall does not lead to their container. */
+  readonly undelivered: readonly PortRange[];
+  /** The ports that have rules of a runtime which is not running. With live-restore, their containers run on. */
+  readonly unattended?: readonly PortRange[];
 }
 
-function stateOf(range: PortRange, local: readonly LocalContainer[]): Publication['state'] | null {
+interface Finding {
+  readonly cause: 'ready' | 'partial' | PortFault['cause'];
+  readonly container?: string;
+}
+
+/** What a target host announces for each cause. Agents of every release avoid a port that it leaves out. */
+export const ANNOUNCED_STATE: Readonly<Record<Finding['cause'], Publication['state'] | null>> = {
+  ready: 'ready',
+  partial: 'partial',
+  'one-address': 'one-address',
+  stopping: 'stopping',
+  starting: 'unhealthy',
+  unhealthy: 'unhealthy',
+  'no-rules': null,
+  'no-runtime': null,
+};
+
+export function localPublications(facts: TargetFacts): readonly Publication[] {
+  return [...findings(facts)].flatMap(([port, { cause }]) => {
+    const state = ANNOUNCED_STATE[cause];
+    return state === null ? [] : { port, state };
+  });
+}
+
+export function localFaults(facts: TargetFacts): readonly PortFault[] {
+  return [...findings(facts)].flatMap(([port, { cause, ...culprit }]) =>
+    cause === 'ready' || cause === 'partial' ? [] : { port, cause, ...culprit },
+  );
+}
+
+/** A port that no running container publishes is left out. */
+function findings(facts: TargetFacts): ReadonlyMap<string, Finding> {
+  const byPort = new Map<string, Finding>();
+  for (const range of facts.ports.filter((port) => isTarget(port, facts.nodeId)).map(targetRange)) {
+    const finding = findingFor(range, facts);
+    if (finding !== null) byPort.set(rangeText(range), finding);
+  }
+  return byPort;
+}
+
+/** Each step keeps the bindings that pass one more condition. The first that leaves none is the cause. */
+function findingFor(range: PortRange, { local, undelivered, unattended = [] }: TargetFacts): Finding | null {
   const published = local.flatMap((container) =>
     (container.bindings ?? [])
       .filter((each) => rangesOverlap(each, range))
       .map((each) => ({ ...each, container })),
   );
-  if (published.length === 0) return null;
+  const blame = (cause: PortFault['cause'], [binding]: typeof published): Finding | null =>
+    binding === undefined ? null : { cause, container: binding.container.name };
+
+  if (published.length === 0 && unattended.some((each) => rangesOverlap(each, range)))
+    return { cause: 'no-runtime' };
   const reachable = published.filter(({ scope }) => scope === 'all');
-  if (reachable.length === 0) return 'one-address';
+  if (reachable.length === 0) return blame('one-address', published);
   const serving = reachable.filter(({ container }) => container.listing.isServing);
-  if (serving.length === 0) return 'stopping';
+  if (serving.length === 0) return blame('stopping', reachable);
   const healthy = serving.filter(({ container }) => (container.listing.health ?? 'healthy') === 'healthy');
-  if (healthy.length === 0) return 'unhealthy';
-  return subtractRanges(range, healthy).length === 0 ? 'ready' : 'partial';
+  if (healthy.length === 0)
+    return blame(serving[0]?.container.listing.health === 'starting' ? 'starting' : 'unhealthy', serving);
+  const delivered = healthy.flatMap((binding) => subtractRanges(binding, undelivered));
+  if (!delivered.some((each) => rangesOverlap(each, range))) return blame('no-rules', healthy);
+  return { cause: subtractRanges(range, delivered).length === 0 ? 'ready' : 'partial' };
 }

@@ -81,6 +81,8 @@ describe('control socket calls', () => {
       portRemove: { ports: ['80'] },
       portWhy: { host: 'a', protocol: 'tcp', port: 80 },
       memberRole: { node: 'b', role: 'voter' },
+      memberPorts: { node: 'b' },
+      catchUp: { scope: 'host' },
       memberRemove: { node: 'b', yes: true },
       memberDrain: { node: null, drained: true },
       transferLeader: { node: null },

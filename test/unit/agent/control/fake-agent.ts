@@ -124,6 +124,8 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
       },
     ],
     hostWhy: (params, call) => fakeAgent().why(params, call),
+    catchUp: async () => ({}),
+    memberPorts: async () => [],
     hostChecks: async () => [],
     applications: async () => ({
       hosts: [

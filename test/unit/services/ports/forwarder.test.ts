@@ -5,6 +5,7 @@ import { transitAddress } from '../../../../src/dataplane/transit/addressing.ts'
 import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack.ts';
 import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
 import { Forwarder, type ForwarderOptions } from '../../../../src/services/ports/forwarder.ts';
+import { NO_NAT } from '../../../../src/services/ports/host-nat.ts';
 import { flow } from '../../../support/conntrack-samples.ts';
 import { address } from '../../../support/kernel-samples.ts';
 import { settle, type TableBench, tableBench } from '../../../support/table-bench.ts';
@@ -56,6 +57,9 @@ beforeEach(() => {
     kernel: { interfaces: async () => ({ links: [], addresses }) },
     system: { probePort, deleteConntrackEntries, listeningPorts },
     tables: bench.tables,
+    nat: { current: NO_NAT, awaitFirstRead: async () => undefined },
+    engine: { runtime: { name: 'Docker' }, state: null },
+    queryFaults: async () => [],
     log: bench.log,
   });
   onTestFinished(() => forwarder[Symbol.asyncDispose]());
@@ -113,7 +117,7 @@ describe("the entry's table", () => {
       { state: 'unserved', fix: expect.stringContaining('port 8472') },
     ]);
     dataPlane.hasTransit = true;
-    forwarder.followTunnel();
+    forwarder.followHost();
     await settle();
     expect(forwards()).toEqual([`tcp dport 80 dnat to ${far(2)}`]);
   });

@@ -143,7 +143,7 @@ describe("the uses of a host's ports", () => {
 
   test('do not count the sockets of the agent and of docker-proxy as programs', () => {
     const sockets = ['6473', '80', '80/udp'].map(range);
-    expect(portUses([range('6473')], [range('79-81')], sockets)).toEqual([
+    expect(portUses({ cluster: [range('6473')], containers: [range('79-81')], nat: [], sockets })).toEqual([
       use('6473', 'the cluster'),
       use('79-81', 'a container'),
       use('80/udp', 'a program'),

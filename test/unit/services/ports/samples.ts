@@ -10,6 +10,7 @@ import { type EngineContainer, parseContainer } from '../../../../src/runtime/co
 import type { Catalog, CatalogHost } from '../../../../src/services/catalog/catalog.ts';
 import { type PortPlan, planPorts } from '../../../../src/services/ports/plan.ts';
 import type { PortUse } from '../../../../src/services/ports/port-uses.ts';
+import type { TargetFaults } from '../../../../src/services/ports/targets.ts';
 import { node } from '../../cluster/state/samples.ts';
 import { catalogOf, shopCluster } from '../shop.ts';
 
@@ -74,12 +75,13 @@ export interface Circumstances {
   /** The hosts to which host 1 has a tunnel, and those of them that do not respond through it. */
   readonly tunnels?: readonly number[];
   readonly unresponsive?: readonly number[];
+  readonly faults?: TargetFaults;
 }
 
 export function plansOf(
   port: PortArguments,
   changes: HostChanges,
-  { uses = [], tunnels = [2, 3], unresponsive = [] }: Circumstances = {},
+  { uses = [], tunnels = [2, 3], unresponsive = [], faults = new Map() }: Circumstances = {},
 ): readonly PortPlan[] {
   return planPorts({
     nodeId: node(1),
@@ -87,6 +89,7 @@ export function plansOf(
     uses,
     addresses: new Map(tunnels.map((host) => [node(host), far(host)])),
     unresponsive: new Set(unresponsive.map(far)),
+    faults,
   });
 }
 

@@ -13,8 +13,12 @@ test.each<[TargetState, RegExp, RegExp]>([
   ['partial', /on nas publish only a part of 53\/udp/, /Publish the other ports/],
   ['unhealthy', /publishes 53\/udp on nas has not passed its health check/, /tsflannel ps/],
   ['stopping', /publishes 53\/udp on nas is stopping/, /tsflannel ps/],
-  ['one-address', /publishes 53\/udp on nas .* one address only/, /without an address: "-p 53:/],
-  ['unpublished', /No running container on nas publishes 53\/udp/, /Start one there with "-p 53:.*\/udp"/],
+  ['one-address', /publishes 53\/udp on nas .* one address only/, /all addresses: "-p 0.0.0.0:53:PORT\/udp"/],
+  [
+    'unpublished',
+    /No running container on nas publishes 53\/udp/,
+    /Start one there with "-p 0.0.0.0:53:PORT\/udp"/,
+  ],
   ['unreachable', /nas is unreachable/, /tsflannel why nas/],
   ['no-tunnel', /nas does not respond through the tunnel/, /Open UDP port 4789 .*tsflannel status --all/],
   ['unknown', /agent on nas is not responding/, /Start that agent/],
@@ -81,8 +85,8 @@ describe('the verdict of an entry', () => {
     const plan = { ...planOf(['2222:22', [1], [2]], []), targets: [], active: [] };
     expect(entryStatus(plan, TUNNEL_PORT)).toMatchObject({
       state: 'unserved',
-      reason: expect.stringMatching(/targets have left/),
-      fix: expect.stringMatching(/"tsflannel port rm 2222\/tcp"/),
+      reason: expect.stringMatching(/None of its target hosts is a member/),
+      fix: expect.stringMatching(/"tsflannel port rm 2222:22\/tcp"/),
     });
   });
 
@@ -111,7 +115,7 @@ describe('the verdict of an entry', () => {
       { code: 'port-clash', text: expect.stringMatching(/: 81\/tcp by the cluster\. The host keeps/) },
       {
         code: 'port-clash',
-        text: expect.stringMatching(/: 82\/tcp by a program\. .*reach the target instead/),
+        text: expect.stringMatching(/: 82\/tcp by a program\. .*reach the target host instead/),
       },
     ]);
   });

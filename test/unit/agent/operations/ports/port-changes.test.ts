@@ -36,7 +36,7 @@ describe('port add', () => {
     const unserved = {
       state: 'unserved',
       reason: expect.stringContaining('on nas publishes 53/udp'),
-      fix: expect.stringContaining('-p 53:'),
+      fix: expect.stringContaining('-p 0.0.0.0:53:'),
     };
     expect(await vps.json('port add 2222:22 53/udp --on vps --to nas')).toMatchObject([
       { port: '2222:22/tcp', onAll: false, to: ['nas'], entries: [served], changed: true },

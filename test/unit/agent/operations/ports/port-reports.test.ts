@@ -2,6 +2,7 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { PortExamination } from '../../../../../src/api/ports.ts';
 import { singlePort } from '../../../../../src/config/ports.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { useCluster } from '../../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
@@ -59,6 +60,16 @@ describe('why HOST:PORT', () => {
         entry: 'VPS.example',
         status: { port: '2222:22/tcp', state: 'served' },
       });
+  });
+
+  test('knows the entry by its other addresses, unless the asking host has that one too', async () => {
+    const address = toIp('198.51.100.9');
+    vps.system.kernel.addInterface('eth1', null, address, 24);
+    expect(await examine(address, 2222)).toMatchObject({ entry: 'VPS.example' });
+    nas.system.kernel.addInterface('eth1', null, address, 24);
+    expect(await examine(address, 2222)).toBeNull();
+    for (const { system } of [vps, nas]) system.kernel.removeInterface('eth1');
+    expect(await vps.ask('portWhy', { host: '127.0.0.1', protocol: 'tcp', port: 2222 })).toBeNull();
   });
 
   test.each([

@@ -193,6 +193,7 @@ test.each<[string, () => HostQuery, number, number]>([
   ['why', () => ({ method: 'why', ip: toIp('192.168.1.5'), from: null }), 5, 1_000],
   ['containers', () => ({ method: 'containers', known: null }), 50, 20],
   ['catalog-applied', () => ({ method: 'catalog-applied', index: 0 }), 50, 20],
+  ['catch-up', () => ({ method: 'catch-up' }), 50, 20],
   ['ports', () => ({ method: 'ports', index: 0 }), 50, 20],
 ])('a host limits the rate of the query %s', async (_, query, burst, intervalMs) => {
   applyRateLimits();

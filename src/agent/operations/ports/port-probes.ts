@@ -1,0 +1,64 @@
+/** The test connections that an entry host makes for `why HOST:PORT`. */
+import type { TargetConnection } from '../../../api/ports.ts';
+import type { ResponseTo } from '../../../cluster/queries/registry.ts';
+import { rangesOverlap, singlePort } from '../../../config/ports.ts';
+import { transitLayout } from '../../../dataplane/transit/layout.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
+import { nextProbePort } from '../../../linux/probe-ports.ts';
+import type { PortProbe, PortState } from '../../../linux/tcp-probe.ts';
+import type { PortPlan } from '../../../services/ports/plan.ts';
+import { isServing } from '../../../services/ports/targets.ts';
+import type { RunningAgent } from '../operation.ts';
+
+/** An entry host with several target hosts holds back a refusal for three seconds. */
+const CONNECT_MS = 4_000;
+
+/** Whether forwarded ports take this address of the host. */
+export async function hasAddress({ kernel, dataPlane }: RunningAgent, address: Ip): Promise<boolean> {
+  if (address === dataPlane.snapshot?.own?.attributes.publicIp) return true;
+  const { addresses } = await kernel.interfaces();
+  return !isLoopback(address) && addresses.some(({ ip }) => ip === address);
+}
+
+/**
+ * Connects only to a port that this host forwards. Its rules send one client always to the same target host, so it also
+ * connects to each of the others.
+ */
+export async function testPort(
+  agent: RunningAgent,
+  port: number,
+): Promise<Pick<ResponseTo<'ports'>, 'connection' | 'targetConnections'>> {
+  const address = agent.dataPlane.host?.address;
+  const isMeant = ({ port: range }: PortPlan): boolean => rangesOverlap(range, singlePort('tcp', port));
+  const plan = agent.services?.forwarder.plans.find(isMeant);
+  if (!address || plan === undefined) return { connection: null };
+  const [connection, targetConnections] = await Promise.all([
+    connect(agent, { to: address, port }),
+    testTargets(agent, plan, { source: address, port: plan.port.target + port - plan.port.first }),
+  ]);
+  return { connection, targetConnections };
+}
+
+/** Leaves out a target host that gets all connections, and one that gets none for a known reason. */
+async function testTargets(
+  agent: RunningAgent,
+  { targets, active }: PortPlan,
+  probe: Omit<PortProbe, 'to'>,
+): Promise<readonly TargetConnection[]> {
+  const { snapshot, hasTransit } = agent.dataPlane;
+  const peers = snapshot !== null && hasTransit ? (transitLayout(snapshot)?.peers ?? []) : [];
+  const tested = targets.filter((target) =>
+    active.includes(target) ? active.length > 1 : isServing(target),
+  );
+  const connections = tested.flatMap(({ host }) => {
+    const to = peers.find(({ lease }) => lease.nodeId === host.nodeId)?.far;
+    if (to === undefined) return [];
+    return connect(agent, { ...probe, to }).then((result) => ({ name: host.memberName, result }));
+  });
+  return await Promise.all(connections);
+}
+
+function connect({ system }: RunningAgent, probe: PortProbe): Promise<PortState> {
+  return system.probePort({ ...probe, sourcePort: nextProbePort() }, deadline(CONNECT_MS));
+}

@@ -1,0 +1,49 @@
+/**
+ * An agent learns of a container a moment after `docker run` has returned. So before a command first reads or evaluates
+ * containers, it has the agent catch up. The `port` commands are not listed, because each entry host catches up itself.
+ */
+import type { MethodName, Params } from '../api/protocol.ts';
+import { TsflannelError } from '../lib/errors.ts';
+
+type Scope = Params<'catchUp'>['scope'];
+
+const SCOPES: Readonly<Partial<Record<MethodName, Scope>>> = {
+  applications: 'cluster',
+  hostStatus: 'cluster',
+  hostWhy: 'cluster',
+  memberDrain: 'cluster',
+  names: 'cluster',
+  networkInspect: 'cluster',
+  networkRemove: 'cluster',
+  networkUpdate: 'cluster',
+  serviceInspect: 'cluster',
+  serviceList: 'cluster',
+  serviceRemove: 'cluster',
+  status: 'host',
+  why: 'cluster',
+};
+
+/** Once for each command, so that the web UI and `--watch` pay for it only at their start. */
+export class CatchUp {
+  readonly #requests = new Map<Scope, Promise<unknown>>();
+
+  /** Throws TsflannelError if the agent does not respond, which the method itself would do too. */
+  async before(method: MethodName, request: (scope: Scope) => Promise<unknown>): Promise<void> {
+    const scope = SCOPES[method];
+    if (scope === undefined) return;
+    const earlier = this.#requests.get('cluster') ?? this.#requests.get(scope);
+    if (earlier !== undefined) {
+      await earlier;
+      return;
+    }
+    const requested = request(scope);
+    this.#requests.set(
+      scope,
+      requested.catch(() => undefined),
+    );
+    await requested.catch((error: unknown) => {
+      const isOlderAgent = error instanceof TsflannelError && error.refusal.code === 'protocol-mismatch';
+      if (!isOlderAgent) throw error;
+    });
+  }
+}

@@ -1,0 +1,50 @@
+/** Queries the target hosts that are not ready for the cause. Their lists have only a state, which every release can read. */
+import { isDeepStrictEqual } from 'node:util';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { Worker } from '../../lib/worker.ts';
+import { mayHaveFault, type Target, type TargetFault, type TargetFaults } from './targets.ts';
+
+/** A cause can change while the state stays, as when a first health check fails. */
+const POLL_MS = 5_000;
+
+/** Resolves with nothing if the host gives no response. */
+export type QueryFaults = (host: NodeId, signal: AbortSignal) => Promise<readonly TargetFault[]>;
+
+export class FaultPoll implements AsyncDisposable {
+  faults: TargetFaults = new Map();
+  readonly #query: QueryFaults;
+  readonly #onChange: () => void;
+  readonly #worker: Worker;
+  #watched: readonly (readonly [host: NodeId, state: Target['state']])[] = [];
+
+  constructor(query: QueryFaults, onChange: () => void, onError: (error: unknown) => void) {
+    this.#query = query;
+    this.#onChange = onChange;
+    this.#worker = new Worker({ run: (signal) => this.#poll(signal), onError });
+  }
+
+  watch(targets: readonly Target[]): void {
+    const before = this.#watched;
+    const others = targets.filter((target) => !target.host.isOwn && mayHaveFault(target));
+    this.#watched = others.map(({ host, state }) => [host.nodeId, state]);
+    if (!isDeepStrictEqual(this.#watched, before)) this.#worker.wake();
+  }
+
+  /** Resolves after a poll that has begun after this call. */
+  refresh(): Promise<void> {
+    return this.#worker.finish();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#worker.close();
+  }
+
+  async #poll(signal: AbortSignal): Promise<void> {
+    const hosts = [...new Set(this.#watched.map(([host]) => host))];
+    const responses = hosts.map(async (host) => [host, await this.#query(host, signal)] as const);
+    const before = this.faults;
+    this.faults = new Map(await Promise.all(responses));
+    if (!isDeepStrictEqual(this.faults, before)) this.#onChange();
+    if (hosts.length > 0) this.#worker.wake(POLL_MS);
+  }
+}

@@ -1,0 +1,63 @@
+/** What the firewall rules of other programs mean for the forwarded ports of this host. Pure. */
+import { type PortRange, subtractRanges } from '../../config/ports.ts';
+import { evaluatePacket, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import { cidrContains, cidrOf } from '../../lib/net/cidr.ts';
+import { type Ip, ipFamily, isLoopback, toIp } from '../../lib/net/ip.ts';
+import type { LinkAddress } from '../../lib/net/link.ts';
+import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
+import { type NatPort, natPorts } from './nat-ports.ts';
+
+export interface HostNat {
+  /** The ports that NAT rules pass on. */
+  readonly ports: readonly NatPort[];
+  /** The published ports that do not lead forwarded connections to their container. */
+  readonly undelivered: readonly PortRange[];
+}
+
+/** Also stands for rules that cannot be read, which count against no port. */
+export const NO_NAT: HostNat = { ports: [], undelivered: [] };
+
+/** The runtime's rules depend on neither address. */
+const CLIENT: Ip = toIp('198.51.100.1');
+const TRANSIT_ADDRESS: Ip = toIp('247.0.0.1');
+
+type Address = Pick<LinkAddress, 'iface' | 'ip' | 'prefixLength'>;
+
+/** `published` are the ports of containers that ran before the rules were read. */
+export function hostNat(
+  ruleset: Ruleset,
+  addresses: readonly Address[],
+  published: readonly PortRange[],
+): HostNat {
+  const own = addresses.filter(({ ip }) => ipFamily(ip) === 4 && !isLoopback(ip));
+  const ports = natPorts(
+    ruleset,
+    own.map(({ ip }) => ip),
+  );
+  if (ports === null) return NO_NAT;
+  const undelivered = published.flatMap((range) => {
+    const first = ports.find((port) => port.protocol === range.protocol && port.first === range.first);
+    return first !== undefined && meetsDropPolicy(ruleset, own, first) ? range : subtractRanges(range, ports);
+  });
+  return { ports, undelivered };
+}
+
+/**
+ * `iptables -F` leaves Docker's NAT and its policy DROP, but not the rule that accepts a published port. Other drops may be
+ * meant for some clients only.
+ */
+function meetsDropPolicy({ iptables }: Ruleset, own: readonly Address[], { protocol, to }: NatPort): boolean {
+  if (to === null) return false;
+  const bridge = own.find(({ ip, prefixLength }) => cidrContains(cidrOf(ip, prefixLength), to.ip));
+  const { verdict, rule } = evaluatePacket({ iptables, nftables: [] }, ['forward'], {
+    src: CLIENT,
+    dst: to.ip,
+    originalDst: TRANSIT_ADDRESS,
+    in: TRANSIT_DEVICE,
+    out: bridge?.iface ?? null,
+    protocol,
+    port: to.port,
+    state: 'new',
+  });
+  return verdict === 'drop' && rule?.endsWith('-P FORWARD DROP') === true;
+}
