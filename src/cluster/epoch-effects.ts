@@ -5,6 +5,7 @@ import { formerMembersOf } from './former-members.ts';
 import type { NodeId } from './state/members/node-id.ts';
 import { isRemoved } from './state/networks/named-network.ts';
 import type { ClusterState } from './state/state.ts';
+import type { Succession } from './succession.ts';
 
 /** Hosts and networks, by name. */
 export interface EpochEffects {
@@ -17,6 +18,8 @@ export interface EpochEffects {
   readonly drained: readonly string[];
   /** The hosts that are not promoted automatically. */
   readonly learners: readonly string[];
+  /** Set after a restore on a new machine that has the name of a former host. */
+  readonly succession?: Succession;
 }
 
 /** The effects of an epoch that `self` begins from `state`. Null stands for a host without an identity. */

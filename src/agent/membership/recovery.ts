@@ -39,7 +39,7 @@ import { networkFamilies } from '../../config/network-config.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
-import { LINUX } from '../../linux/system.ts';
+import { LINUX, type System } from '../../linux/system.ts';
 import type {
   Directories,
   NewEpoch,
@@ -54,9 +54,14 @@ import { requireNoConflicts } from './host-conflicts.ts';
 import { openHostResources } from './host-resources.ts';
 import { inAnotherCluster, requireMember, type StoredLife } from './life.ts';
 import { withOwnLease } from './own-lease.ts';
+import { takeOverByName } from './predecessor.ts';
 import { createDatabase, openDatabase } from './replica-start.ts';
 
-export const recovery: Recovery = { survey, recover, clusterOf, restoreEffects, restore };
+export function createRecovery(system: System): Recovery {
+  return { survey, recover, clusterOf, restoreEffects, restore: (options) => restore(system, options) };
+}
+
+export const recovery: Recovery = createRecovery(LINUX);
 
 /** The input of a recovery: the membership of this host and the content of its database. */
 interface SurvivingMember {
@@ -160,12 +165,12 @@ async function restoreEffects({ dataDir }: Directories, { state }: SnapshotFile)
 
 /**
  * Restores a snapshot on a host that is in no cluster, or in the cluster of the snapshot. The host keeps its identity, and
- * gets the lease back that its node id has in the snapshot.
+ * gets the lease back that its node id has in the snapshot. A new machine succeeds the host that had its name.
  */
-async function restore(options: RestoreOptions): Promise<NewEpoch> {
+async function restore(system: System, options: RestoreOptions): Promise<NewEpoch> {
   const { dataDir, snapshot } = options;
   const { state, term } = snapshot;
-  await using resources = await openHostResources(LINUX, options, {
+  await using resources = await openHostResources(system, options, {
     joins: null,
     peers: state.peers,
     families: networkFamilies(state.config),
@@ -183,18 +188,21 @@ async function restore(options: RestoreOptions): Promise<NewEpoch> {
   const { name, port, dnsName } = resources.options;
   const publicKey = identity.publicKey.toString('base64');
   const wantsVoter = state.members.get(nodeId)?.wantsVoter ?? true;
-  return await beginEpoch({
+  const takeover = await takeOverByName(resources, state, nodeId);
+  const begun = await beginEpoch({
     dataDir,
     current: membership,
     epoch: Math.max(state.epoch, membership?.epoch ?? 0) + 1,
     last: { term, index: toLogIndex(state.index) },
     term,
-    state,
+    state: takeover?.state ?? state,
     checkpoint: checkpointOf(snapshot),
     profile: { nodeId, publicKey, name, address, port, wantsVoter },
     dnsName,
     complete: (first) => withOwnLease(resources, identity, first),
   });
+  if (takeover === null) return begun;
+  return { ...begun, effects: { ...begun.effects, succession: takeover.succession } };
 }
 
 /**

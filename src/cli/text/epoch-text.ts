@@ -1,5 +1,6 @@
 /** Says what `recover` and `snapshot restore` interrupt, and what they keep. */
 import type { EpochEffects } from '../../cluster/epoch-effects.ts';
+import type { Succession } from '../../cluster/succession.ts';
 import { shortList } from '../../lib/errors.ts';
 
 export function effectSentences({
@@ -8,8 +9,9 @@ export function effectSentences({
   cutPorts,
   drained,
   learners,
+  succession,
 }: EpochEffects): readonly string[] {
-  const sentences: string[] = [];
+  const sentences = succession === undefined ? [] : successionSentences(succession);
   if (rejoining.length > 0)
     sentences.push(
       `The DNS names and service replicas of each other host are missing until it joins again: ${shortList(rejoining)}.`,
@@ -29,4 +31,17 @@ export function effectSentences({
   if (drained.length + learners.length > 0)
     sentences.push('For that, keep this host running as a voter until they have joined.');
   return sentences;
+}
+
+function successionSentences({ ports, missing }: Succession): string[] {
+  const sentences: string[] = [];
+  if (ports.length > 0)
+    sentences.push(
+      `This host takes over the forwarded ports of the former host of its name: ${ports.join(', ')}.`,
+    );
+  if (missing.length > 0)
+    sentences.push(
+      'It does not take over the following. Run each command once the hosts that it names have joined.',
+    );
+  return [...sentences, ...missing.map(({ what, command }) => `- ${what}:\n    ${command}`)];
 }

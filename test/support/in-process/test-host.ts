@@ -14,6 +14,7 @@ import type {
   StartOptions,
 } from '../../../src/agent/control/local-api.ts';
 import { createLauncher } from '../../../src/agent/launcher.ts';
+import { createRecovery } from '../../../src/agent/membership/recovery.ts';
 import { teardown } from '../../../src/agent/operations/teardown/down.ts';
 import { call } from '../../../src/api/client.ts';
 import type { Answer, MethodName, Params } from '../../../src/api/protocol.ts';
@@ -182,7 +183,12 @@ export class TestHost implements AsyncDisposable {
       TSFLANNEL_SUBNET_FILE: this.subnetFile,
       ...options.environment,
     };
-    return cli(words, { teardown: (what) => teardown(what, this.system), ...options, environment });
+    return cli(words, {
+      teardown: (what) => teardown(what, this.system),
+      recovery: async () => createRecovery(this.system),
+      ...options,
+      environment,
+    });
   }
 
   /** Runs a command that must succeed, and returns its standard output. */

@@ -1,0 +1,33 @@
+/** Gives a new machine that restores a snapshot the forwarded ports of the host that had its name, unless it uses them itself. */
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import type { ClusterState } from '../../cluster/state/state.ts';
+import { predecessorOf, succeed, type Takeover } from '../../cluster/succession.ts';
+import { ForeignTables } from '../../dataplane/firewall/drivers/foreign-tables.ts';
+import { readHostNat } from '../../services/ports/nat-watch.ts';
+import { clashesWith, clusterPorts, portUses, usesText } from '../../services/ports/port-uses.ts';
+import type { HostResources } from './host-resources.ts';
+
+/** Null if no other host had the name. */
+export async function takeOverByName(
+  { system, kernel, options }: HostResources,
+  state: ClusterState,
+  nodeId: NodeId,
+): Promise<Takeover | null> {
+  const { name, port, dnsName } = options;
+  const predecessor = predecessorOf(state, { nodeId, name });
+  if (predecessor === null) return null;
+  const nat = await readHostNat(new ForeignTables(system.exec, null), kernel);
+  // No agent follows the runtime yet, so containers are known by their NAT rules.
+  const uses = portUses({
+    cluster: clusterPorts(state.config, port),
+    containers: [],
+    nat: nat.ports,
+    sockets: system.listeningPorts(),
+  });
+  return succeed(state, predecessor, {
+    nodeId,
+    name,
+    dnsName,
+    usesOf: (range, isTarget) => usesText(clashesWith(range, uses, isTarget)),
+  });
+}
