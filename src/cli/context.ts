@@ -9,7 +9,7 @@ import type { Answer, MethodName, Params } from '../api/protocol.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
 import type { ProcessLog } from '../lib/log.ts';
 import type { LogLevel } from '../lib/log-level.ts';
-import type { Interfaces } from '../runtime/subnet-bridges.ts';
+import type { Interfaces } from '../lib/net/bridges.ts';
 import { CatchUp } from './catch-up.ts';
 import {
   DATA_DIR,

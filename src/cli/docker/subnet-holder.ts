@@ -6,13 +6,13 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { commandWord } from '../../api/problems/definition.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import { bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
 import { engineSocket } from '../../runtime/engine/engine-socket.ts';
 import { CNI_BRIDGE, DEFAULT_DEVICE, NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
 import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
 import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { type DockerOptions, subnetsOfOptions } from '../../runtime/startup/options.ts';
-import { bridgeRanges, type Interfaces } from '../../runtime/subnet-bridges.ts';
 import type { Context } from '../context.ts';
 
 /** Who is about to get the subnet: the network `tsflannel`, Docker's default bridge, or a CNI runtime. */

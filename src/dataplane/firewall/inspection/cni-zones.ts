@@ -1,7 +1,8 @@
 /** Decides whether a host needs the rules of cni-accepts.ts, and sorts its interfaces for them. Pure. */
+
+import { bridgeRanges } from '../../../lib/net/bridges.ts';
 import { isMatchable } from '../../../linux/firewall/interface-names.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
-import { bridgeRanges } from '../../../runtime/subnet-bridges.ts';
 import type { CniZones } from '../rules/cni-accepts.ts';
 import { containerSubnets, type FirewallConfig, type FirewallFamily, uplinks } from '../rules/config.ts';
 import type { KernelRules } from '../rules/kernel-rules.ts';

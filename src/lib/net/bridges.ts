@@ -1,9 +1,6 @@
-/**
- * Finds the bridges that have a host's subnet. Runtimes do not know of each other: if two get the subnet, both hand out the
- * same addresses, and the kernel routes it to only one of their bridges. Pure.
- */
-import { type Cidr, cidrContains, cidrOf } from '../lib/net/cidr.ts';
-import type { Link, LinkAddress } from '../lib/net/link.ts';
+/** Finds the address ranges of a host's bridges. Pure. */
+import { type Cidr, cidrContains, cidrOf } from './cidr.ts';
+import type { Link, LinkAddress } from './link.ts';
 
 export interface Interfaces {
   readonly links: readonly Pick<Link, 'name' | 'kind'>[];
