@@ -6,7 +6,7 @@ import type { Denial } from '../../api/applications.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { identityName } from '../catalog/permissions.ts';
 import { closureBetween } from '../catalog/unconfirmed.ts';
-import type { RecordedAttempt } from './denials.ts';
+import type { RecordedAttempt } from './attempt-log.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 /** Null if both ends are confirmed. */

@@ -6,7 +6,6 @@
 import { type Denial, PROTOCOLS } from '../../api/applications.ts';
 import { type ContainerIdentity, containerIdentity } from '../../cluster/state/containers/identities.ts';
 import { networkId } from '../../cluster/state/networks/named-network.ts';
-import { DENIAL_DAYS, DENIALS_MAX } from '../../config/limits.ts';
 import { type Restrictions, restrictionsOf } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { cached, differingParts } from '../../lib/immutable.ts';
@@ -14,6 +13,8 @@ import { cidrContains, cidrLast } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { integer, ip, nullable, object, oneOf, type Parsed } from '../../lib/strict-json.ts';
 import { entriesOf, identityName, isPermitted, missingEntry } from '../catalog/permissions.ts';
+import { ARRIVAL_MS, type AttemptRules, type RecordedAttempt } from './attempt-log.ts';
+import { unconfirmedDenial } from './denials-unconfirmed.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 export const denialRecord = object({
@@ -30,32 +31,35 @@ export const denialRecord = object({
   lastMs: integer(0, 2 ** 48),
 });
 export type DenialRecord = Parsed<typeof denialRecord>;
-export type RecordedAttempt = Omit<DenialRecord, 'network' | 'client' | 'server'>;
 
-export const DENIAL_MS: number = DENIAL_DAYS * 24 * 3_600_000;
-/** How long after a packet the container at one of its ends may still become known. */
-const ARRIVAL_MS = 5_000;
+export interface PolicyOwners {
+  readonly networks: readonly PolicyNetwork[];
+  readonly departed: readonly Departure[];
+}
+
+export const DENIAL_RULES: AttemptRules<DenialRecord, PolicyOwners> = {
+  attribute,
+  reconsider,
+  keyOf,
+  clientOf: ({ client, from }) => endName(client, from),
+  // What was meant for an address's last owner would suggest opening another application.
+  isTransient: (record, { departed }) => departureMeant(record, departed) !== undefined,
+};
+
 /** How long clients may still send to the address of a container that has gone. */
 const STRAGGLER_MS = 2 * 60_000;
-/** A port scan must not displace the other denials. */
-const PER_CLIENT_MAX = 128;
 
 const byAddress = cached(
   ({ local, remote }: PolicyNetwork) => new Map([...local, ...remote].map((each) => [each.address, each])),
 );
 const byName = cached(({ local, remote }: PolicyNetwork) => groupBy([...local, ...remote], identityName));
 
-/** `networks` has the containers of the time when the kernel recorded the attempts. */
-export function attribute(
-  attempts: readonly RecordedAttempt[],
-  networks: readonly PolicyNetwork[],
-): readonly DenialRecord[] {
-  return attempts.flatMap((attempt) => {
-    const network = networks.find(({ range }) => cidrContains(range, attempt.from));
-    // Nothing can listen on port 0, and no entry can name it.
-    if (network === undefined || attempt.port === 0) return [];
-    return withEnds({ ...attempt, network: network.id, client: null, server: null }, network);
-  });
+function attribute(attempt: RecordedAttempt, { networks }: PolicyOwners): DenialRecord | null {
+  const network = networks.find(({ range }) => cidrContains(range, attempt.from));
+  // Nothing can listen on port 0, and no entry can name it.
+  if (network === undefined || attempt.port === 0) return null;
+  if (unconfirmedDenial(attempt, networks, attempt.lastMs) !== null) return null;
+  return withEnds({ ...attempt, network: network.id, client: null, server: null }, network);
 }
 
 function withEnds(record: DenialRecord, network: PolicyNetwork): DenialRecord {
@@ -89,14 +93,6 @@ export function departures(
   return [...known.filter(({ atMs }) => nowMs - atMs < STRAGGLER_MS), ...added];
 }
 
-/** Leaves out what was meant for an address's last owner. It would suggest opening another application. */
-export function withoutStragglers(
-  records: readonly DenialRecord[],
-  departed: readonly Departure[],
-): readonly DenialRecord[] {
-  return records.filter((record) => departureMeant(record, departed) === undefined);
-}
-
 const byFormerAddress = cached((departed: readonly Departure[]) =>
   groupBy(departed, ({ server }) => server.address),
 );
@@ -113,37 +109,11 @@ function departureMeant(record: DenialRecord, departed: readonly Departure[]): D
   return byFormerAddress(departed).get(to)?.findLast(wasMeantFor);
 }
 
-/** Merges records, and keeps the latest of those that the policy would still deny. */
-export function stillDenied(
-  records: readonly DenialRecord[],
-  networks: readonly PolicyNetwork[],
-  nowMs: number,
-): readonly DenialRecord[] {
-  const denied = records.flatMap((record) => {
-    const network = networks.find(({ id }) => id === record.network);
-    if (network === undefined || nowMs - record.lastMs > DENIAL_MS) return [];
-    const isRecent = nowMs - record.lastMs < ARRIVAL_MS;
-    return reconsider(isRecent ? withEnds(record, network) : record, network, isRecent) ?? [];
-  });
-  const merged = [...groupBy(denied.sort(latestFirst), keyOf).values()].map((same) => ({
-    ...same[0],
-    packets: same.reduce((sum, { packets }) => sum + packets, 0),
-  }));
-  const byClient = groupBy(merged, ({ client, from }) => endName(client, from));
-  const kept = [...byClient.values()].flatMap((each) => each.slice(0, PER_CLIENT_MAX));
-  return kept.sort(latestFirst).slice(0, DENIALS_MAX);
-}
-
-/** Whether a limit may have cut the result of `stillDenied`. */
-export function isFull(records: readonly DenialRecord[]): boolean {
-  const byClient = groupBy(records, ({ client, from }) => endName(client, from));
-  return (
-    records.length >= DENIALS_MAX || [...byClient.values()].some(({ length }) => length >= PER_CLIENT_MAX)
-  );
-}
-
 /** The record with the server's present label; null if the attempt is no matter of the policy any more. */
-function reconsider(record: DenialRecord, network: PolicyNetwork, isRecent: boolean): DenialRecord | null {
+function reconsider(known: DenialRecord, { networks }: PolicyOwners, isRecent: boolean): DenialRecord | null {
+  const network = networks.find(({ id }) => id === known.network);
+  if (network === undefined) return null;
+  const record = isRecent ? withEnds(known, network) : known;
   const { client, server } = record;
   if (server === null) return isRecent || isBroadcast(record, network) ? record : null;
   if (client === null) return record;
@@ -194,8 +164,4 @@ function endName(identity: ContainerIdentity | null, address: Ip): string {
 
 function keyOf({ network, client, from, server, to, protocol, port }: DenialRecord): string {
   return `${network} ${endName(client, from)} ${endName(server, to)} ${protocol} ${port}`;
-}
-
-function latestFirst(a: DenialRecord, b: DenialRecord): number {
-  return b.lastMs - a.lastMs;
 }

@@ -20,8 +20,9 @@ import type { System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { awaitsConfirmation } from '../catalog/unconfirmed.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
+import { COLLECT_MS } from './attempt-sets.ts';
 import { type Bindings, readBindings } from './bindings.ts';
-import { DenialLog } from './denial-log.ts';
+import { DenialKeeper } from './denial-keeper.ts';
 import {
   allPolicyNetworks,
   networksWithPeers,
@@ -41,8 +42,6 @@ export interface EnforcerOptions {
 
 type Obstacle = FactsOf<'policy-outdated'>['cause'];
 
-/** The longest time for which denials are only in the kernel, where a power cut loses them. */
-const COLLECT_MS = 5 * 60_000;
 /** How long a new container's rules wait for other hosts to confirm it. That saves a write, and its first datagrams. */
 const CONFIRMATION_MS = 150;
 
@@ -52,7 +51,7 @@ const NOTHING_PERMITTED: readonly Table[] = [];
 const cachedPolicyTables = cached(policyTables);
 
 export class Enforcer implements Feature {
-  readonly denials: DenialLog;
+  readonly denials: DenialKeeper;
   readonly #system: EnforcerOptions['system'];
   readonly #log: Log;
   readonly #tables: FrameTables;
@@ -72,7 +71,7 @@ export class Enforcer implements Feature {
     this.#log = log;
     // One transaction for both families, so that an address never has one container's port and another's permissions.
     this.#tables = new FrameTables(tables.claim(POLICY_TABLE, ['ip', 'bridge']));
-    this.denials = new DenialLog({
+    this.denials = new DenialKeeper({
       path: denialFile,
       tables,
       system,

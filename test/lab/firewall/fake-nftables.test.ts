@@ -7,9 +7,9 @@ import { tableChanges, tableRefill } from '../../../src/linux/firewall/nft-chang
 import { baseChain, regularChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
 import { dropTable, growingSet, tableText } from '../../../src/linux/firewall/nft-text.ts';
 import { LINUX } from '../../../src/linux/system.ts';
+import { DENIAL_MS } from '../../../src/services/policy/attempt-log.ts';
 import { ATTEMPT_RECORD, POLICY_TABLE } from '../../../src/services/policy/attempt-record.ts';
-import { elementOf } from '../../../src/services/policy/denial-log.ts';
-import { DENIAL_MS } from '../../../src/services/policy/denials.ts';
+import { elementOf } from '../../../src/services/policy/attempt-sets.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
 import { FakeNftables } from '../../support/in-process/fake-nftables.ts';
 import type { Namespace } from '../namespace.ts';

@@ -2,30 +2,31 @@
  * Keeps the tables of egress-table.ts in the kernel and in their boot drop-in, and collects their records. A new
  * bridge is open until it has its rules, so they wait neither for a pass of the firewall nor for the disk.
  */
+
 import { isDeepStrictEqual } from 'node:util';
+import type { EgressDenial } from '../../../api/applications.ts';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import type { LeaseSnapshot } from '../../../cluster/state/leases/lease.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
-import { readRecord, type SetReader } from '../../../dataplane/firewall/drivers/read-drops.ts';
+import type { SetReader } from '../../../dataplane/firewall/drivers/read-drops.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/egress.ts';
 import { messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/log.ts';
+import { StateFile } from '../../../lib/state-file.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import type { EngineEvent } from '../../../runtime/engine/engine-event.ts';
 import type { EngineWatcher } from '../../../runtime/engine/engine-watcher.ts';
 import { containerNetworks } from '../../catalog/container-networks.ts';
-import { ATTEMPT_RECORD } from '../attempt-record.ts';
-import { elementOf, toAttempt } from '../denial-log.ts';
-import { DENIAL_MS, type RecordedAttempt } from '../denials.ts';
+import { AttemptLog } from '../attempt-log.ts';
+import { AttemptSets, COLLECT_MS } from '../attempt-sets.ts';
 import { BridgeTracker } from './bridge-tracker.ts';
-import { type EgressFile, readEgressFile, writeEgressFile } from './egress-file.ts';
-import { EgressLog, type EgressReport, NO_EGRESS_HISTORY } from './egress-log.ts';
-import type { Senders } from './egress-records.ts';
+import { EGRESS_FORMAT, type SavedEgress } from './egress-file.ts';
+import { describeRecords, EGRESS_RULES, type Senders } from './egress-records.ts';
 import { ipv4Tables, ipv6Tables } from './egress-table.ts';
 import { confinedBridges, isRecorded, ownerOf } from './project-bridges.ts';
 import { identitiesByAddress } from './senders.ts';
@@ -42,12 +43,13 @@ export interface EgressKeeperOptions {
   readonly log: Log;
 }
 
-/** The longest time for which records are only in the kernel, where a power cut loses them. */
-const COLLECT_MS = 5 * 60_000;
+export interface EgressReport {
+  /** The latest first. */
+  readonly denials: readonly EgressDenial[];
+  readonly isComplete: boolean;
+}
+
 const SAVE_RETRY_MS = 10_000;
-const SETS = ATTEMPT_RECORD.sets.map(
-  ({ name }) => ({ family: 'ip', table: EGRESS_TABLE, set: name }) as const,
-);
 
 export class EgressKeeper {
   readonly #options: EgressKeeperOptions;
@@ -58,16 +60,26 @@ export class EgressKeeper {
   readonly #writer: Worker;
   readonly #saver: Worker;
   readonly #restored: Promise<void>;
-  #log = new EgressLog(NO_EGRESS_HISTORY);
+  readonly #log = new AttemptLog(EGRESS_RULES);
+  readonly #sets: AttemptSets;
+  readonly #file: StateFile<SavedEgress>;
   /** The input of the last write. */
   #senders: Senders | null = null;
   #collectAtMs = 0;
-  #saved: EgressFile | null = null;
 
   constructor(options: EgressKeeperOptions) {
-    const { tables, engine, log } = options;
+    const { tables, system, engine, path, log } = options;
     this.#options = options;
     this.#tracker = new BridgeTracker(engine);
+    this.#sets = new AttemptSets({
+      table: EGRESS_TABLE,
+      families: ['ip'],
+      tables,
+      system,
+      onFull: () => this.#log.noteOverflow(Date.now()),
+      onError: (error) => log.warn('egress-not-saved', messageOf(error)),
+    });
+    this.#file = new StateFile(path, EGRESS_FORMAT);
     this.#writer = new Worker({
       run: () => this.#write(),
       onError: (error) => log.warn('egress-not-applied', messageOf(error)),
@@ -81,7 +93,7 @@ export class EgressKeeper {
     const onWrite = (): void => this.#saver.wake(SAVE_RETRY_MS);
     this.#ipv4 = tables.claim(EGRESS_TABLE, ['ip'], onWrite);
     this.#ipv6 = tables.claim(EGRESS_TABLE, ['ip6'], onWrite);
-    this.#restored = this.#restore();
+    this.#restored = this.#restore().catch(() => undefined); // each save tries again, and reports the error
   }
 
   /** Why the kernel lacks rules for a network; null if it has them all. */
@@ -110,8 +122,12 @@ export class EgressKeeper {
 
   /** Throws a NetlinkError. */
   report(): EgressReport {
-    const drops = this.#isIdle ? [] : SETS.flatMap((set) => readRecord(this.#options.system, set, DENIAL_MS));
-    return this.#log.report(drops.flatMap(toAttempt), Date.now());
+    const senders = this.#log.owners;
+    if (senders === null || this.#isIdle) return { denials: [], isComplete: true };
+    const inKernel = this.#sets.read();
+    const nowMs = Date.now();
+    const { records, isComplete } = this.#log.report(inKernel, nowMs);
+    return { denials: describeRecords(records, senders, nowMs), isComplete };
   }
 
   /** To be called when the networks, the engine's state or the host's surroundings may have changed. */
@@ -146,10 +162,9 @@ export class EgressKeeper {
   }
 
   async #restore(): Promise<void> {
-    this.#saved = await readEgressFile(this.#options.path);
-    if (this.#saved === null) return;
-    this.#tracker.restore(this.#saved.bridges);
-    this.#log = new EgressLog(this.#saved.history);
+    const saved = await this.#file.read();
+    this.#log.restore(saved?.history ?? null, Date.now());
+    if (saved !== null) this.#tracker.restore(saved.bridges);
   }
 
   async #write(): Promise<void> {
@@ -201,36 +216,30 @@ export class EgressKeeper {
 
   /** Moves the kernel's records into the log. Never rejects. */
   async #collect(senders: Senders): Promise<void> {
-    const { tables, system, log } = this.#options;
-    const attempts: RecordedAttempt[] = [];
-    try {
-      for (const name of senders.networks.length === 0 ? [] : SETS) {
-        const drops = readRecord(system, name, DENIAL_MS);
-        attempts.push(...drops.flatMap(toAttempt));
-        if (drops.length > 0)
-          await tables.deleteElements(name.family, name.table, name.set, drops.map(elementOf));
-      }
-    } catch (error) {
-      log.warn('egress-not-saved', messageOf(error));
-    }
+    const attempts = senders.networks.length === 0 ? [] : await this.#sets.take();
     this.#log.add(attempts, senders, Date.now());
   }
 
   async #save(): Promise<void> {
-    const { path, bootFilter } = this.#options;
+    const { bootFilter } = this.#options;
     const senders = this.#senders;
     if (senders === null) return;
-    const bridges = senders.bridges.map(({ network: _, ...bridge }) => bridge);
-    const { history } = this.#log;
-    const content: EgressFile | null =
-      senders.networks.length === 0 ? null : { formatVersion: 1, bridges, history };
     try {
       const forIpv6 = this.#ipv6.error === null ? ipv6Tables(senders) : [];
       if (this.#ipv4.error === null) await bootFilter?.write([...ipv4Tables(senders), ...forIpv6]);
     } finally {
-      if (!isDeepStrictEqual(content, this.#saved)) await writeEgressFile(path, content);
-      this.#saved = content;
+      await this.#saveFile(senders);
     }
+  }
+
+  async #saveFile({ networks, bridges }: Senders): Promise<void> {
+    if (networks.length === 0) return await this.#file.update(null);
+    if (!this.#log.isRestored) await this.#restore();
+    await this.#file.update({
+      formatVersion: 1,
+      bridges: bridges.map(({ network: _, ...bridge }) => bridge),
+      history: this.#log.history,
+    });
   }
 }
 

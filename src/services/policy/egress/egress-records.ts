@@ -1,11 +1,10 @@
 /** Attributes the attempts that the kernel has recorded by address to projects and containers. Pure. */
+
 import { type EgressDenial, PROTOCOLS } from '../../../api/applications.ts';
 import type { ContainerIdentity } from '../../../cluster/state/containers/identities.ts';
 import { networkId } from '../../../cluster/state/networks/named-network.ts';
-import { DENIALS_MAX } from '../../../config/limits.ts';
 import { isExcepted, missingException, type Outbound } from '../../../config/restrictions.ts';
 import { isToResolver } from '../../../dataplane/firewall/rules/egress.ts';
-import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import {
@@ -21,7 +20,7 @@ import {
 } from '../../../lib/strict-json.ts';
 import { type ContainerNetworks, networkAt } from '../../catalog/container-networks.ts';
 import { identityName } from '../../catalog/permissions.ts';
-import { DENIAL_MS, type RecordedAttempt } from '../denials.ts';
+import type { AttemptRules, RecordedAttempt } from '../attempt-log.ts';
 import type { EgressPlan } from './egress-table.ts';
 import { listingNetwork } from './project-bridges.ts';
 
@@ -51,11 +50,19 @@ export interface Senders extends EgressPlan {
   readonly clusterNetworks: ContainerNetworks;
 }
 
-/** A port scan must not displace the other records. */
-const PER_CLIENT_MAX = 128;
+export const EGRESS_RULES: AttemptRules<EgressRecord, Senders> = {
+  // A new bridge gets its rules before the log learns of it.
+  attribute: (attempt, before, after) =>
+    attributeAttempt(attempt, before) ?? attributeAttempt(attempt, after),
+  reconsider,
+  keyOf,
+  // The unknown clients of a project count as one.
+  clientOf: ({ client, project }) => client ?? project,
+  lacksContainers: ({ containers }) => containers === null,
+};
 
 /** Null for an address that is on none of the bridges, for port 0, and for a cluster network that no exception opens. */
-export function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRecord | null {
+function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRecord | null {
   const { from, to, port } = attempt;
   const { named, sharedRanges, gateways } = senders.clusterNetworks;
   const isHost = gateways.includes(to);
@@ -80,32 +87,15 @@ function isContainerOnBridge(address: Ip, { containers, bridgeSubnets }: Senders
   return containers?.has(address) === true && bridgeSubnets.some((subnet) => cidrContains(subnet, address));
 }
 
-/** Merges the records of the last week that the present options would still deny. The latest come first. */
-export function currentRecords(
-  records: readonly EgressRecord[],
-  plan: EgressPlan,
-  nowMs: number,
-): readonly EgressRecord[] {
-  const denied = records.filter(
-    (record) => nowMs - record.lastMs <= DENIAL_MS && isStillDenied(record, plan),
-  );
-  return [
-    ...groupBy(
-      denied.sort((a, b) => b.lastMs - a.lastMs),
-      keyOf,
-    ).values(),
-  ].map((same) => ({
-    ...same[0],
-    ...(same.some(({ toContainer }) => toContainer) && { toContainer: true }),
-    packets: same.reduce((sum, { packets }) => sum + packets, 0),
-  }));
+function reconsider(known: EgressRecord, senders: Senders, isRecent: boolean): EgressRecord | null {
+  const record = known.client === null && isRecent ? withClient(known, senders) : known;
+  return isStillDenied(record, senders) ? record : null;
 }
 
-/** Keeps the first records of each client, in their order. Unknown clients of a project count as one. */
-export function withinLimits(records: readonly EgressRecord[]): readonly EgressRecord[] {
-  const byClient = groupBy(records, ({ client, project }) => client ?? project);
-  const kept = new Set([...byClient.values()].flatMap((same) => same.slice(0, PER_CLIENT_MAX)));
-  return records.filter((record) => kept.has(record)).slice(0, DENIALS_MAX);
+/** A bridge's subnet may have passed to another project, whose containers did not make the attempt. */
+function withClient(record: EgressRecord, senders: Senders): EgressRecord {
+  const found = attributeAttempt(record, senders);
+  return found !== null && (record.project ?? found.project) === found.project ? found : record;
 }
 
 function isStillDenied(record: EgressRecord, { networks, around }: EgressPlan): boolean {

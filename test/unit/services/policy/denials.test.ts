@@ -1,18 +1,12 @@
 /** What the recorded attempts on a network with a policy come to. */
+
 import { describe, expect, test } from 'vitest';
 import { DENIALS_MAX } from '../../../../src/config/limits.ts';
-import {
-  attribute,
-  departures,
-  describeDenials,
-  isFull,
-  type RecordedAttempt,
-  stillDenied,
-  withoutStragglers,
-} from '../../../../src/services/policy/denials.ts';
+import { AttemptLog, type RecordedAttempt } from '../../../../src/services/policy/attempt-log.ts';
+import { DENIAL_RULES, departures, describeDenials } from '../../../../src/services/policy/denials.ts';
 import { unconfirmedDenial } from '../../../../src/services/policy/denials-unconfirmed.ts';
 import { type PolicyNetwork, policyNetworks } from '../../../../src/services/policy/policy-networks.ts';
-import { attempt, catalogWith, member, remote, withUnconfirmed } from './samples.ts';
+import { attempt, attribute, catalogWith, member, remote, stillDenied, withUnconfirmed } from './samples.ts';
 
 const DB = '10.6.1.2';
 const DUMP = '10.6.1.3';
@@ -82,14 +76,13 @@ test('a denial stays while one replica of the server denies it, and after the la
 
 test('the list counts as full at the limit for one client, and at the limit for all', () => {
   const scan = (from: string, ports: number) =>
-    attribute(
-      Array.from({ length: ports }, (_, at) => attempt(from, DB, at + 1)),
-      networks,
-    );
+    Array.from({ length: ports }, (_, at) => attempt(from, DB, at + 1));
   const crowd = Array.from({ length: DENIALS_MAX / 64 + 1 }, (_, at) => scan(`10.6.3.${at}`, 64)).flat();
-  const kept = [scan(DUMP, 127), scan(DUMP, 200), crowd].map((records) => stillDenied(records, networks, 0));
-  expect(kept.map(({ length }) => length)).toEqual([127, 128, DENIALS_MAX]);
-  expect(kept.map(isFull)).toEqual([false, true, true]);
+  const log = new AttemptLog(DENIAL_RULES);
+  log.add([], { networks, departed: [] }, 0);
+  const reports = [scan(DUMP, 127), scan(DUMP, 200), crowd].map((attempts) => log.report(attempts, 0));
+  expect(reports.map(({ records }) => records.length)).toEqual([127, 128, DENIALS_MAX]);
+  expect(reports.map(({ isComplete }) => isComplete)).toEqual([true, false, false]);
 });
 
 describe('after an address has changed hands', () => {
@@ -108,7 +101,7 @@ describe('after an address has changed hands', () => {
     ['by an unknown client', UNKNOWN, 0, 1],
   ])('an attempt %s (from %s, at %i ms) leaves %i records', (_, from, offsetMs, count) => {
     const records = attribute([attempt(from, DB, 80, GONE_MS + offsetMs)], after);
-    expect(withoutStragglers(records, departed)).toHaveLength(count);
+    expect(stillDenied(records, after, GONE_MS, departed)).toHaveLength(count);
   });
 
   test('an attempt that was meant for the last owner names it, and suggests no entry', () => {
@@ -121,7 +114,9 @@ describe('after an address has changed hands', () => {
   test('a new container of the same service is what the client meant', () => {
     const stricter = networksWith([{ ...member('shop/db', 2, 'none'), name: 'successor' }, api]);
     const records = attribute([attempt('10.6.1.3', DB, 80, GONE_MS)], stricter);
-    expect(withoutStragglers(records, departures([], before, stricter, GONE_MS))).toEqual(records);
+    expect(stillDenied(records, stricter, GONE_MS, departures([], before, stricter, GONE_MS))).toEqual(
+      records,
+    );
   });
 
   test('owners on other hosts count too, and are forgotten after two minutes', () => {

@@ -1,4 +1,5 @@
 /** Identities, permissions, warnings and denials of restricted networks, from Docker's labels on. */
+
 import { describe, expect, test } from 'vitest';
 import { suggestLabels } from '../../../../src/api/denials.ts';
 import { commandVersion } from '../../../../src/cluster/state/command.ts';
@@ -8,21 +9,14 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import { listedSummary } from '../../../../src/runtime/containers/container-summary.ts';
 import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
 import { isDenied } from '../../../../src/services/catalog/permissions.ts';
-import {
-  attribute,
-  DENIAL_MS,
-  departures,
-  describeDenials,
-  type RecordedAttempt,
-  stillDenied,
-  withoutStragglers,
-} from '../../../../src/services/policy/denials.ts';
+import { DENIAL_MS, type RecordedAttempt } from '../../../../src/services/policy/attempt-log.ts';
+import { departures, describeDenials } from '../../../../src/services/policy/denials.ts';
 import { allPolicyNetworks, policyNetworks } from '../../../../src/services/policy/policy-networks.ts';
 import { beyondLimit, policyProblems } from '../../../../src/services/policy/problems.ts';
 import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
 import { node } from '../../cluster/state/samples.ts';
 import { catalogOf, container, SHOP } from '../shop.ts';
-import { member, restrictedCluster } from './samples.ts';
+import { attribute, member, restrictedCluster, stillDenied } from './samples.ts';
 
 const catalogWith = (...containers: readonly EngineContainer[]) =>
   catalogOf(restrictedCluster().log.state, containers);
@@ -264,7 +258,7 @@ describe('denials', () => {
     const after = networksWith(member('blog/db', 2), api);
     const departed = departures([], networksWith(member('shop/db', 2), api), after, 0);
     const records = attribute([attempt(3, 5432), { ...attempt(3, 80), lastMs: 3_600_000 }], after);
-    expect(withoutStragglers(records, departed)).toMatchObject([{ port: 80 }]);
+    expect(stillDenied(records, after, 3_600_000, departed)).toMatchObject([{ port: 80 }]);
   });
 
   test('a port scan displaces no other client', () => {

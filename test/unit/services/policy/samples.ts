@@ -6,7 +6,9 @@ import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
 import type { CatalogInputs } from '../../../../src/services/catalog/build-catalog.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
-import type { RecordedAttempt } from '../../../../src/services/policy/denials.ts';
+import { AttemptLog, type RecordedAttempt } from '../../../../src/services/policy/attempt-log.ts';
+import { DENIAL_RULES, type DenialRecord, type Departure } from '../../../../src/services/policy/denials.ts';
+import type { PolicyNetwork } from '../../../../src/services/policy/policy-networks.ts';
 import { mac } from '../../../support/kernel-samples.ts';
 import { ALLOW_FROM, composeLabels } from '../../../support/restricted.ts';
 import { node } from '../../cluster/state/samples.ts';
@@ -75,4 +77,26 @@ export function attempt(from: string, to: string, port: number | null, lastMs = 
     packets: 1,
     lastMs,
   };
+}
+
+/** The records of attempts that were made while the containers of `networks` ran. */
+export function attribute(
+  attempts: readonly RecordedAttempt[],
+  networks: readonly PolicyNetwork[],
+): readonly DenialRecord[] {
+  const owners = { networks, departed: [] };
+  return attempts.flatMap((each) => DENIAL_RULES.attribute(each, owners, owners) ?? []);
+}
+
+/** What a log keeps of these records. */
+export function stillDenied(
+  records: readonly DenialRecord[],
+  networks: readonly PolicyNetwork[],
+  nowMs: number,
+  departed: readonly Departure[] = [],
+): readonly DenialRecord[] {
+  const log = new AttemptLog(DENIAL_RULES);
+  log.restore({ records, overflowMs: 0 }, nowMs);
+  log.add([], { networks, departed }, nowMs);
+  return log.history.records;
 }

@@ -1,5 +1,6 @@
 /** Confined projects over simulated nftables: which bridges are closed, above all while Docker cannot be read. */
-import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+
+import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { view } from '../../../../../src/cluster/state/state.ts';
@@ -11,6 +12,7 @@ import { NftTables } from '../../../../../src/linux/firewall/nft-tables.ts';
 import { COMPOSE_PROJECT } from '../../../../../src/runtime/containers/containers.ts';
 import type { EngineNetwork, EngineState } from '../../../../../src/runtime/engine/engine.ts';
 import { EngineError } from '../../../../../src/runtime/engine/engine-client.ts';
+import { ATTEMPTS_MAX } from '../../../../../src/services/policy/attempt-record.ts';
 import { EgressKeeper } from '../../../../../src/services/policy/egress/egress-keeper.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { FakeNftables } from '../../../../support/in-process/fake-nftables.ts';
@@ -274,6 +276,33 @@ describe('attempts', () => {
     const { follow, keeper } = start(new FakeNftables(), first.path);
     await follow(dockerWith([BLOG]));
     expect(denied(keeper)).toEqual(['blog/app blog=192.168.1.5:445 1']);
+  });
+
+  test('in a file that cannot be opened are not overwritten, and are added once it can be', async () => {
+    const first = start();
+    await first.follow(dockerWith([BLOG]));
+    first.nftables.record(EGRESS_TABLE, 'tsf-attempts', TO_NAS);
+    await first.keeper.close();
+    const { path } = first;
+    renameSync(path, `${path}.intact`);
+    symlinkSync(path, path);
+
+    const { follow, keeper, nftables, closed } = start(new FakeNftables(), path);
+    await follow(dockerWith([BLOG]));
+    await becomes('the problems', () => keeper.problems, [{ code: 'egress-not-saved' }]);
+    expect(closed()).toEqual([BLOG.device]);
+    nftables.record(EGRESS_TABLE, 'tsf-attempts', TO_NAS);
+    renameSync(`${path}.intact`, path);
+    await keeper.close();
+    expect([denied(keeper), keeper.problems]).toEqual([['blog/app blog=192.168.1.5:445 2'], []]);
+  });
+
+  test("are incomplete while the kernel's set is full", async () => {
+    const { follow, keeper, system } = start();
+    await follow(dockerWith([BLOG]));
+    const element = { key: Buffer.alloc(16), packets: 1, expiresMs: 0 };
+    system.readExpiringElements.mockReturnValueOnce(Array(ATTEMPTS_MAX).fill(element));
+    expect(keeper.report()).toEqual({ denials: [], isComplete: false });
   });
 
   test('that cannot be read are logged, and delay no rule', async () => {

@@ -13,11 +13,20 @@ import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { COMPOSE_PROJECT } from '../../../../../src/runtime/containers/containers.ts';
 import { BRIDGE_NAME } from '../../../../../src/runtime/engine/engine.ts';
-import { ATTEMPTS_MAX } from '../../../../../src/services/policy/attempt-record.ts';
-import { DENIAL_MS, type RecordedAttempt } from '../../../../../src/services/policy/denials.ts';
-import { EgressLog, NO_EGRESS_HISTORY } from '../../../../../src/services/policy/egress/egress-log.ts';
-import type { Senders } from '../../../../../src/services/policy/egress/egress-records.ts';
+import {
+  AttemptLog,
+  DENIAL_MS,
+  type RecordedAttempt,
+} from '../../../../../src/services/policy/attempt-log.ts';
+import {
+  describeRecords,
+  EGRESS_RULES,
+  type EgressRecord,
+  type Senders,
+} from '../../../../../src/services/policy/egress/egress-records.ts';
 import { asProjectBridge } from '../../../../../src/services/policy/egress/project-bridges.ts';
+
+type EgressLog = AttemptLog<EgressRecord, Senders>;
 
 const WEB = {
   id: '0123456789',
@@ -102,13 +111,18 @@ describe('records', () => {
   }
 
   function logWith(senders: Senders, ...attempts: readonly RecordedAttempt[]): EgressLog {
-    const log = new EgressLog(NO_EGRESS_HISTORY);
+    const log = new AttemptLog(EGRESS_RULES);
     log.add(attempts, senders, NOW);
     return log;
   }
 
+  function report(log: EgressLog, inKernel: readonly RecordedAttempt[], nowMs: number) {
+    const { records, isComplete } = log.report(inKernel, nowMs);
+    return { denials: log.owners === null ? [] : describeRecords(records, log.owners, nowMs), isComplete };
+  }
+
   const missing = (log: EgressLog, nowMs = NOW) =>
-    log.report([], nowMs).denials.map(({ missingEntry }) => missingEntry);
+    report(log, [], nowMs).denials.map(({ missingEntry }) => missingEntry);
 
   test('stay with their project when its addresses pass to another', () => {
     const log = logWith(sendersOf('blog'));
@@ -149,7 +163,7 @@ describe('records', () => {
     const clients = new Map([[toIp(from), app]]);
     log.add([], { ...sendersOf('blog'), containers: clients }, NOW);
     const later = [from, '172.18.0.9'].map((client) => ({ ...attempt(client, 1, to), lastMs: NOW + 1 }));
-    const { denials } = log.report(later, NOW + 1);
+    const { denials } = report(log, later, NOW + 1);
 
     const entry = `blog=${to}:1`;
     expect(denials.map(({ missingEntry }) => missingEntry)).toEqual([entry, entry]);
@@ -167,7 +181,7 @@ describe('records', () => {
     );
     const inKernel = { ...attempt('172.18.0.2', 445), lastMs: NOW - 3_500, packets: 3 };
     const common = { network: 'web', enforced: true, project: 'blog' };
-    expect(log.report([inKernel], NOW)).toEqual({
+    expect(report(log, [inKernel], NOW)).toEqual({
       isComplete: true,
       denials: [
         {
@@ -245,13 +259,13 @@ describe('records', () => {
   });
 
   test("are incomplete for a week after the kernel's set was full", () => {
-    const flood = Array.from({ length: ATTEMPTS_MAX }, () => attempt('172.17.0.2', 1));
-    const log = logWith(sendersOf('blog'), ...flood);
-    expect([0, 1].map((ms) => log.report([], NOW + DENIAL_MS + ms).isComplete)).toEqual([false, true]);
+    const log = logWith(sendersOf('blog'));
+    log.noteOverflow(NOW);
+    expect([0, 1].map((ms) => report(log, [], NOW + DENIAL_MS + ms).isComplete)).toEqual([false, true]);
   });
 
   test('are none, and complete, on a host that has no limited network', () => {
-    expect(new EgressLog(NO_EGRESS_HISTORY).report([], NOW)).toEqual({ denials: [], isComplete: true });
+    expect(report(new AttemptLog(EGRESS_RULES), [], NOW)).toEqual({ denials: [], isComplete: true });
   });
 
   test('last for a week', () => {
@@ -263,16 +277,17 @@ describe('records', () => {
     const scan = Array.from({ length: 2_000 }, (_, port) => attempt('172.18.0.9', port + 1));
     const log = logWith(sendersOf('blog'), ...scan, attempt('10.6.1.2', 5_000));
     expect(missing(log)).toContain(`blog=${NAS}:5000`);
-    expect(log.report([], NOW).isComplete).toBe(false);
+    expect(report(log, [], NOW).isComplete).toBe(false);
   });
 
   test('lead to a list that keeps its entries, and that neither a ping nor a link-local address widens', () => {
-    const { denials } = logWith(
+    const log = logWith(
       sendersOf('blog'),
       attempt('10.6.1.2', 445),
       attempt('10.6.1.2', null),
       attempt('10.6.1.2', 80, '169.254.0.9'),
-    ).report([], NOW);
+    );
+    const { denials } = report(log, [], NOW);
     const [suggestion] = suggestExceptions(denials, {
       egressExceptions: [{ network: 'web', allowTo: ['10.0.0.1'] }],
     });

@@ -1,0 +1,159 @@
+/**
+ * A week of the attempts that a policy or `--egress` denies on this host. The kernel records them by address. Whenever
+ * an address may change hands, they are attributed to its owner and move into this log. Does no I/O.
+ */
+import type { Denial } from '../../api/applications.ts';
+import { DENIAL_DAYS, DENIALS_MAX } from '../../config/limits.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+
+export const DENIAL_MS: number = DENIAL_DAYS * 24 * 3_600_000;
+/** How long after a packet the container at one of its ends may still become known. */
+export const ARRIVAL_MS = 5_000;
+/** A port scan must not displace the other records. */
+const PER_CLIENT_MAX = 128;
+
+export interface RecordedAttempt extends Pick<Denial, 'protocol' | 'port' | 'packets'> {
+  readonly from: Ip;
+  readonly to: Ip;
+  /** The Unix time of the last packet. */
+  readonly lastMs: number;
+}
+
+/** Who has which address at one time, and what they may do. */
+export interface Owners {
+  /** The networks that have records. Without any, the log is emptied. */
+  readonly networks: readonly unknown[];
+}
+
+/** What differs between logs. `R` is an attempt with what is known about its ends. */
+export interface AttemptRules<R extends RecordedAttempt, O extends Owners> {
+  /** The attempt was made while `before` held, or just as `after` began to. Null if it needs no record. */
+  attribute(attempt: RecordedAttempt, before: O, after: O): R | null;
+  /** Null if the attempt is no longer denied. While it `isRecent`, an unknown end may be a new container. */
+  reconsider(record: R, owners: O, isRecent: boolean): R | null;
+  /** Equal for the records that add up. */
+  keyOf(record: R): string;
+  /** Equal for the records that share the limit of one client. */
+  clientOf(record: R): string | null;
+  /** True for a record that is reported until the owners change, but not stored. */
+  isTransient?(record: R, owners: O): boolean;
+  /** True while the runtime has not listed the containers. */
+  lacksContainers?(owners: O): boolean;
+}
+
+export interface AttemptHistory<R> {
+  /** The latest first. */
+  readonly records: readonly R[];
+  /** The Unix time at which a limit last cost a record; 0 if never. */
+  readonly overflowMs: number;
+}
+
+const NO_HISTORY: AttemptHistory<never> = { records: [], overflowMs: 0 };
+
+export class AttemptLog<R extends RecordedAttempt, O extends Owners> {
+  readonly #rules: AttemptRules<R, O>;
+  #history: AttemptHistory<R> = NO_HISTORY;
+  #owners: O | null = null;
+  #isRestored = false;
+  /** The time of the oldest attempt that was added while the containers were unknown. */
+  #blindSinceMs = Number.POSITIVE_INFINITY;
+
+  constructor(rules: AttemptRules<R, O>) {
+    this.#rules = rules;
+  }
+
+  /** Saving it before the log `isRestored` would lose the records of earlier agents. */
+  get history(): AttemptHistory<R> {
+    return this.#history;
+  }
+
+  get isRestored(): boolean {
+    return this.#isRestored;
+  }
+
+  /** Those to whom the kernel's records refer; null before the first `add`. */
+  get owners(): O | null {
+    return this.#owners;
+  }
+
+  /** Adds what an earlier agent has saved. */
+  restore(saved: AttemptHistory<R> | null, nowMs: number): void {
+    this.#isRestored = true;
+    if (saved === null) return;
+    const records = [...this.#history.records, ...saved.records];
+    this.#history = { records, overflowMs: Math.max(this.#history.overflowMs, saved.overflowMs) };
+    if (this.#owners !== null) this.#history = this.#condense(records, this.#owners, nowMs);
+  }
+
+  /** To be called when the kernel may have lost attempts. */
+  noteOverflow(nowMs: number): void {
+    this.#history = { ...this.#history, overflowMs: nowMs };
+  }
+
+  /** Adds the attempts since the previous call. The addresses belong to `owners` from now on. */
+  add(attempts: readonly RecordedAttempt[], owners: O, nowMs: number): void {
+    const rules = this.#rules;
+    const before = this.#owners ?? owners;
+    if (rules.lacksContainers?.(before))
+      this.#blindSinceMs = Math.min(this.#blindSinceMs, ...attempts.map(({ lastMs }) => lastMs));
+    const records = this.#recordsWith(attempts, before, owners);
+    const lasting = records.filter((record) => !rules.isTransient?.(record, before));
+    this.#history = this.#condense(lasting, owners, nowMs);
+    this.#owners = owners;
+    if (!rules.lacksContainers?.(owners)) this.#blindSinceMs = Number.POSITIVE_INFINITY;
+  }
+
+  /** The records, the latest first, together with the attempts that are still in the kernel. */
+  report(
+    inKernel: readonly RecordedAttempt[],
+    nowMs: number,
+  ): { readonly records: readonly R[]; readonly isComplete: boolean } {
+    const owners = this.#owners;
+    if (owners === null) return { records: [], isComplete: true };
+    const { records, overflowMs } = this.#condense(
+      this.#recordsWith(inKernel, owners, owners),
+      owners,
+      nowMs,
+    );
+    const hasOverflowed = overflowMs > 0 && nowMs - overflowMs <= DENIAL_MS;
+    return { records, isComplete: !hasOverflowed && !this.#isAtLimit(records) };
+  }
+
+  #recordsWith(attempts: readonly RecordedAttempt[], before: O, after: O): readonly R[] {
+    const added = attempts.flatMap((attempt) => this.#rules.attribute(attempt, before, after) ?? []);
+    return [...this.#history.records, ...added];
+  }
+
+  /** Adds up the records of the last week that are still denied, and keeps the latest within the limits. */
+  #condense(records: readonly R[], owners: O, nowMs: number): AttemptHistory<R> {
+    if (owners.networks.length === 0) return NO_HISTORY;
+    const denied = records.flatMap((record) => {
+      const ageMs = nowMs - record.lastMs;
+      if (ageMs > DENIAL_MS) return [];
+      const isRecent = ageMs < ARRIVAL_MS || record.lastMs >= this.#blindSinceMs;
+      return this.#rules.reconsider(record, owners, isRecent) ?? [];
+    });
+    denied.sort((a, b) => b.lastMs - a.lastMs);
+    const merged = [...groupBy(denied, this.#rules.keyOf).values()].map((same) => same.reduce(withEarlier));
+    const admitted = new Set(this.#byClient(merged).flatMap((same) => same.slice(0, PER_CLIENT_MAX)));
+    const kept = merged.filter((record) => admitted.has(record)).slice(0, DENIALS_MAX);
+    return { records: kept, overflowMs: kept.length < merged.length ? nowMs : this.#history.overflowMs };
+  }
+
+  /** Up to 0.5.0, denials.json did not say that these limits had cost a record. */
+  #isAtLimit(records: readonly R[]): boolean {
+    return (
+      records.length >= DENIALS_MAX || this.#byClient(records).some(({ length }) => length >= PER_CLIENT_MAX)
+    );
+  }
+
+  #byClient(records: readonly R[]): readonly (readonly R[])[] {
+    return [...groupBy(records, this.#rules.clientOf).values()];
+  }
+}
+
+/** An optional field that only the earlier record has is kept. */
+function withEarlier<R extends RecordedAttempt>(latest: R, earlier: R): R {
+  return { ...earlier, ...latest, packets: latest.packets + earlier.packets };
+}
