@@ -1,9 +1,10 @@
 /** Connects the rules for confined projects to the parts of an agent. */
+
 import { NetworksBootFilter } from '../dataplane/firewall/drivers/boot-filter.ts';
 import { surroundingsOf } from '../dataplane/firewall/drivers/restrictions.ts';
-import type { Surroundings } from '../dataplane/firewall/rules/config.ts';
+import { ipFamily } from '../lib/net/ip.ts';
 import { serviceRuntime } from '../runtime/engine/engine-socket.ts';
-import { EgressKeeper } from '../services/policy/egress/egress-keeper.ts';
+import { EgressKeeper, type HostSurroundings } from '../services/policy/egress/egress-keeper.ts';
 import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import type { RunningAgent } from './operations/operation.ts';
@@ -29,10 +30,10 @@ export async function hostSurroundings({
   kernel,
   dataPlane,
   resolvers,
-}: RunningAgent): Promise<Surroundings> {
-  return surroundingsOf(
-    await kernel.interfaces(),
-    dataPlane.snapshot?.memberIps ?? [],
-    resolvers.permitted(),
-  );
+}: RunningAgent): Promise<HostSurroundings> {
+  const interfaces = await kernel.interfaces();
+  return {
+    ...surroundingsOf(interfaces, dataPlane.snapshot?.memberIps ?? [], resolvers.permitted()),
+    hostAddresses: interfaces.addresses.map(({ ip }) => ip).filter((ip) => ipFamily(ip) === 4),
+  };
 }

@@ -16,7 +16,7 @@ export interface Peer {
 
 /** What `serve` responds to. The same number for TCP and UDP shows if a rule confuses them. */
 export const TRAFFIC = ['80/tcp', '5432/tcp', '5432/udp', 'ping'] as const;
-export type Traffic = (typeof TRAFFIC)[number];
+export type Traffic = `${number}/${'tcp' | 'udp'}` | 'ping';
 
 export interface Trial {
   readonly client: Peer;
@@ -41,7 +41,12 @@ export async function serve(namespace: Namespace): Promise<void> {
     inNamespace(namespace.netns, () => server.listen(port).unref());
     await once(server, 'listening');
   }
-  const udp = (await bind(namespace, '0.0.0.0', 5432)).unref();
+  await echoUdp(namespace, '0.0.0.0', 5432);
+}
+
+/** Only a socket that is bound to an address is sure to reply from it. */
+export async function echoUdp(namespace: Namespace, address: string, port: number): Promise<void> {
+  const udp = (await bind(namespace, address, port)).unref();
   udp.on('message', (data, sender) => {
     delivered.add(`${data}`);
     udp.send(data, sender.port, sender.address, () => undefined);

@@ -15,6 +15,7 @@ import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/egress.ts';
 import { messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/log.ts';
+import type { Ip } from '../../../lib/net/ip.ts';
 import { StateFile } from '../../../lib/state-file.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { Table } from '../../../linux/firewall/nft-description.ts';
@@ -31,10 +32,15 @@ import { ipv4Tables, ipv6Tables } from './egress-table.ts';
 import { confinedBridges, isRecorded, ownerOf } from './project-bridges.ts';
 import { identitiesByAddress } from './senders.ts';
 
+export interface HostSurroundings extends Surroundings {
+  /** The host's own IPv4 addresses. */
+  readonly hostAddresses: readonly Ip[];
+}
+
 export interface EgressKeeperOptions {
   readonly engine: Pick<EngineWatcher, 'state' | 'client' | 'containers'>;
   readonly snapshot: () => LeaseSnapshot<NetworkConfig> | null;
-  readonly surroundings: () => Promise<Surroundings>;
+  readonly surroundings: () => Promise<HostSurroundings>;
   readonly tables: Pick<NftTables, 'claim' | 'deleteElements' | 'list'>;
   readonly system: SetReader;
   /** Null on a host where systemd does not start the runtime. */
@@ -50,6 +56,7 @@ export interface EgressReport {
 }
 
 const SAVE_RETRY_MS = 10_000;
+const NO_SURROUNDINGS: HostSurroundings = { nearby: [], resolvers: [], hostAddresses: [] };
 
 export class EgressKeeper {
   readonly #options: EgressKeeperOptions;
@@ -199,18 +206,18 @@ export class EgressKeeper {
   async #readSenders(): Promise<Senders> {
     const { engine, snapshot, surroundings } = this.#options;
     const networks = this.#networks;
-    const around = networks.length === 0 ? { nearby: [], resolvers: [] } : await surroundings();
+    const { hostAddresses, ...around } = networks.length === 0 ? NO_SURROUNDINGS : await surroundings();
     const clusterNetworks = containerNetworks(snapshot());
-    const outward = networks.filter(({ internal }) => !internal).map(({ id }) => id);
     const allBridges = engine.state?.networks.filter(({ device }) => device !== null) ?? [];
     return {
       networks,
-      named: clusterNetworks.named.filter(({ id }) => outward.includes(id)),
+      named: clusterNetworks.named.filter(({ id }) => networks.some((network) => network.id === id)),
       bridges: confinedBridges(this.#tracker.bridges, networks),
       around,
       containers: engine.state && identitiesByAddress(engine.containers),
       bridgeSubnets: allBridges.flatMap(({ subnets }) => subnets),
       clusterNetworks,
+      hostAddresses,
     };
   }
 

@@ -22,7 +22,10 @@ import { type ContainerNetworks, networkAt } from '../../catalog/container-netwo
 import { identityName } from '../../catalog/permissions.ts';
 import type { AttemptRules, RecordedAttempt } from '../attempt-log.ts';
 import type { EgressPlan } from './egress-table.ts';
+import { isIsolatedFrom } from './isolation.ts';
 import { listingNetwork } from './project-bridges.ts';
+
+const DNS_PORT = 53;
 
 export const egressRecord = object({
   network: networkId,
@@ -48,6 +51,7 @@ export interface Senders extends EgressPlan {
   /** The subnets of all the runtime's bridges, confined or not. */
   readonly bridgeSubnets: readonly Cidr[];
   readonly clusterNetworks: ContainerNetworks;
+  readonly hostAddresses: readonly Ip[];
 }
 
 export const EGRESS_RULES: AttemptRules<EgressRecord, Senders> = {
@@ -61,14 +65,15 @@ export const EGRESS_RULES: AttemptRules<EgressRecord, Senders> = {
   lacksContainers: ({ containers }) => containers === null,
 };
 
-/** Null for an address that is on none of the bridges, for port 0, and for a cluster network that no exception opens. */
+/** Null for an address that is on none of the bridges, for port 0, and for what no exception would open. */
 function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRecord | null {
-  const { from, to, port } = attempt;
-  const { named, sharedRanges, gateways } = senders.clusterNetworks;
-  const isHost = gateways.includes(to);
-  if (port === 0 || (!isHost && networkAt(named, to) !== undefined)) return null;
+  const { from, to, protocol, port } = attempt;
+  const { clusterNetworks, hostAddresses } = senders;
+  // The agent takes a query for a container's name before the isolation sees it.
+  const isQuery = protocol === 'udp' && port === DNS_PORT;
+  if (port === 0 || (!isQuery && isIsolatedFrom(clusterNetworks, hostAddresses, from, to))) return null;
 
-  const isToShared = !isHost && sharedRanges.some((range) => cidrContains(range, to));
+  const isToShared = clusterNetworks.sharedRanges.some((range) => cidrContains(range, to));
   const container = senders.containers?.get(from);
   const record = {
     ...attempt,
@@ -79,7 +84,7 @@ function attributeAttempt(attempt: RecordedAttempt, senders: Senders): EgressRec
   if (bridge !== undefined) return { ...record, network: bridge.network.id, project: bridge.project };
 
   const network = networkAt(senders.named, from);
-  if (network === undefined || isToShared) return null;
+  if (network === undefined) return null;
   return { ...record, network: network.id, project: container?.project ?? null };
 }
 

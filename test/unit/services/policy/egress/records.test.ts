@@ -96,6 +96,7 @@ describe('records', () => {
       containers: new Map(['10.6.1.2', '172.18.0.2'].map((ip) => [toIp(ip), app])),
       bridgeSubnets: [...BRIDGE.subnets, toCidr('172.17.0.0/16'), toCidr('10.5.1.0/24'), WEB.slice],
       clusterNetworks: { named: [network], sharedRanges: [toCidr('10.5.0.0/16')], gateways: [WEB.gateway] },
+      hostAddresses: [WEB.gateway, toIp('10.5.1.0')],
     };
   }
 
@@ -230,12 +231,31 @@ describe('records', () => {
 
   test.each([
     ["the host's address on a named network", '10.6.1.2', 1, '10.6.1.1', 1],
+    ["the host's tunnel address", '10.6.1.2', 1, '10.5.1.0', 1],
+    ["another host's gateway on the sender's network", '10.6.1.2', 1, '10.6.2.1', 1],
+    ["another host's gateway on another network", '172.18.0.2', 1, '10.6.2.1', 0],
+    ["another host's tunnel address", '10.6.1.2', 1, '10.5.2.0', 0],
     ["the shared network, from a project's own", '172.18.0.2', 1, '10.5.2.2', 1],
     ['port 0', '172.18.0.2', 0, NAS, 0],
     ['anything, from a bridge that is not confined', '172.17.0.2', 1, NAS, 0],
   ])('of an attempt to reach %s are kept only if an exception could open it', (_, from, port, to, kept) => {
     expect(missing(logWith(sendersOf('blog'), attempt(from, port, to)))).toHaveLength(kept);
   });
+
+  test.each([
+    ['its host', '10.6.1.1', 'tcp', 1],
+    ['the LAN', NAS, 'tcp', 0],
+    ["another host's gateway", '10.6.2.1', 'tcp', 0],
+    ['a DNS server, whose queries the agent would take', NAS, 'udp', 1],
+  ] as const)(
+    'from an internal network to %s are kept only if an exception could open it',
+    (_, to, protocol, kept) => {
+      const senders = sendersOf('blog');
+      const clusterNetworks = { ...senders.clusterNetworks, named: [{ ...WEB, internal: true }] };
+      const log = logWith({ ...senders, clusterNetworks }, { ...attempt('10.6.1.2', 53, to), protocol });
+      expect(missing(log)).toHaveLength(kept);
+    },
+  );
 
   test('need an exception without a port for SCTP', () => {
     const log = logWith(sendersOf('blog'), { ...attempt('172.18.0.2', 9), protocol: 'sctp' });
