@@ -85,6 +85,8 @@ const raftStatus = looseObject({
   learners: nullable(number),
   /** How many more voters may fail while a majority remains whose voters are all connected to each other. */
   failureTolerance: nullable(number),
+  /** Set while a change of the voters is incomplete, and the former voters tolerate fewer failures than the new ones. */
+  limitedByChange: optional(boolean),
   /** Learners that would be promoted if the voters could connect to them. Left out if there are none. */
   ineligible: optional(array(nodeRef)),
 });

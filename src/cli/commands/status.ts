@@ -17,7 +17,7 @@ import {
   WAIT_TARGETS,
 } from '../../api/status.ts';
 import type { WaitTarget } from '../../diagnose/status/health.ts';
-import { EXIT, type ExitCode, shortList, TsflannelError } from '../../lib/errors.ts';
+import { EXIT, type ExitCode, TsflannelError } from '../../lib/errors.ts';
 import type { CommandSpec } from '../command-tree.ts';
 import type { Context } from '../context.ts';
 import { readSubnetEnv } from '../docker/subnet-env.ts';
@@ -42,6 +42,7 @@ import {
 import { networkStatusTexts } from '../text/network-status.ts';
 import type { Report } from '../text/output.ts';
 import { portStatusText } from '../text/port-text.ts';
+import { toleranceNote } from '../text/tolerance-text.ts';
 import { type WatchedReport, watchReports } from '../text/watch.ts';
 import { usageError } from '../usage-errors.ts';
 
@@ -129,27 +130,6 @@ function explanations({ raft, peers }: Status): readonly string[] {
       : []),
   ];
 }
-
-function toleranceNote(raft: RaftStatus): string {
-  return `${toleranceReason(raft)} A lost quorum stops changes such as joins, but containers stay connected.`;
-}
-
-function toleranceReason({ voters, learners, ineligible = [] }: RaftStatus): string {
-  if ((voters ?? 0) >= 3)
-    return 'The cluster can lose its quorum if another voter fails before all voters are connected to each other.';
-  if (ineligible.length > 0) {
-    const names = shortList(
-      ineligible.map(({ name }) => name),
-      NAMED_MAX,
-    );
-    return `Tolerating a failed voter takes three hosts that accept connections. NAT or a firewall keeps the voters from connecting to ${names}.`;
-  }
-  return (voters ?? 0) + (learners ?? 0) < 3
-    ? 'Tolerating a failed voter takes three hosts.'
-    : 'Tolerating a failed voter takes three voters. Hosts that are due to vote are promoted within seconds of joining; for others, run "tsflannel member promote HOST".';
-}
-
-const NAMED_MAX = 5;
 
 const ENCRYPTION_TEXTS: Readonly<Record<NonNullable<Status['encryption']>, string>> = {
   none: 'not encrypted',

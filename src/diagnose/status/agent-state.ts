@@ -24,6 +24,8 @@ export interface AgentRaftState {
 /** What the voters report about their connections. */
 export interface VotingState {
   readonly failureTolerance: number;
+  /** Set if that is lower only because a change of the voters is incomplete. */
+  readonly limitedByChange?: true;
   /** The names of each pair of running voters without a session. */
   readonly disconnected: readonly (readonly string[])[];
   readonly blocked: readonly BlockedHost[];

@@ -74,6 +74,7 @@ function raftStatus(raft: AgentRaftState, voting: VotingState | undefined): Raft
     voters,
     learners,
     failureTolerance: voting?.failureTolerance ?? null,
+    ...(voting?.limitedByChange && { limitedByChange: true }),
     ...(ineligible.length > 0 && { ineligible: ineligible.map(({ id, name }) => ({ id, name })) }),
   };
 }

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { toleranceNote } from '../../../src/cli/text/tolerance-text.ts';
 import { buildStatus } from '../../../src/diagnose/status/health.ts';
 import { healthy } from '../diagnose/status/samples.ts';
 
@@ -44,6 +45,14 @@ test('unknown values in the status document are null', () => {
   const { raft, lease, cluster } = buildStatus({ ...healthy, raft: null, lease: null, clusterId: null });
   expect(new Set(Object.values(raft))).toEqual(new Set([null]));
   expect({ lease, cluster }).toEqual({ lease: null, cluster: { id: null } });
+});
+
+test('a promotion is named as the reason why no voter may fail, in place of missing connections', () => {
+  const voting = { failureTolerance: 0, disconnected: [], blocked: [] };
+  const noteFor = (more: object) =>
+    toleranceNote(buildStatus({ ...healthy, voting: { ...voting, ...more } }).raft);
+  expect(noteFor({ limitedByChange: true })).toContain('a majority of the former voters');
+  expect(noteFor({})).toContain('before all voters are connected');
 });
 
 test('hosts that cannot vote are listed, and are a problem only if they vote or are meant to', () => {

@@ -33,8 +33,10 @@ export async function votingState(replica: Replica | null): Promise<VotingState 
     blockedHosts(replica),
   ]);
   const namesOf = (ids: readonly ReplicaId[]): readonly string[] => ids.map((id) => replica.nameOf(id));
+  const tolerance = failureTolerance(voters, reports);
   return {
-    failureTolerance: Math.min(failureTolerance(voters, reports), toleranceLimit),
+    failureTolerance: Math.min(tolerance, toleranceLimit),
+    ...(toleranceLimit < tolerance && { limitedByChange: true }),
     disconnected: disconnectedPairs(voters, reports).map(namesOf),
     blocked: [...blocked].flatMap(([id, from]) => {
       const member = memberByReplica(replica.state, id);

@@ -65,15 +65,25 @@ function replicaIn(layout: Layout): Replica {
 
 test.each<[number, Layout]>([
   [1, { voters: [1, 2, 3] }],
-  [0, { voters: [1, 2, 3], outgoing: [1] }],
   [0, { voters: [1], outgoing: [1, 2, 3] }],
   [1, { voters: [1, 2, 4], outgoing: [1, 2, 3] }],
-  [1, { voters: [1, 2, 3, 4, 5], outgoing: [1, 2, 3] }],
   [0, { voters: [1, 2, 3], off: [3] }],
   [0, { voters: [1, 2, 3], frozen: [3] }],
   [1, { voters: [2, 3, 4], leader: 2 }],
 ])('%i voters may fail in %j', async (failureTolerance, layout) => {
   expect(await votingState(replicaIn(layout))).toEqual({ failureTolerance, disconnected: [], blocked: [] });
+});
+
+test.each<[number, Layout]>([
+  [0, { voters: [1, 2, 3], outgoing: [1] }],
+  [1, { voters: [1, 2, 3, 4, 5], outgoing: [1, 2, 3] }],
+])('%i voters may fail in %j, because of the former ones', async (failureTolerance, layout) => {
+  expect(await votingState(replicaIn(layout))).toEqual({
+    failureTolerance,
+    limitedByChange: true,
+    disconnected: [],
+    blocked: [],
+  });
 });
 
 test('a host without a replica knows nothing about the voters', async () => {
