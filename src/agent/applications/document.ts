@@ -8,7 +8,7 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { withAbsentHost } from '../../diagnose/connections/absent-hosts.ts';
 import { ContainerIndex } from '../../diagnose/connections/container-index.ts';
-import { deniedConnections, mergeDenials } from '../../diagnose/connections/denials.ts';
+import { deniedConnections, mergeDenials, withoutEnded } from '../../diagnose/connections/denials.ts';
 import { exceptionsFor, explainEgress, mergeEgressDenials } from '../../diagnose/connections/egress.ts';
 import { type Directory, inListOrder, mergeFlows } from '../../diagnose/connections/merge.ts';
 
@@ -54,10 +54,15 @@ export function applicationsDocument({ hosts, restricted, networks, directory }:
   const allEgress = mergeEgressDenials(hosts.flatMap((host) => host.egressDenials ?? []));
   const egressDenials = withinBytes(allEgress, DENIAL_BYTES_MAX - JSON.stringify(denials).length);
   const egressByHost = new Map(hosts.map(({ host, egressDenials: own }) => [host.id, own]));
+  const flows = mergeFlows(new Map(hosts.map((host) => [host.nodeId, host.flows])), {
+    ...directory,
+    containerAt,
+  });
+  const reported = hosts.flatMap((host) => [...host.denials, ...(host.egressDenials ?? [])]);
   const merged = [
     ...deniedConnections(denials, index),
     ...hosts.flatMap((host) => failedLookups(host, index)),
-    ...mergeFlows(new Map(hosts.map(({ nodeId, flows }) => [nodeId, flows])), { ...directory, containerAt }),
+    ...withoutEnded(flows, reported, index),
   ];
   const refusingByHost = new Map(hosts.map(({ host, refusing }) => [host.id, refusing]));
   const explained = mostImportant(merged, CONNECTIONS_MAX).map((one) => {

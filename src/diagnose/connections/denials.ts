@@ -1,8 +1,16 @@
 /** Joins the denials of all hosts, and relates them to connections. Pure. */
-import { type Connection, type ConnectionEnd, type Denial, FAILURE_SECONDS } from '../../api/applications.ts';
+
+import {
+  type Connection,
+  type ConnectionEnd,
+  type Denial,
+  type EgressDenial,
+  FAILURE_SECONDS,
+} from '../../api/applications.ts';
 import { denialCause } from '../../api/denials.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
+import { identityName } from '../../services/catalog/permissions.ts';
 import type { ContainerIndex } from './container-index.ts';
 
 /** The latest first. In an audit the hosts of both ends count the same packets, so the higher count is given. */
@@ -35,4 +43,29 @@ export function deniedConnections(denials: readonly Denial[], index: ContainerIn
       ageSeconds: denial.ageSeconds,
       cause: denialCause(denial),
     }));
+}
+
+/**
+ * Leaves out the established connections that are denied by now. A restriction ends them, but conntrack goes on listing them.
+ * The names are compared too, because a denial outlasts its addresses.
+ */
+export function withoutEnded(
+  connections: readonly Connection[],
+  denials: readonly (Denial | EgressDenial)[],
+  index: Pick<ContainerIndex, 'on'>,
+): readonly Connection[] {
+  const inForce = denials.filter((denial) => denial.enforced && !('unconfirmedBy' in denial));
+  const byTraffic = groupBy(inForce, ({ from, to, protocol, port }) => `${from} ${to} ${protocol} ${port}`);
+  const nameOf = ({ node, address }: ConnectionEnd): string | null => {
+    const container = node && address && index.on(node.id, address);
+    return container ? identityName(container) : null;
+  };
+  const isDenied = ({ client, server, protocol, port }: Connection): boolean => {
+    const same = byTraffic.get(`${client.address} ${server.address} ${protocol} ${port}`) ?? [];
+    return same.some(
+      (denial) =>
+        denial.client === nameOf(client) && (!('server' in denial) || denial.server === nameOf(server)),
+    );
+  };
+  return connections.filter((one) => one.outcome !== 'established' || !isDenied(one));
 }
