@@ -4,8 +4,8 @@ import { type WatchingReplica, watchAgents } from '../../../src/services/catalog
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
-/** Learner 2 of a cluster with the voter 1, in which all hosts have containers. */
-function watch(hosts = 3) {
+/** Learner 2 of a cluster with the voter 1, in which all hosts have containers, or else are target hosts. */
+function watch(hosts = 3, areTargets = false) {
   const ids = Array.from({ length: hosts }, (_, place) => place + 1);
   const stopped = new Set<number>();
   const ask = vi.fn(async (_to: number, { replicas }: { replicas: readonly number[] }) => {
@@ -16,7 +16,8 @@ function watch(hosts = 3) {
     id: 2,
     raft: { leader: 1 },
     state: {
-      names: new Map(ids.map((id) => [`host-${id}`, []])),
+      names: new Map(areTargets ? [] : ids.map((id) => [`host-${id}`, []])),
+      ports: areTargets ? [{ to: ids.map((id) => `host-${id}`) }] : [],
       labels: new Map(),
       members: new Map(ids.map((id) => [`host-${id}`, { nodeId: `host-${id}`, replicaId: id }])),
     },
@@ -41,6 +42,13 @@ test('an agent counts as gone after 20 seconds, and no longer once it is back', 
   stopped.clear();
   await vi.advanceTimersByTimeAsync(5_000);
   expect(changes).toEqual(['host-3', '']);
+});
+
+test('the agent of a target host counts as gone, also if none of its containers has a DNS name', async () => {
+  const { stopped, changes } = watch(3, true);
+  stopped.add(3);
+  await vi.advanceTimersByTimeAsync(20_000);
+  expect(changes).toEqual(['host-3']);
 });
 
 test('short restarts of an agent do not count, however many', async () => {

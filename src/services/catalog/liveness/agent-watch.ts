@@ -17,8 +17,8 @@ const CHECK_MS = 5_000;
 export const RESTART_MS = 14_000;
 
 /**
- * Calls `onChange` with the hosts that have containers and whose agent has been missing for longer than a
- * restart takes.
+ * Calls `onChange` with the hosts that have containers or are target hosts, and whose agent has been missing
+ * for longer than a restart takes.
  */
 export function watchAgents(
   replica: () => WatchingReplica | null,
@@ -32,7 +32,8 @@ export function watchAgents(
     const current = replica();
     const nowMs = performance.now();
     if (!current?.state || nowMs < nextCheckMs) return;
-    const hosts = [...new Set([...current.state.names.keys(), ...current.state.labels.keys()])];
+    const { names, labels, ports } = current.state;
+    const hosts = [...new Set([...names.keys(), ...labels.keys(), ...ports.flatMap(({ to }) => to)])];
     // Every learner asks about every other, so the leader's load stays the same only if the pause grows with
     // the square.
     nextCheckMs = nowMs + CHECK_MS * ((hosts.length / ADDRESS_LOOKUPS_MAX) ** 2 - 1);

@@ -130,7 +130,7 @@ export class HostWatch implements AsyncDisposable {
       return 'gone';
     }
     const state = this.#options.replica()?.state;
-    const hasContainers = state?.names.has(host) || state?.labels.has(host);
+    const hasContainers = state?.names.has(host) || state?.labels.has(host) || state?.publications.has(host);
     return this.#confirmed.has(host) || (isInContact && !hasContainers) ? 'confirmed' : 'unconfirmed';
   }
 
