@@ -232,13 +232,15 @@ export class EngineSession implements AsyncDisposable {
     this.#networksModifiedMs = modifiedMs;
   }
 
-  /** Sends no request unless a container may be in use by a service address or a proxy. */
+  /** Sends no request unless a container may be in use by a service address, a proxy or a forwarded port. */
   async #checkStops(): Promise<void> {
-    const { client, keepsLabels } = this.#options;
+    const { client, keepsLabels, inspectsPublishers } = this.#options;
     const sharesLabels = keepsLabels();
+    const mayBeTarget = ({ summary }: EngineContainer): boolean =>
+      summary?.isExposed === true && inspectsPublishers();
     const replicas = this.#tracker.containers
       .filter(({ state, details, isStopping }) => state === 'running' && details !== null && !isStopping)
-      .filter(({ labels }) => sharesLabels || SERVICE_LABEL in labels);
+      .filter((container) => sharesLabels || SERVICE_LABEL in container.labels || mayBeTarget(container));
     if (replicas.length === 0) return;
     try {
       const stopping = await readStopping(client);

@@ -5,6 +5,7 @@
 import { PORT_MAX } from '../../config/limits.ts';
 import { PORT_PROTOCOLS, type PortRange, rangesOverlap } from '../../config/ports.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import { cached, NONE } from '../../lib/immutable.ts';
 import { cidrContains, parseCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
@@ -38,10 +39,14 @@ interface NatTable {
 
 /** Both bound the work for chains that jump to each other many times. */
 const DEPTH_MAX = 16;
-const VISITS_MAX = 100_000;
+const RULE_VISITS_MAX = 300_000;
 const ALL_PORTS = PORT_PROTOCOLS.map((protocol): PortRange => ({ protocol, first: 1, last: PORT_MAX }));
 /** Matches `TABLE CHAIN`. */
 const OF_RUNTIME = /^(nat (DOCKER$|NETAVARK-)|docker-bridges |netavark )/;
+
+// Podman jumps to one chain for each published port.
+const iptablesRules = cached((lines: readonly string[]) => lines.map(iptablesRule));
+const nftRules = cached((lines: readonly string[]) => lines.map(nftRule));
 
 /** `addresses` are this host's, without those of loopback. Null if the rules are too many or cannot all be read. */
 export function natPorts(ruleset: Ruleset, addresses: readonly Ip[]): readonly NatPort[] | null {
@@ -50,9 +55,11 @@ export function natPorts(ruleset: Ruleset, addresses: readonly Ip[]): readonly N
   let visits = 0;
 
   function follow(table: NatTable, chain: string, arriving: readonly PortRange[], depth: number): void {
-    if (depth > DEPTH_MAX || ++visits > VISITS_MAX) return;
+    const rules = table.rules(chain);
+    visits += rules.length;
+    if (depth > DEPTH_MAX || visits > RULE_VISITS_MAX) return;
     const isPublished = OF_RUNTIME.test(`${table.name} ${chain}`);
-    for (const rule of table.rules(chain)) {
+    for (const rule of rules) {
       const matched = isForHost(rule, addresses) ? matchedPorts(rule, arriving) : [];
       if (rule.jump !== undefined && matched.length > 0) follow(table, rule.jump, matched, depth + 1);
       if (rule.translation === undefined) continue;
@@ -62,7 +69,7 @@ export function natPorts(ruleset: Ruleset, addresses: readonly Ip[]): readonly N
   }
 
   for (const table of natTables(ruleset)) follow(table, table.base, ALL_PORTS, 0);
-  return visits > VISITS_MAX ? null : found;
+  return visits > RULE_VISITS_MAX ? null : found;
 }
 
 function natTables({ iptables, nftables }: Ruleset): readonly NatTable[] {
@@ -73,7 +80,7 @@ function natTables({ iptables, nftables }: Ruleset): readonly NatTable[] {
   const ofIptables = [...saved.values()].map((nat) => ({
     name: 'nat',
     base: 'PREROUTING',
-    rules: (chain: string) => nat.get(chain)?.rules.map(iptablesRule) ?? [],
+    rules: (chain: string) => iptablesRules(nat.get(chain)?.rules ?? NONE),
   }));
   // iptables-save leaves out a table that has native rules.
   const isSaved = ofIptables.some(({ rules, base }) => rules(base).length > 0);
@@ -84,7 +91,7 @@ function natTables({ iptables, nftables }: Ruleset): readonly NatTable[] {
   const ofNftables = bases.map(({ family, table, name }) => {
     const chains = foreign.filter((chain) => chain.family === family && chain.table === table);
     const byName = new Map(chains.map((chain) => [chain.name, chain.rules]));
-    return { name: table, base: name, rules: (chain: string) => byName.get(chain)?.map(nftRule) ?? [] };
+    return { name: table, base: name, rules: (chain: string) => nftRules(byName.get(chain) ?? NONE) };
   });
   return [...ofIptables, ...ofNftables];
 }

@@ -68,7 +68,8 @@ function findings(facts: TargetFacts): ReadonlyMap<string, Finding> {
 
 /** Each step keeps the bindings that pass one more condition. The first that leaves none is the cause. */
 function findingFor(range: PortRange, { local, undelivered, unattended = [] }: TargetFacts): Finding | null {
-  const published = local.flatMap((container) =>
+  const servers = local.filter(({ listing }) => !listing.isTask);
+  const published = servers.flatMap((container) =>
     (container.bindings ?? [])
       .filter((each) => rangesOverlap(each, range))
       .map((each) => ({ ...each, container })),

@@ -24,7 +24,7 @@ afterEach(async () => {
   await engine[Symbol.asyncDispose]();
 });
 
-function startWatcher(): void {
+function startWatcher(hasForwardedPorts = false): void {
   const { log, events } = recordingLog();
   [changes, logged] = [0, () => events.map(({ event }) => event)];
   watcher = new EngineWatcher({
@@ -32,6 +32,7 @@ function startWatcher(): void {
     log,
     onChange: () => void changes++,
     isRunning: async () => engine.isListening,
+    inspectsPublishers: () => hasForwardedPorts,
   });
 }
 
@@ -319,6 +320,16 @@ describe('a container on the network', () => {
       expect([isStopping(), addresses()]).toEqual([true, [WEB.address]]);
     },
   );
+
+  test('is polled for a stop in Podman if it publishes a port while ports are forwarded', async () => {
+    await watcher[Symbol.asyncDispose]();
+    engine.version = PODMAN_VERSION;
+    engine.containers = [{ ...WEB, Ports: [{ Type: 'tcp', PrivatePort: 80, PublicPort: 80 }] }];
+    startWatcher(true);
+    await found();
+    await idle();
+    expect(engine.requests.some(({ path }) => path.includes('stopping'))).toBe(true);
+  });
 
   test('stays stopped although the list of Docker 20.10 lags behind', async () => {
     const listed = [

@@ -138,3 +138,10 @@ test.each([
   const { own } = catalogOf(clusterWith('1-100/udp', [2], [1]).log.state, [container]);
   expect(own?.publications[0]?.state).toBe(state);
 });
+
+test("an init container with its service's ports makes no host ready", () => {
+  const Ports = [{ Type: 'tcp', PrivatePort: 80, PublicPort: 80 }];
+  const Labels = { 'com.docker.compose.hook': 'pre_start' };
+  const container = { ...parseContainer({ Id: 'step', State: 'running', Ports, Labels }), details: null };
+  expect(catalogOf(clusterWith('80', [2], [1]).log.state, [container]).own?.publications).toEqual([]);
+});

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import type { TargetState } from '../../../../src/api/ports.ts';
 import type { Target } from '../../../../src/services/ports/targets.ts';
 import { entryStatus, planProblems, targetStatus } from '../../../../src/services/ports/verdicts.ts';
+import { node } from '../../cluster/state/samples.ts';
 import { host } from '../samples.ts';
 import { planOf, published, READY, use } from './samples.ts';
 
@@ -36,7 +37,26 @@ test.each<[TargetState, RegExp, RegExp]>([
   },
 );
 
+test('the advice for a range publishes the same numbers, on all addresses', () => {
+  const plan = planOf(['27015-27030/udp', [1], [2]], []);
+  expect(entryStatus(plan, TUNNEL_PORT).fix).toContain('"-p 0.0.0.0:27015-27030:27015-27030/udp"');
+});
+
 describe('the verdict of an entry', () => {
+  test.each([
+    ['no-rules', [READY], { state: 'served', reason: '' }],
+    ['no-rules', [], { state: 'unserved', fix: 'Run "podman network reload --all" on host-2.' }],
+    [
+      'no-runtime',
+      [],
+      { state: 'unknown', reason: expect.stringMatching(/^Podman on host-2 is not responding/) },
+    ],
+  ] as const)('uses the cause %s only if it fits the list %j', (cause, list, expected) => {
+    const faults = new Map([[node(2), [{ port: '80/tcp', cause, runtime: 'Podman' as const }]]]);
+    const plan = planOf(['80', [1], [2]], [{}, ...list], { faults });
+    expect(entryStatus(plan, TUNNEL_PORT)).toMatchObject(expected);
+  });
+
   test('is served while one target serves, and explains the others without a problem', () => {
     const plan = planOf(['80', [1], [2, 3]], [{}, READY], { unresponsive: [3] });
     expect(entryStatus(plan, TUNNEL_PORT)).toEqual({
