@@ -23,7 +23,7 @@ export function portViews(
   return [...groupBy(reports, ({ port }) => port)].flatMap(([port, all]): readonly PortView[] => {
     const ofEntries = all.filter(({ state }) => state !== 'target');
     if (ofEntries.length === 0)
-      return [{ port, entries: [], tone: 'warn', text: 'unknown', details: 'No entry is responding.' }];
+      return [{ port, entries: [], tone: 'warn', text: 'unknown', details: 'No entry host is responding.' }];
     return [...groupBy(ofEntries, (report) => `${portStateText(report)} ${report.reason}`).values()].map(
       (same) => {
         const [first] = same;

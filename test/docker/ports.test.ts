@@ -190,7 +190,7 @@ describe('forwarded ports under systemd', { timeout: 500_000 }, () => {
   });
 
   test('the drain of the last entry names the port, which returns after a reboot without a quorum', async () => {
-    expect(await a.shell('tsflannel member drain')).toContain('80/tcp (last entry)');
+    expect(await a.shell('tsflannel member drain')).toContain('80/tcp (last entry host)');
     for (const root of Object.values(targets)) await root.shell('systemctl stop tsflannel');
     await reboot(a);
     await passes(

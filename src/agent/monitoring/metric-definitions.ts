@@ -175,7 +175,7 @@ export const METRICS = {
   ),
   portServed: gauge(
     'tsflannel_port_served',
-    'Whether a port that this host forwards has a reachable target with a healthy container.',
+    'Whether a port that this host forwards has a reachable target host with a healthy container.',
     'port',
   ),
   conntrackEntries: gauge('tsflannel_conntrack_entries', "Entries in the host's conntrack table."),

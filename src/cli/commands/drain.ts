@@ -91,7 +91,7 @@ function effectSentences({
     .map(({ container, ports }) => `${container} (${ports.join(', ')})`);
   if (published.length > 0)
     sentences.push(`Published ports that close with the host: ${published.join(', ')}`);
-  const forwarded = forwardedPorts.map(({ port, role }) => `${port} (last ${role})`);
+  const forwarded = forwardedPorts.map(({ port, role }) => `${port} (last ${role} host)`);
   if (forwarded.length > 0)
     sentences.push(`Forwarded ports that close with the host: ${forwarded.join(', ')}`);
   return sentences;

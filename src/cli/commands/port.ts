@@ -12,8 +12,8 @@ import { usageError } from '../usage-errors.ts';
 type HostsOption = OptionSpec<readonly string[]>;
 
 const EXAMPLE = 'tsflannel port add 25565 19132/udp 2222:22 --on vps --to nas';
-const ON = hostsOption('on', 'the hosts that take the traffic, or "all"');
-const TO = hostsOption('to', 'the hosts on which a container publishes the port');
+const ON = hostsOption('on', 'the entry hosts, which take the traffic, or "all"');
+const TO = hostsOption('to', 'the target hosts, on which a container publishes the port');
 const QUIET = { ...switchOption('quiet', 'print only the ports'), short: 'q' };
 
 function hostsOption(name: string, help: string): HostsOption {

@@ -104,7 +104,7 @@ function remappedOnTarget(mapping: PortMapping): UserError {
     'port-remapped-on-target',
     EXIT.usage,
     `Cannot forward ${mappingText(mapping)}: a host is in both --on and --to, and so cannot change the port's number.`,
-    `Publish the container on port ${mapping.first} and forward ${rangeText(mapping)}, or leave the targets out of --on.`,
+    `Publish the container on port ${mapping.first} and forward ${rangeText(mapping)}, or leave the target hosts out of --on.`,
   );
 }
 
