@@ -2,6 +2,7 @@
  * The slow half of the data plane. One pass places the named networks, applies the firewall and the fast path, and writes
  * subnet.env. What the firewall protects afterwards is an input of `render`, which leaves out the routes and devices of the rest.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { ProblemLog } from '../api/problems/problem-log.ts';
 import type { Problem } from '../api/status.ts';
@@ -18,6 +19,7 @@ import { Failures } from './firewall/drivers/failures.ts';
 import type { Firewall } from './firewall/firewall.ts';
 import { type MacStore, PeerMacs } from './firewall/peer-macs.ts';
 import type { FirewallConfig } from './firewall/rules/config.ts';
+import { findInheritance } from './inheritance.ts';
 import { containerMtu } from './mtu.ts';
 import { HostNetworks } from './networks/host-networks.ts';
 import { nextHop } from './paths/next-hop.ts';
@@ -33,7 +35,9 @@ export interface FirewallPassOptions {
   readonly fastPath?: FastPath;
   readonly macStore: MacStore;
   /** The owner of the firewall's nftables tables. Left out where the kernel is simulated. */
-  readonly tables?: Pick<NftTables, 'claim' | 'list'>;
+  readonly tables?: Pick<NftTables, 'claim'>;
+  /** Resolves when the tables that other parts of the agent keep have been written or refused. */
+  readonly awaitOtherTables?: () => Promise<void>;
   readonly agent: AgentOptions;
   /** The path of the copy of subnet.env on the disk, for a Docker that starts without an agent. */
   readonly subnetFileCopy: string;
@@ -78,10 +82,11 @@ export class FirewallPass {
    * an earlier process may have left some.
    */
   #config: FirewallConfig | null | undefined;
-  /** The address families whose main table is missing. */
+  /** The address families whose main table is missing, and which therefore have no VXLAN device. */
   #unfiltered: readonly Family[] = [];
   /** Why the fast path's rules could not be removed in the last pass. */
   #fastPathFailures: readonly Problem[] = [];
+  #hasInherited = false;
   #hasFinished = false;
 
   constructor(options: FirewallPassOptions, context: PassContext) {
@@ -96,7 +101,7 @@ export class FirewallPass {
       log,
     });
     this.macs = new PeerMacs(kernel, options.macStore);
-    this.networks = new HostNetworks(kernel, nodeId, tables);
+    this.networks = new HostNetworks(kernel, nodeId);
     this.#transit = tables && new TransitFilter(tables, () => context.wake());
   }
 
@@ -139,10 +144,16 @@ export class FirewallPass {
     return isDeepStrictEqual(renderClamps(state), this.#config?.clamps);
   }
 
-  /** To be called before routes are computed: the first ones would otherwise remove those of an earlier process. */
+  /** To be called before routes are computed. The first ones then keep what is protected, and add nothing that is not. */
   async inherit(state: HostState): Promise<void> {
-    await this.networks.inherit(state.leases);
+    if (this.#hasInherited) return;
+    const { kernel, firewall, awaitOtherTables } = this.#options;
+    const { unfiltered, networks } = await findInheritance(state.leases, kernel, firewall);
+    this.#unfiltered = unfiltered;
+    this.networks.inherit(networks);
     await this.#transit?.prepare(state);
+    await awaitOtherTables?.();
+    this.#hasInherited = true;
   }
 
   async run(): Promise<void> {
@@ -156,13 +167,26 @@ export class FirewallPass {
     // Read the state again, because this host may have lost its lease during the awaits above.
     const state = context.state();
     if (state === null) return;
-    const { firewall, subnetFile } = render(state);
-    await this.#applyFirewall(firewall && { ...firewall, hasAgentProbes: context.hasAgentProbes() });
-    await this.#applyFastPath(firewall);
-    this.#followProtection();
-    await this.subnetFile.update(subnetFile);
+    const waiting = this.#unfiltered;
+    await this.#applyRules(state);
+    if (waiting.some((family) => !this.#unfiltered.includes(family))) await this.#coverNewDevices();
+    await this.subnetFile.update(render(state).subnetFile);
     this.#hasFinished = true;
     await this.macs.save();
+  }
+
+  /** The devices that have waited for the main table need their sysctls and rules before the agent is ready. */
+  async #coverNewDevices(): Promise<void> {
+    await this.#context.settleRoutes();
+    const state = this.#context.state();
+    if (state !== null) await this.#applyRules(state);
+  }
+
+  async #applyRules(state: HostState): Promise<void> {
+    const { firewall } = render(state);
+    await this.#applyFirewall(firewall && { ...firewall, hasAgentProbes: this.#context.hasAgentProbes() });
+    await this.#applyFastPath(firewall);
+    this.#followProtection();
   }
 
   /** Decides which named networks this host takes part in. One that it has left loses its routes before its rules. */
@@ -228,7 +252,7 @@ export class FirewallPass {
     counters.passes += 1;
     counters.seconds += (performance.now() - startedMs) / 1000;
     // Rules that were rewritten for an unchanged configuration are a repair: another program had removed some.
-    if (wrote && isDeepStrictEqual(config, this.#config)) counters.repairs += 1;
+    if (wrote && this.#hasFinished && isDeepStrictEqual(config, this.#config)) counters.repairs += 1;
     this.#config = config;
   }
 

@@ -2,7 +2,7 @@
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Family } from '../../lib/net/ip.ts';
-import type { FirewallConfig } from './rules/config.ts';
+import type { FirewallConfig, FirewallNetwork } from './rules/config.ts';
 
 export interface Firewall {
   /** The problems that the last `apply` found and that tsflannel's own rules cannot fix. */
@@ -11,6 +11,11 @@ export interface Firewall {
   readonly protection: Protection;
   /** Checks the firewall tools and changes nothing. Throws TsflannelError if one is missing or does not work here. */
   check(): Promise<void>;
+  /**
+   * Finds out which of these address families and named networks the tables of an earlier agent protect. Changes nothing, and
+   * is called before the first `apply`.
+   */
+  inherit(families: readonly Family[], networks: readonly NetworkNeeds[]): Promise<Inherited>;
   /**
    * Compares the rules and sysctls of this host with the configuration, and changes what differs. Resolves to whether
    * anything was changed. A feature that fails becomes one of `problems`, and takes no other with it.
@@ -28,6 +33,16 @@ export interface Firewall {
   onChange(listener: () => void): () => void;
   /** Removes our rules and restores the settings that we changed, except those that containers rely on or the tunnel needs. */
   remove(keepsTunnelClosed?: boolean): Promise<FirewallRemains>;
+}
+
+/** What decides which tables a named network needs. */
+export type NetworkNeeds = Pick<FirewallNetwork, 'bridge' | 'policy' | 'egress'>;
+
+export interface Inherited {
+  /** The address families that lack their main table. */
+  readonly unfiltered: readonly Family[];
+  /** The bridges of the networks that have all their tables. */
+  readonly bridges: readonly string[];
 }
 
 /** What has to stay closed because its rules were refused. */

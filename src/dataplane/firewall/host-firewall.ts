@@ -9,6 +9,7 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
+import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { broadcastArp } from '../../linux/arp.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
@@ -36,7 +37,14 @@ import { NOTHING_OBSERVED, type Observed } from './drivers/observed-file.ts';
 import { Records } from './drivers/records.ts';
 import { surroundingsOf } from './drivers/restrictions.ts';
 import { readCarried, readRelayedBytes } from './drivers/traffic-counters.ts';
-import { type Firewall, type FirewallRemains, FULL_PROTECTION, type Protection } from './firewall.ts';
+import {
+  type Firewall,
+  type FirewallRemains,
+  FULL_PROTECTION,
+  type Inherited,
+  type NetworkNeeds,
+  type Protection,
+} from './firewall.ts';
 import { foreignDrops } from './inspection/foreign-drop.ts';
 import { assumedBaseline, type HostInterfaces, reliesOnForwarding } from './inspection/routing-zones.ts';
 import { findForeignBridges } from './rules/bridged-frames.ts';
@@ -123,6 +131,11 @@ export class HostFirewall implements Firewall {
   #settled: Settled | null = null;
   /** The value of `#settled` when other programs' rules were last checked, so that each state is checked once. */
   #foreignChecked: Settled | null = null;
+  /** The configuration and the interfaces of the last `apply`, as JSON. */
+  #input = '';
+  /** The iptables tools whose rules the running `apply` has repaired. */
+  readonly #repairedTools = new Set<string>();
+  readonly #iptablesRepairs = new RecentRepairs();
   readonly #enqueue = serial();
 
   constructor(options: HostFirewallOptions) {
@@ -171,6 +184,15 @@ export class HostFirewall implements Firewall {
     return this.#enqueue(() => this.#families[4].check());
   }
 
+  inherit(families: readonly Family[], networks: readonly NetworkNeeds[]): Promise<Inherited> {
+    return this.#enqueue(async () => {
+      const unfiltered: Family[] = [];
+      for (const f of families) if (!(await this.#families[f].hasMainTable())) unfiltered.push(f);
+      const mayHaveNetworks = networks.length > 0 && (await this.#families[4].hasMainTable());
+      return { unfiltered, bridges: mayHaveNetworks ? await this.#isolation.inherit(networks) : [] };
+    });
+  }
+
   apply(config: FirewallConfig): Promise<boolean> {
     return this.#enqueue(() => this.#apply(config));
   }
@@ -199,7 +221,10 @@ export class HostFirewall implements Firewall {
 
   get #contestedProblems(): readonly Problem[] {
     const tables = [...this.tables.contested, ...this.urgentTables.contested];
-    const places = tables.map((table) => `nftables table ${table}`);
+    const places = [
+      ...tables.map((table) => `nftables table ${table}`),
+      ...this.#iptablesRepairs.contested.map((tool) => `chains in ${tool}`),
+    ];
     return places.length === 0 ? [] : [problem('firewall-contested', { places })];
   }
 
@@ -227,6 +252,10 @@ export class HostFirewall implements Firewall {
       break;
     }
     this.#otherFailures = failures.problems;
+    // Docker inserts rules in front of ours whenever it creates a bridge, which is no contest.
+    if (text === this.#input) this.#iptablesRepairs.note([...this.#repairedTools]);
+    this.#repairedTools.clear();
+    this.#input = text;
     return wrote;
   }
 
@@ -285,6 +314,8 @@ export class HostFirewall implements Firewall {
         f,
         await this.#applyFamily(f, withNetworks(config, isolation.bridges), interfaces, failures),
       );
+    for (const { repairedTool } of applied.values())
+      if (repairedTool !== null) this.#repairedTools.add(repairedTool);
     const unfiltered = families.filter((f) => !applied.get(f)?.isFiltered);
     this.#forwardable = families.filter((f) => applied.get(f)?.mayForward);
     if (this.#adoptsFlannel && this.#forwardable.length === families.length)

@@ -17,13 +17,10 @@ import {
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../lib/net/cidr-set.ts';
-import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
-import { isWorkingTable } from '../firewall/drivers/protecting-table.ts';
 import type { Protection } from '../firewall/firewall.ts';
-import { ISOLATION_TABLE } from '../firewall/rules/bridge-filter.ts';
-import { isPlaced, type PlacedNetwork, type Placement, placeNetworks, routedNetworks } from './placement.ts';
+import { isPlaced, type PlacedNetwork, type Placement, placeNetworks } from './placement.ts';
 
 export interface NetworkOnHost {
   readonly network: NamedNetwork;
@@ -46,7 +43,6 @@ const NO_NETWORKS: NetworksView = { list: [], slots: [] };
 export class HostNetworks {
   readonly #kernel: Kernel;
   readonly #nodeId: NodeId;
-  readonly #tables: Pick<NftTables, 'list'> | undefined;
   readonly #listeners = new Set<() => void>();
   /** The networks of the last placement; null if the kernel has changed since. */
   #placedView: NetworksView | null = null;
@@ -56,16 +52,15 @@ export class HostNetworks {
   #mtu = 0;
   /** The ids of the networks that the firewall has rules for. */
   #isolated: ReadonlySet<string> = new Set();
-  /** The ids of the networks that an earlier process routed; null until they are read, empty after the first firewall pass. */
-  #inherited: ReadonlySet<string> | null = null;
+  /** The ids of the networks that an earlier process routed and that are still protected; empty after the first firewall pass. */
+  #inherited: ReadonlySet<string> = new Set();
   /** The networks whose rules were refused, by bridge. */
   #closed: Protection['closedNetworks'] = new Map();
   #list: readonly NetworkOnHost[] = [];
 
-  constructor(kernel: Kernel, nodeId: NodeId, tables: Pick<NftTables, 'list'> | undefined) {
+  constructor(kernel: Kernel, nodeId: NodeId) {
     this.#kernel = kernel;
     this.#nodeId = nodeId;
-    this.#tables = tables;
   }
 
   /** Each network of the cluster, with its state on this host. It follows the leases after a short delay. */
@@ -80,7 +75,7 @@ export class HostNetworks {
 
   /** The ids of the networks that may have routes to peers. Without the firewall's checks, a route would carry forged packets. */
   get routed(): ReadonlySet<string> {
-    return new Set([...this.#isolated, ...(this.#inherited ?? [])]);
+    return new Set([...this.#isolated, ...this.#inherited]);
   }
 
   /** The interfaces on which a sender cannot be told by its MAC, such as those of VPNs. */
@@ -105,15 +100,9 @@ export class HostNetworks {
     return () => this.#listeners.delete(listener);
   }
 
-  /**
-   * Keeps the routes of an earlier process until the first firewall pass, so that a restart interrupts no traffic.
-   * Nothing is kept if another program has removed or emptied the isolation table meanwhile.
-   */
-  async inherit({ networks }: LeaseSnapshot<NetworkConfig>): Promise<void> {
-    if (this.#inherited !== null) return;
-    const isProtected = networks !== undefined && (await this.#hasIsolationTable());
-    const found = isProtected ? routedNetworks(networks.list, (await this.#kernel.read()).routes) : [];
-    this.#inherited = new Set(found.map(({ id }) => id));
+  /** Keeps the routes of these networks until the first firewall pass, so that a restart interrupts no traffic. */
+  inherit(networks: readonly NamedNetwork[]): void {
+    this.#inherited = new Set(networks.map(({ id }) => id));
   }
 
   /** Notes a kernel event. Returns true if it may have started or ended a conflict, so that `place` has to run. */
@@ -141,8 +130,8 @@ export class HostNetworks {
     }
     const before = this.routed.size;
     const placed = new Set(this.placed.map(({ network }) => network.id));
-    const stillPlaced = (ids: ReadonlySet<string> | null): ReadonlySet<string> =>
-      new Set([...(ids ?? [])].filter((id) => placed.has(id)));
+    const stillPlaced = (ids: ReadonlySet<string>): ReadonlySet<string> =>
+      new Set([...ids].filter((id) => placed.has(id)));
     this.#isolated = stillPlaced(this.#isolated);
     this.#inherited = stillPlaced(this.#inherited);
     this.#publish();
@@ -158,11 +147,6 @@ export class HostNetworks {
     this.#inherited = new Set();
     this.#publish();
     return !isDeepStrictEqual(this.#isolated, before);
-  }
-
-  async #hasIsolationTable(): Promise<boolean> {
-    const tables = this.#tables;
-    return tables === undefined || (await isWorkingTable(() => tables.list('ip', ISOLATION_TABLE)));
   }
 
   async #place(view: NetworksView): Promise<readonly Placement[]> {

@@ -26,6 +26,7 @@ const firewall: Firewall = {
   protection: FULL_PROTECTION,
   onChange: () => () => undefined,
   check: async () => undefined,
+  inherit: async () => ({ unfiltered: [], bridges: [] }),
   apply: async () => false,
   carried: () => null,
   relayedBytes: () => null,

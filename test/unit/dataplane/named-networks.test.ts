@@ -51,6 +51,7 @@ function start(kernel: FakeKernel, apply: Firewall['apply'] = async () => false)
       apply,
       onChange: () => () => undefined,
       check: async () => undefined,
+      inherit: async (_, networks) => ({ unfiltered: [], bridges: networks.map(({ bridge }) => bridge) }),
       carried: () => null,
       relayedBytes: () => null,
       remove: async () => ({ forwards: [], openBridges: [], hasPolicy: false }),

@@ -4,6 +4,7 @@
  * nothing. Each call rereads the kernel's rules.
  */
 
+import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import type { Family } from '../../../lib/net/ip.ts';
@@ -53,7 +54,7 @@ import { type Failures, refusalOf } from './failures.ts';
 import { openedByPolicy } from './firewalld.ts';
 import { type FilterMemory, Iptables, type IptablesWanted } from './iptables.ts';
 import type { Observed } from './observed-file.ts';
-import { ProtectingTable } from './protecting-table.ts';
+import { isWorking, ProtectingTable } from './protecting-table.ts';
 
 /** The state of the host in one address family, apart from its rules. */
 export interface FamilyHost {
@@ -80,6 +81,8 @@ export interface FamilyApplied extends Applied {
   readonly mayForward: boolean;
   /** The failure that keeps further named networks from working; null if there is none. */
   readonly obstacle: Problem | null;
+  /** The iptables tool whose rules were rewritten although the same were wanted before; null if none was. */
+  readonly repairedTool: string | null;
 }
 
 interface MainState extends Pick<FamilyApplied, 'wrote' | 'obstacle'> {
@@ -110,6 +113,7 @@ export class FamilyFirewall {
   readonly #iptables: Iptables;
   /** Stands in while the rules cannot be read. */
   #lastRead: KernelRules | null = null;
+  #lastWanted: IptablesWanted | null = null;
 
   constructor(exec: Exec, tables: NftTables, family: Family, watch: RuleChanges | null) {
     this.#family = family;
@@ -126,6 +130,11 @@ export class FamilyFirewall {
     const checks = [output(this.#exec, ['nft', 'list', 'tables']), this.#iptables.read()];
     // Both tools run at once. If both fail, the failure of nft is reported, whichever came first.
     for (const check of await Promise.allSettled(checks)) if (check.status === 'rejected') throw check.reason;
+  }
+
+  /** Whether the kernel has a main table that checks who sends. */
+  async hasMainTable(): Promise<boolean> {
+    return isWorking(await this.#main.claim.inspect());
   }
 
   /** Reads the rules that ours depend on. Docker's nftables table is skipped if Docker reports that it uses iptables. */
@@ -176,6 +185,9 @@ export class FamilyFirewall {
     const iptables = isRead
       ? await this.#applyIptables(present.tables, main.checked, wanted, memory, failures).catch(unreadable)
       : present;
+    const wantedBefore = this.#lastWanted;
+    this.#lastWanted = wanted(main.checked);
+    const isRepair = iptables.wrote && isDeepStrictEqual(this.#lastWanted, wantedBefore);
     const relay = await setOrReport(this.#relay, relayTables(family), 'relay-rules-failed');
     const counters = await setOrReport(this.#traffic, trafficTables(config, family), 'traffic-not-counted');
     return {
@@ -189,6 +201,7 @@ export class FamilyFirewall {
       isFiltered: main.checked !== null,
       mayForward: main.checked !== null && iptables.hasFilter,
       obstacle: main.obstacle ?? iptables.obstacle,
+      repairedTool: isRepair ? known.tables.tool : null,
     };
   }
 
@@ -214,7 +227,8 @@ export class FamilyFirewall {
       return { wrote, checked: null, obstacle: failures.add(effect, error) };
     }
     const effect = `Cannot update ${rules}, so the earlier ones stay and new hosts cannot reach containers here`;
-    const checked = withCheckedSources(config, (await this.#main.list().catch(() => null)) ?? '');
+    const earlier = await this.#main.claim.inspect();
+    const checked = withCheckedSources(config, earlier.elements('tsf-allowed-sources'));
     return { wrote, checked, obstacle: failures.add(effect, error) };
   }
 

@@ -6,6 +6,7 @@ import { systemReason } from '../../../lib/errors.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
 import type { Sysctls } from '../../../linux/sysctl.ts';
 import type { System } from '../../../linux/system.ts';
+import type { NetworkNeeds } from '../firewall.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
 import { bridgeFilterTable, ISOLATION_TABLE, isNetworkBridge } from '../rules/bridge-filter.ts';
 import { type FirewallConfig, type FirewallNetwork, localNetworks, vxlanIdOf } from '../rules/config.ts';
@@ -59,6 +60,12 @@ export class Isolation {
     return [...this.#problems, ...this.#restrictions.problems];
   }
 
+  /** The bridges of those networks that the tables of an earlier agent isolate and restrict. */
+  async inherit(networks: readonly NetworkNeeds[]): Promise<readonly string[]> {
+    const restricted = await this.#restrictions.inherit(await this.#isolatedByKernel(networks));
+    return restricted.map(({ bridge }) => bridge);
+  }
+
   /** `established` are the bridges of the networks that worked before. They keep working if the rules of a new one are refused. */
   async apply(
     wanted: FirewallConfig,
@@ -81,8 +88,9 @@ export class Isolation {
       (each) => isolationTables(each.config, links),
       [bridgeFilterTable(vxlanIdOf(config))],
     );
-    const inKernel = variant === 'earlier' ? earlier : variant;
-    const isolated = inKernel === 'closed' ? [] : localNetworks(inKernel.config);
+    let isolated: readonly NetworkNeeds[] = [];
+    if (variant === 'earlier') isolated = await this.#isolatedByKernel(localNetworks(earlier.config));
+    else if (variant !== 'closed') isolated = localNetworks(variant.config);
     // If one of these is refused, an outdated table would drop valid frames, so the fallback is no table.
     const wroteOthers = [
       await this.#arp.set(arpTables(networks), []),
@@ -128,12 +136,21 @@ export class Isolation {
   async remove(interfaces: HostInterfaces, keepsTunnelClosed: boolean): Promise<boolean> {
     this.#problems = [];
     await this.setProxyArp([], interfaces);
-    const vxlan = findVxlanId((await this.#table.list()) ?? '');
+    const vxlan = findVxlanId((await this.#table.claim.inspect()).rules.join('\n'));
     const stays = networkBridges(interfaces).length > 0 || (keepsTunnelClosed && vxlan !== null);
     await setOrThrow(this.#table.claim, stays ? [bridgeFilterTable(vxlan)] : []);
     for (const claim of [this.#arp, this.#ports]) await setOrThrow(claim, []);
     if (networkBridges(interfaces).length === 0) await this.#restrictions.remove();
     return stays;
+  }
+
+  /** Those of these networks that the kernel's table isolates. One that nft cannot list is taken to isolate all. */
+  async #isolatedByKernel(networks: readonly NetworkNeeds[]): Promise<readonly NetworkNeeds[]> {
+    const table = await this.#table.claim.inspect();
+    if (table.state === 'unknown') return networks;
+    if (!(table.hasNat && table.filtersAt('prerouting') && table.filtersAt('forward'))) return [];
+    const bridges = table.interfaces();
+    return networks.filter(({ bridge }) => bridges.has(bridge));
   }
 
   async #optionalTableProblems(): Promise<readonly Problem[]> {

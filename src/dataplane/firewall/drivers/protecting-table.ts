@@ -5,10 +5,10 @@
  * 2. The table that the kernel has from earlier, so that a failure cuts no traffic that was protected.
  * 3. Rules that keep the containers closed.
  */
-import { TsflannelError } from '../../../lib/errors.ts';
-import { parseNftRuleset } from '../../../linux/firewall/nft-chains.ts';
+
 import type { Table, TableFamily, TableName } from '../../../linux/firewall/nft-description.ts';
 import type { NftTables, TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import type { TableContent } from '../../../linux/firewall/table-content.ts';
 
 export interface Installed<V> {
   readonly wrote: boolean;
@@ -20,13 +20,10 @@ export interface Installed<V> {
 
 export class ProtectingTable {
   readonly claim: TableClaim;
-  /** The text of the table, as `NftTables.list` gives it. */
-  readonly list: () => Promise<string | null>;
   #isClosed = false;
 
   constructor(tables: NftTables, family: TableFamily, name: TableName) {
     this.claim = tables.claim(name, [family]);
-    this.list = () => tables.list(family, name);
   }
 
   /** Installs the first variant that the kernel accepts. `tablesOf` describes a variant. */
@@ -38,7 +35,7 @@ export class ProtectingTable {
     const { claim } = this;
     const [wanted = [], ...fallbacks] = variants.map(tablesOf);
     let wrote = await claim.set(wanted, ...fallbacks, ...(this.#isClosed ? [closed] : []));
-    if (claim.choice === null && !this.#isClosed && !(await isWorkingTable(this.list))) {
+    if (claim.choice === null && !this.#isClosed && !isWorking(await claim.inspect())) {
       this.#isClosed = true;
       wrote = (await claim.set(wanted, ...fallbacks, closed)) || wrote;
     }
@@ -48,15 +45,7 @@ export class ProtectingTable {
   }
 }
 
-/** Only a working table has a NAT chain, and a flushed one has no rules. One that exists while nft cannot list it is taken to work. */
-export async function isWorkingTable(list: ProtectingTable['list']): Promise<boolean> {
-  const text = await list().catch((error: unknown) => {
-    if (!(error instanceof TsflannelError)) throw error;
-    return '';
-  });
-  if (text === null) return false;
-  return (
-    text === '' ||
-    (text.includes('type nat hook') && parseNftRuleset(text).some(({ rules }) => rules.length > 0))
-  );
+/** The rules that keep containers closed have no NAT. A table that exists while nft cannot list it is taken to work. */
+export function isWorking(content: TableContent): boolean {
+  return content.state === 'unknown' || content.hasNat;
 }

@@ -1,13 +1,16 @@
 /** Applies the tables of restriction-tables.ts, and makes neighbours send to each other through their host. */
+
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { messageOf } from '../../../lib/errors.ts';
 import { cidrBase, cidrOf, cidrSize, hostCidr } from '../../../lib/net/cidr.ts';
 import { type Ip, ipAdd } from '../../../lib/net/ip.ts';
-import type { Table } from '../../../linux/firewall/nft-description.ts';
+import type { ObjectName, Table } from '../../../linux/firewall/nft-description.ts';
 import { type NftTables, setOrThrow, type TableClaim } from '../../../linux/firewall/nft-tables.ts';
+import type { TableContent } from '../../../linux/firewall/table-content.ts';
 import type { System } from '../../../linux/system.ts';
+import type { NetworkNeeds } from '../firewall.ts';
 import type { HostInterfaces } from '../inspection/routing-zones.ts';
 import {
   type FirewallConfig,
@@ -52,6 +55,8 @@ export class RestrictionDriver {
   #wanted: readonly FirewallNetwork[] = [];
   /** The networks of the last tables that the kernel has taken. */
   #inKernel: readonly FirewallNetwork[] = [];
+  /** The bridges that the tables of an earlier agent restrict, until the first `apply`. */
+  #inherited: readonly string[] = [];
   #problems: readonly Problem[] = [];
 
   constructor(tables: NftTables, system: Pick<System, 'broadcastArp'>) {
@@ -66,10 +71,23 @@ export class RestrictionDriver {
     return this.#problems;
   }
 
+  /** Those of these networks that need no restrictions, or have them from an earlier agent. */
+  async inherit(networks: readonly NetworkNeeds[]): Promise<readonly NetworkNeeds[]> {
+    const lacking = await this.#lackingTables(networks);
+    const inherited = networks.filter((network) => !lacking.includes(network));
+    this.#inherited = inherited.map(({ bridge }) => bridge);
+    return inherited;
+  }
+
   async apply(config: FirewallConfig, failures: Failures): Promise<Restricted> {
     const networks = localNetworks(config).filter(isRestricted);
     const packetTables = restrictionTables(networks, config.surroundings ?? { nearby: [], resolvers: [] });
     this.#wanted = networks;
+    this.#inKernel = [
+      ...this.#inKernel,
+      ...networks.filter(({ bridge }) => this.#inherited.includes(bridge)),
+    ];
+    this.#inherited = [];
     const wrote = [
       await this.#packets.set(packetTables),
       await this.#frames.set((match) => closedBridgeTables(networks, match)),
@@ -86,13 +104,16 @@ export class RestrictionDriver {
     const changed = affected.filter(
       (network) => !this.#inKernel.some((one) => isDeepStrictEqual(one, network)),
     );
+    const lacking = await this.#lackingTables(affected);
+    const unprotected = new Set([...changed, ...lacking].map(({ bridge }) => bridge));
     const effect = `Cannot update the rules of restricted networks (nftables table ${RESTRICTION_TABLE}), so new options have no effect on this host, and their networks are cut off from other hosts`;
     const isLanOpen = this.#packets.error !== null && networks.some(({ egress }) => egress === 'internet');
-    const isUsed = networks.length + this.#inKernel.length > 0;
+    const isUsed =
+      networks.length + this.#inKernel.length > 0 || (await this.#packets.inspect()).state !== 'missing';
     const failure = isUsed ? failures.add(isLanOpen ? `${effect}. ${LAN_OPEN}` : effect, error) : null;
     const frameTables = closedBridgeTables(this.#inKernel, this.#frames.match);
     const tables = this.#packets.error === null ? [...packetTables, ...frameTables] : null;
-    return { wrote, tables, unprotected: changed.map(({ bridge }) => bridge), failure };
+    return { wrote, tables, unprotected: [...unprotected], failure };
   }
 
   /** Throws TsflannelError. */
@@ -100,6 +121,22 @@ export class RestrictionDriver {
     this.#wanted = [];
     this.#inKernel = [];
     for (const claim of [this.#packets, this.#frames.claim]) await setOrThrow(claim, []);
+  }
+
+  /** The networks that need a table which the kernel does not have, or does not have for them. */
+  async #lackingTables(networks: readonly NetworkNeeds[]): Promise<readonly NetworkNeeds[]> {
+    const enforced = networks.filter(isEnforced);
+    const confined = networks.filter(({ egress }) => egress === 'internet');
+    if (enforced.length + confined.length === 0) return [];
+    const packets = await this.#packets.inspect();
+    const frames = await this.#frames.claim.inspect();
+    const hasFrames = frames.state !== 'missing';
+    return [
+      ...enforced.filter(
+        ({ bridge }) => !(hasFrames && restricts(packets, 'forward', 'tsf-enforced', bridge)),
+      ),
+      ...confined.filter(({ bridge }) => !restricts(packets, 'prerouting', 'tsf-confined', bridge)),
+    ];
   }
 
   /** Containers that have learnt each other's MACs would otherwise keep sending there for up to a minute. */
@@ -119,4 +156,9 @@ export class RestrictionDriver {
       this.#problems = [problem('arp-not-sent', { reason: messageOf(error) })];
     }
   }
+}
+
+/** Whether a table has rules at this hook, and the bridge in the set that they use. One that nft cannot list is taken to. */
+function restricts(table: TableContent, hook: string, set: ObjectName, bridge: string): boolean {
+  return table.state === 'unknown' || (table.filtersAt(hook) && table.interfaces(set).has(bridge));
 }

@@ -1,4 +1,5 @@
 /** The configuration without one of its features, for a host that refuses the rules of that feature. Pure. */
+
 import { isDeepStrictEqual } from 'node:util';
 import { type Cidr, cidrBase, cidrSize } from '../../../lib/net/cidr.ts';
 import type { FirewallConfig, FirewallFamily } from './config.ts';
@@ -44,9 +45,8 @@ export function variantsOf(config: FirewallConfig): readonly [Variant, ...Varian
   ];
 }
 
-/** The configuration with only those allowed sources that a listing of the main table checks. */
-export function withCheckedSources(config: FirewallConfig, listing: string): FirewallConfig {
-  const listed = /set tsf-allowed-sources \{[^}]*\{ ([^}]*) \}/.exec(listing)?.[1]?.split(/,\s+/) ?? [];
+/** The configuration with only those allowed sources that are `listed`, in nft's spelling. */
+export function withCheckedSources(config: FirewallConfig, listed: readonly string[]): FirewallConfig {
   const isListed = (range: Cidr): boolean =>
     listed.includes(cidrSize(range) === 1n ? cidrBase(range) : range);
   return mapFamilies(config, (one) => ({

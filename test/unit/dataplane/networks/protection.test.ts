@@ -5,6 +5,7 @@ import { type Hosts, useCluster } from '../../../support/in-process/test-cluster
 import { testsAreSteps } from '../../../support/steps.ts';
 
 const ISOLATION = 'tsflannel-networks';
+const RESTRICTIONS = 'tsflannel-restricted';
 /** The slices of host a on the first and the second network. */
 const SHOP_SLICE = '10.6.1.0/24';
 const BLOG_SLICE = '10.7.1.0/24';
@@ -22,6 +23,7 @@ const routedSlices = () =>
   hosts.b.system.kernel.routes
     .map(({ dst }) => `${dst}`)
     .filter((dst) => [SHOP_SLICE, BLOG_SLICE].includes(dst));
+const hasTunnel = () => hosts.b.system.kernel.links.some(({ name }) => name === 'flannel.1');
 const routes = (slices: readonly string[]) => becomes('the routes of b', () => routedSlices().sort(), slices);
 
 /** Waits until b's status has a problem with this text. */
@@ -30,34 +32,49 @@ function reports(text: string): Promise<unknown> {
   return becomes('the problems of b', texts, expect.stringContaining(text));
 }
 
-describe('a starting agent', () => {
-  /** Restarts b after a script has changed its rules. Resolves with the routes that it had when it first wrote a table. */
-  async function routesBeforeRules(script: string | null): Promise<readonly string[] | undefined> {
-    const { b } = hosts;
-    await b.stop();
-    if (script !== null) b.nftables.load(script);
-    // Every start then has a table to write.
-    b.nftables.load(`delete table arp ${ISOLATION}`);
-    let seen: readonly string[] | undefined;
-    const run = b.nftables.run.bind(b.nftables);
-    using _ = vi.spyOn(b.nftables, 'run').mockImplementation((argv, input) => {
-      if (input?.includes(ISOLATION)) seen ??= routedSlices();
-      return run(argv, input);
-    });
-    await b.start();
-    await routes([SHOP_SLICE]);
-    return seen;
-  }
+/** Restarts b after a script has changed its rules. Resolves with what `observe` gave when b first wrote a table. */
+async function beforeRules<T>(script: string, observe: () => T): Promise<T | undefined> {
+  const { b } = hosts;
+  await b.stop();
+  // Every start then has a table to write.
+  b.nftables.load(`delete table arp ${ISOLATION}\n${script}`);
+  let seen: T | undefined;
+  const run = b.nftables.run.bind(b.nftables);
+  using _ = vi.spyOn(b.nftables, 'run').mockImplementation((argv, input) => {
+    if (input !== undefined && /^table \w+ tsflannel(-networks|-restricted)?$/m.test(input))
+      seen ??= observe();
+    return run(argv, input);
+  });
+  await b.start();
+  return seen;
+}
 
-  test('keeps the routes of the previous one while the isolation table is intact', async () => {
-    expect(await routesBeforeRules(null)).toEqual([SHOP_SLICE]);
+describe('a starting agent', () => {
+  test('keeps the routes of the previous one while all tables are intact', async () => {
+    expect(await beforeRules('', routedSlices)).toEqual([SHOP_SLICE]);
   });
 
   test.each([
-    ['deleted', `delete table ip ${ISOLATION}`],
-    ['emptied', `flush table ip ${ISOLATION}`],
-  ])('withdraws them until it has written a table that was %s', async (_, script) => {
-    expect(await routesBeforeRules(script)).toEqual([]);
+    `delete table ip ${ISOLATION}`,
+    `flush table ip ${ISOLATION}`,
+    `flush chain ip ${ISOLATION} tsf-forward`,
+    'flush table ip tsflannel',
+  ])('withdraws them after "%s" until it has restored the table', async (script) => {
+    expect(await beforeRules(script, routedSlices)).toEqual([]);
+    await routes([SHOP_SLICE]);
+  });
+
+  test('keeps a VXLAN device that carries traffic while it restores the main table', async () => {
+    expect(await beforeRules('flush ruleset', hasTunnel)).toBe(true);
+  });
+
+  test('creates the VXLAN device after the main table, and before it is ready', async () => {
+    const { b } = hosts;
+    await b.stop();
+    b.system.kernel.removeLink('flannel.1');
+    expect(await beforeRules('flush ruleset', hasTunnel)).toBe(false);
+    expect(hasTunnel()).toBe(true);
+    await routes([SHOP_SLICE]);
   });
 });
 
@@ -88,7 +105,44 @@ describe('when nft refuses a table', () => {
     await routes([SHOP_SLICE, BLOG_SLICE]);
   });
 
-  test('all networks are closed if their isolation cannot be restored after a flush', async () => {
+  test('a restricted network is cut off if its table cannot be restored after a flush', async () => {
+    const { b } = hosts;
+    b.nftables.refuses = /tsflannel-restricted \{/;
+    b.nftables.load(`delete table ip ${RESTRICTIONS}`);
+    await routes([SHOP_SLICE]);
+    b.nftables.refuses = null;
+    await routes([SHOP_SLICE, BLOG_SLICE]);
+  });
+
+  test('a restart leaves a restricted network its routes if the earlier table stays', async () => {
+    const { b } = hosts;
+    await b.stop();
+    b.nftables.load(`add rule ip ${RESTRICTIONS} tsf-closed drop`);
+    b.nftables.refuses = /tsflannel-restricted/;
+    await b.start();
+    await reports('Cannot update the rules of restricted networks');
+    await b.agent.dataPlane.resync();
+    expect(routedSlices().sort()).toEqual([SHOP_SLICE, BLOG_SLICE]);
+    b.nftables.refuses = null;
+    await b.restart();
+  });
+});
+
+describe('a starting agent withdraws only the routes of a restricted network', () => {
+  test.each([
+    ['--policy enforce', `delete table ip ${RESTRICTIONS}`],
+    ['--policy enforce', `flush table bridge ${RESTRICTIONS}`],
+    ['--policy open --egress internet', `flush table ip ${RESTRICTIONS}`],
+  ])('with %s after "%s"', async (options, script) => {
+    await hosts.a.text(`network update blog ${options} --yes`);
+    expect((await beforeRules('', routedSlices))?.sort()).toEqual([SHOP_SLICE, BLOG_SLICE]);
+    expect(await beforeRules(script, routedSlices)).toEqual([SHOP_SLICE]);
+    await routes([SHOP_SLICE, BLOG_SLICE]);
+  });
+});
+
+describe('after a flush', () => {
+  test('all networks are closed if their isolation cannot be restored', async () => {
     const { b } = hosts;
     b.nftables.refuses = /table ip tsflannel-networks \{.*type nat hook/s;
     b.nftables.load('flush ruleset');

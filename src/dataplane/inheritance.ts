@@ -1,0 +1,57 @@
+/**
+ * What a starting agent may give the kernel before its first pass over the firewall, and which tables that takes.
+ *
+ * - A new VXLAN device needs the main table of its family. That of forwarded ports also needs its own (transit-filter.ts).
+ * - The routes of a named network need the main table, and its bridge in the tables that isolate and restrict it.
+ */
+import type { LeaseSnapshot } from '../cluster/state/leases/lease.ts';
+import { bridgeOf, type NamedNetwork } from '../cluster/state/networks/named-network.ts';
+import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
+import { FAMILIES, type Family } from '../lib/net/ip.ts';
+import { TRANSIT_DEVICE } from '../linux/desired-state.ts';
+import type { Kernel } from '../linux/kernel.ts';
+import type { Firewall, NetworkNeeds } from './firewall/firewall.ts';
+import { routedNetworks } from './networks/placement.ts';
+import { transitLayout } from './transit/layout.ts';
+import { vxlanTunnel } from './tunnels/vxlan.ts';
+
+export interface Inheritance {
+  /** The address families whose devices wait for the main table. */
+  readonly unfiltered: readonly Family[];
+  /** The named networks that keep their routes. */
+  readonly networks: readonly NamedNetwork[];
+}
+
+/** Rejects with a KernelError. */
+export async function findInheritance(
+  leases: LeaseSnapshot<NetworkConfig>,
+  kernel: Pick<Kernel, 'read'>,
+  firewall: Pick<Firewall, 'inherit'>,
+): Promise<Inheritance> {
+  const { links, routes } = await kernel.read();
+  const exists = (device: string): boolean => links.some(({ name }) => name === device);
+  // A device that exists, such as flannel's, carries traffic. It goes only if the main table is refused.
+  const waiting = FAMILIES.filter((family) => {
+    const devices = devicesOf(leases, family);
+    return devices.length > 0 && !devices.some(exists);
+  });
+  const routed = routedNetworks(leases.networks?.list ?? [], routes);
+  const { unfiltered, bridges } = await firewall.inherit(waiting, routed.map(needsOf));
+  return { unfiltered, networks: routed.filter((network) => bridges.includes(bridgeOf(network))) };
+}
+
+/** The VXLAN devices of an address family, which accept any sender. */
+function devicesOf(leases: LeaseSnapshot<NetworkConfig>, family: Family): readonly string[] {
+  const tunnel = subnetRange(leases.config, family) && vxlanTunnel(leases.config);
+  const hasTransit = family === 4 && transitLayout(leases) !== null;
+  return [...(tunnel ? [tunnel.device(family)] : []), ...(hasTransit ? [TRANSIT_DEVICE] : [])];
+}
+
+function needsOf(network: NamedNetwork): NetworkNeeds {
+  const { policy, egress } = network;
+  return {
+    bridge: bridgeOf(network),
+    ...(policy === 'enforce' && { policy }),
+    ...(egress === 'internet' && { egress }),
+  };
+}
