@@ -11,6 +11,7 @@ import { FAMILIES } from '../../../src/lib/net/ip.ts';
 import { FORWARDING } from '../../../src/linux/sysctl.ts';
 import { cniConfig } from '../../../src/runtime/startup/cni.ts';
 import { addPod, type PortMapping } from '../../support/cni.ts';
+import { becomes } from '../eventually.ts';
 import type { Host, Lab } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
@@ -108,6 +109,17 @@ describe('a CNI bridge under the FORWARD policy DROP', () => {
     expect(await sources(db, external.addresses)).toEqual(HOST_ADDRESSES);
     expect(await sources(external, HOST_ADDRESSES, HOST_PORT)).toEqual(external.addresses);
     expect(await sources(web, db.addresses)).toEqual(web.addresses);
+  });
+
+  test('passes the neighbour probes that a pod sends from its link-local address', async () => {
+    const neighbour = `${db.addresses[1]} dev eth0`;
+    await web.namespace.ip(`neighbour change ${neighbour} nud probe`);
+    await becomes(
+      'the neighbour',
+      () => web.namespace.ip(`neighbour show ${neighbour}`),
+      /REACHABLE/,
+      10_000,
+    );
   });
 
   test('a new agent finds the rules intact', async () => {
