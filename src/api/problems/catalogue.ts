@@ -7,6 +7,7 @@ import type { UserError } from '../../lib/errors.ts';
 import type { Problem } from '../status.ts';
 import { AGENT_PROBLEMS } from './agent.ts';
 import { ALLOW_FROM_PROBLEMS } from './allow-from.ts';
+import { BRIDGE_PROBLEMS } from './bridges.ts';
 import { CLUSTER_PROBLEMS } from './cluster.ts';
 import type { Definition } from './definition.ts';
 import { DNS_PROBLEMS } from './dns.ts';
@@ -29,6 +30,7 @@ import { SERVICE_PROBLEMS } from './services.ts';
 
 const DEFINITIONS = {
   ...AGENT_PROBLEMS,
+  ...BRIDGE_PROBLEMS,
   ...CLUSTER_PROBLEMS,
   ...DNS_PROBLEMS,
   ...DOCKER_PROBLEMS,

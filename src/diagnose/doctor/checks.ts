@@ -34,7 +34,7 @@ import {
   evaluateTunnels,
   relayNotes,
 } from './checks/data-plane.ts';
-import { engineNotes, evaluateEngine } from './checks/docker.ts';
+import { engineNotes, evaluateEngine, isLeaseTaken } from './checks/docker.ts';
 import { evaluateFirewall } from './checks/firewall.ts';
 import {
   evaluateDisk,
@@ -295,9 +295,11 @@ function settingProblems(record: HostRecord): readonly Problem[] | null {
 }
 
 /** The problems of the Docker engine; null if the record does not suffice to tell. */
-function dockerProblems({ engine, snapshot }: HostRecord): readonly Problem[] | null {
+function dockerProblems(record: HostRecord): readonly Problem[] | null {
+  const { engine, snapshot } = record;
   if (isUnknown(engine)) return [engineFailure(engine.unknown)];
   const network = containerNetwork(snapshot);
   if (network === null) return null;
-  return engine.value === null ? [] : engineProblems(engine.value, network);
+  if (engine.value === null) return [];
+  return engineProblems(engine.value, { ...network, isLeaseTaken: isLeaseTaken(record) });
 }

@@ -19,13 +19,15 @@ import { LABELS } from './network-driver.ts';
 
 const SHARED: NetworkChoice = { named: [], isMatch: true };
 
-interface ContainerNetwork {
+export interface ContainerNetwork {
   /** The container network of the cluster: one range for each address family. */
   readonly networks: readonly Cidr[];
   /** The subnet of this host: one for each address family. */
   readonly leases: readonly Cidr[];
   /** Earlier subnets of this host. Other hosts still reach the containers there. */
   readonly draining?: readonly Cidr[];
+  /** Whether another runtime, such as Kubernetes, has this host's subnet. */
+  readonly isLeaseTaken?: boolean;
   /** The networks of the cluster on which the Compose project of a local container runs, on any host. */
   readonly projectNetworks?: (container: string) => readonly string[];
   /** Whether the Compose project of a local container also runs on another host. */
@@ -120,7 +122,7 @@ function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
  */
 function outsideProblems(
   networks: readonly EngineNetwork[],
-  { leases, draining = [], projectNetworks, projectSpansHosts }: ContainerNetwork,
+  { leases, draining = [], isLeaseTaken, projectNetworks, projectSpansHosts }: ContainerNetwork,
 ): readonly Problem[] {
   const bridges = networks.filter(({ driver }) => driver === 'bridge');
   const isRouted = (network: EngineNetwork): boolean =>
@@ -150,6 +152,9 @@ function outsideProblems(
     .filter(({ labels, internal }) => LABELS.network in labels && !internal)
     .map(({ name }) => name)
     .sort();
+  // The containers have no network of the cluster to move to.
+  if (isLeaseTaken === true && named.length === 0 && !outside.some((one) => isOnLease(one, draining)))
+    return [];
   const homesOf = (network: EngineNetwork): NetworkChoice => {
     if (isOnLease(network, draining)) return SHARED;
     const used = network.containers.flatMap((container) => projectNetworks?.(container) ?? []);

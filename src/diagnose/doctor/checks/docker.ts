@@ -4,6 +4,7 @@ import type { Problem } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { type Cidr, cidrFamily, cidrOf, cidrsOverlap } from '../../../lib/net/cidr.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../../runtime/names.ts';
+import { isHeldByOtherRuntime } from '../../../runtime/networks/bridge-problems.ts';
 import { isOnLease } from '../../../runtime/networks/problems.ts';
 import { type HostRecord, isUnknown } from '../host-record.ts';
 import { NO_ENGINE, NO_SUBNET, type Verdict } from './verdict.ts';
@@ -23,8 +24,15 @@ export function evaluateEngine(record: HostRecord): Verdict {
   const { networks } = engine.value;
   const isOn = networks.some((network) => isOnLease(network, leases));
   const runs = networks.some(({ driver, containers }) => driver === 'bridge' && containers.length > 0);
-  if (isOn || runs) return [];
+  if (isOn || runs || isLeaseTaken(record)) return [];
   return [problem('docker-not-on-lease', { subnets: leases })];
+}
+
+/** Whether another runtime than Docker or Podman has this host's subnet. */
+export function isLeaseTaken({ engine, kernel, snapshot }: HostRecord): boolean {
+  if (isUnknown(kernel) || snapshot?.own == null) return false;
+  const engineNetworks = isUnknown(engine) ? [] : (engine.value?.networks ?? []);
+  return isHeldByOtherRuntime({ interfaces: kernel.value.state, engineNetworks }, subnetsOf(snapshot.own));
 }
 
 /** Names the same cause for a Docker that is started by hand or by a script, whose options no file tells. */

@@ -20,7 +20,7 @@ import {
   withRules,
   withStatus,
 } from './damages.ts';
-import { address, chain, healthy, ourChains, probed, running, state } from './samples.ts';
+import { address, chain, engine, healthy, link, ourChains, probed, running, state } from './samples.ts';
 
 const findingsOf = (record: HostRecord) => examine(record).flatMap(({ findings }) => findings);
 
@@ -175,6 +175,23 @@ describe('doctor reports no finding for', () => {
     const record = withKernel({ addresses: [...state.addresses, address('cni0', '10.5.1.65', 26)] }, healthy);
     expect(check('D16', record).findings).toEqual([]);
   });
+
+  test.each([[[]], [['web']]])(
+    'a Docker outside the subnet that a CNI bridge has, with the containers %j',
+    (containers) => {
+      const addresses = state.addresses.map((one) =>
+        one.iface === 'docker0' ? { ...one, iface: 'cni0' } : one,
+      );
+      const links = [...state.links, link('cni0', { kind: 'bridge' })];
+      const networks = engine.networks.map((one) => ({
+        ...one,
+        subnets: [toCidr('172.17.0.0/16')],
+        containers,
+      }));
+      const record = withPart('engine', { networks }, withKernel({ links, addresses }, healthy));
+      expect(check('D15', record).findings).toEqual([]);
+    },
+  );
 
   test('a lower MTU, a clock that is seconds off, or a non-member on this L2', () => {
     const ports = [{ bridge: 'docker0', name: 'v', mtu: 1400 }];

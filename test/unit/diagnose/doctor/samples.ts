@@ -44,7 +44,7 @@ const wanted = renderKernel(
   new Map([[toCidr('10.5.2.0/24'), { kind: 'direct' as const, mtus: { direct: 1500, vxlan: 1450 } }]]),
 );
 
-function link(name: string, of: Partial<Link> = {}): Link {
+export function link(name: string, of: Partial<Link> = {}): Link {
   const nic = { kind: null, alias: null, mac: null, mtu: 1500, master: null, vxlan: null };
   const plain = { ...nic, up: true, loopback: false };
   return { ...plain, index: name.length, name, ...of };

@@ -1,0 +1,69 @@
+/**
+ * Finds bridges that share this host's subnet, and CNI bridges whose configuration is outdated. Runtimes do not know of each
+ * other: two with one subnet hand out the same addresses, and the kernel routes it to only one of their bridges. Pure.
+ */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { groupBy } from '../../lib/group-by.ts';
+import { type BridgeRange, bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
+import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
+import type { EngineNetwork } from '../engine/engine.ts';
+import { CNI_BRIDGE, LEASE_BRIDGES } from '../names.ts';
+import type { ContainerNetwork } from './problems.ts';
+
+export interface HostBridges {
+  readonly interfaces: Interfaces;
+  /** The networks of Docker or Podman; none if neither runs. */
+  readonly engineNetworks: readonly Pick<EngineNetwork, 'device'>[];
+}
+
+/** `hasCniConfig` says that this host has the file of `docker-opts --format cni`. */
+export function bridgeProblems(
+  host: HostBridges,
+  network: ContainerNetwork,
+  hasCniConfig: boolean,
+): readonly Problem[] {
+  return [...sharedSubnet(host, network.leases), ...formerSubnets(host, network, hasCniConfig)];
+}
+
+/** Whether another runtime than Docker or Podman has this host's subnet. */
+export function isHeldByOtherRuntime(host: HostBridges, leases: readonly Cidr[]): boolean {
+  return bridgeRanges(host.interfaces, leases).some(({ bridge }) => !isOfEngine(host, bridge));
+}
+
+/** Bridges that have separate parts of the subnet are no conflict. */
+function sharedSubnet({ interfaces }: HostBridges, leases: readonly Cidr[]): readonly Problem[] {
+  const all = bridgeRanges(interfaces, leases);
+  const conflicting = all.filter((one) =>
+    all.some(({ bridge, range }) => bridge !== one.bridge && cidrsOverlap(range, one.range)),
+  );
+  const bridges = [...new Set(conflicting.map(({ bridge }) => bridge))].sort();
+  return bridges.length === 0 ? [] : [problem('subnet-on-several-bridges', { bridges, subnets: leases })];
+}
+
+/**
+ * A reboot releases a former subnet, and the first pod then recreates the bridge from the outdated configuration. Such a
+ * bridge is known only by its name, which another cluster, such as k3s, may use too.
+ */
+function formerSubnets(
+  host: HostBridges,
+  { networks, leases, draining = [] }: ContainerNetwork,
+  hasCniConfig: boolean,
+): readonly Problem[] {
+  const isIn = (subnets: readonly Cidr[], range: Cidr): boolean =>
+    subnets.some((subnet) => cidrsOverlap(subnet, range));
+  const isFormer = ({ bridge, range }: BridgeRange): boolean => {
+    if (isIn(leases, range) || isOfEngine(host, bridge)) return false;
+    return isIn(draining, range) || (bridge === CNI_BRIDGE && (hasCniConfig || isIn(networks, range)));
+  };
+  const byBridge = groupBy(bridgeRanges(host.interfaces).filter(isFormer), ({ bridge }) => bridge);
+  return [...byBridge].map(([bridge, former]) => {
+    const ranges = former.map(({ range }) => range);
+    const isDraining = ranges.every((range) => isIn(draining, range));
+    return problem('bridge-on-former-subnet', { bridge, ranges, subnets: leases, isDraining });
+  });
+}
+
+function isOfEngine({ engineNetworks }: HostBridges, bridge: string): boolean {
+  return LEASE_BRIDGES.includes(bridge) || engineNetworks.some(({ device }) => device === bridge);
+}
