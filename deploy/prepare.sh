@@ -220,6 +220,16 @@ need_current_compose() {
   micromamba create --yes --prefix /var/cache/tsflannel-compose-current --channel conda-forge 'docker-compose>=5.5.1' >&2
 }
 
+# Kubernetes and its etcd from conda-forge. The pods run on Debian's containerd.
+need_kubernetes() {
+  local folder=/var/cache/tsflannel-kubernetes version=1.34.3
+  need_programs containerd:containerd runc:runc || return
+  compgen -G "$folder/conda-meta/kubernetes-server-$version-*" >/dev/null && return
+  command -v micromamba >/dev/null || fail "Install micromamba, which fetches Kubernetes from conda-forge." || return
+  micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge \
+    kubernetes-{server,node,client}="$version" etcd=3.4.16 >&2
+}
+
 # One root file system of Debian 13 with the programs of deploy/examples, from which tests build their images.
 need_example_root() {
   local root=/var/cache/tsflannel-examples/root.tar

@@ -6,10 +6,11 @@ import { passes } from '../lab/eventually.ts';
 import type { Host, Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { installDocker, installFirewalld } from '../support/confined-stacks.ts';
-import { DebianRoot, PROGRAM } from '../support/debian-root.ts';
+import { DebianRoot } from '../support/debian-root.ts';
 import { ENGINES } from '../support/docker-engine.ts';
 import { RealServers, siteWithClient } from '../support/forwarded-ports.ts';
 import { checkRealServers } from '../support/port-checks.ts';
+import { installUfw } from '../support/ufw.ts';
 
 const UDP_SERVER = `import socket
 server = socket.socket(type=socket.SOCK_DGRAM)
@@ -17,18 +18,6 @@ server.bind(("", 7000))
 while True:
   data, sender = server.recvfrom(9000)
   server.sendto(sender[0].encode().ljust(len(data)), sender)`;
-
-async function installUfw(root: DebianRoot): Promise<void> {
-  await root.shell(`
-    tar --create --directory /var/cache/tsflannel-ufw/bookworm etc lib usr |
-      tar --extract --keep-directory-symlink --skip-old-files --directory /
-    cp -r /usr/share/ufw/iptables/* /usr/share/ufw/ufw.conf ${PROGRAM}/deploy/host/etc/ufw/* /etc/ufw
-    sed -i '/^IPT_SYSCTL/d; s/^IPV6=.*/IPV6=no/' /etc/default/ufw
-    sed -i 's/^LOGLEVEL=.*/LOGLEVEL=off/' /etc/ufw/ufw.conf
-    ufw allow from 10.99.1.0/24 to any app tsflannel
-    ufw --force enable
-    iptables -S INPUT | grep -e '-P INPUT DROP'`);
-}
 
 const FIREWALLS = [
   { name: 'ufw', install: installUfw, reload: 'ufw reload' },

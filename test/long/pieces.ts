@@ -122,6 +122,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_debian_podman'],
   },
   {
+    name: 'kubernetes',
+    description: "real kubelets on two hosts, with kube-proxy's two modes, the policy DROP, ufw and a reboot",
+    longOnly: { 'docker/kubernetes': ['lab/firewall/cni-accepts', 'scenarios/paths'] },
+    needs: ['need_lab', 'need_kubernetes', 'need_ufw'],
+  },
+  {
     name: 'restarts',
     description:
       'nginx through 20 restarts and 20 kills of the agent, and a downgrade; needs an idle machine',
