@@ -19,7 +19,7 @@ import type { FrameStream } from './stream.ts';
 
 type Settings = Pick<
   PeerTransportOptions,
-  'self' | 'bind' | 'tls' | 'endpointsOf' | 'connectsByItself' | 'heeds' | 'onDisowned'
+  'self' | 'bind' | 'sourceFor' | 'tls' | 'endpointsOf' | 'connectsByItself' | 'heeds' | 'onDisowned'
 >;
 
 /** What the Connector needs of its transport. */
@@ -93,7 +93,7 @@ export class Connector {
     await dial({
       endpoint,
       secureContext: this.#secureContext,
-      localAddress: host === '0.0.0.0' || host === '::' ? undefined : host,
+      localAddress: host === '0.0.0.0' || host === '::' ? this.#settings.sourceFor?.(endpoint) : host,
       hello: () => {
         sent = owner.hello();
         return sent;

@@ -11,6 +11,8 @@ export interface PeerTransportOptions {
   readonly context: Uint8Array;
   /** The port for both TCP and UDP; 0 chooses a free one. A wildcard address listens on all addresses. */
   readonly bind: Endpoint;
+  /** The address to connect from, if `bind` is a wildcard. Without one the operating system chooses. */
+  readonly sourceFor?: ((endpoint: Endpoint) => string | undefined) | undefined;
   readonly tls: TlsIdentity;
   /** The possible addresses of a replica. Called before each attempt; the addresses are tried in turn. */
   readonly endpointsOf: (replica: ReplicaId) => readonly Endpoint[];

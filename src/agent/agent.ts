@@ -25,6 +25,7 @@ import { type NetworkConfig, networkFamilies } from '../config/network-config.ts
 import { DataPlane } from '../dataplane/data-plane.ts';
 import { BootFilter, updateBootFilters } from '../dataplane/firewall/drivers/boot-filter.ts';
 import type { InterfaceWatcher } from '../dataplane/interface/interface-watcher.ts';
+import { peerAddresses } from '../dataplane/interface/last-interface.ts';
 import { agentProbeSockets } from '../dataplane/paths/agent-probes.ts';
 import { EXIT, type ExitCode } from '../lib/errors.ts';
 import { type ProcessLog, reportTo } from '../lib/log.ts';
@@ -420,7 +421,7 @@ export class Agent implements RunningAgent {
   /** Gives the data plane these leases. Returns true if they differ from the ones before. */
   #setLeases(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
     this.watcher.setFamilies(networkFamilies(snapshot.config));
-    this.watcher.setHasPeers(snapshot.peers.length > 0);
+    this.watcher.setPeers(peerAddresses(snapshot.peers));
     const hasChanged = this.dataPlane.setSnapshot(snapshot);
     if (hasChanged) this.#followNetworks();
     return hasChanged;

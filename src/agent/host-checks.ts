@@ -81,7 +81,7 @@ export class HostChecks {
     const { host, snapshot, devices } = dataPlane;
     if (host === null || snapshot === null || snapshot.own === null) return null;
     const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
-    const needs = hostNeeds(snapshot, host.iface, needed, port);
+    const needs = hostNeeds(snapshot, host, needed, port);
     const isContested = dataPlane.problems.some(({ code }) => code === 'contested');
     return needs === null ? null : { ...needs, isContested };
   }

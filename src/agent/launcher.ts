@@ -126,7 +126,7 @@ async function withFirewallSteps<R extends Ready>(
 ): Promise<R> {
   const { host, snapshot } = dataPlane;
   if (host === null || snapshot?.own == null) return report;
-  const needs = hostNeeds(snapshot, host.iface, [], options.port);
+  const needs = hostNeeds(snapshot, host, [], options.port);
   const [subnet] = subnetsOf(snapshot.own);
   if (needs === null || subnet === undefined) return report;
   return {

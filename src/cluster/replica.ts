@@ -18,6 +18,7 @@ import {
 import type { NodeRef } from '../api/status.ts';
 import { untilAborted } from '../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../lib/errors.ts';
+import type { Ip } from '../lib/net/ip.ts';
 import { pingOnce } from '../linux/icmp/ping.ts';
 import { Credentials, type ShownCertificates } from './certificates/credentials.ts';
 import type { Identity } from './certificates/identity.ts';
@@ -44,6 +45,8 @@ export interface ReplicaOptions extends RpcServerOptions {
   readonly caKey: string | null;
   readonly storage: RaftStorage;
   readonly bind: Endpoint;
+  /** The address from which to connect to an endpoint; undefined leaves the choice to the kernel. */
+  readonly sourceFor?: (endpoint: Endpoint) => Ip | undefined;
   /** Returns the cluster time according to this host's disk. Without it the clock starts from the log. */
   readonly loadClock?: () => Promise<ClockReading>;
   /** More addresses and DNS names to try for every peer, because recorded ones may have changed. */
@@ -107,6 +110,7 @@ export class Replica implements AsyncDisposable {
       self: options.membership.replicaId,
       context: Buffer.from(`${options.membership.clusterId}/${options.membership.epoch}`),
       bind: options.bind,
+      sourceFor: options.sourceFor,
       tls: credentials.tls,
       endpointsOf: (peer) => replica?.directory.endpointsOf(peer) ?? [],
       connectsByItself: (peer) =>

@@ -335,6 +335,7 @@ function renderFirewall(state: HostState): FirewallConfig {
   return {
     families: FAMILIES.flatMap((family) => firewallFamily(state, tunnel, family) ?? []),
     iface: host.iface,
+    ...(host.uplinks && { uplinks: host.uplinks }),
     peers: FAMILIES.flatMap((family) => peerSources(state, tunnel, family)),
     clamps: renderClamps(state),
     counted,

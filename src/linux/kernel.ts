@@ -24,9 +24,18 @@ import type {
 /** A route that is in the kernel. */
 export interface ActualRoute extends Omit<Route, 'type'> {
   readonly type: Route['type'] | 'other';
+  /** Only on a route with several next hops, which has neither `via` nor `iface`. */
+  readonly nextHops?: readonly NextHop[];
   readonly protocol: number;
   /** False if the route has something that ours never have, such as several next hops or other metrics than the MTU. */
   readonly plain: boolean;
+}
+
+export type NextHop = Pick<ActualRoute, 'via' | 'iface'>;
+
+/** The next hops of a route, whether it has one or several. */
+export function nextHopsOf(route: ActualRoute): readonly NextHop[] {
+  return route.nextHops ?? [route];
 }
 
 /** A routing rule that is in the kernel. */

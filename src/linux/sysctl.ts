@@ -84,15 +84,17 @@ export async function settingChanges(sysctls: Sysctls, needs: SysctlNeeds): Prom
 export async function forwardingChanges(
   sysctls: Sysctls,
   family: Family,
-  iface: string,
+  uplinks: readonly string[],
 ): Promise<readonly SysctlChange[]> {
   const key = FORWARDING[family];
   if ((await sysctls.read(key)) !== '0') return [];
   const change = { key, from: '0', to: '1' };
   if (family === 4) return [change];
-  const advertisements = acceptRaKey(iface);
-  const accepts = (await sysctls.read(advertisements)) === '1';
-  return accepts ? [{ key: advertisements, from: '1', to: '2' }, change] : [change];
+  const changes: SysctlChange[] = [];
+  for (const advertisements of uplinks.map(acceptRaKey))
+    if ((await sysctls.read(advertisements)) === '1')
+      changes.push({ key: advertisements, from: '1', to: '2' });
+  return [...changes, change];
 }
 
 function acceptRaKey(iface: string): string {

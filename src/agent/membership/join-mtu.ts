@@ -2,12 +2,14 @@
  * Explains a join that timed out because the network silently drops long packets, as a switch without jumbo frames does.
  * The TCP connection then opens, and stalls at the first long message.
  */
+
 import type { Endpoint } from '../../../raft/index.ts';
 import { mtuTooLarge } from '../../api/problems/peer-fault.ts';
 import { type HostInterface, hostAddress } from '../../dataplane/interface/interface-selection.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
+import { firstUplink } from '../../lib/net/uplinks.ts';
 import type { System } from '../../linux/system.ts';
 
 const PING_MS = 500;
@@ -33,7 +35,7 @@ export async function explainByMtu(
   if (!isTimeout || to === undefined || source == null) return error;
   const pathMtu = await measurePathMtu(system, source, to, host.mtu);
   if (pathMtu === null) return error;
-  const { text, fix } = mtuTooLarge({ iface: host.iface, linkMtu: host.mtu, pathMtu, to });
+  const { text, fix } = mtuTooLarge({ iface: firstUplink(host), linkMtu: host.mtu, pathMtu, to });
   const explained = { text: `${refusal.text} ${text}`, fix: `${fix} Then run the same command again.` };
   return new TsflannelError({ ...refusal, ...explained }, { cause: error });
 }

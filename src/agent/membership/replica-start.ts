@@ -14,9 +14,13 @@ import {
 } from '../../../raft/index.ts';
 import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
 import { Replica, type ReplicaOptions } from '../../cluster/replica.ts';
-import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
+import {
+  controlAddress,
+  type HostInterface,
+  hostAddress,
+} from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
-import type { Ip } from '../../lib/net/ip.ts';
+import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { ANY_IPV4 } from '../../linux/listen-address.ts';
 import { type DiskFault, diskFault } from '../disk-fault.ts';
 import { loadClock } from './clock-file.ts';
@@ -129,6 +133,7 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
       founding: null,
       ...replica,
       bind: { host: await system.listenAddress(address), port: options.port },
+      sourceFor: (endpoint) => routedSource(watcher.selection?.host, endpoint),
       address,
       log,
       pingOnce: system.pingOnce,
@@ -149,6 +154,13 @@ export async function startReplica(resources: HostResources, replica: ReplicaSta
     await replica.storage.close();
     throw error;
   }
+}
+
+/** The address of a host in a routed network. The kernel may choose that of an uplink, to which other hosts have no route. */
+function routedSource(host: HostInterface | undefined, endpoint: Endpoint): Ip | undefined {
+  const destination = parseIp(endpoint.host);
+  if (host?.uplinks === undefined || destination === undefined) return undefined;
+  return hostAddress(host, ipFamily(destination)) ?? undefined;
 }
 
 function rolledBack(dataDir: string, cause: RolledBackError): TsflannelError {

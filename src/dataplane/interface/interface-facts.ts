@@ -1,8 +1,10 @@
 /** Reads from the kernel what the choice of an interface needs: links, addresses, default routes and a few lookups. */
 
-import type { Family, Ip } from '../../lib/net/ip.ts';
+import { cidrLength } from '../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
-import type { ActualRoute, Kernel } from '../../linux/kernel.ts';
+import { isAddressHolder } from '../../lib/net/uplinks.ts';
+import { type ActualRoute, type Kernel, nextHopsOf } from '../../linux/kernel.ts';
 
 export interface InterfaceFacts {
   readonly links: readonly Link[];
@@ -11,35 +13,70 @@ export interface InterfaceFacts {
   readonly routeToReach: RouteAnswer | null;
   /** The route to the address that was given to `join`; null if there is none. */
   readonly routeToJoined: RouteAnswer | null;
-  /** The interface of the main table's best default route in each family. */
+  /** The interface of the main table's best default route in each family; the first one if it has several. */
   readonly defaultIfaces: Readonly<Record<Family, string | null>>;
   /** The address from which the kernel sends by that route in IPv4; null if it is not known. */
   readonly defaultSource: Ip | null;
+  /** The interfaces of all next hops of the routes to other hosts, apart from default routes. Read only on a host that may be routed. */
+  readonly ifacesToHosts: readonly string[];
+  /** The same for the best default route: that of IPv4, or else that of IPv6. */
+  readonly ifacesToAnywhere: readonly string[];
+}
+
+/** The addresses whose routes are read. */
+interface Destinations {
+  readonly canReach: Ip | null;
+  readonly joins: Ip | null;
+  readonly peers: readonly Ip[];
+  readonly last: { readonly peers?: readonly Ip[] };
+}
+
+/** The routes to this many other hosts show the uplinks. Nearly all hosts are behind the same few. */
+const HOSTS_MAX = 32;
+
+/** The addresses of other hosts whose routes show the uplinks. */
+export function sampleHosts({ canReach, joins, peers, last }: Destinations): readonly Ip[] {
+  // The addresses of a command matter only until the cluster is known.
+  const hosts = last.peers?.length ? last.peers : [joins, ...peers];
+  return [canReach, ...hosts].filter((ip) => ip !== null).slice(0, HOSTS_MAX);
 }
 
 /** Reads the links, addresses and routes by which the interface is chosen. Rejects with a KernelError. */
 export async function readInterfaceFacts(
-  kernel: Pick<Kernel, 'read' | 'lookup' | 'defaultRoutes'>,
-  criteria: { readonly canReach: Ip | null; readonly joins: Ip | null },
+  kernel: Pick<Kernel, 'read' | 'lookup' | 'match' | 'defaultRoutes'>,
+  criteria: Destinations,
 ): Promise<InterfaceFacts> {
   const { links, addresses } = await kernel.read();
   const routes = await kernel.defaultRoutes();
   const ipv4 = bestRoute(routes, '0.0.0.0/0');
   const ipv6 = bestRoute(routes, '::/0');
-  const toGateway = ipv4?.via ? await kernel.lookup(ipv4.via) : null;
+  const gateway = ipv4 && nextHopsOf(ipv4)[0]?.via;
+  const toGateway = gateway && ipFamily(gateway) === 4 ? await kernel.lookup(gateway) : null;
+  const holders = links.filter(isAddressHolder).map(({ name }) => name);
+  const mayBeRouted = addresses.some(({ iface, scope }) => scope !== 'host' && holders.includes(iface));
+  const toHosts = mayBeRouted ? await kernel.match(sampleHosts(criteria)) : [];
   return {
     links,
     addresses,
     routeToReach: criteria.canReach === null ? null : await kernel.lookup(criteria.canReach),
     routeToJoined: criteria.joins === null ? null : await kernel.lookup(criteria.joins),
-    defaultIfaces: { 4: ipv4?.iface ?? null, 6: ipv6?.iface ?? null },
+    defaultIfaces: { 4: ifacesOf([ipv4])[0] ?? null, 6: ifacesOf([ipv6])[0] ?? null },
     defaultSource: ipv4?.src ?? toGateway?.src ?? null,
+    ifacesToHosts: ifacesOf(
+      toHosts.filter((route) => route?.type === 'unicast' && cidrLength(route.dst) > 0),
+    ),
+    ifacesToAnywhere: ifacesOf([ipv4 ?? ipv6]),
   };
+}
+
+function ifacesOf(routes: readonly (ActualRoute | null | undefined)[]): readonly string[] {
+  const hops = routes.flatMap((route) => (route ? nextHopsOf(route) : []));
+  return [...new Set(hops.flatMap(({ iface }) => iface ?? []))];
 }
 
 function bestRoute(routes: readonly ActualRoute[], anywhere: string): ActualRoute | undefined {
   const [best] = routes
-    .filter(({ dst, type, iface }) => dst === anywhere && type === 'unicast' && iface !== null)
+    .filter((route) => route.dst === anywhere && route.type === 'unicast' && ifacesOf([route]).length > 0)
     .sort((a, b) => a.metric - b.metric);
   return best;
 }

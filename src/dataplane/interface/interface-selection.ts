@@ -7,9 +7,13 @@
  */
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
-import { FAMILIES, type Family, type Ip, ipBits, ipFamily, parseIp } from '../../lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
 import type { InterfaceFacts } from './interface-facts.ts';
+import { findUplinks } from './routed-uplinks.ts';
+import { isAddressHolder } from '../../lib/net/uplinks.ts';
+import { knownAddress, looksVirtual, usable, usableInBoth } from './usable-addresses.ts';
+import { inVrfText, LEAVE_VRF, vrfOf } from './vrf.ts';
 
 /**
  * The interface for traffic between hosts, as it is at one moment. Index, addresses and MTU can change while the agent
@@ -25,7 +29,10 @@ export interface HostInterface {
    * addresses is there.
    */
   readonly address6: Ip | null;
+  /** With `uplinks`, the least of their MTUs. */
   readonly mtu: number;
+  /** The interfaces that carry the packets, if `iface` is `lo` or a dummy device. Read them with `uplinksOf`. */
+  readonly uplinks?: readonly string[];
   /**
    * Other interfaces with an address in the same network. Linux answers ARP for any of its addresses on any interface, so
    * packets of peers may come by them. Left out where there are none.
@@ -64,8 +71,10 @@ export interface LastInterface {
   readonly iface: string | null;
   /** The addresses that this host announced to the others before, in order of preference. */
   readonly addresses: readonly Ip[];
-  /** True if other hosts have leases. They may not reach this host by the interface of its default route. */
-  readonly hasPeers?: boolean;
+  /** The addresses of the other hosts with leases. They may not reach this host by the interface of its default route. */
+  readonly peers?: readonly Ip[];
+  /** The last `ifacesToHosts` that was not empty. */
+  readonly uplinks?: readonly string[];
   /** The address of this host at which other members saw it while its interface was missing. */
   readonly seenAt?: Ip;
 }
@@ -136,6 +145,8 @@ function resolve(
   if ('code' in found) return { ok: false, refusal: found };
   const link = withAddresses(found.iface, network);
   if (link === undefined) return refused(`Interface ${found.iface} does not exist.`, NAME_EXISTING);
+  const inVrf = inVrfText([link], network.links);
+  if (inVrf !== null) return refused(inVrf, LEAVE_VRF);
   const addressIn = (family: Family): Ip | null =>
     (found.ip !== null && ipFamily(found.ip) === family
       ? found.ip
@@ -150,17 +161,36 @@ function resolve(
         'address.',
       'Add an address to it, or select another interface with --iface.',
     );
-  const siblings = inSameNetwork(link.name, [address, address6], network);
-  const host: HostInterface = {
-    iface: link.name,
-    index: link.index,
-    address,
-    address6,
-    mtu: link.mtu,
-    ...(siblings.length > 0 && { siblings }),
-  };
+  const carriers = isAddressHolder(link)
+    ? routedCarriers(link, criteria.last, network)
+    : lanCarriers(link, [address, address6], network);
+  if ('code' in carriers) return { ok: false, refusal: carriers };
+  const host: HostInterface = { iface: link.name, index: link.index, address, address6, ...carriers };
   const publicIpv6 = criteria.publicIpv6 ?? address6;
   return { ok: true, selection: { host, publicIp: criteria.publicIp ?? address, publicIpv6 } };
+}
+
+/** What is known of the interfaces that carry the host's packets. */
+type Carriers = Omit<HostInterface, 'iface' | 'index' | 'address' | 'address6'>;
+
+function lanCarriers(link: Link, ips: readonly (Ip | null)[], network: InterfaceFacts): Carriers {
+  const siblings = inSameNetwork(link.name, ips, network);
+  return { mtu: link.mtu, ...(siblings.length > 0 && { siblings }) };
+}
+
+function routedCarriers(holder: Link, last: LastInterface, network: InterfaceFacts): Carriers | UserError {
+  const { links } = network;
+  const earlier = last.uplinks ?? [];
+  const moved = links.filter(({ name }) => earlier.includes(name));
+  const inVrf = network.ifacesToHosts.length === 0 ? inVrfText(moved, links) : null;
+  if (inVrf !== null) return noInterface(inVrf, LEAVE_VRF);
+  const uplinks = findUplinks(network, earlier);
+  if (uplinks.length === 0)
+    return noRoute(
+      `The address of this host is on ${holder.name}, but no interface leads to other hosts.`,
+      network,
+    );
+  return { mtu: Math.min(...uplinks.map(({ mtu }) => mtu)), uplinks: uplinks.map(({ name }) => name) };
 }
 
 /**
@@ -204,7 +234,7 @@ function find(criteria: InterfaceCriteria, network: InterfaceFacts): Match | Use
   if (iface.length === 0 && ifaceRegex.length === 0 && canReach === null) {
     if (publicIp !== null || publicIpv6 !== null) return byPublicIps(criteria, network);
     const { last } = criteria;
-    return byLast(last, network) ?? (last.hasPeers ? lastMissing(last) : byCluster(criteria, network));
+    return byLast(last, network) ?? (last.peers?.length ? lastMissing(last) : byCluster(criteria, network));
   }
   for (const name of iface) {
     const match = byName(name, network);
@@ -244,7 +274,7 @@ function byLast(last: LastInterface, network: InterfaceFacts): Match | null {
 }
 
 function byLastAddress(last: LastInterface, network: InterfaceFacts): Match | null {
-  const ifaces = network.links.filter(({ loopback }) => !loopback).map(({ name }) => name);
+  const ifaces = byPreference(network.links).map(({ name }) => name);
   // While an address moves to another interface, both may have it.
   const sorted = ifaces.sort((a, b) => Number(b === last.iface) - Number(a === last.iface));
   for (const family of FAMILIES) {
@@ -252,6 +282,12 @@ function byLastAddress(last: LastInterface, network: InterfaceFacts): Match | nu
     if (iface !== undefined) return { iface, ip: null };
   }
   return null;
+}
+
+/** Sorts interfaces for an address that several of them have. One in a VRF comes last, because it is of no use. */
+function byPreference(links: readonly Link[]): readonly Link[] {
+  const isInVrf = (link: Link): number => Number(vrfOf(link, links) !== null);
+  return links.toSorted((a, b) => isInVrf(a) - isInVrf(b));
 }
 
 /**
@@ -278,47 +314,60 @@ function lastMissing({ iface, addresses }: LastInterface): UserError {
   );
 }
 
-/** The address on an interface that the other hosts know already; null if there is none. */
-function knownAddress(
-  last: LastInterface,
-  network: InterfaceFacts,
-  iface: string,
-  family: Family,
-): Ip | null {
-  const all = usable(network, iface, family);
-  // Consider only the best scope, so that a link-local address used during a DHCP outage yields to a global one.
-  const there = all.filter(({ scope }) => scope === all[0]?.scope).map(({ ip }) => ip);
-  return last.addresses.find((ip) => there.includes(ip)) ?? null;
-}
-
 /**
  * The choice without flags: the interface that leads to the cluster, or the default route if nothing says where the
  * cluster is.
  */
 function byCluster(criteria: InterfaceCriteria, network: InterfaceFacts): Match | UserError {
-  if (criteria.joins !== null) {
-    // If the address to join is this host's own, take its interface: the join itself reports the mistake.
-    const match = byRoute(network.routeToJoined, network, criteria.last) ?? byOwnIp(criteria.joins, network);
-    return match ?? noInterface(`This host has no route to ${criteria.joins}.`, NAME_ROUTE);
+  const { joins, peers } = criteria;
+  // If the address to join is this host's own, the join itself reports the mistake.
+  if (joins !== null && !network.addresses.some(({ ip }) => ip === joins)) {
+    const match = byRoute(network.routeToJoined, network, criteria.last);
+    return match ?? noRoute(`This host has no route to ${joins}.`, network);
   }
-  for (const peer of criteria.peers) {
+  for (const peer of joins === null ? peers : [joins]) {
     const match = byOwnIp(peer, network);
     if (match !== null) return match;
   }
   // The first family with a default route decides, because both addresses have to be on one interface.
   for (const family of criteria.families) {
     const iface = network.defaultIfaces[family];
-    if (iface !== null) return { iface, ip: null };
+    if (iface !== null) return byDefaultRoute(iface, family, network);
   }
   if (network.defaultIfaces[6] !== null)
     return noInterface(
       'The container network uses IPv4, but this host has a default route only for IPv6.',
       `For an IPv6-only network, run "tsflannel init --config FILE" with this in FILE: ${IPV6_ONLY} If the other hosts reach this one by IPv4, select the interface with --iface.`,
     );
-  return noInterface(
-    'This host has no default route, and none of the --peers addresses belongs to it.',
-    NAME_ROUTE,
+  return noRoute('This host has no default route, and none of the --peers addresses belongs to it.', network);
+}
+
+/** The interface of the default route, unless the host sends by it from an address on `lo` or a dummy device. */
+function byDefaultRoute(iface: string, family: Family, network: InterfaceFacts): Match {
+  const source = family === 4 ? network.defaultSource : null;
+  const bySource = source === null ? null : byHeldSource(source, iface, network);
+  if (bySource !== null) return bySource;
+  // An unnumbered uplink has no address to send from.
+  const hasAddress = (name: string): boolean => usable(network, name, family).length > 0;
+  const holder = network.links.find((link) => isAddressHolder(link) && hasAddress(link.name));
+  return { iface: hasAddress(iface) || holder === undefined ? iface : holder.name, ip: null };
+}
+
+/** `lo` or the dummy device that has the source address of a route by `iface`; null if `iface` has it, or another card. */
+function byHeldSource(source: Ip, iface: string, network: InterfaceFacts): Match | null {
+  const hasSource = (name: string): boolean => usableInBoth(network, name).some(({ ip }) => ip === source);
+  const holder = network.links.find((link) => isAddressHolder(link) && hasSource(link.name));
+  return holder === undefined || hasSource(iface) ? null : { iface: holder.name, ip: source };
+}
+
+/** The error for a missing route. It may be in the table of a VRF. */
+function noRoute(text: string, network: InterfaceFacts): UserError {
+  const { links } = network;
+  const inVrf = inVrfText(
+    links.filter(({ kind }) => kind !== 'vrf'),
+    links,
   );
+  return inVrf === null ? noInterface(text, NAME_ROUTE) : noInterface(`${text} ${inVrf}`, LEAVE_VRF);
 }
 
 function byPublicIps(
@@ -348,9 +397,11 @@ function byPublicIps(
   );
 }
 
-function byOwnIp(ip: Ip, { addresses }: InterfaceFacts): Match | null {
-  const holder = addresses.find((address) => address.ip === ip);
-  return holder === undefined ? null : { iface: holder.iface, ip };
+function byOwnIp(ip: Ip, { links, addresses }: InterfaceFacts): Match | null {
+  // No other host reaches an address such as 127.0.0.1.
+  const holders = addresses.filter((one) => one.ip === ip && one.scope !== 'host').map(({ iface }) => iface);
+  const link = byPreference(links).find(({ name }) => holders.includes(name));
+  return link === undefined ? null : { iface: link.name, ip };
 }
 
 function byName(name: string, network: InterfaceFacts): Match | null {
@@ -374,49 +425,14 @@ function byPattern(pattern: RegExp, network: InterfaceFacts): Match | null {
 function byRoute(answer: RouteAnswer | null, network: InterfaceFacts, last: LastInterface): Match | null {
   if (answer === null || answer.type !== 'unicast' || answer.iface === null) return null;
   const { iface, src } = answer;
+  const held = src === null ? null : byHeldSource(src, iface, network);
+  if (held !== null) return held;
   // Prefer the address that peers know to the kernel's source address, which changes when an address is re-added.
   if (src !== null && knownAddress(last, network, iface, ipFamily(src)) !== null) return { iface, ip: null };
   // For IPv6 the kernel may choose a temporary or virtual address, which must not be announced to peers.
   const isLasting =
     src !== null && usable(network, iface, ipFamily(src)).some((one) => one.ip === src && !looksVirtual(one));
   return { iface, ip: isLasting || (src !== null && ipFamily(src) === 4) ? src : null };
-}
-
-/**
- * The usable addresses of an interface, best first: global before link-local, then the default route's source,
- * the host's own before virtual ones, and permanent before dynamic. Link-local and temporary IPv6 addresses are
- * left out: peers could not reach them, or not for long.
- */
-function usable(
-  { addresses, defaultSource }: InterfaceFacts,
-  iface: string,
-  family: Family,
-): readonly LinkAddress[] {
-  const rank = (address: LinkAddress): number =>
-    (address.scope === 'global' ? 0 : 8) +
-    (address.ip === defaultSource ? 0 : 4) +
-    (looksVirtual(address) ? 2 : 0) +
-    (address.permanent ? 0 : 1);
-  return addresses
-    .filter(
-      (address) =>
-        address.iface === iface &&
-        ipFamily(address.ip) === family &&
-        (family === 4 || (address.scope === 'global' && !address.temporary)) &&
-        !address.deprecated &&
-        !address.tentative &&
-        address.scope !== 'host',
-    )
-    .sort((a, b) => rank(a) - rank(b));
-}
-
-/** Whether an address is of a kind that usually moves between hosts: static, and secondary or lone. */
-function looksVirtual({ ip, prefixLength, permanent, temporary }: LinkAddress): boolean {
-  return permanent && (temporary || prefixLength === ipBits(ipFamily(ip)));
-}
-
-function usableInBoth(network: InterfaceFacts, iface: string): readonly LinkAddress[] {
-  return FAMILIES.flatMap((family) => usable(network, iface, family));
 }
 
 function compile(text: string): RegExp | null {
@@ -434,7 +450,7 @@ function notFound(criteria: InterfaceCriteria, network: InterfaceFacts): UserErr
     ...(criteria.canReach === null ? [] : [`--iface-can-reach ${criteria.canReach}`]),
   ];
   const existing = network.links
-    .filter(({ loopback }) => !loopback)
+    .filter(({ name, loopback }) => !loopback || usableInBoth(network, name).length > 0)
     .map(({ name }) => {
       const ips = usableInBoth(network, name).map(({ ip }) => ip);
       return `${name} (${ips.join(', ') || 'no address'})`;

@@ -12,10 +12,12 @@ import type { Log } from '../../lib/log.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../lib/net/link.ts';
+import { isAddressHolder } from '../../lib/net/uplinks.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { Kernel } from '../../linux/kernel.ts';
+import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
+import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
-import { type InterfaceFacts, readInterfaceFacts } from './interface-facts.ts';
+import { type InterfaceFacts, readInterfaceFacts, sampleHosts } from './interface-facts.ts';
 import {
   type HostInterface,
   type InterfaceCriteria,
@@ -39,6 +41,8 @@ export interface InterfaceWatcherOptions extends InterfaceHints {
 
 /** The delay between a kernel event and choosing the interface again: renewing an address removes and re-adds it. */
 const SETTLE_MS = 50;
+/** The same for a change of routes, of which a routing daemon may make many. */
+const ROUTES_SETTLE_MS = 250;
 /**
  * How many previously chosen addresses are remembered: enough to return to the original address after one or two
  * secondary addresses have stood in for it.
@@ -67,7 +71,7 @@ export class InterfaceWatcher {
     this.#result = this.#choose();
     this.#worker = new Worker({
       run: async () => {
-        this.#network = await readInterfaceFacts(options.kernel, criteriaOf(options));
+        this.#network = await readInterfaceFacts(options.kernel, this.#criteria);
         this.#chooseAgain();
       },
       // An agent that cannot follow its interface would announce a stale address, so it ends and is started again.
@@ -75,13 +79,8 @@ export class InterfaceWatcher {
         throw error;
       },
     });
-    // `--iface-can-reach` follows the routes, which a VPN adds after its interface has an address.
-    const { ifaceCanReach } = options.options;
-    if (ifaceCanReach !== null) options.kernel.watchNetworks('interface', [hostCidr(ifaceCanReach)]);
-    const kinds = ['link', 'address', 'overflow', ...(ifaceCanReach === null ? [] : ['route', 'rule'])];
-    this.#stopListening = options.kernel.onEvent((event) => {
-      if (kinds.includes(event.kind)) this.#worker.wake(SETTLE_MS);
-    });
+    this.#watchRoutes();
+    this.#stopListening = options.kernel.onEvent((event) => this.#onEvent(event));
   }
 
   get selection(): InterfaceSelection | null {
@@ -107,6 +106,11 @@ export class InterfaceWatcher {
   /** The selected interface as the kernel describes it. */
   get link(): Link | undefined {
     return this.#network.links.find(({ name }) => name === this.selection?.host.iface);
+  }
+
+  /** The interfaces of this host and their addresses. */
+  get interfaces(): Pick<InterfaceFacts, 'links' | 'addresses'> {
+    return this.#network;
   }
 
   /** All addresses of this host, on any interface. */
@@ -148,11 +152,12 @@ export class InterfaceWatcher {
     this.#chooseAgain();
   }
 
-  /** Records whether other hosts have leases, and so depend on the address of this one. */
-  setHasPeers(hasPeers: boolean): void {
-    if (hasPeers === this.#last.hasPeers) return;
-    this.#last = { ...this.#last, hasPeers };
+  /** Sets the addresses of the other hosts with leases, which depend on the address of this one. */
+  setPeers(peers: readonly Ip[]): void {
+    if (peers.join() === this.#last.peers?.join()) return;
+    this.#last = { ...this.#last, peers };
     this.#chooseAgain();
+    if (this.#followsRoutes) this.#worker.wake(ROUTES_SETTLE_MS);
   }
 
   /**
@@ -162,7 +167,8 @@ export class InterfaceWatcher {
   useAddress(ip: Ip): void {
     const iface = this.#network.addresses.find((address) => address.ip === ip)?.iface;
     const { host } = this.selection ?? {};
-    if (iface === undefined || iface === host?.iface || host?.siblings?.includes(iface)) return;
+    const inUse = [host?.iface, ...(host?.siblings ?? []), ...(host?.uplinks ?? [])];
+    if (iface === undefined || inUse.includes(iface)) return;
     const isMissing = !this.#result.ok || this.#result.isSubstitute;
     this.#last = isMissing ? { ...this.#last, seenAt: ip } : { ...this.#last, iface, addresses: [ip] };
     this.#chooseAgain();
@@ -184,9 +190,34 @@ export class InterfaceWatcher {
     await this.#worker.close();
   }
 
+  get #criteria(): InterfaceCriteria {
+    return { ...criteriaOf(this.#options), families: this.#families, last: this.#last };
+  }
+
+  /**
+   * Whether routes decide the choice. Those of a routed host show its uplinks, and `--iface-can-reach` follows those that a
+   * VPN adds after its interface has an address.
+   */
+  get #followsRoutes(): boolean {
+    const isRouted = this.#network.links.some(
+      (link) => link.name === this.#last.iface && isAddressHolder(link),
+    );
+    return isRouted || this.#options.options.ifaceCanReach !== null;
+  }
+
+  #watchRoutes(): void {
+    if (this.#followsRoutes)
+      this.#options.kernel.watchNetworks('interface', sampleHosts(this.#criteria).map(hostCidr));
+  }
+
+  #onEvent(event: KernelEvent): void {
+    if (['link', 'address', 'overflow'].includes(event.kind)) this.#worker.wake(SETTLE_MS);
+    const isRouting = event.kind === 'rule' || (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL);
+    if (isRouting && this.#followsRoutes) this.#worker.wake(ROUTES_SETTLE_MS);
+  }
+
   #choose(): InterfaceSelectionResult {
-    const criteria = { ...criteriaOf(this.#options), families: this.#families, last: this.#last };
-    const result = selectInterface(criteria, this.#network);
+    const result = selectInterface(this.#criteria, this.#network);
     if (result.ok && !result.isSubstitute) this.#remember(result.selection.host);
     return result;
   }
@@ -196,14 +227,21 @@ export class InterfaceWatcher {
    * only briefly, and a secondary address that was chosen meanwhile should not replace it permanently.
    */
   #remember({ iface, address, address6 }: HostInterface): void {
-    const { addresses, hasPeers = false } = this.#last;
+    const { addresses, peers = [], uplinks = [] } = this.#last;
+    const { ifacesToHosts } = this.#network;
     const now = [address, address6].filter((ip) => ip !== null);
-    this.#last = { iface, hasPeers, addresses: [...new Set([...addresses, ...now])].slice(-ADDRESSES_MAX) };
+    this.#last = {
+      iface,
+      peers,
+      addresses: [...new Set([...addresses, ...now])].slice(-ADDRESSES_MAX),
+      uplinks: ifacesToHosts.length > 0 ? ifacesToHosts : uplinks,
+    };
   }
 
   #chooseAgain(): void {
     const before = JSON.stringify(this.#result);
     this.#result = this.#choose();
+    this.#watchRoutes();
     if (JSON.stringify(this.#result) === before) return;
     const { log } = this.#options;
     if (this.#result.ok) {
@@ -213,6 +251,7 @@ export class InterfaceWatcher {
         publicIp,
         publicIpv6,
         mtu: host.mtu,
+        ...(host.uplinks && { uplinks: host.uplinks.join(', ') }),
       });
     } else log.warn('interface-missing', this.#result.refusal.text, { fix: this.#result.refusal.fix });
     for (const listener of this.#listeners) listener();

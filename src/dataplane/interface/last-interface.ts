@@ -3,9 +3,10 @@
  * because only they are given an address of the cluster. The host's earlier addresses come from its own lease.
  */
 import { join } from 'node:path';
-import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import type { Lease, LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../../config/agent-options.ts';
 import { readFileBounded, writeFileAtomic } from '../../lib/atomic-file.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import type { LastInterface } from './interface-selection.ts';
 
 /** The file in the data directory that holds the interface's name. */
@@ -31,8 +32,15 @@ export async function readLastInterface(
   return {
     iface: bytes === undefined ? (options.iface[0] ?? null) : Buffer.from(bytes).toString(),
     addresses: [interfaceIp, behindNat ? null : publicIp, publicIpv6].filter((ip) => ip !== null),
-    hasPeers: leases !== null && leases.peers.length > 0,
+    peers: peerAddresses(leases?.peers ?? []),
   };
+}
+
+/** The addresses to which this host sends the packets for these leases. */
+export function peerAddresses(peers: readonly Lease[]): readonly Ip[] {
+  return peers
+    .flatMap(({ attributes }) => [attributes.publicIp, attributes.publicIpv6])
+    .filter((ip) => ip !== null);
 }
 
 /** Stores the interface's name, unless options give it. */

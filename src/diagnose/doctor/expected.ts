@@ -79,7 +79,7 @@ export function expectedNeeds(record: RenderInput): HostNeeds | null {
   const devices = renderFor(record, host)?.kernel.devices;
   if (devices === undefined) return null;
   const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
-  return hostNeeds(snapshot, host.iface, needed, options.port);
+  return hostNeeds(snapshot, host, needed, options.port);
 }
 
 export interface ExpectedKernel {

@@ -4,6 +4,7 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
+import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { OpenPorts } from './formats.ts';
 import {
   type DeviceSettings,
@@ -70,10 +71,11 @@ function checkReversePath({ sysctls }: HostSettings, needs: HostNeeds): readonly
   return [problem('strict-reverse-path', { iface: strict, strictSysctl, ifaceSysctl: setting(key(strict)) })];
 }
 
-function checkAdvertisements({ sysctls }: HostSettings, { ipv6, iface }: HostNeeds): readonly Problem[] {
-  const key = `net/ipv6/conf/${iface}/accept_ra`;
-  if (!ipv6 || sysctls[key] !== '1' || sysctls['net/ipv6/conf/all/forwarding'] !== '1') return [];
-  return [problem('router-advertisements-ignored', { iface, sysctl: setting(key) })];
+function checkAdvertisements({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
+  const key = (iface: string): string => `net/ipv6/conf/${iface}/accept_ra`;
+  const iface = uplinksOf(needs).find((uplink) => sysctls[key(uplink)] === '1');
+  if (!needs.ipv6 || iface === undefined || sysctls['net/ipv6/conf/all/forwarding'] !== '1') return [];
+  return [problem('router-advertisements-ignored', { iface, sysctl: setting(key(iface)) })];
 }
 
 export function checkFirewall(

@@ -11,6 +11,7 @@ import type { NetworkConfig } from '../../config/network-config.ts';
 import { tunnelOf } from '../../dataplane/tunnels/tunnel-of.ts';
 import type { Family } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
+import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { HostFiles } from '../../linux/foreign-files.ts';
 import {
   EVERYTHING,
@@ -33,6 +34,7 @@ interface NeededDevice {
 export interface HostNeeds {
   /** The interface for traffic between hosts. */
   readonly iface: string;
+  readonly uplinks?: readonly string[];
   readonly devices: readonly NeededDevice[];
   /** The port of the agents, UDP and TCP. */
   readonly port: number;
@@ -49,7 +51,7 @@ export interface HostNeeds {
 /** What a network with this configuration needs; null with the alloc backend, which sets up nothing. */
 export function hostNeeds(
   { config, own }: LeaseSnapshot<NetworkConfig>,
-  iface: string,
+  { iface, uplinks }: Pick<HostNeeds, 'iface' | 'uplinks'>,
   devices: readonly NeededDevice[],
   port: number,
 ): HostNeeds | null {
@@ -57,7 +59,16 @@ export function hostNeeds(
   if (backend.Type === 'alloc') return null;
   const tunnel = tunnelOf(config);
   const dialsOut = tunnel?.isEncrypted === true && own?.attributes.behindNat === true;
-  return { iface, devices, port, tunnelPort: tunnel?.port ?? null, dialsOut, ipv4, ipv6 };
+  return {
+    iface,
+    ...(uplinks && { uplinks }),
+    devices,
+    port,
+    tunnelPort: tunnel?.port ?? null,
+    dialsOut,
+    ipv4,
+    ipv6,
+  };
 }
 
 interface NetworkdSettings {
@@ -177,7 +188,8 @@ async function sysctls(files: HostFiles, needs: HostNeeds): Promise<Readonly<Rec
     ...ipv4Ifaces(needs).flatMap((iface) =>
       ['rp_filter', 'forwarding'].map((name) => `net/ipv4/conf/${iface}/${name}`),
     ),
-    ...(needs.ipv6 ? ['net/ipv6/conf/all/forwarding', `net/ipv6/conf/${needs.iface}/accept_ra`] : []),
+    ...(needs.ipv6 ? ['net/ipv6/conf/all/forwarding'] : []),
+    ...(needs.ipv6 ? uplinksOf(needs).map((iface) => `net/ipv6/conf/${iface}/accept_ra`) : []),
   ];
   const values: Record<string, string> = {};
   for (const key of keys) {
@@ -188,9 +200,9 @@ async function sysctls(files: HostFiles, needs: HostNeeds): Promise<Readonly<Rec
 }
 
 /** The interfaces that carry the containers' IPv4 packets. */
-export function ipv4Ifaces({ ipv4, iface, devices }: HostNeeds): readonly string[] {
-  if (!ipv4) return [];
-  return [iface, ...devices.filter(({ family }) => family === 4).map(({ name }) => name)];
+export function ipv4Ifaces(needs: HostNeeds): readonly string[] {
+  if (!needs.ipv4) return [];
+  return [...uplinksOf(needs), ...needs.devices.filter(({ family }) => family === 4).map(({ name }) => name)];
 }
 
 const FIREWALLD_DIRECTORIES = ['etc/firewalld', 'usr/lib/firewalld'];
@@ -200,7 +212,7 @@ const FIREWALLD_DIRECTORIES = ['etc/firewalld', 'usr/lib/firewalld'];
  * the default zone or any zone in /etc/firewalld opens it. A zone that accepts everything counts only if it is the
  * default zone, names our interface, or lists source addresses.
  */
-async function firewalld(files: HostFiles, { iface }: HostNeeds): Promise<readonly FirewallSettings[]> {
+async function firewalld(files: HostFiles, needs: HostNeeds): Promise<readonly FirewallSettings[]> {
   if (!(await isActive(files, 'firewalld'))) return [];
   const settings = (await files.text('etc/firewalld/firewalld.conf')) ?? '';
   const standard = /^DefaultZone=(\S+)/m.exec(settings)?.[1] ?? 'public';
@@ -208,7 +220,8 @@ async function firewalld(files: HostFiles, { iface }: HostNeeds): Promise<readon
   const open: OpenPorts[] = [];
   for (const file of new Set([...own, `${standard}.xml`])) {
     const zone = parseFirewalldZone((await firewalldFile(files, `zones/${file}`)) ?? '');
-    const isOurs = file === `${standard}.xml` || zone.hasSources || zone.interfaces.includes(iface);
+    const hasUplinks = uplinksOf(needs).every((iface) => zone.interfaces.includes(iface));
+    const isOurs = file === `${standard}.xml` || zone.hasSources || hasUplinks;
     if (zone.acceptsAll && isOurs) open.push(EVERYTHING);
     open.push(...zone.ports);
     for (const service of zone.services)

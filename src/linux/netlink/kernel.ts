@@ -10,16 +10,17 @@ import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
 import type { Link, RouteAnswer } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { type Neighbour, WIREGUARD_DEVICE } from '../desired-state.ts';
-import type {
-  ActualFdbEntry,
-  ActualRoute,
-  ActualRule,
-  ActualState,
-  ActualWireguard,
-  Kernel,
-  KernelEvent,
-  Op,
-  OpFailure,
+import {
+  type ActualFdbEntry,
+  type ActualRoute,
+  type ActualRule,
+  type ActualState,
+  type ActualWireguard,
+  type Kernel,
+  type KernelEvent,
+  nextHopsOf,
+  type Op,
+  type OpFailure,
 } from '../kernel.ts';
 import { divertsProbes, isBuiltInRule, isOurRoute, ROUTE_PROTOCOL } from '../ownership.ts';
 import { type CoarseNetwork, coarseNetwork, coarsen } from './coarse-network.ts';
@@ -239,8 +240,10 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
 
   /** Makes sure that the names of the routes' interfaces are known. */
   async #learnNames(routes: readonly (RouteMessage | null)[]): Promise<void> {
-    const unknown = routes.some((route) => typeof route?.index === 'number' && !this.#names.has(route.index));
-    if (unknown) await this.#links();
+    const isUnknown = ({ index }: Pick<RouteMessage, 'index'>): boolean =>
+      index !== null && !this.#names.has(index);
+    if (routes.some((route) => route !== null && (isUnknown(route) || route.nextHops?.some(isUnknown))))
+      await this.#links();
   }
 
   #filter(): EventFilter {
@@ -335,6 +338,9 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       via: route.gateway,
       // For IPv6 the kernel shows unreachable routes on `lo`.
       iface: type === 'unreachable' ? null : this.#nameOf(route.index),
+      ...(route.nextHops && {
+        nextHops: route.nextHops.map(({ gateway, index }) => ({ via: gateway, iface: this.#nameOf(index) })),
+      }),
       onlink: (route.flags & RTNH_F.onlink) !== 0,
       src: route.src,
       mtu: route.mtu,
@@ -371,7 +377,8 @@ function mayChangeDefaults(event: KernelEvent, defaults: readonly ActualRoute[] 
       return cidrLength(event.dst) === 0;
     case 'link':
     case 'address':
-      return event.iface === null || defaults === null || defaults.some(({ iface }) => iface === event.iface);
+      if (event.iface === null || defaults === null) return true;
+      return defaults.flatMap(nextHopsOf).some(({ iface }) => iface === event.iface);
     case 'neighbour':
     case 'mac':
     case 'rule':

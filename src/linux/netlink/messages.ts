@@ -34,6 +34,7 @@ export const ADDRESS_BYTES = 8;
 export const ROUTE_BYTES = 12;
 export const NEIGHBOUR_BYTES = 12;
 export const RULE_BYTES = 12;
+const NEXT_HOP_BYTES = 8;
 
 export function decodeLink(data: Buffer): Link {
   const flags = u32(data, 8);
@@ -106,6 +107,11 @@ function isTentative(flags: number): boolean {
   return isBeingChecked || (flags & IFA_F.dadFailed) !== 0;
 }
 
+export interface NextHopMessage {
+  readonly gateway: Ip | null;
+  readonly index: number;
+}
+
 export interface RouteMessage {
   readonly family: Family;
   readonly table: number;
@@ -116,6 +122,8 @@ export interface RouteMessage {
   readonly tos: number;
   readonly gateway: Ip | null;
   readonly index: number | null;
+  /** Only on a route with several next hops, which has neither `gateway` nor `index`. */
+  readonly nextHops?: readonly NextHopMessage[];
   readonly src: Ip | null;
   readonly metric: number;
   readonly mtu: number | null;
@@ -135,6 +143,7 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
   let gateway: Ip | null = null;
   let src: Ip | null = null;
   let index: number | null = null;
+  let nextHops: readonly NextHopMessage[] | null = null;
   let mtu: number | null = null;
   let isMtuLocked = false;
   let metric = 0;
@@ -175,7 +184,13 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
         plain &&= u32(data, start + 8) === 0;
         break;
       case RTA.multipath:
+        nextHops = decodeNextHops(data.subarray(start, end));
+        plain = false;
+        break;
       case RTA.via:
+        gateway = viaGateway(data.subarray(start, end));
+        plain = false;
+        break;
       case RTA.encap:
       case RTA.nhId:
         plain = false;
@@ -194,12 +209,32 @@ export function decodeRoute(data: Buffer): RouteMessage | null {
     tos: u8(data, 3),
     gateway,
     index,
+    ...(nextHops !== null && { nextHops }),
     src,
     metric,
     mtu,
     ...(isMtuLocked && { isMtuLocked }),
     plain,
   };
+}
+
+/** Decodes a list of `struct rtnexthop`. Like an attribute, each begins with its length. */
+function decodeNextHops(data: Buffer): readonly NextHopMessage[] {
+  const hops: NextHopMessage[] = [];
+  for (let at = 0; at < data.length; ) {
+    const end = attributeEnd(data, at);
+    const hop = data.subarray(at, end);
+    const found = attributes(hop, NEXT_HOP_BYTES);
+    const via = found.get(RTA.via);
+    hops.push({ index: u32(hop, 4), gateway: via ? viaGateway(via) : address(found, RTA.gateway) });
+    at = (end + 3) & ~3;
+  }
+  return hops;
+}
+
+/** The address in a `struct rtvia`: the gateway of an IPv4 route that is an IPv6 address, as with unnumbered BGP. */
+function viaGateway(data: Buffer): Ip {
+  return ipFromBytes(data, 2, data.length);
 }
 
 const ANY_IPV4 = toIp('0.0.0.0');

@@ -24,6 +24,7 @@ import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import { PROBE_ROUTING } from '../../../linux/probe-routing.ts';
@@ -118,7 +119,7 @@ function tracedHost(
     host: agent.options.name,
     lease,
     ...(isInNamedNetwork(snapshot, dst) && { mark: MARKS.sameNetwork.value }),
-    uplink: host?.iface ?? null,
+    uplink: host && firstUplink(host),
     device: tunnel?.device(family) ?? null,
     tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },
     signal,

@@ -2,6 +2,7 @@
  * Finds agents that this host has no session with because the network silently drops long packets: the probes have measured
  * a smaller MTU, and the agent accepts TCP connections, so it is the TLS handshake that stalls.
  */
+
 import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
@@ -9,6 +10,7 @@ import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { connectTo } from '../../../diagnose/doctor/probe-agents.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
+import { firstUplink } from '../../../lib/net/uplinks.ts';
 import type { RunningAgent } from '../operation.ts';
 
 const EXAMINED_MAX = 4;
@@ -36,7 +38,7 @@ export async function mtuStalls({
     const ip = parseIp(endpoint?.host ?? '');
     if (!endpoint || !ip || (await connectTo({ ip, port: endpoint.port })) !== 'answered') return [];
     const isVoter = replica.isVoter(replicaId);
-    return problem('mtu-stall', { iface: host.iface, linkMtu: host.mtu, pathMtu, to: name, isVoter });
+    return problem('mtu-stall', { iface: firstUplink(host), linkMtu: host.mtu, pathMtu, to: name, isVoter });
   });
   return (await Promise.all(examined)).flat();
 }

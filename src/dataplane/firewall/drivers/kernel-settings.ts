@@ -1,5 +1,6 @@
 /** Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down` can restore it. */
 import type { Family } from '../../../lib/net/ip.ts';
+import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
 import {
   forwardingChanges,
@@ -38,7 +39,7 @@ export class KernelSettings {
       changes: [one],
     }));
     for (const f of forwarded) {
-      const changes = [...(await forwardingChanges(this.#sysctls, f, config.iface))];
+      const changes = [...(await forwardingChanges(this.#sysctls, f, uplinksOf(config)))];
       if (changes.length > 0) steps.push({ effect: `Cannot turn on IPv${f} forwarding`, changes });
     }
     if (steps.length === 0) return false;

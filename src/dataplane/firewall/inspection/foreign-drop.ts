@@ -10,6 +10,7 @@ import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
+import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import {
@@ -77,7 +78,7 @@ export function foreignDrops(
   const outbound = parts.find(({ named }) => named?.internal !== true);
   if (outbound === undefined || config.engine?.firewallBackend !== 'nftables') return [];
   const src = containerIn(outbound.subnet);
-  const rule = dropped({ src, dst: EXTERNAL_HOST[version], in: outbound.bridge, out: config.iface });
+  const rule = dropped({ src, dst: EXTERNAL_HOST[version], in: outbound.bridge, out: firstUplink(config) });
   return rule?.endsWith(' -P FORWARD DROP') ? [leftoverPolicyProblem(version)] : [];
 }
 

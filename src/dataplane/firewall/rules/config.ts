@@ -4,6 +4,7 @@ import type { Restrictions } from '../../../config/restrictions.ts';
 import { type Cidr, cidrCovers, cidrFamily } from '../../../lib/net/cidr.ts';
 import { compareIp, type Family, type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
+import { uplinksOf } from '../../../lib/net/uplinks.ts';
 
 /** The container network in one address family. */
 export interface FirewallFamily {
@@ -130,7 +131,7 @@ export function peerSources({ peers }: FirewallConfig, family: FirewallFamily): 
 /** The interfaces on which packets of other hosts may arrive. */
 export function uplinks(config: FirewallConfig, family: FirewallFamily): readonly string[] {
   const names = [
-    config.iface,
+    ...uplinksOf(config),
     tunnelDevice(family),
     ...peerSources(config, family).map(({ iface }) => iface),
   ];
@@ -172,8 +173,9 @@ export interface FirewallEngine {
 export interface FirewallConfig {
   /** IPv4, IPv6 or both. */
   readonly families: readonly FirewallFamily[];
-  /** The interface that leads to the other hosts. */
+  /** The interface with this host's address. It leads to the other hosts, unless there are `uplinks`. */
   readonly iface: string;
+  readonly uplinks?: readonly string[];
   readonly peers: readonly PeerSource[];
   readonly clamps: readonly Clamp[];
   /** Subnets of peers for which the kernel counts the packets that leave. */

@@ -1,9 +1,11 @@
 /** Finds the firewall rule of this host, if there is one, for which its agent reports blocked UDP. Pure. */
+
 import { problem } from '../../../api/problems/catalogue.ts';
 import { evaluatePacket } from '../../../dataplane/firewall/inspection/evaluator.ts';
 import { hostAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
+import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { type Contact, type HostRecord, isUnknown } from '../host-record.ts';
 import { rulesetOf } from './foreign-drops.ts';
 import { NO_AGENT, type Verdict } from './verdict.ts';
@@ -27,11 +29,11 @@ function blockingRule({ firewall, interface: external, options }: HostRecord, pe
   if (own === null) return null;
   const rules = rulesetOf(firewall.value, ipFamily(peer.ip), false);
   const udp = { protocol: 'udp', state: 'new', in: null, out: null } as const;
-  const incoming = { ...udp, src: peer.ip, dst: own, port: options.port, in: host.iface };
-  const outgoing = { ...udp, src: own, dst: peer.ip, port: peer.port, out: host.iface };
-  const evaluations = [
-    evaluatePacket(rules, ['prerouting', 'input'], incoming),
-    evaluatePacket(rules, ['output'], outgoing),
-  ];
+  const incoming = { ...udp, src: peer.ip, dst: own, port: options.port };
+  const outgoing = { ...udp, src: own, dst: peer.ip, port: peer.port };
+  const evaluations = uplinksOf(host).flatMap((uplink) => [
+    evaluatePacket(rules, ['prerouting', 'input'], { ...incoming, in: uplink }),
+    evaluatePacket(rules, ['output'], { ...outgoing, out: uplink }),
+  ]);
   return evaluations.find(({ verdict }) => verdict === 'drop')?.rule ?? null;
 }

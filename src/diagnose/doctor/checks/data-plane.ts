@@ -10,6 +10,7 @@ import { delta } from '../../../dataplane/kernel/delta.ts';
 import { conflictProblems } from '../../../dataplane/kernel/problems.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
+import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { isOnLease } from '../../../runtime/networks/problems.ts';
 import { runtimeOf } from '../../../runtime/runtimes.ts';
@@ -114,7 +115,12 @@ export function evaluateMtu(record: HostRecord): Verdict {
   const problems = [...containersLongerThan(record, full), ...routesLongerThanDevices(record)];
   if (written === full) return problems;
   return [
-    problem('subnet-file-mtu', { path, written, expected: full, iface: record.interface.value.host.iface }),
+    problem('subnet-file-mtu', {
+      path,
+      written,
+      expected: full,
+      iface: firstUplink(record.interface.value.host),
+    }),
     ...problems,
   ];
 }

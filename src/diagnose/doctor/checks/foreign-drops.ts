@@ -17,6 +17,7 @@ import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd } from '../../../lib/net/ip.ts';
+import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { isOurRoute } from '../../../linux/ownership.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
@@ -100,7 +101,7 @@ function samplePackets(
   const bridge =
     state?.addresses.find(({ iface, ip }) => LEASE_BRIDGES.includes(iface) && cidrContains(subnet, ip))
       ?.iface ?? null;
-  const uplink = isUnknown(external) ? null : external.value.host.iface;
+  const uplink = isUnknown(external) ? null : firstUplink(external.value.host);
   const peers = used
     .filter(({ dst }) => cidrFamily(dst) === family)
     .slice(0, PEERS_MAX)

@@ -31,6 +31,8 @@ const network: InterfaceFacts = {
   routeToJoined: null,
   defaultIfaces: { 4: 'enp0s3', 6: null },
   defaultSource: null,
+  ifacesToHosts: [],
+  ifacesToAnywhere: [],
 };
 const nothing: InterfaceCriteria = {
   iface: [],
@@ -197,7 +199,7 @@ describe('interface selection on an existing member', () => {
 
   describe('when the interface is gone,', () => {
     const gone = { addresses: [address('enp0s3', '10.0.2.15')], links: [link('enp0s3', 2)] };
-    const member = { ...last, hasPeers: true };
+    const member = { ...last, peers: [toIp('192.168.56.20')] };
 
     test('uses the default route if it is the only host', () => {
       expect(select({ last }, gone)).toEqual(nat);

@@ -135,7 +135,7 @@ test('interface selection gets the requested route lookups and the best default 
   const kernel = new FakeKernel();
   kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'wlan0', metric: 600 }));
   kernel.addRoute(foreignRoute('0.0.0.0/0', { iface: 'eth0', metric: 100, via: peer }));
-  const network = await readInterfaceFacts(kernel, { canReach: peer, joins: null });
+  const network = await readInterfaceFacts(kernel, { canReach: peer, joins: null, peers: [], last: {} });
   expect(network).toMatchObject({
     routeToReach: onLink,
     routeToJoined: null,
