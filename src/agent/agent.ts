@@ -41,6 +41,8 @@ import type { NameService } from '../services/dns/name-service.ts';
 import type { EgressKeeper } from '../services/policy/egress/egress-keeper.ts';
 import { ContainerReader } from './applications/container-reader.ts';
 import { Backups } from './backups.ts';
+import { BondAnnouncer } from './bonds/bond-announcer.ts';
+import { BondRecords } from './bonds/bond-records.ts';
 import { CacheWriter } from './cache-writer.ts';
 import { keepClock } from './clock-keeper.ts';
 import { ContainerServices } from './container-services.ts';
@@ -87,6 +89,8 @@ export class Agent implements RunningAgent {
   readonly dataPlane: DataPlane;
   readonly networks: DockerNetworks;
   readonly outages: Outages = new Outages(this);
+  readonly bondRecords: BondRecords;
+  readonly bondAnnouncer: BondAnnouncer;
   readonly engine: EngineWatcher;
   readonly egress: EgressKeeper;
   readonly resolvers: HostResources['resolvers'];
@@ -263,6 +267,8 @@ export class Agent implements RunningAgent {
         onError: reportTo(log, 'names-not-shared', 'Cannot exchange lists of containers with other hosts.'),
       }),
     );
+    this.bondRecords = new BondRecords(this, dataDir);
+    this.bondAnnouncer = this.#parts.add(new BondAnnouncer(this, this.bondRecords));
     this.#parts.add(this.#replicaParts);
     this.#parts.add({ close: () => this.#damagedDatabase?.close() });
     this.#diskRecovery = new DiskRecovery({
@@ -363,6 +369,7 @@ export class Agent implements RunningAgent {
     if (state === 'unconfirmed' && this.watcher.isGone) this.#readiness.stopWaiting();
     if (state !== 'passed') return;
     this.#holder?.wake();
+    this.bondAnnouncer.wake();
     if (this.connectedReplica === null)
       this.#damagedDatabase?.start((replica, membership) => this.#attach(replica, membership));
   }
@@ -410,6 +417,7 @@ export class Agent implements RunningAgent {
   /** Passes the leases of the replicated state on to the data plane, and to the disk for a start without a quorum. */
   #followLog({ state }: Replica): void {
     this.services?.followLog();
+    this.bondAnnouncer.wake();
     // After a start without a quorum, the cache may be newer than the part of the log that is known to be committed.
     if (state === null || state.index <= (this.dataPlane.snapshot?.index ?? -1)) return;
     const snapshot = view(state, this.nodeId);

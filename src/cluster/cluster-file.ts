@@ -9,11 +9,14 @@
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { BOND_MACS_MAX } from '../config/limits.ts';
 import { writeFileAtomic } from '../lib/atomic-file.ts';
 import { EXIT, TsflannelError } from '../lib/errors.ts';
+import { parseMac } from '../lib/net/mac.ts';
 import { serial } from '../lib/serial.ts';
 import {
   boolean,
+  canonical,
   Fields,
   integer,
   ip,
@@ -53,6 +56,11 @@ const levelRecord = openObject({ replicaId, level: integer(0), seenAt: integer(0
 export type LevelRecord = Parsed<typeof levelRecord>;
 export const levelRecords = list(levelRecord, KNOWN_MEMBERS_MAX);
 
+/** The MACs from which a host's bonds send (src/agent/bonds). */
+export const bondMacs = list(canonical('MAC address', parseMac), BOND_MACS_MAX);
+const bondRecord = openObject({ nodeId, macs: bondMacs });
+export type BondRecord = Parsed<typeof bondRecord>;
+
 /** What a host of an earlier epoch gets back when it joins (former-members.ts). */
 const formerMember = openObject({ nodeId, name: string, drained: boolean, learner: boolean });
 export type FormerMember = Parsed<typeof formerMember>;
@@ -77,6 +85,9 @@ const STATES = {
      */
     levels: (value: unknown): readonly LevelRecord[] | undefined =>
       unlessMalformed(() => levelRecords(value)),
+    /** Like `levels`: the peers announce these again. */
+    bonds: (value: unknown): readonly BondRecord[] | undefined =>
+      unlessMalformed(() => list(bondRecord, KNOWN_MEMBERS_MAX)(value)),
     /** Only on the host that began the epoch. */
     formerMembers: optional(list(formerMember, KNOWN_MEMBERS_MAX)),
     /** True once `init` has told the user how to join. Until then a repeated `init` continues instead of refusing. */

@@ -56,6 +56,8 @@ export const STATE_BYTES_MAX = 16 << 20;
  * that is not meant for larger clusters.
  */
 export const MEMBERS_MAX = 4_096;
+/** The most MACs that a host announces for its bonds. */
+export const BOND_MACS_MAX = 16;
 /** The maximum number of leases. A host that moves to another subnet holds two leases for a while. */
 export const LEASES_MAX = 2 * MEMBERS_MAX;
 export const RESERVATIONS_MAX = 4_096;

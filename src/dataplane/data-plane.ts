@@ -29,6 +29,7 @@ import {
 } from '../linux/desired-state.ts';
 import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
+import type { AnnouncedMacs } from './firewall/peer-bonds.ts';
 import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
 import type { FirewallEngine } from './firewall/rules/config.ts';
 import { type FirewallCounters, FirewallPass, type FirewallPassOptions } from './firewall-pass.ts';
@@ -104,6 +105,7 @@ export class DataPlane implements AsyncDisposable {
     this.#pass = pass;
     this.networks = pass.networks;
     this.firewallCounters = pass.counters;
+    pass.macs.bonds.onIgnored = (text, fix) => log.warn('bond-mac-ignored', text, { fix });
     this.reconciler = new Reconciler({
       kernel,
       nodeId,
@@ -253,6 +255,12 @@ export class DataPlane implements AsyncDisposable {
     this.#routeWorker.wake();
   }
 
+  /** Sets the MACs that hosts have announced for their bonds. */
+  setBondMacs(announced: AnnouncedMacs): void {
+    this.#pass.macs.setBondMacs(announced);
+    this.#firewallWorker.wake();
+  }
+
   /** Sets the Docker engine; null if none answers. Null keeps the rules for the last engine, which will likely return. */
   setEngine(engine: FirewallEngine | null): void {
     this.#engine = engine ?? (this.#engine && { ...this.#engine, isStopped: true });
@@ -304,6 +312,7 @@ export class DataPlane implements AsyncDisposable {
       paths: this.paths.current,
       onLink: this.paths.onLink,
       counted: this.paths.counted,
+      bondMacs: this.#pass.macs.bonds.accepted,
       ...this.#pass.findings,
       options: this.#options.agent,
     };
@@ -335,6 +344,7 @@ export class DataPlane implements AsyncDisposable {
         onLink: this.paths.onLink,
         localAddresses: reach.localAddresses,
       };
+      this.#pass.macs.bonds.setPeers(leases.peers, reach.localAddresses);
       this.#updateRoutes();
     }
     this.#firewallWorker.wake();

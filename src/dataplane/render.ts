@@ -73,6 +73,8 @@ export interface HostState {
   readonly onLink: ReadonlySet<Ip>;
   /** The MACs of peers on the same L2, by next hop; null if a peer's packets are accepted from any MAC. */
   readonly macs: ReadonlyMap<Ip, Mac | null>;
+  /** The further MACs of peers that have a balancing bond, by next hop. */
+  readonly bondMacs?: ReadonlyMap<Ip, readonly Mac[]>;
   /** The interfaces that the containers of this host are behind, by subnet. */
   readonly bridges: ReadonlyMap<Cidr, string>;
   readonly engine: FirewallEngine | null;
@@ -402,11 +404,12 @@ function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | 
     })),
     holders: holders.flatMap(({ side, slot }) => {
       const { subnet } = side;
-      const mac = named.macs.get(nextHop(side, state.localAddresses));
-      const direct = directLinks(state, tunnel, side).flatMap((iface) => {
-        if (named.linksWithoutMac.has(iface)) return { slot, subnet, iface, mac: null };
-        return mac === undefined ? [] : { slot, subnet, iface, mac };
-      });
+      const hop = nextHop(side, state.localAddresses);
+      const resolved = named.macs.get(hop);
+      const macs = resolved === undefined ? [] : withBondMacs(state, hop, resolved);
+      const direct = directLinks(state, tunnel, side).flatMap((iface) =>
+        (named.linksWithoutMac.has(iface) ? [null] : macs).map((mac) => ({ slot, subnet, iface, mac })),
+      );
       const tunnelled = tunnel?.source(side);
       return tunnelled ? [...direct, { slot, ...tunnelled }] : direct;
     }),
@@ -415,6 +418,12 @@ function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | 
       return mtu === undefined ? [] : { slot, mtu };
     }),
   };
+}
+
+/** Adds the MACs of a peer's bond to the one that ARP gave. Sorted, because balance-alb gives ARP each of them in turn. */
+function withBondMacs({ bondMacs }: HostState, hop: Ip, mac: Mac | null): readonly (Mac | null)[] {
+  const further = bondMacs?.get(hop);
+  return mac === null || further === undefined ? [mac] : [...new Set([mac, ...further])].sort();
 }
 
 /** The interfaces on which a peer's packets may arrive without a tunnel. */
@@ -440,11 +449,11 @@ function peerSources(state: HostState, tunnel: Tunnel | null, family: Family): r
     const side = leaseSide(peer, family);
     if (side === null) return [];
     const { subnet } = side;
-    const direct: readonly PeerSource[] = directLinks(state, tunnel, side).map((iface) => ({
-      subnet,
-      iface,
-      mac: macs.get(nextHop(side, state.localAddresses)) ?? null,
-    }));
+    const hop = nextHop(side, state.localAddresses);
+    const accepted = withBondMacs(state, hop, macs.get(hop) ?? null);
+    const direct: readonly PeerSource[] = directLinks(state, tunnel, side).flatMap((iface) =>
+      accepted.map((mac) => ({ subnet, iface, mac })),
+    );
     return direct.concat(tunnel?.source(side) ?? []);
   });
 }

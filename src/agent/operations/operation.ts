@@ -24,6 +24,7 @@ import type { InterfaceWatcher } from '../../dataplane/interface/interface-watch
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Mac } from '../../lib/net/mac.ts';
 import type { OnDemand } from '../../lib/on-demand.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
@@ -77,6 +78,9 @@ export interface RunningAgent {
     examine(dead: DeadSubnet, signal: AbortSignal): Promise<void>;
     diagnose(dead: DeadSubnet): PeerFault;
   };
+  /** These two exchange the MACs of bonds with peers; see src/agent/bonds. */
+  readonly bondAnnouncer: { readonly macs: readonly Mac[] };
+  readonly bondRecords: { fetch(host: NodeId): Promise<void> };
   readonly engine: EngineWatcher;
   readonly egress: Pick<EgressKeeper, 'failureOn' | 'flush' | 'report'>;
   readonly resolvers: Pick<ContainerResolvers, 'permitted'>;

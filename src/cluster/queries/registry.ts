@@ -1,5 +1,5 @@
 /**
- * The host queries: read-only requests about the host that receives them, which a voter forwards where there is no
+ * The host queries: requests about the host that receives them, which a voter forwards where there is no
  * session. Each states who may send it, its fields, and its response. The responding host may be faulty, so every
  * response is validated and bounded. Pure.
  */
@@ -30,8 +30,10 @@ import {
   text,
   type Variant,
 } from '../../lib/strict-json.ts';
+import { bondMacs } from '../cluster-file.ts';
 import { listVersion } from '../lists/protocol.ts';
 import { port, replicaId } from '../state/members/member.ts';
+import { nodeId } from '../state/members/node-id.ts';
 import { networkId } from '../state/networks/named-network.ts';
 import { portFault, portRanges } from '../state/ports/forwarded-ports.ts';
 import { containerReport, flowReport, networkReport, rangesReport } from './reports.ts';
@@ -153,6 +155,22 @@ export const HOST_QUERIES = {
       }),
     ),
     timeoutMs: 12_000,
+    needsOpenSession: true,
+  },
+  /** The MACs from which the host's balancing bonds send. */
+  'bond-macs': {
+    allowed: 'member',
+    request: {},
+    response: openObject({ macs: bondMacs }),
+    timeoutMs: 2_000,
+    needsOpenSession: true,
+  },
+  /** Makes the host query `host` for those MACs. It responds when it has stored them. */
+  'bond-changed': {
+    allowed: 'member',
+    request: { host: nodeId },
+    response: openObject({}),
+    timeoutMs: 5_000,
     needsOpenSession: true,
   },
   /** What a learner may know of the host's containers. */

@@ -3,8 +3,8 @@
  * that the kernel has learned by ARP. Other machines on the L2 are not recorded, because each can have any number of
  * addresses.
  *
- * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one LAN, and bonds that
- * balance what they send. So a peer's packets are accepted from any MAC while its direct path is dead. If the path
+ * Some hosts send from another MAC than ARP gives for their address: hosts with two NICs on one LAN, and balancing bonds
+ * that no agent announces (peer-bonds.ts). So a peer's packets are accepted from any MAC while its direct path is dead. If the path
  * then replies promptly, the MAC was the cause, and any MAC is accepted from then on. A peer whose tunnel was dead as
  * well may only have been slow to start, so for such a peer this has to happen twice. The result is stored until the next
  * reboot, because finding it again would interrupt the peer's traffic at each restart of the agent.
@@ -15,6 +15,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import type { Observations, VaryingPeer } from './drivers/observed-file.ts';
+import { type AnnouncedMacs, PeerBonds } from './peer-bonds.ts';
 
 /** How many changes of peers' MACs update the firewall without delay. Further changes are limited to one a second. */
 const CHANGED_AT_ONCE = 5;
@@ -35,6 +36,7 @@ export interface MacStore {
 }
 
 export class PeerMacs {
+  readonly bonds: PeerBonds;
   readonly #kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>;
   readonly #store: MacStore;
   readonly #throttle = new TokenBucket({ burst: CHANGED_AT_ONCE, intervalMs: 1_000 });
@@ -63,7 +65,8 @@ export class PeerMacs {
   /** True while `learn` is running or scheduled. It will see any MAC that changes meanwhile, so events can be ignored. */
   #isLearning = false;
 
-  constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn'>, store: MacStore) {
+  constructor(kernel: Pick<Kernel, 'watchMacsOn' | 'neighboursOn' | 'defaultRoutes'>, store: MacStore) {
+    this.bonds = new PeerBonds(kernel);
     this.#kernel = kernel;
     this.#store = store;
   }
@@ -110,6 +113,14 @@ export class PeerMacs {
     return hasFound || [...changed].some((ip) => !this.#varying.has(ip) && this.#macs.get(ip) != null);
   }
 
+  /** Takes effect with the next `learn`. New MACs explain a peer's outages, so it is no longer accepted from any MAC for those. */
+  setBondMacs(announced: AnnouncedMacs): void {
+    for (const ip of this.bonds.setAnnounced(announced)) {
+      this.#varying.delete(ip);
+      if (this.#directDead.has(ip)) this.#directDead.set(ip, null);
+    }
+  }
+
   /**
    * Reads the MACs of `peers` from the kernel. New peers on our L2 (`onLink`) are resolved by ARP now; otherwise their
    * MACs would appear only with their first packets, and the firewall rules would have to be written again.
@@ -131,6 +142,7 @@ export class PeerMacs {
     const unresolved = asked.map((peer) => [peer, null] as const);
     const known = new Map<Ip, Mac | null>([...unresolved, ...this.#macs, ...found]);
     this.#macs = new Map([...known].filter(([ip]) => this.#peers.has(ip)));
+    await this.bonds.update(iface, this.#macs);
   }
 
   /** Stores the peers that send from other MACs, if they have changed. Does nothing before the first `learn`. */

@@ -9,9 +9,11 @@ import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family, type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
+import type { Mac } from '../../lib/net/mac.ts';
+import { isAddressHolder } from '../../lib/net/uplinks.ts';
+import { bondMacsBelow } from './bonds.ts';
 import type { InterfaceFacts } from './interface-facts.ts';
 import { findUplinks } from './routed-uplinks.ts';
-import { isAddressHolder } from '../../lib/net/uplinks.ts';
 import { knownAddress, looksVirtual, usable, usableInBoth } from './usable-addresses.ts';
 import { inVrfText, LEAVE_VRF, vrfOf } from './vrf.ts';
 
@@ -38,6 +40,8 @@ export interface HostInterface {
    * packets of peers may come by them. Left out where there are none.
    */
   readonly siblings?: readonly string[];
+  /** The MACs from which balancing bonds send this host's packets. Left out where there are none. */
+  readonly bondMacs?: readonly Mac[];
 }
 
 export function hostAddress({ address, address6 }: HostInterface, family: Family): Ip | null {
@@ -175,7 +179,12 @@ type Carriers = Omit<HostInterface, 'iface' | 'index' | 'address' | 'address6'>;
 
 function lanCarriers(link: Link, ips: readonly (Ip | null)[], network: InterfaceFacts): Carriers {
   const siblings = inSameNetwork(link.name, ips, network);
-  return { mtu: link.mtu, ...(siblings.length > 0 && { siblings }) };
+  const bondMacs = bondMacsBelow([link.name, ...siblings], network.links);
+  return {
+    mtu: link.mtu,
+    ...(siblings.length > 0 && { siblings }),
+    ...(bondMacs.length > 0 && { bondMacs }),
+  };
 }
 
 function routedCarriers(holder: Link, last: LastInterface, network: InterfaceFacts): Carriers | UserError {

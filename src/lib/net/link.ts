@@ -31,6 +31,10 @@ export interface Link {
   readonly loopback: boolean;
   /** The index of the bridge, bond or VRF that the interface is a port of. */
   readonly master: number | null;
+  /** The index of the interface below a VLAN, macvlan or ipvlan. Left out if that is in another namespace. */
+  readonly parent?: number;
+  /** Set on a bond in mode balance-tlb or balance-alb, which sends from the MACs of all its cards. */
+  readonly isBalancingBond?: true;
   readonly vxlan: VxlanParameters | null;
 }
 

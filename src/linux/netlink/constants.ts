@@ -60,6 +60,7 @@ export const IFLA = {
   address: 1,
   ifname: 3,
   mtu: 4,
+  link: 5,
   master: 10,
   linkinfo: 18,
   ifalias: 20,
@@ -68,6 +69,8 @@ export const IFLA = {
 } as const;
 export const RTEXT_FILTER = { skipStats: 0x8 } as const;
 export const IFLA_INFO = { kind: 1, data: 2, slaveData: 5 } as const;
+export const IFLA_BOND = { mode: 1 } as const;
+export const BOND_MODE = { balanceTlb: 5, balanceAlb: 6 } as const;
 export const IFLA_VXLAN = {
   id: 1,
   group: 2,

@@ -13,12 +13,14 @@ import type { ActualRule } from '../kernel.ts';
 import { type Attributes, attributeEnd, attributes, attributeType, textOf } from './codec.ts';
 import {
   AF,
+  BOND_MODE,
   FR_ACT,
   FRA,
   IFA,
   IFA_F,
   IFF,
   IFLA,
+  IFLA_BOND,
   IFLA_INFO,
   IFLA_VXLAN,
   NDA,
@@ -36,12 +38,18 @@ export const NEIGHBOUR_BYTES = 12;
 export const RULE_BYTES = 12;
 const NEXT_HOP_BYTES = 8;
 
+/** The kinds of interfaces that send their frames through the one named by IFLA_LINK. */
+const STACKED_KINDS: readonly (string | null)[] = ['vlan', 'macvlan', 'ipvlan'];
+
 export function decodeLink(data: Buffer): Link {
   const flags = u32(data, 8);
   const found = attributes(data, LINK_BYTES);
   const info = nested(found, IFLA.linkinfo);
   const kind = text(info, IFLA_INFO.kind);
   const mac = found.get(IFLA.address);
+  const hasParent = STACKED_KINDS.includes(kind) && !found.has(IFLA.linkNamespace);
+  const parent = hasParent ? number(found, IFLA.link) : null;
+  const bondMode = kind === 'bond' ? byte(nested(info, IFLA_INFO.data), IFLA_BOND.mode) : null;
   return {
     index: u32(data, 4),
     name: text(found, IFLA.ifname) ?? '',
@@ -52,6 +60,10 @@ export function decodeLink(data: Buffer): Link {
     up: (flags & IFF.up) !== 0,
     loopback: (flags & IFF.loopback) !== 0,
     master: number(found, IFLA.master),
+    ...(parent !== null && { parent }),
+    ...((bondMode === BOND_MODE.balanceTlb || bondMode === BOND_MODE.balanceAlb) && {
+      isBalancingBond: true,
+    }),
     vxlan: kind === 'vxlan' ? vxlanParameters(nested(info, IFLA_INFO.data)) : null,
   };
 }

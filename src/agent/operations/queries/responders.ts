@@ -41,6 +41,11 @@ export function queryResponder(agent: RunningAgent, directories: Directories): R
       admitConfirmation();
       return await reportPorts(agent, query);
     },
+    'bond-macs': async () => ({ macs: agent.bondAnnouncer.macs }),
+    'bond-changed': async ({ host }) => {
+      await agent.bondRecords.fetch(host);
+      return {};
+    },
     containers: async ({ known }) => {
       admitLearner();
       return agent.containers.report('learner', known);

@@ -15,7 +15,11 @@ let stored: readonly VaryingPeer[];
 /** Replaces `macs`, as a new process does. */
 async function start(): Promise<void> {
   macs = new PeerMacs(
-    { watchMacsOn: () => undefined, neighboursOn: async () => new Map([[peer, mac]]) },
+    {
+      watchMacsOn: () => undefined,
+      neighboursOn: async () => new Map([[peer, mac]]),
+      defaultRoutes: async () => [],
+    },
     {
       readObserved: async () => ({ varyingPeers: stored }),
       storeObserved: async ({ varyingPeers: peers }) => {

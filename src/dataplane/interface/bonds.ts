@@ -1,0 +1,19 @@
+/**
+ * Finds the MACs from which this host sends. A bond in mode balance-tlb or balance-alb gives each frame the MAC of the card
+ * that it leaves by, also below a VLAN or a bridge. Pure.
+ */
+import type { Link } from '../../lib/net/link.ts';
+import type { Mac } from '../../lib/net/mac.ts';
+
+/** The MACs of the balancing bonds at or below these interfaces, and of their cards. Sorted, because a failover swaps them. */
+export function bondMacsBelow(ifaces: readonly string[], links: readonly Link[]): readonly Mac[] {
+  const below = new Set(links.filter(({ name }) => ifaces.includes(name)));
+  const macs = new Set<Mac | null>();
+  // The loop also visits the interfaces that it adds.
+  for (const link of below) {
+    const lower = links.filter(({ index, master }) => master === link.index || index === link.parent);
+    for (const each of lower) below.add(each);
+    if (link.isBalancingBond) for (const { mac } of [link, ...lower]) macs.add(mac);
+  }
+  return [...macs].filter((mac) => mac !== null).sort();
+}
