@@ -87,9 +87,9 @@ export class Enforcer implements Feature {
   /** Why the kernel lacks the rules for one of these networks or its containers; null if it has them all. */
   failureOn(networkIds: readonly string[]): Problem | null {
     if (this.#obstacle !== null) return problem('policy-outdated', { cause: this.#obstacle });
-    const error = this.#tables.claim.error ?? this.#writer.error;
-    if (error !== null && this.#networks?.length)
-      return problem('policy-not-applied', { reason: messageOf(error) });
+    // Without a policy, a refusal means that the tables of the last one stay.
+    const error = this.#tables.claim.error ?? (this.#networks?.length ? this.#writer.error : null);
+    if (error !== null) return problem('policy-not-applied', { reason: messageOf(error) });
     const unbound = this.#bindings.unbound.filter(({ networkId }) => networkIds.includes(networkId));
     const containers = unbound.map(({ name }) => name);
     if (containers.length > 0) return problem('containers-not-admitted', { cause: 'no-port', containers });

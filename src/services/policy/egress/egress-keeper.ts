@@ -11,6 +11,7 @@ import type { LeaseSnapshot } from '../../../cluster/state/leases/lease.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import type { SetReader } from '../../../dataplane/firewall/drivers/read-drops.ts';
+import { isNetworkBridge } from '../../../dataplane/firewall/rules/bridge-filter.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/egress.ts';
 import { messageOf } from '../../../lib/errors.ts';
@@ -41,7 +42,7 @@ export interface EgressKeeperOptions {
   readonly engine: Pick<EngineWatcher, 'state' | 'client' | 'containers'>;
   readonly snapshot: () => LeaseSnapshot<NetworkConfig> | null;
   readonly surroundings: () => Promise<HostSurroundings>;
-  readonly tables: Pick<NftTables, 'claim' | 'deleteElements' | 'list'>;
+  readonly tables: Pick<NftTables, 'claim' | 'deleteElements'>;
   readonly system: SetReader;
   /** Null on a host where systemd does not start the runtime. */
   readonly bootFilter: { write(tables: readonly Table[]): Promise<void> } | null;
@@ -72,6 +73,8 @@ export class EgressKeeper {
   readonly #file: StateFile<SavedEgress>;
   /** The input of the last write. */
   #senders: Senders | null = null;
+  /** The networks of the last accepted write, and of the refused ones since. */
+  #earlierNetworks: readonly NamedNetwork[] = [];
   #collectAtMs = 0;
 
   constructor(options: EgressKeeperOptions) {
@@ -105,9 +108,9 @@ export class EgressKeeper {
 
   /** Why the kernel lacks rules for a network; null if it has them all. */
   failureOn(networkId: string): Problem | null {
-    const network = this.#networks.find(({ id }) => id === networkId);
+    const network = this.#affectedNetworks.find(({ id }) => id === networkId);
     if (network === undefined) return null;
-    const error = this.#ipv4.error ?? this.#ipv6.error ?? this.#writer.error;
+    const error = this.#refusal ?? this.#writer.error;
     if (error !== null)
       return problem('egress-not-applied', { network: network.name, reason: messageOf(error) });
     const { state } = this.#options.engine;
@@ -120,7 +123,7 @@ export class EgressKeeper {
   }
 
   get problems(): readonly Problem[] {
-    const failures = this.#networks.flatMap(({ id }) => this.failureOn(id) ?? []);
+    const failures = this.#affectedNetworks.flatMap(({ id }) => this.failureOn(id) ?? []);
     const { error } = this.#saver;
     return error === null
       ? failures
@@ -163,6 +166,15 @@ export class EgressKeeper {
     return this.#options.snapshot()?.networks?.list.filter(isRecorded) ?? [];
   }
 
+  get #refusal(): unknown {
+    return this.#ipv4.error ?? this.#ipv6.error;
+  }
+
+  /** The networks that need rules, and those whose rules could not be removed. */
+  get #affectedNetworks(): readonly NamedNetwork[] {
+    return this.#refusal === null ? this.#networks : distinct([...this.#earlierNetworks, ...this.#networks]);
+  }
+
   /** Whether no network uses the tables, and they have been removed. */
   get #isIdle(): boolean {
     return this.#senders?.networks.length === 0 && this.#networks.length === 0;
@@ -187,6 +199,10 @@ export class EgressKeeper {
       if (!isUrgent) await this.#collect(senders);
       await Promise.all([this.#ipv4.set(ipv4Tables(senders)), this.#ipv6.set(ipv6Tables(senders))]);
       if (isUrgent) await this.#collect(senders);
+      this.#earlierNetworks = distinct([
+        ...(this.#refusal === null ? [] : this.#earlierNetworks),
+        ...senders.networks,
+      ]);
       this.#senders = senders;
       this.#collectAtMs = performance.now() + COLLECT_MS;
       this.#saver.wake();
@@ -196,11 +212,11 @@ export class EgressKeeper {
 
   /** Whether an earlier agent has confined bridges that it could not save. A write would open them. */
   async #hasUnknownBridges(): Promise<boolean> {
-    const { engine, tables } = this.#options;
+    const { engine } = this.#options;
     if (this.#senders !== null || engine.state !== null || this.#networks.length === 0) return false;
-    const inKernel = (await tables.list('ip', EGRESS_TABLE))?.match(/\bbr-[0-9a-f]{12}\b/g) ?? [];
+    const inKernel = (await this.#ipv4.inspect()).interfaces('tsf-bridges');
     const known = new Set(this.#tracker.bridges.map(({ device }) => device));
-    return inKernel.some((device) => !known.has(device));
+    return [...inKernel].some((device) => !isNetworkBridge(device) && !known.has(device));
   }
 
   async #readSenders(): Promise<Senders> {
@@ -248,6 +264,11 @@ export class EgressKeeper {
       history: this.#log.history,
     });
   }
+}
+
+/** Each network once, in its last version. */
+function distinct(networks: readonly NamedNetwork[]): readonly NamedNetwork[] {
+  return [...new Map(networks.map((network) => [network.id, network])).values()];
 }
 
 /** Whether there is a new bridge, and the table can take it without being replaced. */

@@ -139,6 +139,15 @@ describe('failures', () => {
     expect(enforcer.problems).toMatchObject([{ code: 'policy-not-applied' }]);
   });
 
+  test('rules that cannot be removed with the last policy are a problem', async () => {
+    const { follow, enforcer, nftables } = start();
+    await follow(catalogWith([db]));
+    nftables.refuses = /delete table/;
+    await follow(catalogWith([db], { options: {} }));
+    expect(nftables.text(POLICY_TABLE)).not.toBe('');
+    expect(enforcer.problems).toMatchObject([{ code: 'policy-not-applied' }]);
+  });
+
   test('a kernel that cannot match bridges by name gets the rules by port name', async () => {
     const { follow, enforcer, nftables } = start();
     nftables.refuses = /ibrname/;

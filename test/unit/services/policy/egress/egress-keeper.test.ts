@@ -213,6 +213,19 @@ describe('an agent that starts before Docker', () => {
 });
 
 describe('failures', () => {
+  test('rules that cannot be removed with the limit are a problem until a write succeeds', async () => {
+    const { follow, keeper, nftables, closed } = start();
+    await follow(dockerWith([BLOG]));
+    nftables.refuses = /delete table/;
+    await follow(dockerWith([BLOG]), { policy: 'enforce' });
+    expect(closed()).toEqual([BLOG.device]);
+    expect(keeper.problems).toMatchObject([{ code: 'egress-not-applied' }]);
+    nftables.refuses = null;
+    await follow(dockerWith([BLOG]), CONFINED);
+    await follow(dockerWith([BLOG]), { policy: 'enforce' });
+    expect([closed(), keeper.problems]).toEqual([[], []]);
+  });
+
   test.each([
     ['ip6', 'ip', [[{ family: 'ip' }]]],
     ['ip', 'ip6', []],
