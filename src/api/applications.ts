@@ -9,6 +9,7 @@ import {
   array,
   boolean,
   canonical,
+  cidr,
   integer,
   ip,
   list,
@@ -53,10 +54,14 @@ const containerNetwork = openObject({
   name: reportedName,
   /** `shared`: the network that every cluster has. `named`: from `network create`. `local`: it exists on this host only. */
   kind: oneOf('shared', 'named', 'local'),
-  /** Set for a named network that was created with `--internal`. */
+  /** Set for a network that was created with `--internal`. */
   internal: optional(boolean),
+  /** Set if `--egress internet` confines it. */
+  limited: optional(boolean),
   /** None while the container is stopped. */
   addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
+  /** A fixed address outside its host's slice, which `addresses` lacks, and a free one in the slice. */
+  outsideSlice: optional(openObject({ address: ip, slice: cidr, instead: nullable(ip) })),
   /** The container's names in the cluster's DNS on this network. */
   names: list(reportedName, NAMES_PER_CONTAINER_MAX),
 });

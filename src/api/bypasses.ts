@@ -45,5 +45,9 @@ export function clashAdvice({ name, network, intended, intendedNetwork }: ClashO
   const [project] = intended.identity.split('/');
   const onSameNetwork = project ? `${name}.${project}.project.${DOMAIN}` : intended.container;
   const exact = intendedNetwork === network ? onSameNetwork : `${name}.${intendedNetwork}`;
-  return `Use ${exact}, or give the services different names.`;
+  return exactNameAdvice(exact);
+}
+
+export function exactNameAdvice(name: string): string {
+  return `Use ${name}, or give the services different names.`;
 }

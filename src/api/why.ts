@@ -47,12 +47,17 @@ export type Listeners = ReturnType<typeof listeners>;
 /** Stands for `ip` in a request if only the sender's host can know the address of the name. */
 export const NO_ADDRESS: Ip = toIp('0.0.0.0');
 
-/** The request. With `name`, the address that the container at `from` gets for that name replaces `ip`. Older agents ignore it. */
+/** The request. Older agents ignore the fields after `port`. */
 export const whyFields = {
   ip,
   from: nullable(ip),
   port: optional(tcpPort),
+  /** The address that the sender gets for this name replaces `ip`. */
   name: optional(text(/^[\w.-]{1,253}$/)),
+  /** The short id of the sender. `from` does not tell a sidecar from its owner. */
+  client: optional(text(/^[\w.-]{1,64}$/)),
+  /** In place of `port`. The restrictions are evaluated for it, and a ping is sent. */
+  udpPort: optional(tcpPort),
 };
 
 const ASCII_CHARS_MAX = 400;
@@ -195,6 +200,8 @@ const lookup = looseObject({
   /** Who responds. `unknown`: the runtime may, for a neighbour whose aliases the agent has not read. */
   resolver: oneOf('runtime', 'cluster', 'unknown'),
   addresses: list(ip, LOOKUP_ADDRESSES_MAX),
+  /** Set if the addresses are from the sender's /etc/hosts. */
+  isFromHostsFile: optional(boolean),
   /** A container of the sender's project that has the name too, on a network that the runtime tries later. */
   shadowed: optional(looseObject({ container: name, network: name })),
 });
@@ -206,6 +213,10 @@ export const whyObservations = looseObject({
   host: string,
   /** The network through which the sender reaches `ip`; null if none. Left out unless it is a known container. */
   network: optional(nullable(name)),
+  /** The sending container, if the agent has tried to read its routes and resolver files. */
+  client: optional(name),
+  /** The UDP port for which the restrictions were evaluated. */
+  udpPort: optional(tcpPort),
   lookup: optional(lookup),
   /** If `ip` fails, the other addresses of the name or service that work. */
   working: optional(list(ip, LOOKUP_ADDRESSES_MAX)),

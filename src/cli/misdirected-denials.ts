@@ -1,5 +1,5 @@
 /** Keeps `connections --suggest` from offering to permit connections that a clash of names has sent astray. */
-import type { Denial } from '../api/applications.ts';
+import type { Container, Denial } from '../api/applications.ts';
 import { type ClashOnNetwork, clashAdvice, clashText, uncheckedHosts } from '../api/bypasses.ts';
 import { shortList, TsflannelError } from '../lib/errors.ts';
 import type { Context } from './context.ts';
@@ -14,6 +14,7 @@ export interface SortedDenials {
 export async function withoutMisdirected(
   context: Context,
   denials: readonly Denial[],
+  containers: readonly Container[],
 ): Promise<SortedDenials> {
   const networks = [...new Set(denials.map(({ network }) => network))];
   const checks = await Promise.all(networks.map((network) => checkNames(context, network)));
@@ -22,13 +23,28 @@ export async function withoutMisdirected(
   const warnings = checks.flatMap(({ caveat }) => caveat ?? []);
   for (const denial of denials) {
     const clash = clashes.find((each) => explains(each, denial));
-    if (clash === undefined || denial.missingEntry === null) intended.push(denial);
-    else
-      warnings.push(
-        `The entry "${denial.missingEntry}" for ${denial.server} is left out. ${clashText(clash)}. ${clashAdvice(clash)}`,
-      );
+    const reason = clash ? `${clashText(clash)}. ${clashAdvice(clash)}` : absentNamesake(denial, containers);
+    if (reason === null || denial.missingEntry === null) intended.push(denial);
+    else warnings.push(`The entry "${denial.missingEntry}" for ${denial.server} is left out. ${reason}`);
   }
   return { intended, warnings };
+}
+
+/** While the client's project has no running container of a service, its name leads to that of another project. */
+function absentNamesake(
+  { client, server, network }: Denial,
+  containers: readonly Container[],
+): string | null {
+  const [project, clientService] = client.split('/');
+  const [serverProject, service] = server.split('/');
+  if (project === serverProject || service === clientService) return null;
+  const own = containers.filter((one) => one.project === project && one.service === service);
+  const isReachable = ({ state, unavailable, networks }: Container): boolean =>
+    state === 'running' &&
+    !unavailable &&
+    networks.some(({ name, kind }) => name === network || kind === 'local');
+  if (own[0] === undefined || own.some(isReachable)) return null;
+  return `${client} may mean ${own[0].name}, which is not running on network ${network}.`;
 }
 
 async function checkNames(

@@ -3,6 +3,7 @@
 import type { WhyAnswer } from '../api/answers.ts';
 import type { Container } from '../api/applications.ts';
 import { addressesOf } from '../api/connections.ts';
+import { list } from '../api/problems/definition.ts';
 import { NO_ADDRESS } from '../api/why.ts';
 import { PORT_MAX } from '../config/limits.ts';
 import { ContainerIndex, commonNetwork } from '../diagnose/connections/container-index.ts';
@@ -21,14 +22,14 @@ import { concludePort, concludePortFrom } from '../diagnose/why/forwarded-port.t
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
-import { hostNames, isInDomain, normaliseName } from '../services/catalog/name-grammar.ts';
+import { hostNames, isInDomain, normaliseName, splitName } from '../services/catalog/name-grammar.ts';
 import { requireOneOwner } from '../services/dns/resolve/ambiguous-name.ts';
 import type { Context } from './context.ts';
 import { usageError } from './usage-errors.ts';
 import { askWhyPort } from './why-port.ts';
 
-/** `NAME`, `NAME:PORT` or `[IPv6]:PORT`. A DNS name has at most 253 characters and a final dot. */
-const TARGET = /^(?:\[([\da-f:.]{1,64})\]|([\w.-]{1,254}))(?::(\d{1,5}))?$/i;
+/** `NAME`, `NAME:PORT`, `NAME:PORT/udp` or `[IPv6]:PORT`. A DNS name has at most 253 characters and a final dot. */
+const TARGET = /^(?:\[([\da-f:.]{1,64})\]|([\w.-]{1,254}))(?::(\d{1,5})(?:\/(tcp|udp))?)?$/i;
 
 /** The errors of a learner, and of an older agent, for which the list of containers has to do. */
 const CANNOT_EXAMINE: readonly string[] = ['not-a-voter', 'not-understood', 'not-of-this-host'];
@@ -88,7 +89,7 @@ async function identify(
   source: string | null,
   node?: string,
 ): Promise<Question> {
-  const { name: target, port } = parseTarget(text);
+  const { name: target, port, protocol } = parseTarget(text);
   const fromIp = parseIp(source ?? '');
   let listFailure: string | null = null;
   const listed = await context.ask('applications', { withConnections: false }).catch((error: Error) => {
@@ -98,29 +99,32 @@ async function identify(
     return { hosts: [], containers: [] };
   });
   const index = new ContainerIndex(listed);
-  const [client] = source === null ? [] : fromIp ? index.find(fromIp) : [senderNamed(index, source, node)];
+  const [sender] = source === null ? [] : fromIp ? index.find(fromIp) : [senderNamed(index, source, node)];
+  const client = sender && index.networkOwnerOf(sender);
   const meant = containerMeant(index, target, client);
-  return { index, listFailure, target, port, source, client, meant };
+  return { index, listFailure, target, port, protocol, source, client, sender, meant };
 }
 
 /** Has the sender's host examine the target. Null if there is no address to examine. Throws TsflannelError. */
 async function examine(context: Context, question: Question, node?: string): Promise<WhyAnswer | null> {
-  const { target, port, source, client } = question;
+  const { target, port, protocol, source, client, sender } = question;
   if (isSenderItself(question)) return null;
   const from = senderAddress(question);
   // The sender's host resolves a name, and may arrive at another address than the expected one.
-  const isResolvedThere = from !== null && !parseIp(target);
+  const isOnItsHost =
+    client !== undefined && !parseIp(source ?? '') && (from !== null || usesHostNetwork(client));
+  const senderId = isOnItsHost ? sender?.id : null;
+  const isResolvedThere = (from !== null || Boolean(senderId)) && !parseIp(target);
   const expected = await expectedAddress(context, question, from);
   if (expected === undefined && !isResolvedThere) return null;
 
   const params = {
     ip: expected ?? NO_ADDRESS,
     from,
-    ...(port && { port }),
+    ...(port && (protocol === 'udp' ? { udpPort: port } : { port })),
     ...(isResolvedThere && { name: target }),
+    ...(senderId && { client: senderId }),
   };
-  const isOnItsHost =
-    client !== undefined && !parseIp(source ?? '') && (from !== null || usesHostNetwork(client));
   const host = isOnItsHost ? client.node.id : node;
   const request = host ? context.ask('hostWhy', { ...params, node: host }) : context.ask('why', params);
   const answer = await request.catch((error: unknown) => {
@@ -132,8 +136,9 @@ async function examine(context: Context, question: Question, node?: string): Pro
   });
   if (answer === null || (answer.facts.ip === NO_ADDRESS && isResolvedThere && !answer.facts.lookup))
     return null;
-  if (port !== undefined && answer.facts.here !== null && answer.facts.port === undefined)
-    throw new TsflannelError(agentTooOld());
+  const { here, port: tcpResult, udpPort } = answer.facts;
+  const isPortIgnored = protocol === 'udp' ? udpPort === undefined : here !== null && tcpResult === undefined;
+  if (port !== undefined && isPortIgnored) throw new TsflannelError(agentTooOld(protocol));
   return answer;
 }
 
@@ -162,10 +167,11 @@ function addressesFor(container: Container, other?: Container): readonly Ip[] {
   return network && network.kind !== 'local' ? network.addresses : addressesOf(container);
 }
 
-/** The host that a container's target is a name or the address of. */
+/** The host that the target is a name or the address of, if a container or a port is asked about. */
 async function hostAt(context: Context, question: Question): Promise<string | undefined> {
-  const { target, source, meant } = question;
-  if (source === null || meant !== undefined || isSenderItself(question)) return undefined;
+  const { target, port, source, meant } = question;
+  if ((source === null && port === undefined) || meant !== undefined || isSenderItself(question))
+    return undefined;
   // With a damaged database there are no leases, but addresses can still be examined.
   const { data: leases } = await context.ask('leases', {}).catch(() => ({ data: [] }));
   return leases.find(({ nodeName, publicIp }) => publicIp === target || hostNames(nodeName).includes(target))
@@ -179,7 +185,7 @@ async function enteredNetwork(
   { facts, service }: WhyAnswer,
 ): Promise<Case['entered']> {
   if (client === undefined || !usesHostNetwork(client)) return undefined;
-  const needsAccess = facts.owner.kind === 'peer' || !parseIp(target);
+  const needsAccess = facts.owner.kind === 'peer' || (!parseIp(target) && facts.lookup === undefined);
   const network = service?.network ?? (needsAccess ? namedNetworkAt(index, facts.ip) : undefined);
   return network === undefined ? undefined : await context.ask('networkInspect', { network });
 }
@@ -199,11 +205,12 @@ function withoutSender(index: ContainerIndex, client: Container, report: WhyRepo
 
 /** The container of this name, if possible one with an address on the host `node`. Throws TsflannelError. */
 function senderNamed(index: ContainerIndex, name: string, node?: string): Container {
-  const all = index.find(name).map((one) => index.networkOwnerOf(one));
-  const inCluster = all.filter((one) => addressesOf(one).length > 0);
-  const running = inCluster.length > 0 ? inCluster : all.filter((one) => allAddressesOf(one).length > 0);
-  requireOneOwner(name, running);
-  const candidates = running.length > 0 ? running : all;
+  const all = index.find(name);
+  const having = (addresses: (one: Container) => readonly Ip[]): readonly Container[] =>
+    all.filter((one) => addresses(index.networkOwnerOf(one)).length > 0);
+  const inCluster = having(addressesOf);
+  const running = inCluster.length > 0 ? inCluster : having(allAddressesOf);
+  const candidates = running.length > 0 ? ofOneProject(name, running) : all;
   const sender =
     candidates.find((one) => one.node.name === node) ??
     candidates.find(({ stale }) => !stale) ??
@@ -216,26 +223,38 @@ function senderNamed(index: ContainerIndex, name: string, node?: string): Contai
   );
 }
 
-function agentTooOld(): UserError {
-  const text = 'The running agent is an older version that cannot test ports.';
+/** A container's own name comes before a Compose service, because it has no other. Throws TsflannelError. */
+function ofOneProject(name: string, senders: readonly Container[]): readonly Container[] {
+  const typed = normaliseName(name);
+  const exact = senders.filter((one) => [typed, splitName(typed)[0]].includes(one.name.toLowerCase()));
+  const meant = exact.length > 0 ? exact : senders;
+  if (new Set(meant.map(({ project }) => project)).size === 1) return meant;
+  const choices = list(meant.map((one) => `${one.name}.${one.node.name}`));
+  const text = `Containers in several Compose projects are named ${name}.`;
+  throw TsflannelError.of('name-ambiguous', EXIT.usage, text, `Use one of these names: ${choices}.`);
+}
+
+function agentTooOld(protocol: string): UserError {
+  const text = `The running agent is an older version that cannot test ${protocol === 'udp' ? 'UDP ' : ''}ports.`;
   return userError('not-understood', EXIT.failed, text, 'Restart the agent, or leave out the port.');
 }
 
 /** `name` is an address, or a name in lower case. Throws TsflannelError. */
-function parseTarget(text: string): { readonly name: string; readonly port?: number } {
+function parseTarget(text: string): Pick<Question, 'port' | 'protocol'> & { readonly name: string } {
   const bare = parseIp(text);
-  if (bare !== undefined) return { name: bare };
-  const [, bracketed, name = bracketed, digits] = TARGET.exec(text) ?? [];
+  if (bare !== undefined) return { name: bare, port: undefined, protocol: 'tcp' };
+  const [, bracketed, name = bracketed, digits, suffix] = TARGET.exec(text) ?? [];
   const port = digits === undefined ? undefined : Number(digits);
   if (name === undefined || (port !== undefined && (port < 1 || port > PORT_MAX)))
     throw usageError(
       `${JSON.stringify(text.slice(0, 128))} is not an address or name with an optional port (1 to ${PORT_MAX}).`,
-      'Examples: 10.5.42.7, db, db:5432, [fd05::2]:80.',
+      'Examples: 10.5.42.7, db, db:5432, dns:53/udp, [fd05::2]:80.',
     );
   const literal = parseIp(name);
   if (literal === undefined && (bracketed !== undefined || /^[\d.]+$/.test(name)))
     throw usageError(`"${name}" is not a valid IP address.`, 'Example: "tsflannel why 10.5.42.7".');
-  return { name: literal ?? normaliseName(name), ...(port && { port }) };
+  const protocol = suffix?.toLowerCase() === 'udp' ? 'udp' : 'tcp';
+  return { name: literal ?? normaliseName(name), port, protocol };
 }
 
 /** The addresses of the container with this name, or else the first address of each subnet of the host. */

@@ -12,7 +12,7 @@ import { hasNetworkAdmin } from './capabilities.ts';
 import { openConnections } from './connection-peers.ts';
 import { readConntrackUsage } from './conntrack-usage.ts';
 import { probeAsContainer } from './container-probe.ts';
-import { nextHop, usesOwnDevice } from './container-routes.ts';
+import { readNetworkStack } from './container-routes.ts';
 import { boundSockets } from './container-sockets.ts';
 import { type Exec, exec } from './firewall/exec.ts';
 import { NftSession } from './firewall/nft-session.ts';
@@ -76,8 +76,7 @@ export interface System {
   readonly isUdpPortInUse: typeof isUdpPortInUse;
   readonly openConnections: typeof openConnections;
   readonly boundSockets: typeof boundSockets;
-  readonly nextHop: typeof nextHop;
-  readonly usesOwnDevice: typeof usesOwnDevice;
+  readonly readNetworkStack: typeof readNetworkStack;
 
   // Packets
   /** The address on which an agent listens, given the one that it announces. */
@@ -125,8 +124,7 @@ export const LINUX: System = {
   isUdpPortInUse,
   openConnections,
   boundSockets,
-  nextHop,
-  usesOwnDevice,
+  readNetworkStack,
 
   listenAddress,
   pingOnce,

@@ -69,6 +69,17 @@ function says(command: string, words: string | RegExp, on = 'a'): Promise<string
   return becomes(command, () => output(command, on), containing(words));
 }
 
+/** Creates the network that the advice names. */
+async function createAdvised(advice: string): Promise<void> {
+  await host('a').shell(`${quoted(advice, 'tsflannel network create')} --timeout 60s`);
+}
+
+/** Runs the advice's commands for plain containers, each on its host. */
+async function connectAdvised(advice: string): Promise<void> {
+  for (const [, on = '', command = ''] of advice.matchAll(/On (\w), run "(.*?)"/g))
+    await host(on).shell(command);
+}
+
 /** The command or line in quotes that begins with `start`; empty if there is none. */
 function quoted(advice: string, start: string): string {
   return advice.split('"').find((part) => part.startsWith(start)) ?? '';
@@ -110,7 +121,8 @@ describe('refused connections', () => {
 
 describe('a missing network', () => {
   test('on one host gets the same line from why, status and doctor', async () => {
-    await up('a', 'one', 'web1', '', ON_SHOP);
+    await host('a').shell('tsflannel network create first --timeout 60s');
+    await up('a', 'one', 'web1', '', ON_SHOP.replace('shop', 'first'));
     await up('b', 'one', 'db1');
     const advice = await says('why db1:80 --from web1', "b's local network one_default");
     const line = quoted(advice, 'networks:');
@@ -139,7 +151,7 @@ describe('a missing network', () => {
     await up('a', 'two', 'web2');
     await up('b', 'two', 'db2');
     const advice = await says('why db2:80 --from web2', /compose.yaml on b.*compose.yaml on a/);
-    await host('a').shell(`${quoted(advice, 'tsflannel network create')} --timeout 60s`);
+    await createAdvised(advice);
     const line = quoted(advice, 'networks:');
     for (const on of ['a', 'b']) await says('status', line, on);
     await up('a', 'two', 'web2', '', line);
@@ -155,9 +167,11 @@ describe('a missing network', () => {
     await up('c', name, name, setting);
     await says(`why store:80 --from ${name}`, words);
     const advice = await says(`why ${name}:80 --from api`, words);
+    await createAdvised(advice);
     await up('c', name, name, quoted(advice, 'networks: ['), quoted(advice, 'networks: {'));
+    await connectAdvised(advice);
     await reaches('a', 'api', name);
-    await reaches('c', `${name}-${name}-1`, 'store');
+    expect(await connect('c', `${name}-${name}-1`, 'store')).toContain('bad address');
   });
 
   test("that is internal is added beside the project's default", async () => {
@@ -171,8 +185,10 @@ describe('a missing network', () => {
   test.for(['bridge', 'blog'])('of a plain container on %s gets a command', async (network) => {
     await run('b', 'plain', `--network ${network}`);
     const advice = await says('why api:80 --from plain', 'On b, run');
-    await host('b').shell(quoted(advice, 'docker network connect'));
+    await createAdvised(advice);
+    await connectAdvised(advice);
     await reaches('b', 'plain', 'api');
+    await host('a').shell(`docker network disconnect ${/network create (\S+)/.exec(advice)?.[1]} api`);
   });
 
   test('beside a project on the shared network gets that network', async () => {
@@ -188,8 +204,9 @@ describe('a missing network', () => {
 
   test('of a container on the shared network gets a command that keeps it reachable there', async () => {
     await run('a', 'legacy', '--network tsflannel');
-    const advice = await says('why legacy:80 --from store', 'With Docker 28');
-    await host('a').shell(quoted(advice, 'docker network connect'));
+    const advice = await says('why legacy:80 --from store', '--internal');
+    await createAdvised(advice);
+    await connectAdvised(advice);
     await reaches('b', 'store', 'legacy');
     await reaches('b', 'three-db3-1', 'legacy');
   });

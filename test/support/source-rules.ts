@@ -143,8 +143,8 @@ interface WordRule {
 /** The functions of src/linux that `System` stands for. */
 const HOST_CALLS = [
   'advertiseAddress|boundSockets|broadcastArp|deleteConntrackEntries|enableHairpin|exec|findBridgePorts|hasNetworkAdmin',
-  'isShuttingDown|isUdpPortInUse|listeningPorts|nextHop|openConnections|openProbeSocket|pingOnce|probeAsContainer|probePort',
-  'readConntrackUsage|readExpiringElements|refreshArp|removeAllFilters|scanConntrack|usesOwnDevice',
+  'isShuttingDown|isUdpPortInUse|listeningPorts|openConnections|openProbeSocket|pingOnce|probeAsContainer|probePort',
+  'readConntrackUsage|readExpiringElements|readNetworkStack|refreshArp|removeAllFilters|scanConntrack',
 ].join('|');
 
 const wordRules: readonly WordRule[] = [

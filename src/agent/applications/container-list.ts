@@ -12,14 +12,18 @@ import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';
+import { misplacedAddresses } from '../../runtime/containers/fixed-addresses.ts';
 import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import { word } from '../../runtime/engine/engine-fields.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
+import { LABELS } from '../../runtime/networks/network-driver.ts';
 import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
 import { composeOf, isOneOff } from '../../services/catalog/local/compose.ts';
 import { localContainers } from '../../services/catalog/local/local-containers.ts';
 import { serviceInName } from '../../services/catalog/name-grammar.ts';
+import { asProjectBridge } from '../../services/policy/egress/project-bridges.ts';
 
 export interface HostRuntime {
   readonly containers: readonly EngineContainer[];
@@ -41,6 +45,8 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
   const ofCluster = new Set(networks.filter(isOfCluster).flatMap(({ id, name }) => [id, name]));
   const local = new Map(localContainers(containers, networks, subnets, named).map((one) => [one.id, one]));
   const policed = new Set(named.filter(hasPolicy).map(({ id }) => id));
+  const byId = new Map(networks.map((network) => [network.id, network]));
+  const misplaced = named.flatMap((network) => misplacedOn(network, host));
   const described = containers.map((container): HostContainer => {
     const { id, name, labels, state, endpoints, summary } = container;
     const networkOwner = local.get(container.networkOwner ?? '')?.name;
@@ -51,13 +57,20 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     const allowFrom = isPoliced && local.get(id)?.identity.allowFrom;
     const clusterNetworks = attachments.map(({ network, addresses, names, aliases }) => ({
       ...networkOf(network, named),
+      ...misplaced.find((each) => each.container === id && each.network === network)?.fields,
       addresses: addresses.slice(0, ADDRESSES_PER_NETWORK_MAX),
       names: hasDns && isPublished ? [...names, ...aliases].slice(0, NAMES_PER_CONTAINER_MAX) : [],
     }));
     const localNetworks = endpoints
       .filter(({ network }) => !ofCluster.has(network))
       .map(({ network, networkName = network, addresses }): ContainerNetwork => {
-        return { name: networkName, kind: 'local', addresses, names: [] };
+        return {
+          name: networkName,
+          kind: 'local',
+          ...limitsOf(byId.get(network), named),
+          addresses,
+          names: [],
+        };
       });
     return {
       name,
@@ -82,6 +95,42 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
     };
   });
   return described.sort((a, b) => Number(a.state === 'stopped') - Number(b.state === 'stopped'));
+}
+
+function limitsOf(
+  network: EngineNetwork | undefined,
+  named: readonly NetworkWithSlice[],
+): Pick<ContainerNetwork, 'internal' | 'limited'> {
+  const project = network && asProjectBridge(network)?.project;
+  const isLimited = named.some(
+    ({ egress, egressProjects = [] }) =>
+      egress === 'internet' && egressProjects.some((listed) => listed === project),
+  );
+  return { ...(network?.internal && { internal: true }), ...(isLimited && { limited: true }) };
+}
+
+interface Misplaced {
+  /** The ids of the container and of the named network. */
+  readonly container: string;
+  readonly network: string;
+  readonly fields: Pick<ContainerNetwork, 'outsideSlice'>;
+}
+
+function misplacedOn(named: NetworkWithSlice, { containers, networks }: HostRuntime): readonly Misplaced[] {
+  // While the runtime's network has a former slice, no address of the container's choice would work.
+  const network = networks.find(
+    ({ device, labels }) => device === bridgeOf(named) && labels[LABELS.slice] === named.slice,
+  );
+  const holders = new Map<Ip, string>();
+  for (const { id, endpoints } of containers) {
+    const addresses = endpoints.find((endpoint) => endpoint.network === network?.id)?.addresses ?? [];
+    for (const address of addresses) holders.set(address, id);
+  }
+  return misplacedAddresses(named.slice, [...holders.keys()]).map((outsideSlice) => ({
+    container: holders.get(outsideSlice.address) ?? '',
+    network: named.id,
+    fields: { outsideSlice },
+  }));
 }
 
 /** Adds what the runtime has forgotten since the list `before`: the addresses that containers have lost, and removed containers. */
@@ -119,7 +168,7 @@ export function forLearners(containers: readonly HostContainer[]): readonly Host
 /** The containers that ran when their host last announced its DNS names. Only a generated name tells the Compose service. */
 export function announcedContainers(
   announced: readonly NamedContainer[],
-  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal'>[],
+  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress'>[],
 ): readonly HostContainer[] {
   return [...groupBy(announced, ({ names }) => names[0] ?? '')].map(([name, records]) => {
     const [{ names, project = null, healthy }] = records;
@@ -147,9 +196,14 @@ export function announcedContainers(
 
 function networkOf(
   id: string | undefined,
-  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal'>[],
-): Pick<ContainerNetwork, 'name' | 'kind' | 'internal'> {
+  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress'>[],
+): Pick<ContainerNetwork, 'name' | 'kind' | 'internal' | 'limited'> {
   if (id === undefined) return { name: NETWORK_NAME, kind: 'shared' };
   const network = named.find((each) => each.id === id);
-  return { name: network?.name ?? id, kind: 'named', ...(network?.internal && { internal: true }) };
+  return {
+    name: network?.name ?? id,
+    kind: 'named',
+    ...(network?.internal && { internal: true }),
+    ...(network?.egress === 'internet' && { limited: true }),
+  };
 }

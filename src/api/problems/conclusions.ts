@@ -12,6 +12,10 @@ export interface Place {
   readonly side: Side;
 }
 
+/** A rule in one of the runtime's own chains or tables. DOCKER-USER is the administrator's. */
+const RUNTIME_RULE: RegExp =
+  /-A (DOCKER(?!-USER)|NETAVARK)|\b(docker-bridges|netavark)\b|! -i (br-|tsfl-|docker)\S+ -j DROP/;
+
 /** The causes of lost packets, other than the faults that cut off a whole peer. */
 export const CAUSES = {
   outside: (ip: string, networks: readonly string[], allowedBy: string | undefined): Conclusion => {
@@ -70,7 +74,9 @@ export const CAUSES = {
     cause(
       `firewall-${side}`,
       `A firewall rule on ${host} ${port === null ? 'drops the packets' : `blocks TCP port ${port}`}: ${rule}`,
-      `Remove the rule on ${host}, or accept ${port === null ? '' : `TCP port ${port} from `}this network's range before it.`,
+      RUNTIME_RULE.test(rule)
+        ? `Keep that rule, which protects the container runtime's networks. Put the two containers on one network, or run "tsflannel doctor" on ${host} if they are.`
+        : `On ${host}, accept ${port === null ? 'the packets' : `TCP port ${port}`} between the two addresses before that rule.`,
     ),
   noContainer: ({ host, side }: Place, ip: string): Conclusion =>
     cause(

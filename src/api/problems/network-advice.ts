@@ -2,26 +2,43 @@
  * The advice that puts containers on a network of the cluster. Lines for compose.yaml are in flow style and in
  * quotes, so that they are never wrapped. Pure.
  */
-
-/** The option of `docker network connect` (Docker 28) that leaves a container's default route where it is. */
-export const KEEP_DEFAULT_ROUTE = '--gw-priority=-1';
+import { list } from './definition.ts';
 
 /** Moves all services of a Compose project that name no networks. */
 export function defaultNetworkLine(network: string): string {
   return `"networks: {default: {name: ${scalar(network)}, external: true}}"`;
 }
 
-/** Adds a network to one Compose service, which keeps the networks with the keys `kept`. */
+/** Adds an external network to one Compose service, which keeps the networks with the keys `kept`. */
 export function serviceNetworkLines(
   service: string,
   network: string,
   kept: readonly string[] | null,
 ): string {
-  const change =
-    kept === null
-      ? `add ${network} to the networks of ${service} (list default too if it has none yet)`
-      : `give ${service} "networks: [${[...kept, network].map(scalar).join(', ')}]"`;
+  const change = serviceNetworkChange(service, network, kept);
   return `${change}, and add "networks: {${scalar(network)}: {external: true}}" at the top level`;
+}
+
+/** The same for a network that compose.yaml has already. `kept` is null if the keys are not known. */
+export function serviceNetworkChange(service: string, key: string, kept: readonly string[] | null): string {
+  if (kept !== null) return `give ${service} "networks: [${[...kept, key].map(scalar).join(', ')}]"`;
+  return `add ${key} to the networks of ${service}${key === 'default' ? '' : ' (list default too if it has none yet)'}`;
+}
+
+/** An address outside its host's slice. `instead` is a free one in the slice. */
+export interface FixedAddress {
+  readonly address: string;
+  readonly slice: string;
+  readonly instead: string | null;
+}
+
+export function fixedAddressFix(fixed: readonly (FixedAddress & { readonly container: string })[]): string {
+  const changes = fixed.map(({ container, slice, instead }) =>
+    instead === null
+      ? `${container} with an address in ${slice}`
+      : `${container} with "ipv4_address: ${instead}"`,
+  );
+  return `Recreate ${list(changes)} (--ip), or without a fixed address. Update the settings that have the old address, such as the dns of other services.`;
 }
 
 /** Quotes a name that YAML would not read as a string. */

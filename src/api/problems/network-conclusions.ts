@@ -2,7 +2,6 @@
 import type { Conclusion } from '../why.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
-import { KEEP_DEFAULT_ROUTE } from './network-advice.ts';
 import { LIST_EXCHANGE_FIX, unconfirmedText } from './unconfirmed.ts';
 
 /** A network in words; null stands for the shared network. */
@@ -15,9 +14,7 @@ export const NETWORK_CAUSES = {
     cause(
       'networks-isolated',
       `${from} is on ${inWords(source)} and ${ip} is on ${inWords(target)}. tsflannel drops packets between networks.`,
-      source === null || target === null
-        ? `Connect the container on the shared network with "docker network connect ${KEEP_DEFAULT_ROUTE} ${target ?? source} CONTAINER" (Docker 28 or later), or publish the port.`
-        : `Put both containers on one network with "docker network connect ${target} CONTAINER", or publish the port.`,
+      'Put the two containers on a further network. For the commands, run this one again with their names.',
     ),
   /** `others` are the hosts that have access, whose list the option would replace. */
   noHostAccess: (client: string, host: string, network: string, others: readonly string[]): Conclusion =>
@@ -30,13 +27,30 @@ export const NETWORK_CAUSES = {
     cause(
       'network-internal',
       `${from} is on the internal network ${network}, which has no way out to ${ip}.`,
-      'Also connect the container to a network that is not internal.',
+      'Also connect the container to a network that is not internal. One with "--egress internet" and "--allow-to" keeps the rest of the LAN closed.',
     ),
   otherBridge: (ip: string, holder: string, network: string): Conclusion =>
     cause(
       'networks-isolated',
       `${ip} is the address of ${holder} on network ${network}, which the sender is not on.`,
       "Use the container's name, and run this command again with it.",
+    ),
+  hiddenRange: (
+    code: 'nobody-here' | 'foreign-route',
+    host: string,
+    ip: string,
+    { name, subnets }: { readonly name: string; readonly subnets: readonly string[] },
+  ): Conclusion =>
+    cause(
+      code,
+      `No container on ${host} has the address ${ip}. It is in the subnet of network ${name} there (${subnets.join(', ')}), which hides any other machine with that address.`,
+      `If you mean a container, use its name. Otherwise recreate network ${name} with another subnet, and keep that range out of Docker's "default-address-pools".`,
+    ),
+  noIcc: (network: string): Conclusion =>
+    cause(
+      'networks-isolated',
+      `Network ${network} has enable_icc=false, so Docker drops packets between its containers.`,
+      'Put the two containers on a further network, which only they are on.',
     ),
   noRoute: (client: string, ip: string): Conclusion =>
     cause(

@@ -148,7 +148,7 @@ async function listSuggestions(context: Context, name: string | undefined): Prom
   const all = await context.ask('applications', { withConnections: true });
   const { hosts, truncated, restricted } = all;
   const denials = selectDenials(all, name);
-  const { intended, warnings } = await withoutMisdirected(context, denials);
+  const { intended, warnings } = await withoutMisdirected(context, denials, all.containers);
   const suggestions = suggestLabels(intended);
   const egressDenials = selectEgressDenials(all, name);
   const egressSuggestions = suggestExceptions(egressDenials, all);

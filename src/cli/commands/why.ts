@@ -37,6 +37,7 @@ export const why: CommandSpec = {
     'tsflannel why 10.5.42.7',
     'tsflannel why web                           a container or host, by name',
     'tsflannel why db:5432                       a TCP port',
+    'tsflannel why dns:53/udp --from api         the rules for a UDP port',
     'tsflannel why db:5432 --from api            from that container',
     'tsflannel why db:5432 --host host-b         from another host',
     'tsflannel why vps:25565                     a forwarded port',

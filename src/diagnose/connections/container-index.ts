@@ -204,7 +204,7 @@ export class ContainerIndex {
     // What a client in its host's network reaches depends on host access, and not on a common network.
     const needsCommonNetwork = client !== undefined && client.networks.length > 0 && !usesHostNetwork(client);
     if (needsCommonNetwork && server.networks.length > 0 && !commonNetwork(server, client))
-      return separated(client, server);
+      return separated(client, server, this.containers);
     const host = this.#unreachable.get(node.id);
     if (host !== undefined)
       return onAbsentHost(`${name} ${server.removed ? 'was removed from' : 'is on'}`, host);

@@ -41,6 +41,15 @@ export function refusal(
       `${closed} That is the port that its host publishes.`,
       `Between containers, use port ${published.port}.`,
     );
+  const isForUdp = server.ports.some(
+    (each) => each.protocol === 'udp' && [each.port, each.hostPort].includes(port),
+  );
+  if (isForUdp && !server.ports.some((each) => each.protocol === 'tcp' && each.port === port))
+    return cause(
+      'port-closed',
+      `${closed} It publishes that port only for UDP.`,
+      `For UDP, add /udp to the port.`,
+    );
   if (listeners === undefined)
     return cause('port-closed', closed, 'Check the port, and that the program listens on all addresses.');
   const open = new Set(listeners.filter(({ address }) => !isLoopback(address)).map((each) => `${each.port}`));

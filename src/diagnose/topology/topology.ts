@@ -56,7 +56,7 @@ export class Topology {
   readonly networks: readonly EngineNetwork[];
   readonly listing: readonly NamedNetwork[];
   /** Docker tries a container's networks in a fixed order. Podman may use any of them. */
-  readonly #isOrdered: boolean;
+  readonly isDocker: boolean;
   readonly #byContainer: ReadonlyMap<string, readonly Endpoint[]>;
   readonly #byNetwork: ReadonlyMap<EngineNetwork, readonly Endpoint[]>;
   readonly #byName: ReadonlyMap<string, readonly { readonly endpoint: Endpoint }[]>;
@@ -68,7 +68,7 @@ export class Topology {
     this.endpoints = this.containers.flatMap((container) => describeEndpoints(container, networks, input));
     this.networks = input.networks;
     this.listing = input.listing ?? [];
-    this.#isOrdered = input.runtime.name === 'Docker';
+    this.isDocker = input.runtime.name === 'Docker';
     this.#byContainer = groupBy(this.endpoints, ({ container }) => container.id);
     this.#byNetwork = groupBy(this.endpoints, ({ network }) => network);
     const records = this.endpoints.flatMap((endpoint) => endpoint.names.map((name) => ({ name, endpoint })));
@@ -91,7 +91,7 @@ export class Topology {
   /** The endpoints that may have a container's default route. With Docker there is at most one. */
   exitsOf(container: EngineContainer): readonly Endpoint[] {
     const exits = this.endpointsOf(container).filter(({ network }) => hasGateway(network));
-    return this.#isOrdered ? exits.slice(0, 1) : exits;
+    return this.isDocker ? exits.slice(0, 1) : exits;
   }
 
   /** Null if the container has no route to the address. */
@@ -121,7 +121,12 @@ export class Topology {
    */
   resolve(container: EngineContainer, name: string): readonly Endpoint[] {
     const holders = this.holdersOf(container, name);
-    return this.#isOrdered ? holders.filter(({ network }) => network === holders[0]?.network) : holders;
+    return this.isDocker ? holders.filter(({ network }) => network === holders[0]?.network) : holders;
+  }
+
+  /** Whether the runtime resolves names for a container, as on every user-defined network. */
+  hasRuntimeDns(container: EngineContainer): boolean {
+    return this.endpointsOf(container).some(({ names }) => names.length > 0);
   }
 
   /** False if a neighbour may have further aliases, because it was not inspected. */

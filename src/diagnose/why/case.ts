@@ -14,10 +14,13 @@ export interface Question {
   /** An address, or a name in lower case. */
   readonly target: string;
   readonly port: number | undefined;
+  readonly protocol: 'tcp' | 'udp';
   /** The value of `--from`. */
   readonly source: string | null;
   /** The container that `source` means, or the owner of its network. */
   readonly client: Container | undefined;
+  /** The container that `source` means, even if it is a sidecar. */
+  readonly sender: Container | undefined;
   /** The container that the user probably means by the target. */
   readonly meant: Container | undefined;
 }
@@ -45,7 +48,9 @@ export function containerMeant(
 
 /** On all its networks, those of the cluster first. */
 export function allAddressesOf({ networks }: Container): readonly Ip[] {
-  return networks.flatMap(({ addresses }) => addresses);
+  return networks.flatMap(({ addresses, outsideSlice }) =>
+    outsideSlice ? [outsideSlice.address] : addresses,
+  );
 }
 
 /** The container that has or had the examined address. One of a local network counts only on the client's host. */

@@ -3,11 +3,13 @@
  * gathered facts, and never another's result. Pure.
  */
 import type { Container } from '../../api/applications.ts';
+import { exactNameAdvice } from '../../api/bypasses.ts';
 import type { CauseCode } from '../../api/problems/cause-codes.ts';
 import { cause, unknown } from '../../api/problems/conclusions.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import { SENDER_CAUSES } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
 import { parseIp } from '../../lib/net/ip.ts';
@@ -32,12 +34,14 @@ const CAUSES: readonly Cause[] = [
   // The name
   noReplica,
   outdatedName,
+  pinnedName,
   nameForHost,
+  fixedAddress,
   dottedHostname,
   unresolvedName,
   unlistedName,
   shadowedName,
-  sharedName,
+  nameOfOtherProject,
   // The networks
   addressOfOtherHost,
   noCommonNetwork,
@@ -133,10 +137,37 @@ function outdatedName({ index, target, answer }: Case): Conclusion | null {
   return index.misdirection(service.name, active);
 }
 
+/** For an entry of the client's hosts file that hides the container of that name. */
+function pinnedName({ target, client, meant, answer }: Case): Conclusion | null {
+  if (!answer?.facts.lookup?.isFromHostsFile || client === undefined || meant === undefined) return null;
+  const { facts, conclusion } = answer;
+  if (conclusion.kind === 'works' || allAddressesOf(meant).includes(facts.ip)) return null;
+  const text = `${conclusion.text} That is not the address of ${meant.name}.`;
+  const fix = `Recreate ${client.name} without the entry for ${target} in extra_hosts (--add-host).`;
+  return conclusion.kind === 'cause' ? cause('name-outdated', text, fix) : unknown(text, fix);
+}
+
+/** Only the agent of its own host knows a container's address outside the slice. */
+function fixedAddress(facts: Case): Conclusion | null {
+  const { index, client, meant, answer } = facts;
+  const isUnheld = hasResult(facts, ['no-lease', 'nobody-there']);
+  for (const container of index.containers) {
+    for (const { name, outsideSlice } of container.networks) {
+      if (outsideSlice === undefined || (client && !client.networks.some((each) => each.name === name)))
+        continue;
+      const isAsked = isUnresolved(facts)
+        ? container === meant
+        : isUnheld && outsideSlice.address === answer?.facts.ip;
+      if (isAsked) return SENDER_CAUSES.outsideSlice(container.name, container.node.name, name, outsideSlice);
+    }
+  }
+  return null;
+}
+
 /** A program of a host can rely only on full names, and on a named network only on that with the network. */
 function nameForHost({ index, target, client, answer }: Case): Conclusion | null {
   if (client?.state !== 'running' || !usesHostNetwork(client)) return null;
-  if (parseIp(target) || answer?.conclusion.kind !== 'works') return null;
+  if (parseIp(target) || answer?.conclusion.kind !== 'works' || answer.facts.lookup) return null;
   const { ip } = answer.facts;
   const [label] = splitName(target);
   const network = namedNetworkAt(index, ip)?.toLowerCase();
@@ -165,7 +196,7 @@ function unresolvedName(facts: Case): Conclusion | null {
   const mayHaveLink = client?.networks.some(({ name }) => name === DEFAULT_BRIDGE);
   const isCertain = answer?.facts.lookup?.resolver === 'cluster' && !mayHaveLink;
   if (fault?.kind === 'unknown' && isCertain) return null;
-  return fault ?? index.missingName(target, meant, client);
+  return fault ? withLastingName(fault, facts, meant) : index.missingName(target, meant, client);
 }
 
 /** For a name that no listed container has, but another may. */
@@ -187,20 +218,27 @@ function shadowedName(facts: Case): Conclusion | null {
   const { target, answer } = facts;
   const own = answer?.facts.lookup?.shadowed;
   if (own === undefined || answer?.conclusion.kind !== 'cause') return null;
-  return { ...answer.conclusion, fix: `Use ${target}.${own.network}, or give the services different names.` };
+  return { ...answer.conclusion, fix: exactNameAdvice(`${target}.${own.network}`) };
 }
 
-/** The same, for a name that leads both to the client's own project and to another that denies it. */
-function sharedName(facts: Case): Conclusion | null {
+/** The same, for a name that the client's project has on another host, or on a container that is down. */
+function nameOfOtherProject(facts: Case): Conclusion | null {
   const { index, target, client, answer } = facts;
   const project = client?.project;
-  if (!project || answer?.conclusion.code !== 'policy-denied' || !dependsOnClient(facts)) return null;
-  const reachesOwn = answer.facts.working?.some((ip) => index.find(ip)[0]?.project === project);
-  if (!reachesOwn || examinedContainer(facts)?.project === project) return null;
-  const fix = target.includes('.')
-    ? 'Give the services different names.'
-    : `Use ${target}.${project}.project.${DOMAIN}, or give the services different names.`;
-  return { ...answer.conclusion, fix };
+  const server = examinedContainer(facts);
+  if (!project || !server || server.project === project || !answer?.facts.lookup) return null;
+  const { conclusion, service } = answer;
+  if (conclusion.kind !== 'cause' || (service && server.sharesService)) return null;
+  const relatives = index.find(target, client).filter((one) => one.project === project);
+  const own = relatives.find(({ removed }) => !removed) ?? relatives[0];
+  if (own === undefined) return null;
+  const fault = index.faultOf(own, client);
+  if (fault !== null && fault.code !== 'container-unhealthy') {
+    const text = `${fault.text} So the name ${target} leads to ${server.name}: ${conclusion.text}`;
+    return withLastingName({ ...fault, text }, facts, own);
+  }
+  const [name] = splitName(target);
+  return { ...conclusion, fix: exactNameAdvice(service ? own.name : `${name}.${project}.project.${DOMAIN}`) };
 }
 
 /** For an address that a container has on a local network of another host than the client's. */
@@ -208,7 +246,10 @@ function addressOfOtherHost(facts: Case): Conclusion | null {
   const { index, client, answer } = facts;
   if (client === undefined || answer?.facts.owner.kind !== 'outside') return null;
   const { ip, ping } = answer.facts;
-  const isSilent = ping?.answered === false && hasResult(facts, ['unknown', 'nobody-here']);
+  const isSilent =
+    ping?.answered === false
+      ? hasResult(facts, ['unknown', 'nobody-here'])
+      : hasResult(facts, ['foreign-route']);
   if (!isSilent || examinedContainer(facts) !== undefined) return null;
   const holders = index.containers.filter((one) => allAddressesOf(one).includes(ip));
   if (holders.length === 0) return null;
@@ -220,10 +261,22 @@ function addressOfOtherHost(facts: Case): Conclusion | null {
 }
 
 function noCommonNetwork(facts: Case): Conclusion | null {
-  const { client } = facts;
+  const { index, client } = facts;
   const server = examinedContainer(facts);
   if (client === undefined || server === undefined || commonNetwork(server, client)) return null;
-  return hasResult(facts, ['networks-isolated']) ? separated(client, server) : null;
+  if (!hasResult(facts, ['networks-isolated'])) return null;
+  return withLastingName(separated(client, server, index.containers), facts, server);
+}
+
+/** On a further network, the server has neither its address nor the aliases of its present ones. */
+function withLastingName(
+  conclusion: Conclusion,
+  { target, client }: Case,
+  { name, service }: Container,
+): Conclusion {
+  if (conclusion.code !== 'networks-isolated' || !client || [name.toLowerCase(), service].includes(target))
+    return conclusion;
+  return { ...conclusion, fix: `${conclusion.fix} Use the name ${name}.` };
 }
 
 /** A paused container even accepts connections. A failing health check keeps nobody from connecting. */

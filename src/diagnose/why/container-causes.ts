@@ -57,6 +57,5 @@ export function withoutClusterAddress(
   if (clusterNetworkOf(server) !== undefined) return null;
   const relatives = index.containers.filter(({ project }) => project !== null && project === server.project);
   const candidates = client === undefined ? relatives : [client, ...relatives];
-  const network = candidates.map(clusterNetworkOf).find((each) => each !== undefined);
-  return outsideCluster(server, network);
+  return outsideCluster(server, candidates, index.containers);
 }

@@ -1,6 +1,7 @@
-/** The part of `tsflannel why` that follows from the addresses alone: which named networks they are in. Pure. */
-import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
-import type { Conclusion } from '../../api/why.ts';
+/** The conclusions of `tsflannel why` that differ for an address of a named network. Pure. */
+import { CAUSES, works } from '../../api/problems/conclusions.ts';
+import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import type { Conclusion, WhyObservations } from '../../api/why.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -31,4 +32,39 @@ export function separation(
   }
   if (target === undefined || target.state === 'isolated') return null;
   return NETWORK_CAUSES.unavailable(host, target.network.name);
+}
+
+/**
+ * Adds to the conclusion about this host's containers, of which it may have none, what holds for its programs. `command`
+ * gives the host access, and is null if it has access.
+ */
+export function forHost(
+  { ip, ping, port }: WhyObservations,
+  conclusion: Conclusion,
+  network: string,
+  command: string | null,
+): Conclusion {
+  if (conclusion.kind !== 'works' && conclusion.code !== 'no-bridge-here') return conclusion;
+  if (command !== null)
+    return {
+      ...conclusion,
+      text: `${conclusion.text} Programs of this host need host access to reach it: ${command}.`,
+    };
+  if (conclusion.kind === 'works') return conclusion;
+  const isReached = port === undefined ? ping?.answered : port.state === 'open';
+  return isReached
+    ? works('works', `${ip} responds, and this host has access to network ${network}.`)
+    : NETWORK_DOUBTS.noResponse(ip);
+}
+
+/** The conclusion about an address in this host's slice. */
+export function concludeInSlice({ host, ip, ping, port }: WhyObservations, network: string): Conclusion {
+  const where = `${ip} is on network ${network} on this host`;
+  if (port?.state === 'open')
+    return works('local', `${where}, and accepts connections to TCP port ${port.number}.`);
+  if (port?.state === 'closed') return CAUSES.portClosed(host, ip, port.number);
+  if (!ping?.answered) return NETWORK_DOUBTS.noReply(host, ip, network);
+  return port
+    ? CAUSES.portFiltered(host, ip, port.number)
+    : works('local', `${where}, and replies to pings.`);
 }

@@ -14,6 +14,7 @@ import { namedNetworkAt } from './container-causes.ts';
 type Note = (facts: Case, conclusion: Conclusion) => string | null;
 
 const NOTES: readonly Note[] = [
+  hostsFile,
   workingAddresses,
   untestedAddresses,
   runningWithFault,
@@ -26,11 +27,22 @@ const NOTES: readonly Note[] = [
   formerOwner,
   stoppedNamesake,
   hostNetwork,
+  olderAgent,
   missingList,
 ];
 
 export function notesOn(facts: Case, conclusion: Conclusion): readonly string[] {
   return NOTES.flatMap((note) => note(facts, conclusion) ?? []);
+}
+
+function hostsFile({ target, answer }: Case): string | null {
+  if (!answer?.facts.lookup?.isFromHostsFile) return null;
+  return `The address of ${target} is from the /etc/hosts of ${answer.facts.client}.`;
+}
+
+function olderAgent({ client, answer }: Case, { kind }: Conclusion): string | null {
+  if (kind !== 'works' || !client || !answer?.facts.network || answer.facts.client !== undefined) return null;
+  return `The agent on ${client.node.name} is an older version, which does not check a container's own DNS settings.`;
 }
 
 function workingAddresses({ target, answer }: Case): string | null {
@@ -94,7 +106,13 @@ function severalProjects({ index, target, client, answer }: Case): string | null
 function hiddenReplicas(facts: Case): string | null {
   const { index, target, client, answer } = facts;
   const server = examinedContainer(facts);
-  if (client === undefined || server === undefined || answer?.facts.lookup?.resolver !== 'runtime')
+  const lookup = answer?.facts.lookup;
+  if (
+    client === undefined ||
+    server === undefined ||
+    lookup?.resolver !== 'runtime' ||
+    lookup.isFromHostsFile
+  )
     return null;
   const [label] = splitName(target);
   const networkTo = (replica: Container): ContainerNetwork | undefined =>
@@ -118,21 +136,25 @@ function hiddenReplicas(facts: Case): string | null {
   return `${target} lists only the containers on ${client.node.name}, and hides ${plural(hidden.length, 'replica')} on ${hosts}. To list all, use ${complete}.`;
 }
 
-function publishedPort(
-  { index, targetHost, port, client, answer }: Case,
-  { code }: Conclusion,
-): string | null {
-  if (targetHost === undefined || port === undefined || client === undefined) return null;
+function publishedPort(facts: Case, { code }: Conclusion): string | null {
+  const { index, targetHost, port, protocol, source, answer } = facts;
+  if (targetHost === undefined || port === undefined) return null;
   const containers = index.containers.filter(({ node }) => node.name === targetHost);
-  const publisher = containers.find(({ ports }) =>
-    ports.some(({ protocol, hostPort }) => protocol === 'tcp' && hostPort === port),
-  );
-  const publishes = publisher && `${publisher.name} publishes port ${port} on ${targetHost}`;
-  if (answer?.facts.port?.state === 'open') return publishes ? `${publishes}.` : null;
+  const publishes = (wanted: string): string | undefined => {
+    const publisher = containers.find(({ ports }) =>
+      ports.some((each) => each.protocol === wanted && each.hostPort === port),
+    );
+    return publisher && `${publisher.name} publishes port ${port} on ${targetHost}`;
+  };
+  const asked = publishes(protocol);
+  if (answer?.facts.port?.state === 'open') return asked && source !== null ? `${asked}.` : null;
   if (code !== 'port-closed' && code !== 'unknown') return null;
-  if (publishes) return `${publishes}; check that it is not only on 127.0.0.1.`;
+  if (asked) return `${asked}; check that it is not only on 127.0.0.1.`;
+  const otherProtocol = protocol === 'tcp' ? 'udp' : 'tcp';
+  const other = publishes(otherProtocol);
+  if (other) return `${other} only for ${otherProtocol.toUpperCase()}.`;
   // A learner is told neither images nor ports.
-  if (containers.some(({ image }) => image === null)) return null;
+  if (source === null || containers.some(({ image }) => image === null)) return null;
   return `No container there publishes port ${port}; "expose" does not publish a port.`;
 }
 

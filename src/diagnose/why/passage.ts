@@ -5,6 +5,8 @@
 import { CAUSES, DOUBTS, works } from '../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, Evaluation, WhyObservations } from '../../api/why.ts';
+import type { EngineNetwork } from '../../runtime/engine/engine.ts';
+import { isolatesContainers } from '../../runtime/networks/bridge-options.ts';
 import type { Endpoint, Route } from '../topology/topology.ts';
 
 /** What the sender's host does with the first packet. */
@@ -14,36 +16,47 @@ export interface Passage {
   readonly kind: 'bridged' | 'host' | 'published' | 'forwarded';
   /** The container of this host that would get the packet. */
   readonly receiver: Endpoint | undefined;
+  /** The runtime's network that has the address in its subnet, and to which the host routes it. */
+  readonly entered?: EngineNetwork | undefined;
   /** By the rules of other programs, Docker's among them. */
   readonly firewall: Evaluation;
 }
 
 /** What stops the packet on this host; null if nothing is known to. */
 export function passageFault(
-  { host, ip }: WhyObservations,
+  { host, ip, owner }: WhyObservations,
   passage: Passage,
   port: number | null,
 ): Conclusion | null {
-  const { route, kind, receiver, firewall } = passage;
+  const { route, kind, receiver, entered, firewall } = passage;
   const { network } = route.endpoint;
   const place = { host, side: 'here' } as const;
   if (network.internal && (kind === 'forwarded' || kind === 'published'))
     return NETWORK_CAUSES.internal(route.source, network.name, ip);
-  if (firewall.verdict !== 'drop' || firewall.rule === null) return null;
+  const isDropped = firewall.verdict === 'drop';
+  if (entered && receiver === undefined && (owner.kind === 'peer' || (isDropped && kind === 'forwarded')))
+    return NETWORK_CAUSES.hiddenRange('foreign-route', host, ip, entered);
+  if (!isDropped || firewall.rule === null) return null;
   if (kind === 'forwarded' && receiver !== undefined)
     return NETWORK_CAUSES.otherBridge(ip, receiver.container.name, receiver.network.name);
+  if (kind === 'bridged' && isolatesContainers(network)) return NETWORK_CAUSES.noIcc(network.name);
   return CAUSES.firewall(place, firewall.rule, port);
 }
 
 /** For a packet without a `passageFault`, after the probes. */
 export function concludePassage(facts: WhyObservations, passage: Passage): Conclusion {
   const { host, ip, ping, port } = facts;
-  const { route, kind, receiver, firewall } = passage;
+  const { route, kind, receiver, entered, firewall } = passage;
   const network = route.endpoint.network.name;
   const isReached = port === undefined ? ping?.answered === true : port.state === 'open';
   if (port?.state === 'closed') return NETWORK_CAUSES.refused(ip, port.number, network);
-  if (!isReached && kind === 'bridged' && receiver === undefined)
-    return CAUSES.noContainer({ host, side: 'here' }, ip);
+  if (!isReached && entered !== undefined && receiver === undefined)
+    return NETWORK_CAUSES.hiddenRange(
+      kind === 'bridged' ? 'nobody-here' : 'foreign-route',
+      host,
+      ip,
+      entered,
+    );
   if (!isReached) return NETWORK_DOUBTS.noReplyThrough(host, ip, network);
 
   // The probe comes from the host, and so does not meet the rules for a container's packets.

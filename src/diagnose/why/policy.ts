@@ -1,7 +1,6 @@
 /** The part of `tsflannel why` that follows from a network's policy. Pure. */
 import { denialCause } from '../../api/denials.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
-import type { Params } from '../../api/protocol.ts';
 import type { Conclusion } from '../../api/why.ts';
 import type { ContainerIdentity } from '../../cluster/state/containers/identities.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
@@ -15,16 +14,15 @@ import {
   type Traffic,
 } from '../../services/catalog/permissions.ts';
 import type { PolicyNetwork } from '../../services/policy/policy-networks.ts';
+import type { Connection } from './observations.ts';
 
 export type PolicyVerdict =
   | { readonly kind: 'denied'; readonly conclusion: Conclusion }
   /** The test goes on from the address `from`. `note` is empty, or sentences to add to its conclusion. */
   | { readonly kind: 'passes'; readonly from: Ip | null; readonly note: string };
 
-export function policyVerdict(
-  networks: readonly PolicyNetwork[],
-  { ip, from, port }: Params<'why'>,
-): PolicyVerdict {
+export function policyVerdict(networks: readonly PolicyNetwork[], connection: Connection): PolicyVerdict {
+  const { ip, from } = connection;
   const unaffected = { kind: 'passes', from, note: '' } as const;
   const network = networks.find(({ range }) => cidrContains(range, ip));
   if (network === undefined || (from !== null && !cidrContains(network.slice, from))) return unaffected;
@@ -32,7 +30,7 @@ export function policyVerdict(
   const server = [...network.local, ...network.remote].find(({ address }) => address === ip);
   if (server === undefined || from === network.gateway) return unaffected;
 
-  const traffic: Traffic = port === undefined ? PING : { protocol: 'tcp', port };
+  const traffic = trafficOf(connection);
   const accepts = (client: ContainerIdentity): boolean =>
     isPermitted(network, { client, server, ...traffic });
   if (from === null) return enforced ? withoutSender(network, server, accepts) : unaffected;
@@ -49,6 +47,11 @@ export function policyVerdict(
     missingEntry: client === undefined ? null : missingEntry({ client, server, ...traffic }),
   });
   return enforced ? { kind: 'denied', conclusion } : { ...unaffected, note: conclusion.text };
+}
+
+function trafficOf({ port, udpPort }: Connection): Traffic {
+  if (udpPort !== undefined) return { protocol: 'udp', port: udpPort };
+  return port === undefined ? PING : { protocol: 'tcp', port };
 }
 
 /** No address stands for all containers of this host, so the test needs one that the server accepts. */

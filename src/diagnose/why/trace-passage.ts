@@ -6,7 +6,8 @@ import {
   type Packet,
   type Ruleset,
 } from '../../dataplane/firewall/inspection/evaluator.ts';
-import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { cidrContains } from '../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { System } from '../../linux/system.ts';
 import type { Route, Topology } from '../topology/topology.ts';
 import type { Passage } from './passage.ts';
@@ -16,7 +17,10 @@ const UNREAD: Evaluation = { verdict: 'unknown', rule: null };
 const UNFILTERED: Evaluation = { verdict: 'pass', rule: null };
 /** That of Podman, or of Docker's nftables backend. */
 const OTHER_NAT: Evaluation = { verdict: 'unsure', rule: "the runtime's rules for published ports." };
-const BRIDGE_FILTER = { 4: 'net/bridge/bridge-nf-call-iptables', 6: 'net/bridge/bridge-nf-call-ip6tables' };
+export const BRIDGE_FILTER: Readonly<Record<Family, string>> = {
+  4: 'net/bridge/bridge-nf-call-iptables',
+  6: 'net/bridge/bridge-nf-call-ip6tables',
+};
 
 export interface PassageQuery {
   readonly route: Route;
@@ -51,6 +55,9 @@ export async function tracePassage(
     route,
     kind: isBridged ? 'bridged' : 'forwarded',
     receiver: topology.endpointAt(ip),
+    entered: topology.networks.find(
+      ({ device, subnets }) => device === found.iface && subnets.some((subnet) => cidrContains(subnet, ip)),
+    ),
     firewall: isFiltered ? firewall : UNFILTERED,
   };
 }

@@ -118,6 +118,32 @@ export class EngineClient implements Disposable {
     return parseAnswer(path, () => parse(document));
   }
 
+  /**
+   * Gets the bytes at a path, over a connection of its own, which can be closed in the middle of a response. That would start
+   * an engine which systemd has stopped, so call it only just after a response. Throws EngineError.
+   */
+  async download(path: string, bytesMax: number, signal: AbortSignal): Promise<Buffer> {
+    const message = request({
+      socketPath: this.socketPath,
+      path: this.#versioned(path),
+      headers: { host: 'docker' },
+      agent: false,
+      signal,
+    });
+    try {
+      const response = await new Promise<IncomingMessage>((resolve, reject) => {
+        message.once('response', resolve).on('error', reject).end();
+      });
+      const status = response.statusCode ?? 0;
+      if (status !== 200) throw new EngineError(`GET ${path}: status ${status}`, { status });
+      return await readObject(response, bytesMax);
+    } catch (error) {
+      throw this.#failure(`GET ${path}`, error);
+    } finally {
+      message.destroy();
+    }
+  }
+
   /** Gets the array at a path, and maps each item as it arrives. Throws EngineError. */
   async list<T>(path: string, lengthMax: number, map: (item: JsonItem) => T): Promise<readonly T[]> {
     return await this.#exchange('GET', this.#versioned(path), undefined, async (response) => {
@@ -260,12 +286,12 @@ async function* boundedChunks(response: IncomingMessage): AsyncGenerator<Buffer,
   }
 }
 
-async function readObject(response: IncomingMessage): Promise<Buffer> {
+async function readObject(response: IncomingMessage, bytesMax: number = OBJECT_BYTES_MAX): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let length = 0;
   for await (const chunk of boundedChunks(response)) {
     length += chunk.length;
-    if (length > OBJECT_BYTES_MAX) throw new DecodeError(`larger than ${OBJECT_BYTES_MAX >> 20} MiB`);
+    if (length > bytesMax) throw new DecodeError(`larger than ${bytesMax >> 20} MiB`);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);

@@ -53,6 +53,11 @@ export function isOpen({ options }: Pick<EngineNetwork, 'options'>): boolean {
   return FAMILIES.some((family) => options[gatewayMode(family)] === OPEN);
 }
 
+/** Whether Docker drops packets between the containers of this network. */
+export function isolatesContainers({ options }: Pick<EngineNetwork, 'options'>): boolean {
+  return FALSE.test(options[`${BRIDGE}.enable_icc`] ?? '');
+}
+
 function ownOptions({ device, mtu, masquerade, open }: BridgeSettings): Readonly<Record<string, string>> {
   return {
     [`${BRIDGE}.name`]: device,

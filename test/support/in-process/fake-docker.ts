@@ -4,6 +4,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { cidrBase, cidrLength, toCidr } from '../../../src/lib/net/cidr.ts';
 import { type Ip, ipAdd, toIp } from '../../../src/lib/net/ip.ts';
+import type { NetworkStack } from '../../../src/linux/container-routes.ts';
 import type { BoundSocket } from '../../../src/linux/container-sockets.ts';
 import { BRIDGE_NAME } from '../../../src/runtime/engine/engine.ts';
 import { eventually } from '../../lab/eventually.ts';
@@ -16,6 +17,11 @@ import type { FakeHostKernel } from './host-kernel.ts';
 export interface RunOptions {
   /** The names of its networks; by default Docker's `bridge`. */
   readonly networks?: readonly string[];
+  /** The container whose network namespace it uses, in place of `networks`. */
+  readonly networkOf?: string;
+  /** The text of its /etc/resolv.conf and /etc/hosts; by default as Docker writes them. */
+  readonly resolvConf?: string;
+  readonly hosts?: string;
   /** Its address on the first network; by default the lowest free one. */
   readonly address?: string;
   /** Its Compose project and service, as in `shop/web`. */
@@ -38,6 +44,7 @@ export interface RunningContainer {
   readonly address: Ip;
   readonly endpoints: readonly { readonly network: string; readonly bridge: string; readonly address: Ip }[];
   readonly sockets: readonly BoundSocket[];
+  readonly stack: NetworkStack;
 }
 
 interface Addressing {
@@ -46,6 +53,8 @@ interface Addressing {
   readonly Gateway?: string;
 }
 
+/** The resolver in the host's resolv.conf. */
+export const RESOLVER = '192.0.2.53';
 const PUBLISHED = /^(?:([\d.]+):)?(\d+):(\d+)(?:\/(\w+))?$/;
 
 export class FakeDocker extends FakeEngine {
@@ -94,7 +103,8 @@ export class FakeDocker extends FakeEngine {
   /** Starts a container once its networks exist. The agent learns of it a moment later. */
   async run(name: string, options: RunOptions = {}): Promise<RunningContainer> {
     const { networks: names = ['bridge'], publish = [], listens = [], aliases = [], inspection } = options;
-    const networks = await Promise.all(names.map((each) => this.#network(each)));
+    const owner = this.#running.get(options.networkOf ?? '');
+    const networks = owner ? [] : await Promise.all(names.map((each) => this.#network(each)));
     const pid = ++this.#lastPid;
     const id = idOf(`${this.socket} ${pid}`);
     const endpoints = networks.map((network, at) => ({
@@ -102,8 +112,9 @@ export class FakeDocker extends FakeEngine {
       bridge: bridgeOf(network),
       address: at === 0 && options.address ? toIp(options.address) : this.#freeAddress(network),
     }));
-    const address = toIp(endpoints[0]?.address ?? '');
-    const container = { id, name, pid, address, endpoints, sockets: listens.map(socketOf) };
+    const address = owner?.address ?? toIp(endpoints[0]?.address ?? '');
+    const stack = owner?.stack ?? stackOf(networks, endpoints);
+    const container = { id, name, pid, address, endpoints, sockets: listens.map(socketOf), stack };
     const [project, service] = options.compose?.split('/') ?? [];
     const ofCompose = project &&
       service && { 'com.docker.compose.project': project, 'com.docker.compose.service': service };
@@ -120,7 +131,8 @@ export class FakeDocker extends FakeEngine {
         aliases: service ? [service, ...aliases] : aliases,
         Ports: publish.map(portOf),
         Labels: { ...ofCompose, ...options.labels },
-        ...(inspection && { inspection }),
+        ...(owner && { NetworkMode: `container:${owner.id}` }),
+        inspection: { ...this.#writeFiles(id, options), ...inspection },
       },
     ];
     this.#running.set(name, container);
@@ -172,6 +184,19 @@ export class FakeDocker extends FakeEngine {
     return this.networks.find(({ Id }) => Id === networkId)?.Name ?? networkId;
   }
 
+  /** Returns the fields of the inspection that name the files. */
+  #writeFiles(
+    id: string,
+    { networks = ['bridge'], resolvConf, hosts = '127.0.0.1 localhost\n' }: RunOptions,
+  ): object {
+    const directory = `/var/lib/docker/containers/${id}`;
+    const server = networks.every((name) => name === 'bridge') ? RESOLVER : '127.0.0.11';
+    mkdirSync(join(this.#root, directory), { recursive: true });
+    writeFileSync(join(this.#root, directory, 'resolv.conf'), resolvConf ?? `nameserver ${server}\n`);
+    writeFileSync(join(this.#root, directory, 'hosts'), hosts);
+    return { ResolvConfPath: `${directory}/resolv.conf`, HostsPath: `${directory}/hosts` };
+  }
+
   #network(name: string): Promise<FakeNetwork> {
     return eventually(`Docker has the network ${name}`, () =>
       this.networks.find(({ Name }) => Name === name),
@@ -214,6 +239,27 @@ function addressingOf({ IPAM }: FakeNetwork): Addressing {
 function gatewayOf(network: FakeNetwork): Ip {
   const { Subnet, IPRange, Gateway } = addressingOf(network);
   return Gateway ? toIp(Gateway) : ipAdd(cidrBase(toCidr(IPRange ?? Subnet)), 1);
+}
+
+/** The default route is on the first network by name that is not internal. */
+function stackOf(networks: readonly FakeNetwork[], endpoints: RunningContainer['endpoints']): NetworkStack {
+  const links = networks.map((network, at) => ({ network, device: `eth${at}` }));
+  const [exit] = links
+    .filter(({ network }) => !network['Internal'])
+    .sort((a, b) => a.network.Name.localeCompare(b.network.Name));
+  const routes = links.map(({ network, device }) => ({
+    dst: toCidr(addressingOf(network).Subnet),
+    device,
+    gateway: null,
+  }));
+  const toGateway = exit
+    ? [{ dst: toCidr('0.0.0.0/0'), device: exit.device, gateway: gatewayOf(exit.network) }]
+    : [];
+  return {
+    devices: ['lo', ...links.map(({ device }) => device)].map((name) => ({ name, hasSent: true })),
+    addresses: endpoints.map(({ address }) => address),
+    routes: [...toGateway, ...routes],
+  };
 }
 
 function portOf(published: string): object {

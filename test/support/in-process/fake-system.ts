@@ -14,7 +14,7 @@ import type { FoundNeighbour } from '../../../src/linux/netlink/forwarding-looku
 import { BOOT_ID, FORWARDING, type Sysctls } from '../../../src/linux/sysctl.ts';
 import type { System } from '../../../src/linux/system.ts';
 import * as sample from '../kernel-samples.ts';
-import { FakeDocker } from './fake-docker.ts';
+import { FakeDocker, RESOLVER } from './fake-docker.ts';
 import { FakeIptables } from './fake-iptables.ts';
 import type { FakeNetwork, Machine } from './fake-network.ts';
 import { FakeNftables } from './fake-nftables.ts';
@@ -24,8 +24,6 @@ const RTT_MS = 0.2;
 const CONNTRACK_MAX = 262_144;
 /** An IPv4 header of 20 bytes, of which only the length is read. */
 const IPV4_HEADER = Buffer.alloc(20, 0x45);
-/** The resolver in the host's resolv.conf. */
-export const RESOLVER = '192.0.2.53';
 
 export interface FakeSystemOptions {
   readonly root: string;
@@ -162,8 +160,8 @@ export class FakeSystem implements System, Machine {
     if (container === undefined) return null;
     return protocol === 'tcp' ? container.sockets : [];
   };
-  nextHop: System['nextHop'] = () => 'unreadable';
-  usesOwnDevice: System['usesOwnDevice'] = () => false;
+  readNetworkStack: System['readNetworkStack'] = ({ id }) =>
+    this.docker.running.find((each) => each.id === id)?.stack ?? null;
 
   /** The hosts of a cluster share a port, each at a loopback address of its own. */
   listenAddress: System['listenAddress'] = async (own) => own;

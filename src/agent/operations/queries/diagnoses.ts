@@ -4,6 +4,7 @@ import type { ReportedCheck } from '../../../api/checks.ts';
 import type { Params } from '../../../api/protocol.ts';
 import { notResponding } from '../../../cluster/forwarding.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
 import { matchMember } from '../../../cluster/state/members/member-match.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
@@ -44,6 +45,9 @@ export function checksResponder({ dataDir, runDir }: Directories): () => Promise
 }
 
 export function whyOnHost(operation: Operation, { node, ...params }: Params<'hostWhy'>): Promise<WhyAnswer> {
+  const { agent, signal } = operation;
+  // The rate limit is for other hosts.
+  if (memberNamed(operation, node).nodeId === agent.nodeId) return why(agent, params, signal);
   return diagnose(operation, node, { ...params, method: 'why' });
 }
 
@@ -51,12 +55,17 @@ export async function hostChecks(operation: Operation, node: string): Promise<re
   return (await diagnose(operation, node, { method: 'checks' })).checks;
 }
 
+function memberNamed({ replica }: Operation, node: string): Member {
+  return orThrow(matchMember([...localState(replica).members.values()], node)).member;
+}
+
 async function diagnose<Q extends QueryOf<'why' | 'checks'>>(
-  { agent, replica, signal }: Operation,
+  operation: Operation,
   node: string,
   query: Q,
 ): Promise<ResponseTo<Q['method']>> {
-  const { nodeId, name } = orThrow(matchMember([...localState(replica).members.values()], node)).member;
+  const { agent, signal } = operation;
+  const { nodeId, name } = memberNamed(operation, node);
   const result = await queryHost(agent, nodeId, query, signal);
   if (result.failure === null) return result.response;
   const { failure, error } = result;

@@ -22,7 +22,7 @@ import { nodeRef, type RunningAgent } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
 import { pathsToSubnet } from './why-address.ts';
-import { hostAccessCommand } from './why-named-network.ts';
+import { hostAccessCommand } from './why-host.ts';
 
 const WAIT_MS = 1_000;
 /** Length of the IP header and the ICMP header. */

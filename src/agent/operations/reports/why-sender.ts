@@ -1,148 +1,77 @@
-/** `why --from` for a known container: the network that its packets take, and their test outside the cluster's. */
-import type { WhyAnswer } from '../../../api/answers.ts';
-import { CAUSES, DOUBTS } from '../../../api/problems/conclusions.ts';
-import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../../api/problems/network-conclusions.ts';
+/** Reads the container of `why --from` as it really is: its devices, routes, hosts file and resolv.conf. */
+import { join } from 'node:path';
 import type { Params } from '../../../api/protocol.ts';
-import type { Conclusion, WhyObservations } from '../../../api/why.ts';
-import { identify } from '../../../diagnose/topology/identify.ts';
-import { limitOn, unlistedProjects } from '../../../diagnose/topology/projects.ts';
-import type { Route, Topology } from '../../../diagnose/topology/topology.ts';
-import { concludePassage, passageFault } from '../../../diagnose/why/passage.ts';
-import { tracePassage } from '../../../diagnose/why/trace-passage.ts';
-import { cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
-import type { Ip } from '../../../lib/net/ip.ts';
-import type { System } from '../../../linux/system.ts';
-import type { EngineContainer } from '../../../runtime/containers/containers.ts';
-import { containerNetworks, networkAt } from '../../../services/catalog/container-networks.ts';
+import type { Sender } from '../../../diagnose/why/observations.ts';
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/container-files.ts';
+import { type ClientSettings, parseClientSettings } from '../../../runtime/containers/client-settings.ts';
+import { readArchivedFile } from '../../../runtime/containers/container-archive.ts';
+import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
+import { parseResolverSettings } from '../../../services/dns/upstream/resolver-settings.ts';
 import { hostTopology } from '../../host-topology.ts';
 import type { RunningAgent } from '../operation.ts';
-import { examineAddress, locate, probeAsHost } from './why-address.ts';
-import { egressDenial } from './why-restricted.ts';
 
-export interface Sender {
-  readonly topology: Topology;
-  readonly container: EngineContainer;
-}
+/** An inspection hangs while its container does, and so does a file on a dead network file system. */
+const READ_MS = 4_000;
 
-/** The running container of this host that has the address on any of its networks. */
-export function senderAt(agent: RunningAgent, from: Ip | null): Sender | null {
-  if (from === null) return null;
-  const topology = hostTopology(agent);
-  const container = topology?.endpointAt(from)?.container;
-  return topology && container ? { topology, container } : null;
-}
-
-export async function examineFrom(
+/** The running container of this host with the id `client`, or else the one that has the address `from`. */
+export async function observeSender(
   agent: RunningAgent,
-  sender: Sender,
-  asked: Params<'why'>,
+  { client, from, name }: Params<'why'>,
   signal: AbortSignal,
-): Promise<WhyAnswer> {
-  const route = actualRoute(agent.system, sender, asked.ip);
-  if (route === null || route === 'custom') {
-    const { facts, name } = locate(agent, asked);
-    const conclusion =
-      route === null
-        ? withoutRoute(sender, facts)
-        : NETWORK_DOUBTS.customRoute(sender.container.name, asked.ip);
-    return { facts: { ...facts, network: null }, conclusion, name };
-  }
-  const params = { ...asked, from: route.source };
-  const answer = (await isClusterTraffic(agent, route, asked.ip))
-    ? await examineAddress(agent, params, signal)
-    : await examinePassage(agent, sender.topology, route, params, signal);
-  return { ...answer, facts: { ...answer.facts, network: route.endpoint.network.name } };
+): Promise<Sender | null> {
+  const topology = client === undefined && from === null ? null : hostTopology(agent);
+  const byId = topology?.containers.find(({ id }) => client !== undefined && id.startsWith(client));
+  const container = byId ?? (from && topology?.endpointAt(from)?.container);
+  if (!topology || !container) return null;
+
+  const limit = deadline(READ_MS, signal);
+  const { id, networkOwner } = container;
+  const inspect = (of: string): Promise<ClientSettings | undefined> =>
+    askRuntime(agent, limit, (engine) => engine.get(`/containers/${of}/json`, parseClientSettings));
+  const own = await inspect(id);
+  const owner = networkOwner === null ? own : await inspect(networkOwner);
+  const read = (path: string, onHost: string): Promise<string | null> =>
+    readFile(agent, { container: id, path }, onHost, limit);
+  const needsFiles = own !== undefined && name !== undefined;
+  const hostsFile = needsFiles ? await read('/etc/hosts', own.hostsPath) : null;
+  const resolvConf = needsFiles ? await read('/etc/resolv.conf', own.resolvConfPath) : null;
+  return {
+    topology,
+    container,
+    stack: own ? agent.system.readNetworkStack({ id, pid: own.pid }) : null,
+    hostsFile,
+    nameservers: resolvConf === null ? null : parseResolverSettings(resolvConf, '').resolvers,
+    dnsServers: owner?.dnsServers ?? [],
+  };
 }
 
-/** The container's routing table decides where it can be read. `custom`: it leads into a VPN or to a neighbour. */
-function actualRoute(system: System, { topology, container }: Sender, ip: Ip): Route | 'custom' | null {
-  const expected = topology.routeTo(container, ip);
-  const init = { id: container.id, pid: container.details?.pid ?? 0 };
-  if (!expected?.isOnLink && system.usesOwnDevice(init)) return 'custom';
-  const hop = system.nextHop(init, ip);
-  if (hop === 'unreadable') return expected;
-  if (hop === null) return null;
-  const toHop = topology.routeTo(container, hop);
-  if (!toHop?.isOnLink) return 'custom';
-  if (hop === ip) return toHop;
-  return topology.endpointAt(hop) === undefined ? { ...toHop, isOnLink: false } : 'custom';
-}
-
-function withoutRoute({ topology, container }: Sender, { ip, owner }: WhyObservations): Conclusion {
-  const [first] = topology.endpointsOf(container);
-  if (!first?.network.internal) return NETWORK_CAUSES.noRoute(container.name, ip);
-  const conclusion = NETWORK_CAUSES.internal(container.name, first.network.name, ip);
-  return owner.kind === 'outside' ? conclusion : { ...conclusion, code: 'networks-isolated' };
-}
-
-/** Whether the packets go from a network of the cluster to a container's address on one. */
-async function isClusterTraffic(agent: RunningAgent, { endpoint }: Route, ip: Ip): Promise<boolean> {
-  const { named, sharedRanges } = containerNetworks(agent.dataPlane.snapshot);
-  const ranges = [...sharedRanges, ...named.map(({ range }) => range)];
-  if (endpoint.kind === 'local' || !ranges.some((range) => cidrContains(range, ip))) return false;
-  const { addresses } = await agent.kernel.interfaces();
-  return !addresses.some((address) => address.ip === ip);
-}
-
-async function examinePassage(
+/** `onHost` is the file that is mounted at `path`. An agent in a container does not see it. */
+async function readFile(
   agent: RunningAgent,
-  topology: Topology,
-  route: Route,
-  params: Params<'why'>,
+  file: { readonly container: string; readonly path: string },
+  onHost: string,
   signal: AbortSignal,
-): Promise<WhyAnswer> {
-  const { ip, port } = params;
-  const { network } = route.endpoint;
-  const { facts, name } = locate(agent, params);
-  const untested = (conclusion: Conclusion): WhyAnswer => ({ facts, conclusion, name });
-  if (network.device === null) return untested(NETWORK_DOUBTS.pastHost(ip, network.name, network.driver));
-
-  const { named, gateways } = containerNetworks(agent.dataPlane.snapshot);
-  const target = route.isOnLink || gateways.includes(ip) ? undefined : networkAt(named, ip);
-  if (target !== undefined)
-    return untested(NETWORK_CAUSES.isolated(route.source, network.name, ip, target.name));
-
-  const passage = await tracePassage(agent.system, topology, { route, bridge: network.device, ip, port });
-  const fault = typeof passage === 'string' ? null : passageFault(facts, passage, port ?? null);
-  // No exception to the egress rules would open another of the runtime's networks.
-  if (fault?.code === 'networks-isolated') return untested(fault);
-  const limit = limitOn(topology, route.endpoint);
-  const denial = await egressDenial(agent, limit, params);
-  if (denial !== null) return untested(withOpenNetworks(denial, topology, route));
-  if (passage === 'ENETUNREACH' || passage === 'EHOSTUNREACH')
-    return untested(CAUSES.noRoute({ host: facts.host, side: 'here' }));
-  if (typeof passage === 'string') return untested(DOUBTS.kernelRejects(facts.host, network.device, passage));
-  if (fault !== null) return untested(fault);
-
-  const probed = await probe(agent, route, params, signal);
-  if (probed === null) return untested(NETWORK_DOUBTS.noProbe(ip, network.name));
-  // The rules may permit only the port, so a reply to the host's ping says nothing about the sender's.
-  const isPortOfConfined = port !== undefined && limit?.network.egress === 'internet';
-  const ping = isPortOfConfined || probed.port?.state === 'open' ? null : probed.ping;
-  const observed = { ...facts, ...probed, ping };
-  return { facts: observed, conclusion: concludePassage(observed, passage), name };
-}
-
-/** A denial must not pass for proof that the sender's whole project is confined. */
-function withOpenNetworks(denial: Conclusion, topology: Topology, { endpoint }: Route): Conclusion {
-  const { named } = endpoint;
-  const { project } = identify(endpoint);
-  if (named === null || project === null || !unlistedProjects(topology, named, []).includes(project))
-    return denial;
-  const note = `Project ${project} is not in --egress-projects, so its own networks stay open.`;
-  return { ...denial, fix: `${denial.fix} ${note}` };
-}
-
-/** Probes from the host's address on the sender's network, which is routed and translated like the sender's. */
-async function probe(
-  { system, kernel }: RunningAgent,
-  route: Route,
-  params: Params<'why'>,
-  signal: AbortSignal,
-): Promise<Pick<WhyObservations, 'ping' | 'port'> | null> {
-  const { addresses } = await kernel.interfaces();
-  const gateway = addresses.find(({ ip, prefixLength }) =>
-    cidrContains(cidrOf(ip, prefixLength), route.source),
+): Promise<string | null> {
+  const text = onHost ? await untilAborted(readContainerFile(join(agent.system.root, onHost)), signal) : null;
+  if (typeof text === 'string') return text;
+  const archived = await askRuntime(agent, signal, (engine) =>
+    readArchivedFile(engine, file, CONTAINER_FILE_BYTES_MAX, signal),
   );
-  return gateway === undefined ? null : await probeAsHost(system, gateway.ip, { ...params, signal });
+  return archived ?? null;
+}
+
+/** Undefined if the runtime fails, or does not respond in time. */
+async function askRuntime<T>(
+  { engine: { client } }: RunningAgent,
+  signal: AbortSignal,
+  request: (engine: EngineClient) => Promise<T>,
+): Promise<T | undefined> {
+  if (client === null || signal.aborted) return undefined;
+  try {
+    return await untilAborted(request(client), signal);
+  } catch (error) {
+    if (error instanceof EngineError) return undefined;
+    throw error;
+  }
 }

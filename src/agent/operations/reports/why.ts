@@ -1,73 +1,85 @@
-/** `why` in the agent: finds the addresses that the target means to the sender, and examines each. */
+/** `why` in the agent: gathers what src/diagnose/why/observations.ts describes, and concludes nothing itself. */
 import type { WhyAnswer } from '../../../api/answers.ts';
-import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import type { Params } from '../../../api/protocol.ts';
 import { EXAMINED_MAX, NO_ADDRESS } from '../../../api/why.ts';
+import { answerWhy } from '../../../diagnose/why/answer.ts';
+import { obstacleTo } from '../../../diagnose/why/attempt.ts';
+import type {
+  Attempt,
+  Connection,
+  Destination,
+  Observations,
+  Vantage,
+} from '../../../diagnose/why/observations.ts';
+import { hostsFileAddresses, resolve } from '../../../diagnose/why/sender-lookup.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import type { RunningAgent } from '../operation.ts';
 import { listenersAt } from './listeners.ts';
-import { lookUpAs, unresolvedFor } from './resolve-as.ts';
+import { observeQuery } from './resolve-as.ts';
 import { listServices } from './services.ts';
-import { examineAddress, locate } from './why-address.ts';
-import { examineFrom, senderAt } from './why-sender.ts';
-
-type Examine = (ip: Ip) => Promise<WhyAnswer>;
+import { locate, survey } from './why-address.ts';
+import { observeHost } from './why-host.ts';
+import { probe } from './why-probes.ts';
+import { observeSender } from './why-sender.ts';
 
 export async function why(
   agent: RunningAgent,
-  params: Params<'why'>,
+  request: Params<'why'>,
   signal: AbortSignal,
 ): Promise<WhyAnswer> {
-  const { name, from, ip: expected } = params;
-  const sender = senderAt(agent, from);
-  const examine: Examine = async (ip) => {
-    const answer = sender
-      ? await examineFrom(agent, sender, { ...params, ip }, signal)
-      : await examineAddress(agent, { ...params, ip }, signal);
-    return withListeners(agent, answer);
-  };
-  if (name === undefined || sender === null) return await examineService(agent, expected, examine);
+  return answerWhy(await observe(agent, request, signal));
+}
 
-  const lookup = lookUpAs(agent, sender, name, ipFamily(expected));
-  const withLookup = (answer: WhyAnswer): WhyAnswer => ({ ...answer, facts: { ...answer.facts, lookup } });
-  const addresses = lookup.addresses.slice(0, EXAMINED_MAX);
-  const answers = await Promise.all(addresses.map((ip) => examineService(agent, ip, examine)));
-  const worst = worstOf(answers);
-  if (worst !== undefined) return withLookup(worst);
+async function observe(
+  agent: RunningAgent,
+  request: Params<'why'>,
+  signal: AbortSignal,
+): Promise<Observations> {
+  const { ip, from, name } = request;
+  const [host, sender] = await Promise.all([observeHost(agent), observeSender(agent, request, signal)]);
+  // A container in the host's network has no address, and of its lookups only those in its hosts file are known.
+  const isResolved = sender && name && (from !== null || hostsFileAddresses(sender, name).length > 0);
+  const query = isResolved ? observeQuery(agent, host, sender, name) : null;
+  const resolution = sender && query && resolve(host, sender, query, ipFamily(ip));
+  const resolved = resolution?.lookup.addresses.slice(0, EXAMINED_MAX) ?? [];
+  const hasNothingToExamine =
+    resolution?.obstacle || (query !== null && resolved.length === 0 && ip === NO_ADDRESS);
 
-  // What keeps the sender from the address usually explains the missing name too.
-  const direct = expected === NO_ADDRESS ? null : await examineService(agent, expected, examine);
-  if (direct?.conclusion.kind === 'cause') return withLookup(direct);
-  const reachable = direct?.conclusion.kind === 'works' ? expected : null;
-  const conclusion = unresolvedFor(agent, sender, name, reachable);
-  return withLookup({ ...(direct ?? locate(agent, params)), conclusion });
+  const vantage = { host, sender };
+  const examine = (address: Ip): Promise<Destination> =>
+    observeDestination(agent, vantage, { ...request, ip: address }, signal);
+  const addresses = resolved.length > 0 ? resolved : [ip];
+  const destinations = hasNothingToExamine ? [] : await Promise.all(addresses.map(examine));
+  const shown = resolved[0] ?? (resolution?.obstacle?.kind === 'unknown' ? NO_ADDRESS : ip);
+  return { ...vantage, request, query, destinations, untested: locate(agent, { ip: shown, from }) };
 }
 
 /** For a service, examines the replicas that get connections. */
-async function examineService(agent: RunningAgent, ip: Ip, examine: Examine): Promise<WhyAnswer> {
-  const service = listServices(agent).find(({ address }) => address === ip);
+async function observeDestination(
+  agent: RunningAgent,
+  vantage: Vantage,
+  connection: Connection,
+  signal: AbortSignal,
+): Promise<Destination> {
+  const service = listServices(agent).find(({ address }) => address === connection.ip);
   const replicas = service?.replicas.filter(({ active }) => active).slice(0, EXAMINED_MAX) ?? [];
-  const answers = await Promise.all(replicas.map(({ address }) => examine(address)));
-  const answer = worstOf(answers) ?? (await examine(ip));
-  if (service === undefined) return answer;
-  // No host holds the address of a service.
-  const isEmpty = answer.conclusion.code === 'no-lease';
-  return { ...answer, service, ...(isEmpty && { conclusion: NETWORK_CAUSES.noReplica(service.name) }) };
+  const addresses = replicas.length > 0 ? replicas.map(({ address }) => address) : [connection.ip];
+  const attempts = addresses.map((ip) => observeAttempt(agent, vantage, { ...connection, ip }, signal));
+  return { service, attempts: await Promise.all(attempts) };
 }
 
-/** The first that fails, with the addresses that work. */
-function worstOf(answers: readonly WhyAnswer[]): WhyAnswer | undefined {
-  const failed = answers.find(({ conclusion }) => conclusion.kind !== 'works');
-  const working = answers
-    .filter(({ conclusion }) => conclusion.kind === 'works')
-    .map(({ facts }) => facts.ip);
-  if (failed === undefined || working.length === 0) return failed ?? answers[0];
-  return { ...failed, facts: { ...failed.facts, working } };
-}
-
-function withListeners(agent: RunningAgent, answer: WhyAnswer): WhyAnswer {
-  const { ip, port, there } = answer.facts;
-  if (port?.state !== 'closed') return answer;
+async function observeAttempt(
+  agent: RunningAgent,
+  vantage: Vantage,
+  connection: Connection,
+  signal: AbortSignal,
+): Promise<Attempt> {
+  const surveyed = await survey(agent, vantage, connection);
+  // A probe that is known to fail would only take time, and be recorded as a denial.
+  if (obstacleTo(vantage, surveyed) !== null) return surveyed;
+  const attempt = await probe(agent, vantage.host, surveyed, signal);
+  const { ip, port, there } = attempt.facts;
+  if (port?.state !== 'closed') return attempt;
   const listeners = there?.kind === 'view' ? there.view.listeners : listenersAt(agent, ip, [port.number]);
-  return { ...answer, ...(listeners && { listeners }) };
+  return { ...attempt, ...(listeners && { listeners }) };
 }

@@ -144,17 +144,6 @@ test.for([
 });
 
 test.for([
-  ['shop', 'shop_default', 'on host-b, add "networks: {default: {name: shop, external: true}}"'],
-  ['2024', 'shop_default', "{name: '2024',"],
-  ['shop', 'shop_back', 'add shop to the networks of the service db'],
-  ['shop', 'host', 'remove network_mode'],
-  ['shop', 'shop', '"docker network rm shop"'],
-] as const)('a client on %s gets advice for a server on the local network %s', ([named, local, words]) => {
-  const server = db({ project: 'shop', service: 'db', networks: [{ ...on(local), kind: 'local' }] });
-  expect(separated(db({ project: 'shop', networks: [on(named)] }), server).fix).toContain(words);
-});
-
-test.for([
   ['bd', 'Did you mean db?'],
   ['shop_db_1', 'Did you mean shop-db-1?'],
   ['postgres', 'Did you mean db?'],
@@ -178,26 +167,11 @@ test('a server on :: that refuses IPv4 may be IPv6-only', () => {
   expect(textFor('fd05::2', '::')).toBeUndefined();
 });
 
-const onShared = db({ name: 'old', networks: [{ ...on('tsflannel'), kind: 'shared' }] });
-
-test('advice keeps the default route of a client or server on the shared network', () => {
-  for (const { fix } of [separated(db(), onShared), separated(onShared, db())])
-    expect(fix).toContain('"docker network connect --gw-priority=-1 shop old"');
-  const { fix } = separated(db(), { ...onShared, project: 'app', service: 'old' });
-  expect(fix).toContain('"gw_priority: 1"');
-  expect(fix).not.toContain('network connect');
-});
-
-test('a service that is advised to join the shared network keeps its other networks', () => {
-  const server = db({ project: 'app', service: 'db', networks: [{ ...on('app_back'), kind: 'local' }] });
-  expect(separated(onShared, server).fix).toMatch(/add tsflannel to the networks of .*"gw_priority: 1"/);
-});
-
 test.for(['x$(id)', 'x;id', 'x" "id', '--help'])('the name %s is kept out of commands', (name) => {
   const conclusions = [
-    separated(db({ service: name, networks: [on('blog')] }), db()),
-    separated(db({ name, networks: [on('blog')] }), db()),
-    separated(db(), db({ networks: [on(name)] })),
+    separated(db({ service: name, networks: [on('blog')] }), db(), []),
+    separated(db({ name, networks: [on('blog')] }), db(), []),
+    separated(db(), db({ networks: [on(name)] }), []),
     refusal(db({ name }), null, 80, []),
     containerFault({ ...stopped, name }),
   ];
@@ -207,12 +181,7 @@ test.for(['x$(id)', 'x;id', 'x" "id', '--help'])('the name %s is kept out of com
   }
 });
 
-test("an internal network is advised beside a project's default network, not in its place", () => {
-  const client = db({
-    project: 'shop',
-    service: 'api',
-    networks: [{ ...on('shop_default'), kind: 'local' }],
-  });
-  const server = db({ project: 'shop', networks: [{ ...on('back'), internal: true }] });
-  expect(separated(client, server).fix).toContain('"networks: [default, back]"');
+test('a refusal at a port that is published only for UDP says so', () => {
+  const server = db({ ports: [{ protocol: 'udp', port: 53, hostPort: 53 }] });
+  expect(refusal(server, toIp('10.6.2.2'), 53, [])?.text).toContain('only for UDP');
 });

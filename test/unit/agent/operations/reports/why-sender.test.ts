@@ -1,6 +1,8 @@
 /** `why --from` for packets that leave the cluster's networks: to neighbours, to the host and to the internet. */
 import { describe, expect, test, vi } from 'vitest';
+import { hostCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
+import type { NetworkStack } from '../../../../../src/linux/container-routes.ts';
 import { readOnce } from '../../../../lab/eventually.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { useSpiedCluster } from '../spied-cluster.ts';
@@ -165,26 +167,59 @@ describe("the sender's own routing table", () => {
     conclusion: { kind: 'unknown', text: /route or device of its own/ },
   };
 
+  function change(changes: (stack: NetworkStack) => Partial<NetworkStack>): void {
+    const read = a.system.readNetworkStack;
+    vi.spyOn(a.system, 'readNetworkStack').mockImplementation((container) => {
+      const stack = read(container);
+      return stack && { ...stack, ...changes(stack) };
+    });
+  }
+
+  const lost = {
+    facts: { network: null },
+    conclusion: { code: 'no-route-here', fix: /docker restart app"/ },
+  };
+
   test.each([
-    ['the gateway', INTERNET, GATEWAY, { facts: { network: 'shop_default' }, conclusion: { code: 'works' } }],
-    ['the neighbour itself', DB, DB, { conclusion: { code: 'local' } }],
-    ['another container', INTERNET, DB, custom],
-    ['an address on none of its networks', INTERNET, '10.99.0.1', custom],
-    ['nothing', INTERNET, null, { facts: { network: null }, conclusion: { code: 'no-route-here' } }],
-  ])('decides if its next hop is %s', async (_, to, hop, expected) => {
-    vi.spyOn(a.system, 'nextHop').mockReturnValue(hop === null ? null : toIp(hop));
+    [
+      'the gateway',
+      INTERNET,
+      'eth0',
+      GATEWAY,
+      { facts: { network: 'shop_default' }, conclusion: { code: 'works' } },
+    ],
+    ['the neighbour itself', DB, 'eth0', null, { conclusion: { code: 'local' } }],
+    ['another container', INTERNET, 'eth0', DB, custom],
+    ['an address on none of its networks', INTERNET, 'eth0', '10.99.0.1', custom],
+    ['a device of its own', DB, 'tun0', null, custom],
+    ['a blackhole', DB, null, null, lost],
+  ])('decides if its next hop is %s', async (_, to, device, hop, expected) => {
+    const route = { dst: hostCidr(toIp(to)), device, gateway: hop === null ? null : toIp(hop) };
+    change(({ routes }) => ({ routes: [...routes, route] }));
     await whyShows(a, `${to} --from ${APP}`, expected);
   });
 
-  test("is read from the container's process", async () => {
-    const nextHop = vi.spyOn(a.system, 'nextHop');
-    await whyShows(a, `${INTERNET} --from ${shared}`, { conclusion: { code: 'works' } });
+  test('may lack the default route', async () => {
+    change(({ routes }) => ({ routes: routes.filter(({ gateway }) => gateway === null) }));
+    await whyShows(a, `${INTERNET} --from ${APP}`, lost);
+  });
+
+  test('does not help a container that has changed its address', async () => {
+    change(() => ({ addresses: [toIp('172.20.9.9')] }));
+    await whyShows(a, `${DB} --from ${APP}`, custom);
+  });
+
+  test("is read from the container's process, and nothing works without it", async () => {
+    const read = vi.spyOn(a.system, 'readNetworkStack').mockReturnValue(null);
+    await whyShows(a, `${INTERNET} --from ${shared}`, {
+      conclusion: { kind: 'unknown', text: /replies .* cannot read the interfaces and routes of shared/ },
+    });
     const { id, pid } = a.docker.running.find(({ name }) => name === 'shared') ?? {};
-    expect(nextHop).toHaveBeenCalledWith({ id, pid }, INTERNET);
+    expect(read).toHaveBeenCalledWith({ id, pid });
   });
 
   test('may lead into a VPN, but not for a neighbour', async () => {
-    vi.spyOn(a.system, 'usesOwnDevice').mockReturnValue(true);
+    change(({ devices }) => ({ devices: [...devices, { name: 'wg0', hasSent: true }] }));
     await whyShows(a, `${INTERNET} --from ${APP}`, custom);
     await whyShows(a, `${DB} --from ${APP}`, { conclusion: { code: 'local' } });
   });

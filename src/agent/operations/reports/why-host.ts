@@ -1,0 +1,48 @@
+/** Takes down the state of this host that `why` depends on. */
+import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
+import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';
+import { BRIDGE_FILTER } from '../../../diagnose/why/trace-passage.ts';
+import { containerNetworks } from '../../../services/catalog/container-networks.ts';
+import { hostSurroundings } from '../../host-egress.ts';
+import type { RunningAgent } from '../operation.ts';
+
+export async function observeHost(agent: RunningAgent): Promise<HostState> {
+  const { dataPlane, services, kernel, system, options } = agent;
+  const [{ addresses }, surroundings, bridgeFilter] = await Promise.all([
+    kernel.interfaces(),
+    hostSurroundings(agent),
+    system.sysctls.read(BRIDGE_FILTER[4]),
+  ]);
+  const named = dataPlane.snapshot?.networks?.list ?? [];
+  return {
+    name: options.name,
+    networks: dataPlane.networks.list,
+    ranges: containerNetworks(dataPlane.snapshot),
+    catalog: services?.catalog ?? null,
+    addresses,
+    surroundings,
+    filtersBridges: bridgeFilter === '1',
+    enforcement: new Map(named.map(({ id }) => [id, enforcementOn(agent, id)])),
+    accessCommands: new Map(named.map((network) => [network.id, hostAccessCommand(agent, network)])),
+  };
+}
+
+function enforcementOn({ services, dataPlane, egress }: RunningAgent, id: string): Enforcement {
+  return {
+    policy: services?.enforcer.failureOn([id]) ?? null,
+    egress: dataPlane.networkRulesFailure,
+    projectEgress: egress.failureOn(id),
+  };
+}
+
+/** The command that gives this host access to a network; null if it has access. */
+export function hostAccessCommand(
+  { connectedReplica: replica, nodeId, options }: RunningAgent,
+  network: NamedNetwork,
+): string | null {
+  const { hostAccess = [], name } = network;
+  if (hostAccess === 'all' || hasHostAccess(network, nodeId)) return null;
+  // The option replaces the list, so the present members in it are repeated.
+  const others = hostAccess.flatMap((host) => replica?.state?.members.get(host)?.name ?? []);
+  return `"tsflannel network update ${name} --host-access=${[...others, options.name].join(',')}"`;
+}

@@ -1,0 +1,182 @@
+/**
+ * The probes of `why`, and the views of the two hosts on their packets. A host's own address may not send into a named network on
+ * another host, so a container there is probed from a container's address.
+ */
+import type { HostView, PeerAnswer, WhyObservations } from '../../../api/why.ts';
+import type { Lease } from '../../../cluster/state/leases/lease.ts';
+import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
+import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
+import { isCutOff } from '../../../diagnose/peers/diagnosis.ts';
+import { limitOn } from '../../../diagnose/topology/projects.ts';
+import type { Route, Topology } from '../../../diagnose/topology/topology.ts';
+import { networkAt } from '../../../diagnose/why/named-networks.ts';
+import type { Attempt, Connection, HostState } from '../../../diagnose/why/observations.ts';
+import { deadline } from '../../../lib/deadline.ts';
+import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
+import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
+import { nextProbePort } from '../../../linux/probe-ports.ts';
+import type { System } from '../../../linux/system.ts';
+import type { RunningAgent } from '../operation.ts';
+import { type HostLeases, holderOf, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import { leasesFor, pathsToSubnet } from './why-address.ts';
+
+const PING_MS = 1_000;
+/** Covers the SYN that the kernel repeats after one second. */
+const CONNECT_MS = 2_000;
+
+interface Probe extends Connection {
+  readonly signal: AbortSignal;
+}
+
+/** A probe of an address in a subnet that some host holds. */
+interface Inquiry extends Probe {
+  readonly agent: RunningAgent;
+  readonly snapshot: HostLeases;
+  /** This host's subnet in the family of the address, or its slice of the address's named network. */
+  readonly own: Cidr;
+  readonly isNamed: boolean;
+}
+
+type Results = Partial<WhyObservations>;
+
+/** Adds the results of the probes to an attempt. */
+export async function probe(
+  agent: RunningAgent,
+  host: HostState,
+  attempt: Attempt,
+  signal: AbortSignal,
+): Promise<Attempt> {
+  const { way, facts, connection } = attempt;
+  const target = { ...connection, from: facts.from, signal };
+  if (way.kind === 'passage')
+    return withResults(attempt, await probePassage(agent.system, host, way, target));
+  if (way.kind !== 'cluster' || way.subnet === null) return attempt;
+
+  const snapshot = leasesFor(agent, target);
+  const isNamed = networkAt(host.networks, facts.ip) !== undefined;
+  const inquiry = { ...target, agent, snapshot, own: way.subnet, isNamed };
+  const lease = holderOf(snapshot, facts.ip);
+  if (facts.owner.kind !== 'peer' || lease === undefined)
+    return withResults(attempt, await probeLocal(inquiry));
+
+  // A slice takes the path of its holder's subnet.
+  const subnet = (isNamed ? lease.subnet : null) ?? facts.owner.subnet;
+  const paths = pathsToSubnet(agent, subnet);
+  const dead = paths !== null && isCutOff(paths) ? { lease, subnet, paths } : null;
+  const [results] = await Promise.all([
+    probeRemote(inquiry, lease),
+    dead && agent.outages.examine(dead, signal),
+  ]);
+  const outage = dead && { outage: agent.outages.diagnose(dead) };
+  return withResults({ ...attempt, ...outage, facts: { ...facts, path: paths } }, results);
+}
+
+function withResults(attempt: Attempt, results: Results | null): Attempt {
+  return { ...attempt, facts: { ...attempt.facts, ...results }, isProbed: results !== null };
+}
+
+/** Probes from the host's address on the sender's network, which is routed and translated like the sender's. */
+async function probePassage(
+  system: System,
+  { addresses }: HostState,
+  { topology, route }: { readonly topology: Topology; readonly route: Route },
+  target: Probe,
+): Promise<Results | null> {
+  const gateway = addresses.find(({ ip, prefixLength }) =>
+    cidrContains(cidrOf(ip, prefixLength), route.source),
+  );
+  if (gateway === undefined) return null;
+  const results = await probeAsHost(system, gateway.ip, target);
+  // The rules may permit only the port, so a reply to the host's ping says nothing about the sender's.
+  const isConfined = limitOn(topology, route.endpoint)?.network.egress === 'internet';
+  const needsPing = results.port === undefined || (!isConfined && results.port.state !== 'open');
+  return needsPing ? results : { ...results, ping: null };
+}
+
+async function probeLocal(inquiry: Inquiry): Promise<Results> {
+  const { agent, snapshot, own, ip, port, isNamed, signal } = inquiry;
+  if (isNamed) return await probeAsHost(agent.system, gatewayOf(own), inquiry);
+  // Traces packets that arrive from an arbitrary address outside this host's subnet.
+  const query = { src: ipAdd(cidrBase(own), -1), dst: ip, isTunnelled: false, ...(port && { port }) };
+  const [here, tried] = await Promise.all([
+    viewOfThisHost(agent, snapshot, query, signal),
+    tryPort(agent.system, inquiry),
+  ]);
+  return { here, ...tried };
+}
+
+/** Null if an address of a named network cannot be probed. */
+async function probeRemote(inquiry: Inquiry, peer: Lease): Promise<Results | null> {
+  const { agent, own, from, isNamed } = inquiry;
+  const [views, probed] = await Promise.all([
+    viewsOfBoth(inquiry, peer),
+    isNamed
+      ? probeFromSlice(agent.system, from ?? cidrBase(own), inquiry)
+      : probeAsHost(agent.system, cidrBase(own), inquiry),
+  ]);
+  return probed && { ...views, ...probed };
+}
+
+async function probeAsHost(
+  system: System,
+  source: Ip,
+  target: Probe,
+): Promise<Pick<WhyObservations, 'ping' | 'port'>> {
+  const { ip, signal } = target;
+  const [ping, tried] = await Promise.all([
+    system.pingOnce({ source, to: ip, length: null, waitMs: PING_MS, signal }),
+    tryPort(system, target, source),
+  ]);
+  const rttMs = ping.kind === 'answered' ? ping.rttMs : null;
+  return { ...tried, ping: ping.kind === 'unable' ? null : { answered: rttMs !== null, rttMs } };
+}
+
+async function tryPort(
+  system: System,
+  { ip, port, signal }: Probe,
+  source?: Ip,
+): Promise<Pick<WhyObservations, 'port'>> {
+  if (port === undefined) return {};
+  const request = { to: ip, port, sourcePort: nextProbePort(), ...(source && { source }) };
+  const state = await system.probePort(request, deadline(CONNECT_MS, signal));
+  return { port: { number: port, state } };
+}
+
+/** Probes from the address `from` of this host's slice. Null if that is not possible. */
+async function probeFromSlice(
+  system: System,
+  from: Ip,
+  { ip: to, port, signal }: Probe,
+): Promise<Results | null> {
+  const [echo, syn] = await Promise.all([
+    system.probeAsContainer({ from, to, port: null }, deadline(PING_MS, signal)),
+    port === undefined ? null : system.probeAsContainer({ from, to, port }, deadline(CONNECT_MS, signal)),
+  ]);
+  if (echo.kind === 'unable' || syn?.kind === 'unable') return null;
+  const ping = { answered: echo.kind === 'replied', rttMs: echo.kind === 'replied' ? echo.rttMs : null };
+  if (port === undefined || syn === null) return { ping };
+  const state = syn.kind === 'replied' ? 'open' : syn.kind === 'reset' ? 'closed' : 'filtered';
+  return { ping, port: { number: port, state } };
+}
+
+/** Each host is asked about the path by which the other one sends, which may differ by direction. */
+async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObservations, 'here' | 'there'>> {
+  const { agent, snapshot, own, ip, from, port, signal } = inquiry;
+  // Without --from, the first address that Docker gives to a container stands for any container of this host.
+  const packet = { src: from ?? ipAdd(cidrBase(own), 2), dst: ip, ...(port && { port }) };
+  const device = tunnelOf(snapshot.config)?.device(ipFamily(ip));
+  const usesTunnel = (view: HostView | null): boolean =>
+    device !== undefined && view?.out.route?.iface === device;
+  const direct = await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled: false }, signal);
+  const response = await viewOfPeer(agent, peer, { ...packet, isTunnelled: usesTunnel(direct) }, signal);
+  // An older agent ignores the port, and evaluates its firewall for a ping.
+  const there: PeerAnswer =
+    response.kind === 'view' && response.view.port !== port ? { kind: 'old' } : response;
+  const isTunnelled = usesTunnel(
+    response.kind === 'view' && response.view.out.route ? response.view : direct,
+  );
+  return {
+    there,
+    here: isTunnelled ? await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled }, signal) : direct,
+  };
+}

@@ -1,0 +1,62 @@
+/** The conclusions of `tsflannel why` about a container that differs from what its runtime has set up. */
+import type { Conclusion } from '../why.ts';
+import { cause, unknown } from './conclusions.ts';
+import { commandWord } from './definition.ts';
+import { type FixedAddress, fixedAddressFix } from './network-advice.ts';
+
+export const SENDER_CAUSES = {
+  stranded: (sidecar: string, owner: string): Conclusion =>
+    cause(
+      'no-route-here',
+      `${sidecar} has no network. It uses that of ${owner} (network_mode), and has stayed in the namespace that ${owner} had before a restart.`,
+      `Run "docker restart ${commandWord(sidecar, 'CONTAINER')}" on its host.`,
+    ),
+  /** `owner` has the client's network namespace, and is usually the client itself. */
+  lostRoute: (client: string, owner: string, ip: string | null): Conclusion =>
+    cause(
+      'no-route-here',
+      `${client} has lost ${ip === null ? 'its network interfaces' : `its route to ${ip}`}, as by a command inside the container.`,
+      `Unless that is intended, run "docker restart ${[...new Set([owner, client])].map((name) => commandWord(name, 'CONTAINER')).join(' ')}" on its host.`,
+    ),
+  rewrittenResolvConf: (client: string, name: string, server: string): Conclusion =>
+    cause(
+      'name-unresolved',
+      `The /etc/resolv.conf of ${client} has ${server} in place of the container runtime's DNS server, so it cannot resolve ${name}.`,
+      `Recreate ${client} without the mount or the program that replaces that file. For another upstream resolver, use the option dns.`,
+    ),
+  outsideSlice: (container: string, host: string, network: string, fixed: FixedAddress): Conclusion =>
+    cause(
+      'no-lease',
+      `${container} has the fixed address ${fixed.address}, which is outside ${fixed.slice}, the slice of ${host} in network ${network}. That cuts it off from its host, other hosts and the internet.`,
+      fixedAddressFix([{ ...fixed, container }]),
+    ),
+};
+
+export const SENDER_DOUBTS = {
+  noAddress: unknown('There is no address to examine.', 'Give an address.'),
+  /** Without `server`, the queries may take a VPN. */
+  ownResolver: (client: string, name: string, server: string | undefined): Conclusion =>
+    unknown(
+      server === undefined
+        ? `${client} has a device of its own, as for a VPN, and its DNS queries may not pass tsflannel. It then cannot resolve ${name}.`
+        : `${client} sends its DNS queries to ${server}, past tsflannel, so it depends on that server whether ${name} resolves. A resolver gets no short names of other hosts.`,
+      `Test it with "docker exec ${commandWord(client, 'CONTAINER')} nslookup ${commandWord(name, 'NAME')}". If that fails, recreate ${client} without its own resolver, or use a fixed address.`,
+    ),
+  nameIsItself: (client: string, name: string, ip: string): Conclusion =>
+    unknown(
+      `${name} leads to ${ip}, which is ${client} itself, where connections are not tested.`,
+      'Test it from inside the container, with "docker exec".',
+    ),
+  besideFixedAddress: ({ text, fix }: Conclusion): Conclusion =>
+    unknown(`${text} It may still reach the containers beside it, but its host cannot test that.`, fix),
+  unchecked: ({ text }: Conclusion, client: string, parts: readonly string[]): Conclusion =>
+    unknown(
+      `${text} But the agent cannot read the ${parts.join(', ')} of ${client}, so they may lead elsewhere.`,
+      `Test it from inside the container, with "docker exec". An agent in a container needs the host's pid namespace to read routes.`,
+    ),
+  udpUntested: ({ text }: Conclusion, port: number): Conclusion =>
+    unknown(
+      `No policy or egress rule denies UDP port ${port}, but only a ping was tested. ${text}`,
+      'Test the port from inside the client.',
+    ),
+};

@@ -1,0 +1,142 @@
+/**
+ * Chooses which container should join which network so that two can talk. The choice opens them to no other
+ * application, and leaves their way to the LAN and the internet as it is. Pure.
+ */
+import type { Container, ContainerNetwork } from '../../api/applications.ts';
+import { NETWORK_NAME_PATTERN } from '../../cluster/state/networks/named-network.ts';
+import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
+
+export type Network = Pick<ContainerNetwork, 'name' | 'kind' | 'internal' | 'limited'>;
+
+export interface Plan {
+  readonly network: Network;
+  /** Whether the network has to be created first. */
+  readonly isNew: boolean;
+  readonly joining: readonly Container[];
+  /** Whether the network replaces the default network of their Compose project. */
+  readonly replacesDefault: boolean;
+}
+
+/** The values of `network_mode`. A container with one of the first two cannot be connected to a network. */
+export const EXCLUSIVE_MODES: readonly string[] = ['host', 'none'];
+const MODES: readonly string[] = [...EXCLUSIVE_MODES, DEFAULT_BRIDGE];
+
+/** A project's own network comes first, and of each kind the server's. `all` are the containers of all hosts. */
+export function planConnection(client: Container, server: Container, all: readonly Container[]): Plan {
+  for (const kind of ['local', 'named', 'shared']) {
+    const ofKind = (one: Container): readonly Network[] => one.networks.filter((each) => each.kind === kind);
+    const plan = joinOne(client, server, ofKind(server), all) ?? joinOne(server, client, ofKind(client), all);
+    if (plan !== undefined) return plan;
+  }
+  return newNetwork([server, client], all);
+}
+
+/** For a container on no network of the cluster. `partners` are those that it may be meant to talk to. */
+export function planEntry(
+  container: Container,
+  partners: readonly Container[],
+  all: readonly Container[],
+): Plan {
+  for (const partner of partners) {
+    const networks = partner.networks.filter(({ kind }) => kind !== 'local');
+    const plan = joinOne(container, partner, networks, all);
+    if (plan !== undefined) return plan;
+  }
+  return newNetwork([container], all);
+}
+
+export function hasNetworkMode({ networks }: Container): boolean {
+  return networks.some(({ name }) => MODES.includes(name));
+}
+
+export function isOnProjectDefault({ project, networks }: Container): boolean {
+  return networks.every(({ name }) => name === `${project}_default`);
+}
+
+export function isOnShared({ networks }: Container): boolean {
+  return networks.some(({ kind }) => kind === 'shared');
+}
+
+function joinOne(
+  container: Container,
+  partner: Container,
+  networks: readonly Network[],
+  all: readonly Container[],
+): Plan | undefined {
+  const network = networks.find(
+    (each) =>
+      canJoin(container, partner, each) &&
+      keepsRoutes(container, each) &&
+      isPrivate(container, partner, each, all),
+  );
+  if (network === undefined) return undefined;
+  return {
+    network,
+    isNew: false,
+    joining: [container],
+    replacesDefault: replacesDefault(container, partner, network),
+  };
+}
+
+/** An internal network in place of its own would cut the project off from the internet. */
+function replacesDefault(container: Container, partner: Container, { kind, internal }: Network): boolean {
+  return kind !== 'local' && !internal && areRelatives(container, partner) && isOnProjectDefault(container);
+}
+
+function canJoin(container: Container, partner: Container, network: Network): boolean {
+  if (network.kind === 'named') return true;
+  if (network.kind === 'shared') return replacesDefault(container, partner, network);
+  const isOfProject = areRelatives(container, partner) && network.name.startsWith(`${container.project}_`);
+  return isOfProject && container.node.id === partner.node.id;
+}
+
+/** Any network that is not internal may become the default route. The shared network works only as that. */
+function keepsRoutes(container: Container, { internal, limited }: Network): boolean {
+  return internal === true || (!limited && !isConfined(container) && !isOnShared(container));
+}
+
+function isConfined({ networks }: Container): boolean {
+  return networks.some(({ limited }) => limited) || networks.every(({ internal }) => internal);
+}
+
+/** Whether the network has nobody but the partner, its replicas, and the container's own project. */
+function isPrivate(
+  container: Container,
+  partner: Container,
+  network: Network,
+  all: readonly Container[],
+): boolean {
+  const isMember = ({ node, networks }: Container): boolean =>
+    (network.kind !== 'local' || node.id === partner.node.id) &&
+    networks.some(({ name, kind }) => name === network.name && kind === network.kind);
+  const isPartner = (one: Container): boolean =>
+    one === partner || (areRelatives(one, partner) && one.service === partner.service);
+  return all.filter(isMember).every((member) => isPartner(member) || areRelatives(member, container));
+}
+
+function areRelatives(one: Container, other: Container): boolean {
+  return one.project !== null && one.project === other.project;
+}
+
+/** An internal network, which changes nobody's routes, unless it can replace the default network of one project. */
+function newNetwork(joining: readonly [Container, ...Container[]], all: readonly Container[]): Plan {
+  const [first] = joining;
+  const isOneProject = joining.every((each) => areRelatives(each, first));
+  const movesProject = isOneProject && joining.every((each) => isOnProjectDefault(each) && !isConfined(each));
+  const stem = isOneProject ? `${first.project}` : joining.map(({ name }) => name).join('-');
+  const network = {
+    name: freeName(stem, [...joining, ...all]),
+    kind: 'named',
+    internal: !movesProject,
+  } as const;
+  return { network, isNew: true, joining, replacesDefault: movesProject };
+}
+
+function freeName(stem: string, containers: readonly Container[]): string {
+  const used = containers.flatMap(({ networks }) => networks.map(({ name }) => name));
+  const taken = new Set([...MODES, NETWORK_NAME, 'default', ...used]);
+  const base = NETWORK_NAME_PATTERN.test(`${stem}-000`) ? stem : 'link';
+  let name = base;
+  for (let number = 2; taken.has(name); number++) name = `${base}-${number}`;
+  return name;
+}

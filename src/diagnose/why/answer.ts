@@ -1,0 +1,101 @@
+/**
+ * The answer of the sender's agent to `why`, from everything that it has observed. The command adds what the containers of all
+ * hosts tell, in causes.ts. Pure.
+ */
+import type { WhyAnswer } from '../../api/answers.ts';
+import { clashAdvice } from '../../api/bypasses.ts';
+import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
+import { SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
+import type { Conclusion } from '../../api/why.ts';
+import { ipFamily } from '../../lib/net/ip.ts';
+import { concludeAttempt } from './attempt.ts';
+import type { Attempt, Destination, Observations, Query, Sender } from './observations.ts';
+import { uncheckedParts } from './sender-faults.ts';
+import { resolve } from './sender-lookup.ts';
+
+/** The causes at an address that leave its name intact. */
+const NAME_INDEPENDENT: readonly string[] = ['port-closed', 'port-filtered', 'policy-denied'];
+/** The results of a ping that say nothing about a UDP port. */
+const OF_PING_ONLY: readonly string[] = [
+  'works',
+  'local',
+  'firewall-here',
+  'firewall-there',
+  'container-silent',
+];
+
+export function answerWhy(observations: Observations): WhyAnswer {
+  const { sender, query, request } = observations;
+  const { udpPort } = request;
+  const answer = sender && query ? answerName(observations, sender, query) : answerAddresses(observations);
+  const facts = {
+    ...answer.facts,
+    ...(sender && { client: sender.container.name }),
+    ...(udpPort && { udpPort }),
+  };
+
+  let { conclusion } = answer;
+  const unchecked = sender === null ? [] : uncheckedParts(sender, facts.lookup);
+  if (udpPort !== undefined && OF_PING_ONLY.includes(conclusion.code))
+    conclusion = SENDER_DOUBTS.udpUntested(conclusion, udpPort);
+  if (sender !== null && conclusion.kind === 'works' && unchecked.length > 0)
+    conclusion = SENDER_DOUBTS.unchecked(conclusion, sender.container.name, unchecked);
+  return { ...answer, facts, conclusion };
+}
+
+function answerName(observations: Observations, sender: Sender, query: Query): WhyAnswer {
+  const { host, request, untested } = observations;
+  const { lookup, obstacle } = resolve(host, sender, query, ipFamily(request.ip));
+  const answer = obstacle === null ? answerAddresses(observations) : { ...untested, conclusion: obstacle };
+  const isUnresolved = obstacle === null && lookup.addresses.length === 0;
+  const conclusion = isUnresolved
+    ? unresolved(sender, query, answer)
+    : consideringClash(query, answer.conclusion);
+  return { ...answer, facts: { ...answer.facts, lookup }, conclusion };
+}
+
+/** `expected` is about the address that the name should have. What keeps the sender from it usually hides the name too. */
+function unresolved({ container }: Sender, { name }: Query, expected: WhyAnswer): Conclusion {
+  const { kind, code } = expected.conclusion;
+  if (kind === 'cause' && !NAME_INDEPENDENT.includes(code)) return expected.conclusion;
+  return NETWORK_CAUSES.unresolved(container.name, name, kind === 'works' ? expected.facts.ip : null);
+}
+
+/** A label would open the container that the name has led to by mistake. */
+function consideringClash({ clash }: Query, conclusion: Conclusion): Conclusion {
+  return clash !== null && conclusion.code === 'policy-denied'
+    ? { ...conclusion, fix: clashAdvice(clash) }
+    : conclusion;
+}
+
+function answerAddresses(observations: Observations): WhyAnswer {
+  const { destinations, untested } = observations;
+  const answers = destinations.flatMap((each) => answerDestination(observations, each) ?? []);
+  return worstOf(answers) ?? { ...untested, conclusion: SENDER_DOUBTS.noAddress };
+}
+
+function answerDestination(
+  observations: Observations,
+  { service, attempts }: Destination,
+): WhyAnswer | undefined {
+  const answer = worstOf(attempts.map((attempt) => answerAttempt(observations, attempt)));
+  if (answer === undefined || service === undefined) return answer;
+  // No host holds the address of a service.
+  const isEmpty = answer.conclusion.code === 'no-lease';
+  return { ...answer, service, ...(isEmpty && { conclusion: NETWORK_CAUSES.noReplica(service.name) }) };
+}
+
+function answerAttempt(observations: Observations, attempt: Attempt): WhyAnswer {
+  const { facts, name, listeners } = attempt;
+  return { facts, conclusion: concludeAttempt(observations, attempt), name, ...(listeners && { listeners }) };
+}
+
+/** The first that fails, with the addresses that work. */
+function worstOf(answers: readonly WhyAnswer[]): WhyAnswer | undefined {
+  const failed = answers.find(({ conclusion }) => conclusion.kind !== 'works');
+  const working = answers
+    .filter(({ conclusion }) => conclusion.kind === 'works')
+    .map(({ facts }) => facts.ip);
+  if (failed === undefined || working.length === 0) return failed ?? answers[0];
+  return { ...failed, facts: { ...failed.facts, working } };
+}

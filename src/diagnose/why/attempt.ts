@@ -1,0 +1,100 @@
+/**
+ * The conclusion about one address. The first obstacle that is known without a probe counts, and otherwise what the
+ * probes have shown. Pure.
+ */
+import { CAUSES, DOUBTS } from '../../api/problems/conclusions.ts';
+import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import type { Conclusion } from '../../api/why.ts';
+import { networkAt as sliceAt } from '../../services/catalog/container-networks.ts';
+import { identify } from '../topology/identify.ts';
+import { limitOn, unlistedProjects } from '../topology/projects.ts';
+import { conclude } from './conclusion.ts';
+import { concludeInSlice, forHost, networkAt, separation } from './named-networks.ts';
+import type { Attempt, HostState, Vantage, Way } from './observations.ts';
+import { concludePassage, passageFault } from './passage.ts';
+import { consideringMissingList, egressDenial, restrictionVerdict } from './restrictions.ts';
+import { fixedAddressFault, withoutRoute } from './sender-faults.ts';
+
+type WayOf<Kind> = Extract<Way, { readonly kind: Kind }>;
+
+export function concludeAttempt(vantage: Vantage, attempt: Attempt): Conclusion {
+  const { host } = vantage;
+  const { way, connection } = attempt;
+  const obstacle = obstacleTo(vantage, attempt);
+  if (way.kind !== 'cluster') return obstacle ?? fromPassageProbes(attempt);
+
+  const found = obstacle ?? fromClusterProbes(host, attempt);
+  const conclusion = consideringMissingList(host, connection.ip, found);
+  const verdict = restrictionVerdict(host, connection);
+  const note = verdict.kind === 'denied' ? '' : verdict.note;
+  return { ...conclusion, text: `${conclusion.text} ${note}`.trim() };
+}
+
+/** The conclusion that no probe would change; null if the address has to be probed. */
+export function obstacleTo({ host, sender }: Vantage, attempt: Attempt): Conclusion | null {
+  const { way, facts } = attempt;
+  if (way.kind === 'unrouted') return withoutRoute(way.sender, way.reason, facts);
+  const misplaced = sender && way.route && fixedAddressFault(host.name, sender.topology, way.route, facts.ip);
+  if (misplaced) return misplaced;
+  return way.kind === 'cluster' ? clusterObstacle(host, attempt, way) : passageObstacle(host, attempt, way);
+}
+
+function clusterObstacle(host: HostState, attempt: Attempt, { subnet }: WayOf<'cluster'>): Conclusion | null {
+  const { facts, connection } = attempt;
+  const { ip, owner } = facts;
+  const apart = separation(host.networks, { ...facts, isInDefault: owner.kind !== 'outside' });
+  if (apart !== null) return apart;
+  const verdict = restrictionVerdict(host, connection);
+  if (verdict.kind === 'denied') return verdict.conclusion;
+  const isHeld = 'subnet' in owner;
+  const network = networkAt(host.networks, ip)?.network;
+  if (network !== undefined && !isHeld) return NETWORK_CAUSES.noSlice(ip, network.name);
+  return isHeld && subnet !== null ? null : conclude(facts);
+}
+
+function fromClusterProbes(host: HostState, { facts, connection, isProbed, outage }: Attempt): Conclusion {
+  const { ip, from, owner } = facts;
+  const network = networkAt(host.networks, ip)?.network;
+  if (network === undefined) return conclude(facts, outage);
+  if (owner.kind !== 'peer') return concludeInSlice(facts, network.name);
+  if (!isProbed) return NETWORK_DOUBTS.untested(ip, connection.port, network.name, owner.name);
+  const conclusion = conclude(facts, outage);
+  const command = host.accessCommands.get(network.id) ?? null;
+  return from === null ? forHost(facts, conclusion, network.name, command) : conclusion;
+}
+
+function passageObstacle(host: HostState, attempt: Attempt, way: WayOf<'passage'>): Conclusion | null {
+  const { facts, connection } = attempt;
+  const { topology, route, passage } = way;
+  const { ip, port = null } = connection;
+  const { network } = route.endpoint;
+  if (passage === null) return NETWORK_DOUBTS.pastHost(ip, network.name, network.driver);
+  const { named, gateways } = host.ranges;
+  const target = route.isOnLink || gateways.includes(ip) ? undefined : sliceAt(named, ip);
+  if (target !== undefined) return NETWORK_CAUSES.isolated(route.source, network.name, ip, target.name);
+
+  const fault = typeof passage === 'string' ? null : passageFault(facts, passage, port);
+  // No exception to the egress rules would open another of the runtime's networks.
+  if (fault?.code === 'networks-isolated' || fault?.code === 'foreign-route') return fault;
+  const denial = egressDenial(host, limitOn(topology, route.endpoint), connection);
+  if (denial !== null) return withOpenNetworks(denial, way);
+  if (passage === 'ENETUNREACH' || passage === 'EHOSTUNREACH')
+    return CAUSES.noRoute({ host: host.name, side: 'here' });
+  return typeof passage === 'string' ? DOUBTS.kernelRejects(host.name, network.device, passage) : fault;
+}
+
+function fromPassageProbes({ facts, way, isProbed }: Attempt): Conclusion {
+  const passage = way.kind === 'passage' && typeof way.passage === 'object' ? way.passage : null;
+  if (passage === null || !isProbed) return NETWORK_DOUBTS.noProbe(facts.ip, facts.network ?? '');
+  return concludePassage(facts, passage);
+}
+
+/** A denial must not pass for proof that the sender's whole project is confined. */
+function withOpenNetworks(denial: Conclusion, { topology, route }: WayOf<'passage'>): Conclusion {
+  const { named } = route.endpoint;
+  const { project } = identify(route.endpoint);
+  if (named === null || project === null || !unlistedProjects(topology, named, []).includes(project))
+    return denial;
+  const note = `Project ${project} is not in --egress-projects, so its own networks stay open.`;
+  return { ...denial, fix: `${denial.fix} ${note}` };
+}

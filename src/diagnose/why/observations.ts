@@ -1,0 +1,119 @@
+/** What the sender's agent gathers for `why`. answer.ts concludes from it, and reads nothing else. */
+import type { WhyAnswer } from '../../api/answers.ts';
+import type { ClashOnNetwork } from '../../api/bypasses.ts';
+import type { PeerFault } from '../../api/problems/peer-fault.ts';
+import type { Params } from '../../api/protocol.ts';
+import type { Problem } from '../../api/status.ts';
+import type { Listeners, WhyObservations } from '../../api/why.ts';
+import type { Surroundings } from '../../dataplane/firewall/rules/config.ts';
+import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { NetworkStack } from '../../linux/container-routes.ts';
+import type { EngineContainer } from '../../runtime/containers/containers.ts';
+import type { Catalog } from '../../services/catalog/catalog.ts';
+import type { ContainerNetworks } from '../../services/catalog/container-networks.ts';
+import type { Route, Topology } from '../topology/topology.ts';
+import type { Passage } from './passage.ts';
+
+export interface Observations extends Vantage {
+  readonly request: Params<'why'>;
+  /** Null if the request has no name that the sender resolves. */
+  readonly query: Query | null;
+  /** What the name leads to; or else the requested address, unless there is no reason to examine it. */
+  readonly destinations: readonly Destination[];
+  /** What is reported if there is no destination. */
+  readonly untested: Location;
+}
+
+export interface Vantage {
+  readonly host: HostState;
+  /** Null without `--from`, and if the runtime does not list the container. */
+  readonly sender: Sender | null;
+}
+
+export interface HostState {
+  readonly name: string;
+  readonly networks: readonly NetworkOnHost[];
+  readonly ranges: ContainerNetworks;
+  readonly catalog: Catalog | null;
+  /** On all of its interfaces. */
+  readonly addresses: readonly { readonly ip: Ip; readonly prefixLength: number }[];
+  readonly surroundings: Surroundings;
+  /** Whether br_netfilter shows IPv4 packets within a bridge to the firewall. */
+  readonly filtersBridges: boolean;
+  /** By the id of each named network. */
+  readonly enforcement: ReadonlyMap<string, Enforcement>;
+  /** By the id of each named network, the command that gives this host access; null if it has access. */
+  readonly accessCommands: ReadonlyMap<string, string | null>;
+}
+
+/** Why the rules for a network's restrictions are not in place; null for those that are. */
+export interface Enforcement {
+  readonly policy: Problem | null;
+  readonly egress: Problem | null;
+  readonly projectEgress: Problem | null;
+}
+
+/** A running container of this host, as the runtime describes it and as it really is. Null stands for what could not be read. */
+export interface Sender {
+  readonly topology: Topology;
+  readonly container: EngineContainer;
+  readonly stack: NetworkStack | null;
+  /** The text of its /etc/hosts. The container controls it, so it is never printed. */
+  readonly hostsFile: string | null;
+  /** Those in its /etc/resolv.conf. */
+  readonly nameservers: readonly Ip[] | null;
+  /** The values of `--dns`. */
+  readonly dnsServers: readonly Ip[];
+}
+
+/** What the cluster's DNS would do if the sender's query reached it. */
+export interface Query {
+  readonly name: string;
+  readonly addresses: readonly Ip[];
+  /** What in the sender's set-up keeps it from getting any. */
+  readonly obstacle: Pick<Problem, 'text' | 'fix'> | null;
+  /** What `status` reports about this name and sender. */
+  readonly clash: ClashOnNetwork | null;
+}
+
+export interface Destination {
+  readonly service: WhyAnswer['service'];
+  /** One for each examined replica of the service, or else for the address itself. */
+  readonly attempts: readonly Attempt[];
+}
+
+export type Connection = Pick<Params<'why'>, 'ip' | 'from' | 'port' | 'udpPort'>;
+
+/** Who holds an address, and its DNS name. */
+export interface Location {
+  readonly facts: WhyObservations;
+  readonly name: string | null;
+}
+
+/** The examination of one address. */
+export interface Attempt extends Location {
+  readonly connection: Connection;
+  readonly way: Way;
+  /** False if no probe was needed, or none could be sent. */
+  readonly isProbed: boolean;
+  /** The diagnosis of the address's host, if all paths to it have failed. */
+  readonly outage?: PeerFault;
+  readonly listeners?: Listeners;
+}
+
+/** `none`: the runtime gave the sender no route. `lost`: it did, but the route is gone. `custom`: the sender has its own. */
+export type NoRoute = 'none' | 'lost' | 'custom';
+
+export type Way =
+  | { readonly kind: 'unrouted'; readonly sender: Sender; readonly reason: NoRoute }
+  /** `subnet` is this host's part of the address's network. There is no route without a known sender. */
+  | { readonly kind: 'cluster'; readonly route: Route | null; readonly subnet: Cidr | null }
+  /** `passage` is an errno if the kernel does not route the packet, and null on a network without a bridge. */
+  | {
+      readonly kind: 'passage';
+      readonly topology: Topology;
+      readonly route: Route;
+      readonly passage: Passage | string | null;
+    };

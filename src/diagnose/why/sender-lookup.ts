@@ -1,0 +1,132 @@
+/**
+ * What a container gets for a name, in the order of its C library: its hosts file, and then the first server in its
+ * resolv.conf. That is usually the runtime's, which passes on what it does not know. Pure.
+ */
+import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
+import { SENDER_CAUSES, SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
+import { type Conclusion, LOOKUP_ADDRESSES_MAX, type Lookup, NO_ADDRESS } from '../../api/why.ts';
+import { dnsAddressOf } from '../../config/domain.ts';
+import { cidrContains } from '../../lib/net/cidr.ts';
+import { type Family, type Ip, ipFamily, isLoopback, parseIp, toIp } from '../../lib/net/ip.ts';
+import { isInDomain } from '../../services/catalog/name-grammar.ts';
+import { shadowedHolder } from '../topology/name-clashes.ts';
+import type { HostState, Query, Sender } from './observations.ts';
+import { lostNetwork } from './sender-faults.ts';
+import { hasAddress, isStranded, routeOf, usesOwnDevice } from './sender-route.ts';
+
+export interface Resolution {
+  readonly lookup: Lookup;
+  /** Why no address is examined; null if the name resolves, or is merely unknown. */
+  readonly obstacle: Conclusion | null;
+}
+
+const DOCKER_DNS: Ip = toIp('127.0.0.11');
+/** Where queries go if resolv.conf names no server. */
+const DEFAULT_SERVER: Ip = toIp('127.0.0.1');
+const NOTHING: Lookup = { resolver: 'cluster', addresses: [] };
+
+export function resolve(host: HostState, sender: Sender, query: Query, family: Family): Resolution {
+  const { topology, container } = sender;
+  const { name } = query;
+  if (isStranded(sender)) return { lookup: NOTHING, obstacle: lostNetwork(sender, null) };
+  const listed = hostsFileAddresses(sender, name);
+  if (listed.length > 0) return fromHostsFile(sender, name, listed, family);
+
+  const neighbours = topology.resolve(container, name).flatMap(({ addresses }) => addresses);
+  if (neighbours.length === 0 || !asksRuntime(host, sender))
+    return beyondRuntime(host, sender, { ...query, addresses: usable(query.addresses, family) });
+  const own = shadowedHolder(topology, container, name);
+  const shadowed = own && { shadowed: { container: own.container.name, network: own.network.name } };
+  return {
+    lookup: { resolver: 'runtime', addresses: usable(neighbours, family), ...shadowed },
+    obstacle: null,
+  };
+}
+
+export function hostsFileAddresses({ hostsFile }: Sender, name: string): readonly Ip[] {
+  const addresses = new Set<Ip>();
+  for (const line of hostsFile?.toLowerCase().split('\n') ?? []) {
+    const [first = '', ...names] = line.replace(/#.*/s, '').trim().split(/\s+/);
+    const address = names.includes(name) ? parseIp(first) : undefined;
+    if (address !== undefined) addresses.add(address);
+  }
+  return [...addresses];
+}
+
+/** The servers that get the queries which the runtime does not respond to; none if those are the host's. */
+export function upstreamServers(host: HostState, sender: Sender): readonly Ip[] {
+  if (asksRuntime(host, sender)) return sender.dnsServers;
+  return sender.nameservers?.length ? sender.nameservers : [DEFAULT_SERVER];
+}
+
+/** An entry of either family ends the search. */
+function fromHostsFile(
+  { container }: Sender,
+  name: string,
+  listed: readonly Ip[],
+  family: Family,
+): Resolution {
+  const preferred = usable(listed, family);
+  const addresses = preferred.length > 0 ? preferred : listed.slice(0, LOOKUP_ADDRESSES_MAX);
+  const itself = addresses.find((ip) => isLoopback(ip) || ip === NO_ADDRESS);
+  return {
+    lookup: { resolver: 'runtime', addresses, isFromHostsFile: true },
+    obstacle: itself === undefined ? null : SENDER_DOUBTS.nameIsItself(container.name, name, itself),
+  };
+}
+
+function beyondRuntime(host: HostState, sender: Sender, query: Query): Resolution {
+  const { topology, container, nameservers } = sender;
+  const { name, addresses, obstacle } = query;
+  const [server] = upstreamServers(host, sender);
+  const isNeighbour = topology.resolve(container, name).length > 0;
+  // musl queries all servers at once, and takes the first response.
+  const mayAskRuntime = isNeighbour && nameservers?.some((each) => isRuntimeServer(host, sender, each));
+  const isKnown = isNeighbour || addresses.length > 0;
+  if (mayAskRuntime || (isKnown && !passesAgent(host, sender, server, name))) {
+    const doubt = SENDER_DOUBTS.ownResolver(container.name, name, server && describeServer(sender, server));
+    return { lookup: { resolver: 'unknown', addresses: [] }, obstacle: doubt };
+  }
+  if (addresses.length > 0) return { lookup: { resolver: 'cluster', addresses }, obstacle: null };
+
+  const skipsRuntime =
+    server !== undefined && !asksRuntime(host, sender) && topology.hasRuntimeDns(container);
+  if (skipsRuntime && (isNeighbour || obstacle !== null))
+    return { lookup: NOTHING, obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server) };
+  const lookup: Lookup = topology.knowsAllNames(container) ? NOTHING : { resolver: 'unknown', addresses: [] };
+  const unresolved = NETWORK_CAUSES.unresolved(container.name, name, null);
+  return { lookup, obstacle: obstacle && { ...unresolved, text: obstacle.text, fix: obstacle.fix } };
+}
+
+function asksRuntime(host: HostState, sender: Sender): boolean {
+  if (sender.nameservers === null) return true;
+  const [first] = sender.nameservers;
+  return first !== undefined && isRuntimeServer(host, sender, first);
+}
+
+/** Podman's listens on the host's bridges. */
+function isRuntimeServer(host: HostState, { topology }: Sender, server: Ip): boolean {
+  return topology.isDocker ? server === DOCKER_DNS : hasAddress(host, server);
+}
+
+/** Whether the rules of src/services/dns/intercept/ruleset.ts take a query on its way to the server. */
+function passesAgent(host: HostState, sender: Sender, server: Ip | undefined, name: string): boolean {
+  if (server === undefined) return !usesOwnDevice(sender);
+  const route = isLoopback(server) ? 'custom' : routeOf(sender, server);
+  if (typeof route === 'string') return false;
+  if (!route.isOnLink || hasAddress(host, server)) return true;
+  const { named, network } = route.endpoint;
+  if (named?.internal && server === dnsAddressOf(named.range)) return true;
+  const isOnBridge = network.device !== null && sender.topology.endpointAt(server) !== undefined;
+  if (isOnBridge && !host.filtersBridges) return false;
+  return named === null || cidrContains(named.slice, server) ? isOnBridge : isInDomain(name);
+}
+
+function describeServer({ topology }: Sender, server: Ip): string {
+  const holder = topology.endpointAt(server)?.container.name;
+  return holder === undefined ? server : `${holder} (${server})`;
+}
+
+function usable(addresses: readonly Ip[], family: Family): readonly Ip[] {
+  return addresses.filter((ip) => ipFamily(ip) === family).slice(0, LOOKUP_ADDRESSES_MAX);
+}

@@ -1,0 +1,59 @@
+/** Compares the route that the runtime gave a container with the container's own devices and routing table. Pure. */
+import { cidrContains, cidrLength } from '../../lib/net/cidr.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import type { ContainerRoute } from '../../linux/container-routes.ts';
+import type { Route } from '../topology/topology.ts';
+import type { HostState, NoRoute, Sender } from './observations.ts';
+
+const RUNTIME_DEVICE: RegExp = /^eth\d+$/;
+
+/** The runtime's route stands in if the routing table is not known, as for IPv6. */
+export function routeOf(sender: Sender, ip: Ip): Route | NoRoute {
+  const { topology, container, stack } = sender;
+  const expected = topology.routeTo(container, ip);
+  if (isStranded(sender)) return 'lost';
+  if (!expected?.isOnLink && usesOwnDevice(sender)) return 'custom';
+  if (stack === null || ipFamily(ip) === 6) return expected ?? 'none';
+
+  const entry = longestMatch(stack.routes, ip);
+  if (entry === undefined || entry.device === null) return expected === null ? 'none' : 'lost';
+  const toHop = topology.routeTo(container, entry.gateway ?? ip);
+  if (!toHop?.isOnLink || !stack.addresses.includes(toHop.source)) return 'custom';
+  const isFromRuntime =
+    RUNTIME_DEVICE.test(entry.device) || toHop.endpoint.network.subnets.includes(entry.dst);
+  if (!isFromRuntime) return 'custom';
+  if (entry.gateway === null) return toHop;
+  return topology.endpointAt(entry.gateway) === undefined ? { ...toHop, isOnLink: false } : 'custom';
+}
+
+/** Whether it has none of the interfaces that the runtime lists, as a sidecar after a restart of its owner. */
+export function isStranded({ topology, container, stack }: Sender): boolean {
+  const expected = topology.endpointsOf(container).flatMap(({ addresses }) => addresses);
+  if (stack === null || expected.length === 0) return false;
+  const hasDevice = stack.devices.some(({ name }) => RUNTIME_DEVICE.test(name));
+  return !hasDevice && !expected.some((ip) => stack.addresses.includes(ip));
+}
+
+/** Whether a device that is not the runtime's has sent anything. VPNs route by rules, which /proc does not show. */
+export function usesOwnDevice({ stack }: Sender): boolean {
+  const sending = stack?.devices.filter(({ hasSent }) => hasSent) ?? [];
+  return sending.some(({ name }) => name !== 'lo' && !RUNTIME_DEVICE.test(name));
+}
+
+/** Whether the packets go from a network of the cluster to a container's address on one. */
+export function isClusterTraffic(host: HostState, { endpoint }: Route, ip: Ip): boolean {
+  const { named, sharedRanges } = host.ranges;
+  const ranges = [...sharedRanges, ...named.map(({ range }) => range)];
+  return (
+    endpoint.kind !== 'local' && ranges.some((range) => cidrContains(range, ip)) && !hasAddress(host, ip)
+  );
+}
+
+export function hasAddress({ addresses }: HostState, ip: Ip): boolean {
+  return addresses.some((address) => address.ip === ip);
+}
+
+function longestMatch(routes: readonly ContainerRoute[], ip: Ip): ContainerRoute | undefined {
+  const matching = routes.filter(({ dst }) => cidrContains(dst, ip));
+  return matching.sort((a, b) => cidrLength(b.dst) - cidrLength(a.dst))[0];
+}

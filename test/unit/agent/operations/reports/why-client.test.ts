@@ -1,0 +1,230 @@
+/** `why --from` for containers that differ from what Docker has set up, and the layouts on which it was once wrong. */
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { WhyAnswer } from '../../../../../src/api/answers.ts';
+import type { Problem } from '../../../../../src/api/status.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { eventually, readOnce } from '../../../../lab/eventually.ts';
+import { containing, type Expected } from '../../../../lab/expected.ts';
+import type { RunOptions } from '../../../../support/in-process/fake-docker.ts';
+import type { TestHost } from '../../../../support/in-process/test-host.ts';
+import { useSpiedCluster } from '../spied-cluster.ts';
+import { dropOn, whyShows } from './helpers.ts';
+
+const BRIDGE_FILTER = 'net/bridge/bridge-nf-call-iptables';
+const INTERNET = '93.184.216.34';
+/** Host a has the slices 10.200.1.0/24 and 10.201.1.0/24, and host b the next ones. */
+const [RESOLVER, SCANNER, UNUSED, OUTSIDE] = ['10.200.1.2', '10.200.2.2', '10.200.2.99', '10.200.77.7'];
+
+let a: TestHost;
+let b: TestHost;
+
+useSpiedCluster(['a', 'b'], async (hosts) => {
+  ({ a, b } = hosts);
+  hosts.cluster.network.external.set(INTERNET, [80]);
+  await a.text('network create mail --subnet 10.200.0.0/16');
+  await a.text('network create web --subnet 10.201.0.0/16 --policy enforce');
+  a.system.settings.set(BRIDGE_FILTER, '0');
+  a.docker.createProjectNetwork('mail', '172.20.0.0/16');
+  a.docker.createNetwork('quiet', '172.21.0.0/16', {
+    Options: { 'com.docker.network.bridge.enable_icc': 'false' },
+  });
+  await a.runContainer('resolver', { networks: ['mail'], listens: [80] });
+  await b.runContainer('scanner', { networks: ['mail'], listens: [80] });
+  await a.runContainer('cache', { networks: ['mail_default'], listens: [80] });
+  await a.runContainer('wiki-db', { networks: ['web'], compose: 'wiki/db', listens: [80] });
+});
+
+/** Runs a container until the test ends. It is on the networks mail and mail_default unless the options name others. */
+async function run(host: TestHost, name: string, options: RunOptions = {}): Promise<void> {
+  onTestFinished(() => host.docker.removeContainer(name));
+  await host.docker.run(name, { networks: ['mail', 'mail_default'], ...options });
+}
+
+function reported(host: TestHost, code: string): Promise<Problem> {
+  return eventually(code, async () => (await host.problems()).find((problem) => problem.code === code));
+}
+
+const dns = (server: string): RunOptions => ({ inspection: { HostConfig: { Dns: [server] } } });
+const untested = { facts: null, conclusion: { kind: 'unknown', text: /past tsflannel/ } } as const;
+const reaches = (ip: string) => ({ facts: { ip }, conclusion: { kind: 'works' } }) as const;
+
+type Case = readonly [
+  what: string,
+  client: RunOptions,
+  target: string,
+  expected: Expected<WhyAnswer> | typeof untested,
+];
+
+const CASES: readonly Case[] = [
+  ['a resolver on its bridge', dns(RESOLVER), 'scanner', untested],
+  ['a resolver on its bridge', dns(RESOLVER), 'resolver', reaches(RESOLVER)],
+  ['a resolver on another host', dns(SCANNER), 'scanner', untested],
+  ['a resolver on another host', dns(SCANNER), 'scanner.mail.tsflannel.internal', reaches(SCANNER)],
+  ['a public resolver', dns('9.9.9.9'), 'scanner', reaches(SCANNER)],
+  ['a resolver on loopback', { resolvConf: 'nameserver 127.0.0.1\n' }, 'resolver', untested],
+  ['an empty resolv.conf', { resolvConf: '' }, 'scanner', untested],
+  ['two kinds of servers', { resolvConf: 'nameserver 9.9.9.9\nnameserver 127.0.0.11\n' }, 'cache', untested],
+  ['a rewritten resolv.conf', { resolvConf: 'nameserver 9.9.9.9\n' }, 'scanner', reaches(SCANNER)],
+  [
+    'a rewritten resolv.conf',
+    { resolvConf: '# \u001b[2J\nnameserver 9.9.9.9\n' },
+    'cache',
+    {
+      conclusion: { code: 'name-unresolved', text: /^The \/etc\/resolv.conf of client has 9.9.9.9 in place/ },
+    },
+  ],
+  ['extra_hosts', { hosts: `${INTERNET}\tother SCANNER # comment\r\n` }, 'scanner', reaches(INTERNET)],
+  ['extra_hosts', { hosts: `${INTERNET} host.docker.internal\n` }, 'host.docker.internal', reaches(INTERNET)],
+  ['a comment in its hosts file', { hosts: `${INTERNET} other # scanner\n` }, 'scanner', reaches(SCANNER)],
+  [
+    'outdated extra_hosts',
+    { hosts: `${UNUSED} scanner\n` },
+    'scanner',
+    { facts: { ip: UNUSED }, conclusion: { code: 'name-outdated', fix: /without the entry for scanner/ } },
+  ],
+  [
+    'a name for loopback',
+    { hosts: '127.0.0.1 scanner\n' },
+    'scanner',
+    { facts: { ping: null }, conclusion: { kind: 'unknown', text: /client itself/ } },
+  ],
+  [
+    'a hosts file that is too large',
+    { hosts: '#'.repeat(2 << 20) },
+    'scanner',
+    { conclusion: { kind: 'unknown', text: /cannot read the \/etc\/hosts of client/ } },
+  ],
+  ['a hosts file that is too large', { hosts: '#'.repeat(2 << 20) }, SCANNER, reaches(SCANNER)],
+  [
+    'an address outside the slice',
+    { networks: ['mail'], address: OUTSIDE },
+    INTERNET,
+    { conclusion: { code: 'no-lease', fix: containing('"ipv4_address: 10.200.1.254"') } },
+  ],
+  [
+    'an address outside the slice',
+    { networks: ['mail'], address: OUTSIDE },
+    'scanner',
+    { conclusion: { code: 'no-lease' } },
+  ],
+  [
+    'an address outside the slice',
+    { networks: ['mail'], address: OUTSIDE },
+    'resolver',
+    { conclusion: { kind: 'unknown', text: /fixed address 10.200.77.7/ } },
+  ],
+];
+
+test.for(CASES)('a client with %s gets its own result (%#)', async ([, client, target, expected]) => {
+  await run(a, 'client', client);
+  await whyShows(a, `${target}:80 --from client`, Object(expected));
+});
+
+test('with br_netfilter, the queries to a resolver on the bridge reach the agent', async () => {
+  a.system.settings.set(BRIDGE_FILTER, '1');
+  onTestFinished(() => void a.system.settings.set(BRIDGE_FILTER, '0'));
+  await run(a, 'client', dns(RESOLVER));
+  await whyShows(a, 'scanner:80 --from client', reaches(SCANNER));
+});
+
+test('a sidecar is examined in its own namespace, which is empty after a restart of its owner', async () => {
+  await run(a, 'vpn');
+  await run(a, 'torrent', { networkOf: 'vpn' });
+  await whyShows(a, 'scanner:80 --from torrent', {
+    facts: { client: 'torrent' },
+    conclusion: { kind: 'works' },
+  });
+  const stackOf = a.system.readNetworkStack;
+  const torrent = a.docker.running.find(({ name }) => name === 'torrent');
+  const empty = { devices: [{ name: 'lo', hasSent: true }], addresses: [toIp('127.0.0.1')], routes: [] };
+  vi.spyOn(a.system, 'readNetworkStack').mockImplementation((each) =>
+    each.id === torrent?.id ? empty : stackOf(each),
+  );
+  for (const target of ['scanner', SCANNER])
+    await whyShows(a, `${target}:80 --from torrent`, {
+      conclusion: { code: 'no-route-here', fix: containing('"docker restart torrent"') },
+    });
+  await whyShows(a, 'scanner:80 --from vpn', reaches(SCANNER));
+});
+
+describe("another project's database of the same name", () => {
+  const app = { networks: ['web'], compose: 'blog/app' };
+  const db = { networks: ['web'], compose: 'blog/db', listens: [80] };
+
+  test('is not opened, and the advice is that of status', async () => {
+    await run(a, 'blog-app', app);
+    await run(b, 'blog-db', db);
+    const { fix } = await reported(a, 'name-leads-to-forbidden');
+    const { conclusion } = await whyShows(a, 'db:80 --from blog-app', {
+      conclusion: { code: 'policy-denied', fix: /^Use db.blog.project.tsflannel.internal, / },
+    });
+    expect(fix).toContain(conclusion.fix);
+  });
+
+  test("is not opened while the project's own has stopped", async () => {
+    await run(a, 'blog-app', app);
+    await run(a, 'blog-db', db);
+    a.docker.stopContainer('blog-db');
+    await whyShows(a, 'db:80 --from blog-app', {
+      conclusion: {
+        code: 'container-stopped',
+        text: /^blog-db .* leads to wiki-db/,
+        fix: /docker logs blog-db/,
+      },
+    });
+  });
+});
+
+describe("Docker's own rules are not blamed", () => {
+  test('for an address that one of its networks hides', async () => {
+    dropOn(a, '-d 172.21.0.0/16', 'FORWARD');
+    await whyShows(a, '172.21.5.5:80 --from cache', {
+      conclusion: { code: 'foreign-route', text: /subnet of network quiet/, fix: /another subnet/ },
+    });
+  });
+
+  test('on a network with enable_icc=false', async () => {
+    a.system.settings.set(BRIDGE_FILTER, '1');
+    onTestFinished(() => void a.system.settings.set(BRIDGE_FILTER, '0'));
+    dropOn(a, '-d 172.21.0.0/16', 'FORWARD');
+    for (const name of ['one', 'two']) await run(a, name, { networks: ['quiet'] });
+    await whyShows(a, 'two --from one', { conclusion: { code: 'networks-isolated', text: /enable_icc/ } });
+  });
+});
+
+describe('a UDP port', () => {
+  test('is checked against the policy, and never said to work', async () => {
+    await run(a, 'blog-app', { networks: ['web'], compose: 'blog/app' });
+    await whyShows(a, 'wiki-db:53/udp --from blog-app', {
+      conclusion: { code: 'policy-denied', fix: containing('blog/app:53/udp') },
+    });
+    await whyShows(a, 'scanner:53/udp --from resolver', {
+      facts: { udpPort: 53, port: undefined },
+      conclusion: { kind: 'unknown', text: /only a ping was tested/ },
+    });
+  });
+
+  test.for([
+    ['5353', '5353:53/udp', 'UDP'],
+    ['5353/udp', '5353:53', 'TCP'],
+  ] as const)('%s of a host that publishes %s is named', async ([port, published, protocol]) => {
+    await run(a, 'pihole', { publish: [published] });
+    for (const sender of ['', ' --from resolver'])
+      await whyShows(a, `a:${port}${sender}`, {
+        conclusion: { text: containing(`pihole publishes port 5353 on a only for ${protocol}.`) },
+      });
+  });
+});
+
+test('the name of a container selects it beside a Compose service of that name', async () => {
+  await run(a, 'shop-web-1', { compose: 'shop/web' });
+  await run(a, 'web');
+  for (const client of ['shop-web-1', 'web'])
+    await whyShows(a, `scanner:80 --from ${client}`, { facts: { client } });
+});
+
+test("queries about a host's own containers do not count against the rate limit", async () => {
+  const request = { node: 'a', ip: toIp(RESOLVER), from: null };
+  const answers = await readOnce(Promise.all(Array.from({ length: 12 }, () => a.ask('hostWhy', request))));
+  expect(answers.map(({ conclusion }) => conclusion.kind)).toEqual(Array(12).fill('works'));
+});
