@@ -1,38 +1,62 @@
 /**
  * Compares what `why` and `network inspect` say about generated applications with real connections from their
- * containers. Host a has Docker 28, b has 20.10, and c has 26.
+ * containers. It then plants faults and compares the causes, and follows the advice. Host a has Docker 28, b has 20.10, and
+ * c has 26.
  */
 import { randomInt } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
 import type { WhyAnswer } from '../../src/api/answers.ts';
-import { groupBy } from '../../src/lib/group-by.ts';
 import { mapLimited } from '../../src/lib/map-limited.ts';
 import type { Named } from '../lab/cluster.ts';
-import { eventually, passes } from '../lab/eventually.ts';
+import { eventually } from '../lab/eventually.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { composeFile, containerOf, generateLayout, type Layout, type Service } from './why/layout.ts';
-import { generateQuestion, HOST_PORT, type Question, type Running } from './why/questions.ts';
+import { follow, isFollowable } from './why/advice.ts';
+import { Application } from './why/application.ts';
+import { FAULTS, type Fault } from './why/faults.ts';
+import { containerOf, generateLayout, type Layout, PORT } from './why/layout.ts';
+import {
+  generateQuestion,
+  HOST_PORT,
+  INTERNET,
+  nameOf,
+  ownerOf,
+  type Question,
+  type Running,
+} from './why/questions.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 const FIRST_SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? (LONG ? randomInt(2 ** 31) : 1));
 const LAYOUTS = Number(process.env['TSFLANNEL_TEST_LAYOUTS'] ?? (LONG ? 10 : 2));
-const QUESTIONS_PER_LAYOUT = LONG ? 40 : 10;
 const SEEDS = Array.from({ length: LAYOUTS }, (_, place) => FIRST_SEED + place);
+/** For each layout: the questions, the faults, the further questions during each, and the advice for other causes. */
+const EFFORT = LONG
+  ? { questions: 40, faults: 3, duringFault: 3, advice: 3 }
+  : { questions: 10, faults: 0, duringFault: 0, advice: 0 };
+/** A connection may have several obstacles, of which `why` names one at a time. */
+const STEPS_MAX = 4;
+/** How many questions are drawn, and how many of those that suit a fault are tried, to find a connection that works. */
+const CANDIDATES = { drawn: 500, tried: LONG ? 6 : 1 };
+const LAYOUT_MS = 600_000;
 
-/** The lab's router has all of these. */
-const INTERNET = '198.51.100.1';
 const LAN = `${ROUTER}:80`;
 const EXCEPTION = `${ROUTER}:25`;
 const EXTERNAL = [LAN, EXCEPTION, `${INTERNET}:80`];
 
+interface Outcome {
+  readonly question: Question;
+  /** Empty if nobody responds. */
+  readonly responder: string;
+  /** Null for a name that `why` rejects as unknown or ambiguous. */
+  readonly answer: WhyAnswer | null;
+}
+
 let host: Named<GuideHost>;
 const verdicts = { works: 0, cause: 0, unknown: 0 };
+const checked = { causes: 0, advice: 0 };
 
 useLab(async (lab) => {
   host = await composeHosts(lab, ENGINES.at(-1), ROUTER, true);
@@ -49,57 +73,6 @@ function listen(namespace: Namespace, port: number): void {
   namespace.start(['busybox', 'nc', '-ll', '-p', `${port}`, '-e', 'echo', namespace.name]);
 }
 
-async function start(layout: Layout, hosts: readonly string[]): Promise<readonly Running[]> {
-  for (const { name, isInternal, options } of layout.networks) {
-    const all = [`--internal=${isInternal}`, ...options, '--timeout=60s'];
-    await host('a').agent.json(['network', 'create', name, ...all]);
-  }
-  const started = await Promise.all(hosts.map((on) => startOn(layout, on)));
-  const containers = started.flat();
-  await passes('the agents know all addresses', async () => {
-    const listed = await host('a').agent.ask('applications', { withConnections: false });
-    const known = listed.containers.flatMap(({ networks }) => networks.flatMap(({ addresses }) => addresses));
-    expect(known.sort()).toEqual(containers.flatMap(({ addresses }) => addresses).sort());
-    expect(listed.containers).toHaveLength(containers.length);
-  });
-  // An empty update returns when all hosts have applied the log.
-  for (const _ of ['announced', 'applied'])
-    for (const { name } of layout.networks) await host('a').agent.ask('networkUpdate', { network: name });
-  for (const on of hosts) await host(on).agent.ask('names', { name: null });
-  return containers;
-}
-
-async function startOn(layout: Layout, on: string): Promise<readonly Running[]> {
-  const services = layout.services.filter(({ hosts }) => hosts.includes(on));
-  for (const [project, own] of groupBy(services, (service) => service.project)) {
-    writeFileSync(join(host(on).agent.host.directory, 'compose.yaml'), composeFile(layout, own, on));
-    await host(on).shell(`docker compose --project-name ${project} up --detach`);
-  }
-  return await Promise.all(services.map((service) => inspect(service, on)));
-}
-
-async function inspect(service: Service, on: string): Promise<Running> {
-  const { engine, agent } = host(on);
-  const format = '--format={{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}';
-  const addresses = (await engine.docker(['inspect', format, containerOf(service)])).match(/\S+/g) ?? [];
-  const gateways = addresses.map((address) => address.replace(/\d+$/, '1'));
-  return { service, host: on, hostAddress: agent.host.address, addresses, gateways };
-}
-
-async function remove({ networks }: Layout, hosts: readonly string[]): Promise<void> {
-  const prune = 'docker network prune --force --filter label=com.docker.compose.project';
-  await Promise.all(hosts.map((on) => host(on).shell(`docker ps -aq | xargs -r docker rm -f; ${prune}`)));
-  for (const { name } of networks) await host('a').agent.ask('networkRemove', { network: name, yes: true });
-}
-
-/** Who responds to a real connection; empty if nobody does. */
-async function connect({ client, target }: Question): Promise<string> {
-  const command = `busybox timeout 3 nc ${target.replace(':', ' ')} || true`;
-  const { engine } = host(client.host);
-  return (await engine.docker(['exec', containerOf(client.service), 'sh', '-c', command])).trim();
-}
-
-/** Null for a name that `why` rejects as unknown or ambiguous. */
 async function why({ client, target }: Question): Promise<WhyAnswer | null> {
   const args = ['why', target, '--from', nameOf(client).replace('@', '.'), '--json'];
   const document = await eventually('the rate limit admits the question', async () => {
@@ -113,39 +86,47 @@ async function why({ client, target }: Question): Promise<WhyAnswer | null> {
   return JSON.parse(document);
 }
 
-function nameOf({ service, host: on }: Running): string {
-  return `${containerOf(service)}@${on}`;
+function log(line: string): void {
+  if (LONG) process.stdout.write(`${line}\n`);
 }
 
-/** What is wrong with the statement of `why`; null if nothing is. */
-async function mistakeIn(question: Question, containers: readonly Running[]): Promise<string | null> {
-  const [responder, answer] = await Promise.all([connect(question), why(question)]);
+function describe({ question, responder, answer }: Outcome): string {
+  const { code = 'rejected', text = '', fix = '' } = answer?.conclusion ?? {};
+  return `${nameOf(question.client)} to ${question.target} reached ${responder || 'nobody'}; ${code}: ${text} ${fix}`;
+}
+
+/** Makes the connection, and expects that `why` agrees. */
+async function ask(application: Application, question: Question): Promise<Outcome> {
+  const [responder, answer] = await Promise.all([application.connect(question), why(question)]);
+  const outcome = { question, responder, answer };
+  verdicts[answer?.conclusion.kind ?? 'cause']++;
+  log(describe(outcome));
+  expect.soft(isRight(outcome, application.containers), describe(outcome)).toBe(true);
+  return outcome;
+}
+
+function isRight({ responder, answer }: Outcome, containers: readonly Running[]): boolean {
   const verdict = answer?.conclusion.kind ?? 'cause';
-  verdicts[verdict]++;
-  const asked = `${nameOf(question.client)} to ${question.target}`;
-  const outcome = `${asked} reached ${responder || 'nobody'}; ${verdict}: ${answer?.conclusion.text ?? 'rejected'}`;
-  if (LONG) process.stdout.write(`${outcome}\n`);
   const server = containers.find((each) => nameOf(each) === responder);
   const isResponder = (address: string): boolean => server?.addresses.includes(address) === true;
   // The statement is then that some connections fail, and that the others reach these addresses.
   const working = answer?.facts?.working;
-  if (working !== undefined) return responder === '' || working.some(isResponder) ? null : outcome;
-  if (verdict === 'unknown') return null;
-  if ((verdict === 'works') !== (responder !== '')) return outcome;
-  if (server === undefined || answer === null) return null;
+  if (working !== undefined) return responder === '' || working.some(isResponder);
+  if (verdict === 'unknown') return true;
+  if ((verdict === 'works') !== (responder !== '')) return false;
+  if (server === undefined || answer === null) return true;
   const { facts, service, conclusion } = answer;
-  if (facts.ip === server.hostAddress)
-    return conclusion.text.includes(containerOf(server.service)) ? null : outcome;
+  if (facts.ip === server.hostAddress) return conclusion.text.includes(containerOf(server.service));
   const named = service?.replicas.map(({ address }) => address) ?? facts.lookup?.addresses ?? [facts.ip];
-  return named.some(isResponder) ? null : outcome;
+  return named.some(isResponder);
 }
 
 /** Expects that exactly those members of a network reach the LAN which are said to. */
-async function checkEgress(network: string, containers: readonly Running[]): Promise<void> {
+async function checkEgress(application: Application, network: string): Promise<void> {
   const { egress, hosts } = await host('a').agent.ask('networkInspect', { network });
   if (egress !== 'internet') return;
-  const members = containers.filter(({ service }) => service.networks.includes(network));
-  const responders = await Promise.all(members.map((client) => connect({ client, target: LAN })));
+  const members = application.containers.filter(({ service }) => service.networks.includes(network));
+  const responders = await Promise.all(members.map((client) => application.connect({ client, target: LAN })));
   const listed = hosts.flatMap(({ node, bypasses = [] }) =>
     bypasses.filter(({ kind }) => kind === 'lan').map(({ container }) => `${container}@${node.name}`),
   );
@@ -153,24 +134,139 @@ async function checkEgress(network: string, containers: readonly Running[]): Pro
   expect.soft(names.filter((name) => listed.includes(name))).toEqual(names.filter((_, at) => responders[at]));
 }
 
-test.for(SEEDS)('no statement is wrong with TSFLANNEL_TEST_SEED=%i', async (seed, { onTestFinished }) => {
-  const random = new Random(seed);
-  const hosts = ['a', seed % 5 === 0 ? 'b' : 'c'];
-  const layout = generateLayout(random, hosts, EXCEPTION);
-  onTestFinished(() => remove(layout, hosts));
-  const containers = await start(layout, hosts);
-  const questions = Array.from({ length: QUESTIONS_PER_LAYOUT }, () =>
-    generateQuestion(random, layout, containers, EXTERNAL),
+function hasAdvice({ answer }: Outcome): boolean {
+  return answer?.conclusion.kind === 'cause' && isFollowable(answer.conclusion.fix);
+}
+
+/** Follows the advice, and expects that the intended server responds then. */
+async function followAdvice(application: Application, first: Outcome): Promise<void> {
+  const steps = [first];
+  let last = first;
+  while (last.responder === '' && hasAdvice(last) && steps.length <= STEPS_MAX) {
+    last = await ask(
+      application,
+      await follow(application, last.question, last.answer?.conclusion.fix ?? ''),
+    );
+    steps.push(last);
+  }
+  checked.advice++;
+  const { server, target } = first.question;
+  // Both projects have the other names of a service.
+  const isUnique = server !== undefined && target.startsWith(`${server.service.name}:`);
+  const intended = isUnique ? containerOf(server.service) : (server?.service.name ?? /./);
+  expect.soft(last.responder, steps.map(describe).join('\n')).toMatch(intended);
+}
+
+/** Expects that the advice opens the connection, and beyond it only connections within the projects of its ends. */
+async function checkAdvice(application: Application, question: Question): Promise<void> {
+  const outcome = await ask(application, question);
+  if (!hasAdvice(outcome)) return;
+  const before = await application.openConnections(EXTERNAL);
+  await followAdvice(application, outcome);
+  const after = await application.openConnections(EXTERNAL);
+  const mayJoin = outcome.answer?.conclusion.code === 'networks-isolated';
+  const opened = [...after].filter(
+    (each) => !before.has(each) && !isAsked(application, question, each, mayJoin),
   );
-  const [mistakes] = await Promise.all([
-    mapLimited(questions, 5, (question) => mistakeIn(question, containers)),
-    ...layout.networks.map(({ name }) => checkEgress(name, containers)),
+  expect.soft(opened, describe(outcome)).toEqual([]);
+}
+
+/** A network is open in both directions, and a sidecar has the connections of its owner. */
+function isAsked(
+  { containers }: Application,
+  { client, server, target }: Question,
+  connection: string,
+  mayJoin: boolean,
+): boolean {
+  const [from, to] = connection.split(' ').map((name) => containers.find((each) => nameOf(each) === name));
+  // Without a policy, an exception to --egress is for the whole network.
+  if (from === undefined || to === undefined) return connection.endsWith(` ${target}`);
+  const serviceOf = (container: Running) => ownerOf(container, containers).service;
+  const isBetween = (one: Running, other: Running): boolean =>
+    serviceOf(one) === serviceOf(client) && other.service.name === server?.service.name;
+  if (isBetween(from, to)) return true;
+  return mayJoin && (isBetween(to, from) || from.service.project === to.service.project);
+}
+
+/** Plants the fault into a connection that works, if there is one that suits it. Returns false otherwise. */
+async function checkFault(application: Application, fault: Fault, draw: () => Question): Promise<boolean> {
+  const drawn = Array.from({ length: CANDIDATES.drawn }, draw);
+  const suitable = drawn
+    .filter((question) => fault.suits({ application, question }))
+    .slice(0, CANDIDATES.tried);
+  const responders = await Promise.all(suitable.map((question) => application.connect(question)));
+  const question = suitable.find(({ server }, at) =>
+    responders[at]?.startsWith(server ? nameOf(server) : 'router'),
+  );
+  if (question === undefined) return false;
+
+  log(`Planting ${fault.name}`);
+  const takeBack = await fault.plant({ application, question });
+  const others = drawn.filter(({ client }) => client === question.client).slice(0, EFFORT.duringFault);
+  const [outcome] = await Promise.all([
+    ask(application, question),
+    ...others.map((each) => ask(application, each)),
   ]);
-  expect(mistakes.filter(Boolean), JSON.stringify(layout)).toEqual([]);
-});
+  const conclusion = outcome.answer?.conclusion;
+  if (outcome.responder === '' && conclusion?.kind !== 'unknown') {
+    checked.causes++;
+    expect.soft(conclusion?.code, `${fault.name}: ${describe(outcome)}`).toBe(fault.cause);
+  }
+  if (hasAdvice(outcome) && conclusion?.code === fault.cause) await followAdvice(application, outcome);
+  else {
+    await takeBack();
+    await application.settle();
+    await eventually(
+      'the connection works again',
+      async () => (await application.connect(question)) || undefined,
+    );
+  }
+  return true;
+}
+
+/** Whether a server could respond at all, and the advice need not open a network to a whole host. */
+function isWorthFollowing({ services }: Layout, { client, server, target }: Question): boolean {
+  const isOnLoopback = services.some(
+    ({ publishedPort, settings }) =>
+      target.endsWith(`:${publishedPort}`) && `${settings['ports']}`.startsWith('127.'),
+  );
+  const isServed = server ? server.service.networks.length > 0 && target.endsWith(`:${PORT}`) : !isOnLoopback;
+  return isServed && client.service.settings.network_mode !== 'host';
+}
+
+test.for(SEEDS)(
+  'no verdict, cause or advice is wrong with TSFLANNEL_TEST_SEED=%i',
+  { timeout: LAYOUT_MS },
+  async (seed, { onTestFinished }) => {
+    const random = new Random(seed);
+    const hosts = ['a', seed % 5 === 0 ? 'b' : 'c'];
+    const layout = generateLayout(random, hosts, EXCEPTION);
+    const application = new Application(host, layout, hosts);
+    const isLast = seed === SEEDS.at(-1);
+    if (!isLast) onTestFinished(() => application.remove());
+    log(JSON.stringify(layout));
+    await application.start();
+    const draw = (): Question => generateQuestion(random, layout, application.containers, EXTERNAL);
+    const [outcomes] = await Promise.all([
+      mapLimited(Array.from({ length: EFFORT.questions }, draw), 5, (question) => ask(application, question)),
+      ...layout.networks.map(({ name }) => checkEgress(application, name)),
+    ]);
+
+    // The last layout is not removed, which leaves the regular run time for one fault.
+    let faultsLeft = Math.max(EFFORT.faults, Number(isLast));
+    for (const fault of LONG ? random.sample(FAULTS, FAULTS.length) : FAULTS) {
+      if (faultsLeft > 0 && (await checkFault(application, fault, draw))) faultsLeft--;
+    }
+    // Addresses have changed since.
+    const advised = outcomes.filter((each) => hasAdvice(each) && isWorthFollowing(layout, each.question));
+    const byName = advised.filter(({ question }) => !question.server || /^[a-z]/.test(question.target));
+    for (const { question } of byName.slice(0, EFFORT.advice)) await checkAdvice(application, question);
+  },
+);
 
 test('at most a tenth of the verdicts are unknown', () => {
-  if (LONG) process.stdout.write(`Verdicts: ${JSON.stringify(verdicts)}\n`);
-  expect(verdicts.unknown).toBeLessThanOrEqual((LAYOUTS * QUESTIONS_PER_LAYOUT) / 10);
+  log(`Verdicts: ${JSON.stringify(verdicts)}; compared: ${JSON.stringify(checked)}`);
+  expect(verdicts.unknown).toBeLessThanOrEqual((verdicts.works + verdicts.cause + verdicts.unknown) / 10);
   expect(verdicts.works).toBeGreaterThan(0);
+  expect(checked.causes).toBeGreaterThan(0);
 });

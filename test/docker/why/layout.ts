@@ -26,7 +26,19 @@ export interface Service {
   readonly furtherNames: readonly string[];
   readonly publishedPort: number | null;
   /** Its other keys in compose.yaml. */
-  readonly settings: object;
+  readonly settings: ComposeService;
+}
+
+export interface ComposeFile {
+  services: Record<string, ComposeService>;
+  networks: Record<string, object>;
+}
+
+export interface ComposeService {
+  networks?: Record<string, { aliases?: readonly string[]; ipv4_address?: string }>;
+  network_mode?: string;
+  labels?: object;
+  [key: string]: unknown;
 }
 
 /** Every service but a sidecar responds on this port with its container and host. */
@@ -162,15 +174,15 @@ export function containerOf({ project, name }: Service): string {
 }
 
 /** The compose.yaml of services of one project, for one host. */
-export function composeFile({ networks }: Layout, services: readonly Service[], host: string): string {
+export function composeFile({ networks }: Layout, services: readonly Service[], host: string): ComposeFile {
   const external = [SHARED, ...networks.map(({ name }) => name)].map((name) => [name, { external: true }]);
-  return JSON.stringify({
+  return {
     services: Object.fromEntries(services.map((service) => [service.name, composeService(service, host)])),
     networks: { back: { internal: true }, ...Object.fromEntries(external) },
-  });
+  };
 }
 
-function composeService(service: Service, host: string): object {
+function composeService(service: Service, host: string): ComposeService {
   const { name, networks, settings } = service;
   const endpoints = networks.map((key) => [key, { aliases: key === networks.at(-1) ? [aliasOf(name)] : [] }]);
   return {
