@@ -50,6 +50,7 @@ import { serveControl } from './control/server.ts';
 import { DiskFault } from './disk-fault.ts';
 import { DiskRecovery } from './disk-recovery.ts';
 import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
+import { hostBridgeProblems, isLeaseTaken } from './host-bridges.ts';
 import { HostChecks } from './host-checks.ts';
 import { startEgressKeeper } from './host-egress.ts';
 import { startInterfaceRecovery } from './interface-recovery.ts';
@@ -230,6 +231,7 @@ export class Agent implements RunningAgent {
       catalog: () => this.services?.catalog,
       onChange: () => dataPlane.setEngine(engine.state),
     });
+    this.#parts.report(() => hostBridgeProblems(this));
     this.#parts.report(() => this.#engineProblems());
     this.networks = this.#parts.add(
       new DockerNetworks({
@@ -477,6 +479,7 @@ export class Agent implements RunningAgent {
     const docker = { networks: state.networks, containers: this.engine.containers };
     const wanted = {
       ...network,
+      isLeaseTaken: isLeaseTaken(this, network.leases),
       projectNetworks: (container: string) => projectNetworks(this.services?.catalog, container),
       projectSpansHosts: (container: string) => projectSpansHosts(this.services?.catalog, container),
     };

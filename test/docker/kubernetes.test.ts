@@ -243,6 +243,21 @@ describe('Kubernetes on two nodes', { timeout: 2 * START_MS }, () => {
     await allConnect();
   });
 
+  test('status names a bridge that has a former subnet, and its advice moves the pods', async () => {
+    await nodes['node-a'].shell('tsflannel config set Network=10.200.0.0/16 --yes');
+    const problems = [
+      { code: 'bridge-on-former-subnet', fix: expect.stringContaining('ip link delete cni0') },
+    ];
+    await onNodes((node, name) => becomes(`the status of ${name}`, () => statusOf(node), { problems }));
+    await saveCniConfig();
+    await plane.kubectl(['delete', 'pods', '--all']);
+    await onNodes((node) => node.shell('ip link delete cni0'));
+    await startProxies('nftables');
+    await plane.kubectl(['apply', '--filename=-'], MANIFEST);
+    await allConnect();
+    await haveNoProblem();
+  });
+
   test("the kubelets have left the machine's sysctls alone", () => {
     expect(machineSysctls()).toEqual(sysctlsBefore);
   });
