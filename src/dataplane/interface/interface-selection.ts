@@ -190,8 +190,14 @@ function lanCarriers(link: Link, ips: readonly (Ip | null)[], network: Interface
 function routedCarriers(holder: Link, last: LastInterface, network: InterfaceFacts): Carriers | UserError {
   const { links } = network;
   const earlier = last.uplinks ?? [];
-  const moved = links.filter(({ name }) => earlier.includes(name));
-  const inVrf = network.ifacesToHosts.length === 0 ? inVrfText(moved, links) : null;
+  // An uplink that is moved into a VRF loses its routes, unless they have further next hops.
+  const routedBy = [network.ifacesToHosts, earlier, network.ifacesToAnywhere].find(
+    (names) => names.length > 0,
+  );
+  const inVrf = inVrfText(
+    links.filter(({ name }) => routedBy?.includes(name)),
+    links,
+  );
   if (inVrf !== null) return noInterface(inVrf, LEAVE_VRF);
   const uplinks = findUplinks(network, earlier);
   if (uplinks.length === 0)

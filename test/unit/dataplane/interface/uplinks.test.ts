@@ -163,6 +163,13 @@ describe('an interface in a VRF', () => {
     });
   });
 
+  test('is refused as a next hop of a routed host', async () => {
+    const kernel = routedHost([overBoth(`${PEER}/32`)]);
+    kernel.links = [...kernel.links, VRF];
+    change(kernel, 'up1', { master: VRF.index });
+    expect(await select(kernel, { peers: [OWN, PEER] })).toMatchObject(named('up1'));
+  });
+
   test('yields to an interface outside the VRF that has the same address', async () => {
     const kernel = inVrf();
     kernel.links = [...kernel.links, link('eth1', 10)];
