@@ -150,6 +150,7 @@ export const PIECES: readonly Piece[] = [
       '150 random policies instead of 8, Docker 20.10, Podman, confined projects, starts and reboots',
     files: ['docker/restricted', 'lab/firewall/policy'],
     longOnly: {
+      'docker/egress-audit': ['docker/forwarding-and-egress'],
       'docker/restricted-boot': ['docker/restricted'],
       'docker/restricted-projects': ['docker/forwarding-and-egress'],
       'docker/restricted-reboots': ['docker/restricted'],
