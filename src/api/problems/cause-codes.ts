@@ -12,6 +12,8 @@ export const CAUSE_CODES = {
     '`--from` sends through a network with `--egress internet`, and the address is private or nearby',
   'container-unconfirmed':
     'a container on an enforced network has a new address, which the host of the other end has not confirmed',
+  'container-outside-slice':
+    "a container's fixed address is outside its host's slice of the network; a free one is shown",
   'no-replica': 'the address belongs to a service without a running container',
   'port-not-served':
     'a forwarded port has no reachable target with a healthy container, or its entry keeps it',
@@ -39,7 +41,8 @@ export const CAUSE_CODES = {
   'nobody-here': 'no container on this host has the address',
   'nobody-there': 'no container on the other host has it',
   'name-unresolved': 'the client cannot resolve the name; the text says why, if that is known',
-  'name-outdated': 'the name or service leads to an address that another container has taken',
+  'name-outdated':
+    'the name or service leads to an address that another container has taken, or `/etc/hosts` has a wrong one',
   'container-stopped': 'the container has exited, has run out of memory, or was never started',
   'container-restarting': 'the container is in a crash loop',
   'container-removed': 'the container was removed',

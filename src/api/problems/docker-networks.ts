@@ -1,9 +1,13 @@
 /** Problems of the Docker networks that the agent keeps for named networks, and of the containers on them. */
 
 import { define, list } from './definition.ts';
+import { type FixedAddress, fixedAddressFix } from './network-advice.ts';
 import type { RuntimeTerms } from './runtime-terms.ts';
 
 const IN_USE = { name: 'shop', containers: ['web', 'db'] as readonly string[] };
+const OUTSIDE: readonly (FixedAddress & { readonly container: string })[] = [
+  { container: 'db', address: '10.6.2.10', slice: '10.6.1.0/24', instead: '10.6.1.254' },
+];
 
 export const DOCKER_NETWORK_PROBLEMS = {
   'network-name-taken': define({
@@ -146,10 +150,10 @@ export const DOCKER_NETWORK_PROBLEMS = {
     title: "A container has an address outside its host's slice",
     severity: 'warning',
     check: 'D15',
-    examples: [{ name: 'shop', slice: '10.6.1.0/24', containers: ['db (10.6.2.10)'] as readonly string[] }],
-    text: ({ name, slice, containers }) =>
-      `Other hosts cannot reach these containers, because their addresses are outside ${slice}, this host's slice of network ${name}: ${list(containers)}.`,
-    fix: ({ slice }) => `Recreate them without "--ip" or "ipv4_address", or with an address in ${slice}.`,
+    examples: [{ name: 'shop', slice: '10.6.1.0/24', outside: OUTSIDE }],
+    text: ({ name, slice, outside }) =>
+      `These containers are cut off from this host, other hosts and the internet, because their addresses are outside ${slice}, this host's slice of network ${name}: ${list(outside.map(({ container, address }) => `${container} (${address})`))}.`,
+    fix: ({ outside }) => fixedAddressFix(outside),
   }),
   'container-gateway-elsewhere': define({
     title: 'A container replies through another Docker network',

@@ -26,7 +26,7 @@ export const SENDER_CAUSES = {
     ),
   outsideSlice: (container: string, host: string, network: string, fixed: FixedAddress): Conclusion =>
     cause(
-      'no-lease',
+      'container-outside-slice',
       `${container} has the fixed address ${fixed.address}, which is outside ${fixed.slice}, the slice of ${host} in network ${network}. That cuts it off from its host, other hosts and the internet.`,
       fixedAddressFix([{ ...fixed, container }]),
     ),

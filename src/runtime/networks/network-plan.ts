@@ -7,9 +7,10 @@ import type { NetworkContainer } from '../../api/networks.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { isRemoved, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
-import { type Cidr, cidrContains, cidrsOverlap } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
 import type { ListedContainer } from '../containers/containers.ts';
+import { misplacedAddresses } from '../containers/fixed-addresses.ts';
 import type { EngineInfo, EngineNetwork } from '../engine/engine.ts';
 import { harmfulOptions, isOpen } from './bridge-options.ts';
 import { type BridgeNetwork, LABELS, mustBeOpen } from './network-driver.ts';
@@ -168,13 +169,17 @@ function planExisting(spec: BridgeNetwork, existing: EngineNetwork, docker: Dock
   }
   if (spec.network.internal && docker.firewallBackend === 'nftables')
     return { state: 'failed', problems: [problem('network-internal-local', { name })] };
-  const outside = users
-    .filter(({ address }) => address !== null && !cidrContains(slice, address))
-    .map((user) => `${user.name} (${user.address})`);
+  const holders = new Map(
+    users.flatMap((user) => (user.address === null ? [] : [[user.address, user.name]])),
+  );
+  const outside = misplacedAddresses(slice, [...holders.keys()]).map((fixed) => ({
+    ...fixed,
+    container: holders.get(fixed.address) ?? '',
+  }));
   const stranded = strandedContainers(existing, docker);
   const problems = [
     actualMtu > mtu && problem('network-mtu-changed', { name, actual: actualMtu, wanted: mtu, containers }),
-    outside.length > 0 && problem('container-outside-slice', { name, slice, containers: outside }),
+    outside.length > 0 && problem('container-outside-slice', { name, slice, outside }),
     stranded.length > 0 && problem('network-containers-stranded', { name, containers: stranded }),
   ];
   return { state: 'ready', problems: problems.filter((one) => one !== false) };

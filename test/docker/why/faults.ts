@@ -74,14 +74,14 @@ export const FAULTS: readonly Fault[] = [
   },
   {
     name: "a client's fixed address outside the slice",
-    cause: 'no-lease',
+    cause: 'container-outside-slice',
     suits: (scene) =>
       crossesHosts(scene) && namedNetworkOf(scene.application, scene.question.client) !== undefined,
     plant: (scene) => misplace(scene, scene.question.client),
   },
   {
     name: "a server's fixed address outside the slice",
-    cause: 'no-lease',
+    cause: 'container-outside-slice',
     suits: (scene) =>
       crossesHosts(scene) && namedNetworkOf(scene.application, scene.question.server) !== undefined,
     plant: (scene) => misplace(scene, scene.question.server ?? scene.question.client),

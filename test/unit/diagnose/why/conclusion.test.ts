@@ -5,6 +5,7 @@ import { egressCause } from '../../../../src/api/denials.ts';
 import { CAUSE_CODES } from '../../../../src/api/problems/cause-codes.ts';
 import { NETWORK_CAUSES } from '../../../../src/api/problems/network-conclusions.ts';
 import type { PeerFault } from '../../../../src/api/problems/peer-fault.ts';
+import { SENDER_CAUSES } from '../../../../src/api/problems/sender-conclusions.ts';
 import { type HostView, hostView, type PacketTrace, type WhyObservations } from '../../../../src/api/why.ts';
 import { conclude } from '../../../../src/diagnose/why/conclusion.ts';
 import { concludePort } from '../../../../src/diagnose/why/forwarded-port.ts';
@@ -259,6 +260,11 @@ test('the catalogue lists every cause, and no other', () => {
     egressCause({ name: 'web' }, { project: null, to: toIp('192.168.1.5'), port: 25 }),
     NETWORK_CAUSES.unconfirmed('web', '10.6.1.2', '10.6.2.2', 'b'),
     NETWORK_CAUSES.noReplica('backend'),
+    SENDER_CAUSES.outsideSlice('db', 'a', 'shop', {
+      address: '10.6.9.2',
+      slice: '10.6.1.0/24',
+      instead: null,
+    }),
     concludePort(Object({ entry: 'a', status: { port: '443/tcp', state: 'unserved', targets: [] } })),
     NETWORK_CAUSES.outdated('db', '10.6.2.2', 'admin', 'b'),
     NETWORK_CAUSES.unresolved('api', 'db', '10.6.2.2'),

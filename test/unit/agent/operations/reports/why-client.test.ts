@@ -99,13 +99,13 @@ const CASES: readonly Case[] = [
     'an address outside the slice',
     { networks: ['mail'], address: OUTSIDE },
     INTERNET,
-    { conclusion: { code: 'no-lease', fix: containing('"ipv4_address: 10.200.1.254"') } },
+    { conclusion: { code: 'container-outside-slice', fix: containing('"ipv4_address: 10.200.1.254"') } },
   ],
   [
     'an address outside the slice',
     { networks: ['mail'], address: OUTSIDE },
     'scanner',
-    { conclusion: { code: 'no-lease' } },
+    { conclusion: { code: 'container-outside-slice' } },
   ],
   [
     'an address outside the slice',
@@ -145,6 +145,14 @@ test('a sidecar is examined in its own namespace, which is empty after a restart
       conclusion: { code: 'no-route-here', fix: containing('"docker restart torrent"') },
     });
   await whyShows(a, 'scanner:80 --from vpn', reaches(SCANNER));
+});
+
+test('a server outside its slice is named by why and status, with the same free address', async () => {
+  await run(b, 'redis', { networks: ['mail'], address: OUTSIDE });
+  const { fix } = await reported(b, 'container-outside-slice');
+  expect(fix).toContain('redis with "ipv4_address: 10.200.2.254"');
+  for (const words of ['redis:80 --from resolver', `${OUTSIDE}:80 --from resolver`, 'redis'])
+    await whyShows(a, words, { conclusion: { code: 'container-outside-slice', fix } });
 });
 
 describe("another project's database of the same name", () => {
