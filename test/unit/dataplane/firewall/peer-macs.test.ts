@@ -3,6 +3,7 @@ import type { VaryingPeer } from '../../../../src/dataplane/firewall/drivers/obs
 import { PeerMacs } from '../../../../src/dataplane/firewall/peer-macs.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import { localMac } from '../../../../src/lib/net/mac.ts';
+import { lease, networkConfig } from '../../../support/leases.ts';
 
 const peer = toIp('10.99.1.11');
 const mac = localMac(Buffer.alloc(6, 1));
@@ -57,6 +58,17 @@ test('a peer is assumed to have several MACs if its path responds only once any 
   await macs.learn('eth0', [], []);
   await macs.learn('eth0', [peer], [peer]);
   expect(macs.known.get(peer)).toBe(mac);
+});
+
+test('a peer that announces its MACs is no longer accepted from any, also if its path recovers only then', () => {
+  const holder = lease({ number: 2, address: peer }, networkConfig({ Type: 'host-gw' }).Backend);
+  macs.bonds.setPeers([holder], undefined);
+  macs.setUnresponsive(silent);
+  macs.setUnresponsive(none);
+  macs.setUnresponsive(silent);
+  macs.setBondMacs(new Map([[holder.nodeId, [mac]]]));
+  macs.setUnresponsive(none);
+  expect([macs.known.get(peer), macs.confirmed.get(peer)]).toEqual([mac, mac]);
 });
 
 test('a peer whose tunnel was also down must show twice that it has several MACs', () => {
