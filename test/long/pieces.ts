@@ -259,7 +259,8 @@ export const PIECES: readonly Piece[] = [
   },
   {
     name: 'guest',
-    description: 'NAT, relays, forwarded ports and the fast path on User-Mode Linux 6.1 with WireGuard',
+    description:
+      'NAT, relays, forwarded ports, bonds, VRFs and the fast path on User-Mode Linux 6.1 with WireGuard',
     longOnly: { 'guest/': [] },
     needs: ['need_lab', 'need_guest', 'need_debian_nginx', 'need_debian_ssh'],
     wrapper: 'test/guest/run.sh',
