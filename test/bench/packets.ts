@@ -11,6 +11,8 @@ import { inTurns, type Relative } from './statistics.ts';
 import { markdownTable } from './table.ts';
 
 const PATHS: readonly PathKind[] = ['direct', 'vxlan'];
+/** The row that has only the hosts' own traffic, in a cluster with one named network and a service. */
+const HOST_ROW = 'host';
 const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
   ordinary: {},
   'fast-path': { fastPath: true },
@@ -18,6 +20,7 @@ const CLUSTERS: Readonly<Record<string, ClusterSettings>> = {
   'named-fast-path': { named: true, fastPath: true },
   'services-1': { named: true, services: 1 },
   'services-200': { named: true, services: 200 },
+  [HOST_ROW]: { named: true, services: 1 },
 };
 
 export interface PacketsPlan {
@@ -46,7 +49,7 @@ export interface PacketRow extends PacketCost {
 }
 
 export function packetsPlan({ short, paths, rows, without, against }: PacketsOptions): PacketsPlan {
-  const names = choose('--rows', rows ?? 'ordinary,fast-path', Object.keys(CLUSTERS));
+  const names = choose('--rows', rows ?? `ordinary,fast-path,${HOST_ROW}`, Object.keys(CLUSTERS));
   const omitted = without === undefined ? [] : choose('--without', without, ['docker', 'br_netfilter']);
   const clusters = Object.entries(CLUSTERS).filter(([name]) => names.includes(name));
   const others = clusters.flatMap(([name, settings]) =>
@@ -100,7 +103,9 @@ async function measurePath(
   ]);
   for (const [index, name] of Object.keys(plan.clusters).entries()) {
     const cluster = clusters[index];
-    if (cluster) ownTraffic.set(`host with ${name}`, cluster.hosts);
+    if (cluster)
+      ownTraffic.set(`host with ${name.replace(HOST_ROW, 'a named network and a service')}`, cluster.hosts);
+    if (isHostRow(name)) continue;
     if (!cluster) progress(`${name} is left out: this kernel cannot run the fast path`);
     else if (cluster.named === undefined) setups.set(name, cluster.containers);
     else if (cluster.service !== undefined)
@@ -110,9 +115,13 @@ async function measurePath(
     else setups.set(name, cluster.named).set(`shared network beside ${name}`, cluster.containers);
   }
   return [
-    ...(await compare(path, setups, plan)),
+    ...(Object.keys(plan.clusters).every(isHostRow) ? [] : await compare(path, setups, plan)),
     ...(await compare(path, ownTraffic, { ...plan, iperfRounds: 0 })),
   ];
+}
+
+function isHostRow(name: string): boolean {
+  return name.startsWith(HOST_ROW);
 }
 
 /** A row for each setup, with speeds relative to the first. */
