@@ -15,6 +15,7 @@ import {
 } from '../../config/agent-options.ts';
 import { FastPath } from '../../dataplane/fast-path/fast-path.ts';
 import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { Rechecker } from '../../dataplane/firewall/drivers/rechecker.ts';
 import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import type { Firewall } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
@@ -155,8 +156,9 @@ function openFirewall(
     adoptsFlannel: options.adoptFlannel,
     ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
   });
-  cleanup.add(firewall.tables.keepRepaired());
-  cleanup.add(firewall.urgentTables.keepRepaired());
+  const rechecker = cleanup.add(new Rechecker(system, log));
+  for (const tables of [firewall.tables, firewall.urgentTables])
+    cleanup.add(tables.keepRepaired((table) => rechecker.noteRewrite(table)));
   const checked = firewall.check().catch(() => undefined);
   cleanup.add({ close: () => checked });
   return firewall;

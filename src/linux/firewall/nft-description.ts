@@ -1,4 +1,6 @@
 /** The data with which a feature describes an nftables table to its owner, NftTables. Rules are in nft's syntax. */
+import type { Cidr } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import type { Stage } from './hooks.ts';
 
 /** The names of all tables that tsflannel creates, in any family. No other table is ever changed or removed. */
@@ -47,7 +49,15 @@ export interface Table {
   readonly family: TableFamily;
   readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
+  /** The TCP connections whose first packet its rules must see, also if they began while the table was missing. */
+  readonly rechecks?: readonly Recheck[];
 }
+
+export type Recheck =
+  /** Those with an end in the range, whose client conntrack may have mistaken. */
+  | { readonly kind: 'pickups'; readonly range: Cidr }
+  /** All from one address to a range, apart from a part of it. */
+  | { readonly kind: 'forbidden'; readonly from: Ip; readonly to: Cidr; readonly except: Cidr };
 
 export interface NamedSet {
   readonly name: ObjectName;

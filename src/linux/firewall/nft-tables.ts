@@ -77,6 +77,7 @@ export class NftTables {
   readonly #claims: Claim[] = [];
   readonly #repairs = new RecentRepairs();
   #repairer: Worker | null = null;
+  #onRewrite: ((table: Table) => void) | undefined;
   #checkedGeneration: number | undefined;
   readonly #enqueue = serial();
 
@@ -108,6 +109,7 @@ export class NftTables {
         claim.hasWritten = true;
         onWrite?.();
       },
+      onRewrite: (table) => this.#onRewrite?.(table),
       onRepair: (family) => this.#repairs.note([`${family} ${name}`]),
     });
     const claim: Claim = { name, families, writer, ...state };
@@ -134,8 +136,12 @@ export class NftTables {
     };
   }
 
-  /** Repairs all tables after each change of this host's rules, and retries failed writes, until the result is closed. */
-  keepRepaired(): { close(): Promise<void> } {
+  /**
+   * Repairs all tables after each change of this host's rules, and retries failed writes, until the result is closed.
+   * `onRewrite` is called for each table that is written whole, by a repair or by its claim.
+   */
+  keepRepaired(onRewrite?: (table: Table) => void): { close(): Promise<void> } {
+    this.#onRewrite = onRewrite;
     const run = async (): Promise<void> => {
       for (const claim of this.#claims) await this.#enqueue(() => this.#sync(claim));
     };

@@ -32,6 +32,8 @@ export interface TableWriterOptions {
   /** See `NftTables.list`. */
   readonly list: (family: TableFamily) => Promise<string | null>;
   readonly onWrite: () => void;
+  /** Called for each table that was written whole, and so may have been missing. */
+  readonly onRewrite: (table: Table) => void;
   /** Called after a write for each table that another program had damaged. */
   readonly onRepair: (family: TableFamily) => void;
 }
@@ -110,6 +112,7 @@ export class TableWriter {
     const versionsBefore = new Map(wanted.map((table) => [table, this.#versionOf(table.family)]));
     const done = await this.#run(planned, removals, wanted);
     this.#options.onWrite();
+    for (const { kind, table } of done) if (kind !== 'change') this.#options.onRewrite(table);
     let wasUndisturbed = true;
     for (const write of done) {
       const { table } = write;

@@ -23,6 +23,9 @@ const CTA_IP = { v4Src: 1, v4Dst: 2, v6Src: 3, v6Dst: 4 } as const;
 const CTA_PROTO = { number: 1, srcPort: 2, dstPort: 3, icmpId: 4, icmpType: 5, icmpCode: 6 } as const;
 export const CTA_PROTOINFO_TCP = 1;
 export const CTA_PROTOINFO_TCP_STATE = 1;
+const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL = 4;
+/** IP_CT_TCP_FLAG_*. A picked-up entry is liberal from the start, and has seen no SYN with the window scale. */
+const TCP_FLAG = { windowScale: 0x1, liberal: 0x8 } as const;
 const HEADER_BYTES = 4;
 const ICMP_ECHO_REQUEST = 8;
 
@@ -35,7 +38,7 @@ export const PROTOCOL_NAMES: ReadonlyMap<number, 'tcp' | 'udp' | 'sctp' | 'icmp'
   [IP_PROTOCOL.icmpv6, 'icmp'],
 ]);
 /** The bits of an entry's status (IPS_*). */
-export const CT_STATUS = { seenReply: 0x2, dstNat: 0x20 } as const;
+export const CT_STATUS = { seenReply: 0x2, srcNat: 0x10, dstNat: 0x20 } as const;
 export const TCP_STATE = { synSent: 1, established: 3, timeWait: 7, close: 8 } as const;
 
 /** One direction of a connection. Missing ports are 0, except that `srcPort` holds the identifier of ICMPv4. */
@@ -57,6 +60,8 @@ export interface ConntrackEntry {
   readonly timeout: number | null;
   /** Null for other protocols, for an offloaded connection, and in the events of kernels before 5.11. */
   readonly tcpState: number | null;
+  /** Set if the entry began in the middle of a TCP connection. `original` may then be the server's direction. */
+  readonly isPickedUp?: true;
 }
 
 /** Writes a tuple as the attribute `type`. Its protocol has ports, or it is that of an ICMPv4 echo request. */
@@ -104,6 +109,7 @@ export class EntryDecoder {
     let status = 0;
     let timeout: number | null = null;
     let tcpState: number | null = null;
+    let tcpFlags = 0;
     for (let at = start + NFGENMSG_BYTES; at < end; at = align(attributeEnd(data, at))) {
       const type = attributeType(data, at);
       if (type === CTA.original) original = this.#tuple(data, at);
@@ -114,10 +120,14 @@ export class EntryDecoder {
         const tcp = child(data, at, CTA_PROTOINFO_TCP);
         const state = tcp < 0 ? -1 : child(data, tcp, CTA_PROTOINFO_TCP_STATE);
         if (state >= 0) tcpState = data.readUInt8(state + HEADER_BYTES);
+        const flags = tcp < 0 ? -1 : child(data, tcp, CTA_PROTOINFO_TCP_FLAGS_ORIGINAL);
+        if (flags >= 0) tcpFlags = data.readUInt8(flags + HEADER_BYTES);
       }
     }
     if (original === null || reply === null) throw new RangeError('a conntrack entry lacks a tuple');
-    return { original, reply, status, timeout, tcpState };
+    const entry = { original, reply, status, timeout, tcpState };
+    const isPickedUp = (tcpFlags & (TCP_FLAG.liberal | TCP_FLAG.windowScale)) === TCP_FLAG.liberal;
+    return isPickedUp ? { ...entry, isPickedUp } : entry;
   }
 
   #tuple(data: Buffer, at: number): Tuple {

@@ -8,8 +8,6 @@ import { expiringSet } from '../../linux/firewall/nft-text.ts';
 export const POLICY_TABLE = 'tsflannel-policy';
 /** The size of each set. */
 export const ATTEMPTS_MAX = 8_192;
-/** Linux chooses the ports of clients from here on. */
-export const CLIENT_PORT_MIN = 32_768;
 
 const EXPIRY = [`timeout ${DENIAL_DAYS}d`, 'gc-interval 1h'];
 

@@ -12,9 +12,10 @@ import type { ContainerIdentity } from '../../cluster/state/containers/identitie
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { type Grant, grantText, portsText } from '../../config/restrictions.ts';
 import { isGateway } from '../../dataplane/firewall/rules/egress.ts';
+import { CLIENT_PORT_MIN, pickupChain, pickupsIn } from '../../dataplane/firewall/rules/pickups.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import { FORWARD } from '../../linux/firewall/hooks.ts';
+import { FORWARD, POSTROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
 import { CONNECTION_MARKS, hex, MARKS, setMark } from '../../linux/firewall/marks.ts';
 import {
@@ -27,7 +28,7 @@ import {
 } from '../../linux/firewall/nft-description.ts';
 import { growingSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 import { networkGrants, ownGrants, selectorsOf } from '../catalog/permissions.ts';
-import { ATTEMPT_RECORD, CLIENT_PORT_MIN } from './attempt-record.ts';
+import { ATTEMPT_RECORD } from './attempt-record.ts';
 import { closedSet, closingRules } from './closed-addresses.ts';
 import { exceptionMarks } from './egress/exception-marks.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
@@ -51,6 +52,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
   );
   const loops = networks.flatMap(({ local }) => local.map(({ address }) => `${address} . ${address}`));
   const marks = exceptionMarks(networks);
+  const enforced = networks.filter(({ policy }) => policy === 'enforce');
   const sets = [
     verdictMap('tsf-networks', 'ifname', byBridge),
     verdictMap('tsf-requests', 'ipv4_addr', jumps('tsf-to')),
@@ -67,8 +69,9 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     ...networks.flatMap(networkChains),
     ...marks.chains,
     baseChain('tsf-forward', FORWARD.policy, ['iifname vmap @tsf-networks', 'oifname vmap @tsf-networks']),
+    pickupChain(POSTROUTING.earlyPickups, enforced.map(toResumed)),
   ];
-  return [{ family: 'ip', sets, chains }];
+  return [{ family: 'ip', sets, chains, rechecks: pickupsIn(enforced.map(({ range }) => range)) }];
 }
 
 /** The network's own list is a group apart, so that a change of it leaves the other chains alone. */
@@ -120,7 +123,22 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
     // A rejection would fail a client that has just started, and relies on its repeated SYN.
     ...(policy === 'enforce' ? ['drop'] : []),
   ]);
-  return [...closing.chains, unclear, main];
+  // A grant for all ports lets a server's packet pass as a request. Its client must then be permitted too.
+  const resumed = regularChain(`tsf-resumed-${id}`, [
+    `${isGateway('ip saddr', range)} accept`,
+    `${isGateway('ip daddr', range)} accept`,
+    'ip saddr vmap @tsf-replies',
+    `jump tsf-from-${id}`,
+    'drop',
+  ]);
+  return [...closing.chains, unclear, main, ...(policy === 'enforce' ? [resumed] : [])];
+}
+
+/** Connections that were bridged before `enforce` must go on, so a sender with a client's port is not doubted. */
+function toResumed(network: PolicyNetwork): string {
+  const { range } = network;
+  const within = `ip saddr ${range} ip daddr ${range}`;
+  return `tcp sport < ${CLIENT_PORT_MIN} ${within} goto tsf-resumed-${wholeNetwork(network).id}`;
 }
 
 function serverGroups(networks: readonly PolicyNetwork[]): readonly ServerGroup[] {

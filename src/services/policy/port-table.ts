@@ -8,6 +8,7 @@
 
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { dnsAddressOf } from '../../config/domain.ts';
+import { CLIENT_PORT_MIN } from '../../dataplane/firewall/rules/pickups.ts';
 import { type FrameMatch, isEnforced } from '../../dataplane/firewall/rules/restriction-tables.ts';
 import { mergeCidrs } from '../../lib/net/cidr-set.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -23,7 +24,7 @@ import {
 } from '../../linux/firewall/nft-description.ts';
 import { anyOf, expiringSet, growingSet, hashSet, intervalSet } from '../../linux/firewall/nft-text.ts';
 import type { NetworkWithSlice } from '../catalog/container-networks.ts';
-import { ATTEMPT_RECORD, CLIENT_PORT_MIN } from './attempt-record.ts';
+import { ATTEMPT_RECORD } from './attempt-record.ts';
 
 export interface Binding {
   /** The interface index of the bridge's port. Podman gives the name of a deleted port to the next. */

@@ -16,7 +16,7 @@ import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLength } from '../..
 import { mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { ipFamily, ipFromBigInt } from '../../../lib/net/ip.ts';
 import { PRIVATE_RANGES } from '../../../lib/net/private-ranges.ts';
-import { INPUT, PREROUTING } from '../../../linux/firewall/hooks.ts';
+import { INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
 import { hasMark, MARKS } from '../../../linux/firewall/marks.ts';
 import {
@@ -30,6 +30,7 @@ import { anyOf, hashSet, intervalSet, verdictMap } from '../../../linux/firewall
 import { ANY_BRIDGE } from './bridge-filter.ts';
 import type { FirewallNetwork, Surroundings } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
+import { pickupChain } from './pickups.ts';
 
 /** The table that confines the bridges of Compose projects, and records attempts for a week. */
 export const EGRESS_TABLE = 'tsflannel-egress';
@@ -82,8 +83,19 @@ export function egressRules(
       baseChain('tsf-input', INPUT.egressBroadcasts, [
         `iifname ${bridgesOf(confined)} fib daddr type != local drop`,
       ]),
+      // The isolation drops all other packets that enter a bridge without being replies.
+      pickupChain(POSTROUTING.pickups, confined.flatMap(hostPickupRules)),
     ],
   };
+}
+
+function hostPickupRules(network: FirewallNetwork): readonly string[] {
+  const { bridge, range } = network;
+  return [
+    ...exceptedServerRules(network, null),
+    `ip saddr ${range} ${isGateway('ip saddr', range)} drop`,
+    'fib saddr type local drop',
+  ].map((rule) => `oifname ${nftName(bridge)} ${rule}`);
 }
 
 /** The sets that `leavingRules` use. */
@@ -130,8 +142,20 @@ export function exceptionRules(
   return exceptionsOf(network, project).map((destination) => `${toDestination(destination)} ${action}`);
 }
 
+/** Accepts the TCP packets of the servers to which an exception lets containers connect. */
+export function exceptedServerRules(network: Restrictions, project: string | null): readonly string[] {
+  return exceptionsOf(network, project).map(
+    ({ range, ports }) =>
+      `ip saddr ${rangeText(range)}${ports === null ? '' : ` tcp sport ${portsText(ports)}`} accept`,
+  );
+}
+
+function rangeText(range: Cidr): string {
+  return cidrLength(range) === 32 ? cidrBase(range) : range;
+}
+
 function toDestination({ range, ports }: Destination): string {
-  const match = `ip daddr ${cidrLength(range) === 32 ? cidrBase(range) : range}`;
+  const match = `ip daddr ${rangeText(range)}`;
   return ports === null ? match : `${match} ${toPorts(ports)}`;
 }
 

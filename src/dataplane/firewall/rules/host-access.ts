@@ -5,7 +5,7 @@
 
 import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
 import { OUTPUT } from '../../../linux/firewall/hooks.ts';
-import { baseChain, type Chain } from '../../../linux/firewall/nft-description.ts';
+import { baseChain, type Chain, type Recheck } from '../../../linux/firewall/nft-description.ts';
 import type { FirewallNetwork } from './config.ts';
 
 /** The NAT rules for postrouting. `leaves` matches packets for other hosts. A forwarded packet has no local source. */
@@ -26,4 +26,11 @@ export function hostAccessChains(local: readonly FirewallNetwork[]): readonly Ch
         `ip daddr ${range} ip daddr != ${slice} ct direction original fib saddr type local drop`,
     );
   return ended.length > 0 ? [baseChain('tsf-access-ended', OUTPUT.hostAccess, ended)] : [];
+}
+
+/** Without access, a NAT rule drops the first packet. Peers accept a program that binds to the gateway's address. */
+export function hostAccessRechecks(local: readonly FirewallNetwork[]): readonly Recheck[] {
+  return local
+    .filter(({ hostAccess }) => hostAccess !== true)
+    .map(({ range, slice }) => ({ kind: 'forbidden', from: gatewayOf(slice), to: range, except: slice }));
 }

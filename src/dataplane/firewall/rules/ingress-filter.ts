@@ -13,20 +13,21 @@ import { anyOf, FAMILY_WORDS, tableText } from '../../../linux/firewall/nft-text
 /** The name of our main nftables table. It holds the agent's rules, and after `down` only the ingress filter. */
 export const NFT_TABLE = 'tsflannel';
 
-/**
- * The rule that lets only replies and packets for published ports into Docker's bridges. `sources` is an optional nft
- * match that limits the drop to some source addresses. A bridge whose name nft cannot write is left out.
- */
-export function bridgeFilter(openBridges: readonly string[], sources = ''): readonly string[] {
+/** The match for packets that enter or leave Docker's bridges; none without a bridge whose name nft can write. */
+export function crossing(openBridges: readonly string[], way: 'in' | 'out'): readonly string[] {
   const names = openBridges.filter(isMatchable);
   if (names.length === 0) return [];
   const bridges = anyOf(names);
-  return [`oifname ${bridges} iifname != ${bridges} ${sources}ct state new ct status ! dnat drop`];
+  return [
+    way === 'in' ? `oifname ${bridges} iifname != ${bridges}` : `iifname ${bridges} oifname != ${bridges}`,
+  ];
 }
 
 /** Our main table with only the ingress filter; none if nothing needs protection. */
 export function ingressFilterTables(family: Family, openBridges: readonly string[]): readonly Table[] {
-  const rules = bridgeFilter(openBridges);
+  const rules = crossing(openBridges, 'in').map(
+    (entering) => `${entering} ct state new ct status ! dnat drop`,
+  );
   const chains = [baseChain('tsf-forward', FORWARD.ingressFilter, rules)];
   return rules.length === 0 ? [] : [{ family: FAMILY_WORDS[family].ip, sets: [], chains }];
 }

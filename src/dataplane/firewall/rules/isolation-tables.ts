@@ -30,7 +30,7 @@ import {
   vxlanIdOf,
 } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
-import { hostAccessChains, hostAccessNat } from './host-access.ts';
+import { hostAccessChains, hostAccessNat, hostAccessRechecks } from './host-access.ts';
 import {
   clampLookups,
   clusterAddresses,
@@ -39,12 +39,14 @@ import {
   onOwnBridge,
   sameNetwork,
 } from './isolation-sets.ts';
+import { pickupChain, pickupsIn } from './pickups.ts';
 import { REFUSAL_RECORD } from './refusal-record.ts';
 import { arrivalsChain, usersChains, vxlanPacket } from './tunnel-filter.ts';
 
 const MARK_AND_ACCEPT = `${setMark(MARKS.sameNetwork)} accept`;
 /** Multicast and the limited broadcast address. */
 const NOT_ROUTED = '224.0.0.0/3';
+const FROM_OTHER_HOST = `iifname != ${ANY_BRIDGE} iifname != "lo"`;
 
 /** The values from which each chain is written. */
 interface Context {
@@ -99,7 +101,7 @@ interface Part {
 function ipTable(context: Context): Table {
   const parts = [
     context.bridged,
-    ...[tunnel, sources, input, clamp, forward, postrouting, clearText].map((part) => part(context)),
+    ...[tunnel, sources, input, clamp, forward, postrouting, pickups, clearText].map((part) => part(context)),
     { sets: [], chains: hostAccessChains(context.named.local) },
   ];
   return {
@@ -109,6 +111,10 @@ function ipTable(context: Context): Table {
       ...new Set(parts.flatMap(({ sets }) => sets)),
     ],
     chains: parts.flatMap(({ chains }) => chains),
+    rechecks: [
+      ...pickupsIn(context.named.local.map(({ range }) => range)),
+      ...hostAccessRechecks(context.named.local),
+    ],
   };
 }
 
@@ -145,9 +151,13 @@ function sources({ named, all, strays, vxlan, bridged }: Context): Part {
 
 /** Keeps other hosts' containers of internal networks from this host's services. Replies pass, for host access. */
 function input({ named, bridged }: Context): Part {
-  const isNew = `iifname != ${ANY_BRIDGE} iifname != "lo" ct state invalid,new,untracked`;
+  const fromPeer = `ip saddr @tsf-internal ${FROM_OTHER_HOST}`;
+  const drops = [
+    `${fromPeer} ct state invalid,untracked drop`,
+    `${fromPeer} ct state established,new ct direction original drop`,
+  ];
   const hasInternal = named.local.some(({ internal }) => internal);
-  const rules = [...bridged.routed, ...(hasInternal ? [`ip saddr @tsf-internal ${isNew} drop`] : [])];
+  const rules = [...bridged.routed, ...(hasInternal ? drops : [])];
   if (rules.length === 0) return NOTHING;
   return { sets: [], chains: [baseChain('tsf-input', INPUT.isolation, rules)] };
 }
@@ -242,6 +252,29 @@ function postrouting({ config, named, bridged }: Context): Part {
     ...(config.ipMasq ? [`ip saddr @tsf-ranges ip daddr != ${NOT_ROUTED} ${leaves} ${masquerade}`] : []),
   ];
   return { sets: [], chains: [baseChain('tsf-postrouting', POSTROUTING.namedNat, rules)] };
+}
+
+/** Nothing outside a network may connect to its containers, and this host only to its own, unless it has access. */
+function pickups({ named }: Context): Part {
+  const accessible = named.local.filter(({ hostAccess }) => hostAccess === true);
+  const chains = [
+    pickupChain(POSTROUTING.pickups, [`iifname ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} drop`]),
+    pickupChain(
+      INPUT.pickups,
+      [
+        ...accessible.map(({ range }) => `ip saddr ${range} accept`),
+        `ip saddr @tsf-ranges ${FROM_OTHER_HOST} drop`,
+      ],
+      'tsf-input-pickups',
+    ),
+  ];
+  // The containers of an internal network may not connect to other hosts, not even to those with access.
+  const toInternal = accessible
+    .filter(({ internal }) => internal)
+    .map(({ range, slice }) => `ip daddr ${range} ip daddr != ${slice} fib saddr type local drop`);
+  if (toInternal.length > 0)
+    chains.push(pickupChain(POSTROUTING.earlyPickups, toInternal, 'tsf-internal-pickups'));
+  return { sets: [], chains };
 }
 
 /** Drops packets for other hosts that a foreign route would send unencrypted. */

@@ -12,6 +12,7 @@ import {
   baseChain,
   type Chain,
   type ObjectName,
+  type Recheck,
   regularChain,
   type Table,
 } from '../../../linux/firewall/nft-description.ts';
@@ -43,7 +44,8 @@ import {
   tunnelDevice,
   uplinks,
 } from './config.ts';
-import { bridgeFilter } from './ingress-filter.ts';
+import { crossing } from './ingress-filter.ts';
+import { pickupChain, pickupsIn } from './pickups.ts';
 
 /** The length of the IP and TCP headers together. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
@@ -76,6 +78,13 @@ interface Context {
   readonly former: readonly Cidr[];
 }
 
+interface IngressFilter {
+  /** For the end of the base chain for forwarded packets. */
+  readonly rules: readonly string[];
+  readonly chains: readonly Chain[];
+  readonly rechecks: readonly Recheck[];
+}
+
 export function mainTable(config: FirewallConfig, family: FirewallFamily, needs: TableNeeds): Table {
   const f = familyOf(family);
   const { ip, type } = FAMILY_WORDS[f];
@@ -95,17 +104,19 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...knownSources(context, lookups),
     ...forgedSources(context),
   ]);
+  const ingress = ingressFilter(context, needs);
   const chains = [
     ...bridged.chains,
     ...agentProbeChain(context, lookups),
     preroutingChain(context, lookups, bridged),
     ...marksChain(context, needs.acceptMark),
     ...inputChain(context, needs, bridged),
-    ...forwardChains(context, needs, bridged),
+    ...ingress.chains,
+    ...forwardChains(context, ingress, bridged),
     postroutingChain(context, bridged),
     ...clearTextChain(context, bridged),
   ];
-  return { family: ip, sets: [...sets, ...bridged.sets], chains };
+  return { family: ip, sets: [...sets, ...bridged.sets], chains, rechecks: ingress.rechecks };
 }
 
 /** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
@@ -285,12 +296,12 @@ function clampsByMtu({
 }
 
 /** The one base chain for forwarded packets, and the chain that it sends SYNs to. None if there is nothing to do. */
-function forwardChains(context: Context, needs: TableNeeds, bridged: Exemption): readonly Chain[] {
+function forwardChains(context: Context, ingress: IngressFilter, bridged: Exemption): readonly Chain[] {
   const clamps = clampRules(context);
   const rules = [
     ...bridged.routed,
     ...(clamps.length > 0 ? ['tcp flags syn / syn,rst jump tsf-clamp'] : []),
-    ...ingressRules(context, needs),
+    ...ingress.rules,
   ];
   return [
     ...(clamps.length > 0 ? [regularChain('tsf-clamp', clamps)] : []),
@@ -309,21 +320,50 @@ function clampRules(context: Context): readonly string[] {
 }
 
 /**
- * Drops forwarded connections from outside the cluster. Published ports stay open, because their packets were
- * originally addressed to the host and not to a container.
+ * Drops forwarded connections from outside the cluster, also those that began while the table was missing. Published ports
+ * stay open, because their packets were originally addressed to the host and not to a container.
  */
-function ingressRules(context: Context, { filterSubnet, openBridges }: TableNeeds): readonly string[] {
-  const { family, ip } = context;
-  const external = outsideNetwork(context, 'saddr');
-  const drops = [
-    ...(filterSubnet ? containerSubnets(family) : []).map(
+function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNeeds): IngressFilter {
+  const { config, family, ip, f } = context;
+  const subnets = filterSubnet ? containerSubnets(family) : [];
+  const entering = [...subnets.map((subnet) => `${ip} daddr ${subnet}`), ...crossing(openBridges, 'in')];
+  if (entering.length === 0) return { rules: [], chains: [], rechecks: [] };
+
+  const fromOutside = regularChain('tsf-ingress', [
+    'ct direction reply accept',
+    ...subnets.map(
       (subnet) =>
-        `${external} ct state new ct original ${ip} daddr ${subnet} ${ip} saddr != @tsf-members drop`,
+        `ct state established,new ct status ! expected ct original ${ip} daddr ${subnet} ${ip} saddr != @tsf-members drop`,
     ),
-    ...bridgeFilter(openBridges, `${external} ${ip} saddr != @tsf-members `),
+    ...crossing(openBridges, 'in').map(
+      (match) =>
+        `${match} ${ip} saddr != @tsf-members ct state established,new ct status ! expected,dnat drop`,
+    ),
+    // Conntrack may have seen too little of a connection, or be set to pick up none.
+    ...entering.map((match) => `ct state invalid meta l4proto tcp ${match} ${ip} saddr != @tsf-members drop`),
+  ]);
+  const leaving = [
+    ...subnets.map((subnet) => `${ip} saddr ${subnet} iif != 0`),
+    ...crossing(openBridges, 'out'),
   ];
-  const accepts = forAllowedSources(context, containerSubnets(family), 'accept');
-  return drops.length === 0 ? [] : [...accepts, ...drops];
+  const pickups = pickupChain(POSTROUTING.pickups, [
+    ...[...networkParts(context), '@tsf-members'].map((insiders) => `${ip} daddr ${insiders} accept`),
+    ...(family.allowedSources ? containerSubnets(family) : []).map(
+      (subnet) => `${ip} saddr ${subnet} ${ip} daddr @tsf-allowed-sources accept`,
+    ),
+    ...leaving.map((match) => `${match} drop`),
+  ]);
+  const onOpenBridges = (config.engine?.networks ?? [])
+    .filter(({ device }) => openBridges.some((bridge) => bridge === device))
+    .flatMap((network) => network.subnets.filter((subnet) => cidrFamily(subnet) === f));
+  return {
+    rules: [
+      ...forAllowedSources(context, containerSubnets(family), 'accept'),
+      `${outsideNetwork(context, 'saddr')} goto ${fromOutside.name}`,
+    ],
+    chains: [fromOutside, pickups],
+    rechecks: pickupsIn([...containerSubnets(family), ...onOpenBridges]),
+  };
 }
 
 function postroutingChain(context: Context, bridged: Exemption): Chain {

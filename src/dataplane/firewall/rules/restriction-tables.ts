@@ -15,6 +15,7 @@ import { anyOf, hashSet, intervalSet } from '../../../linux/firewall/nft-text.ts
 import type { FirewallNetwork, Surroundings } from './config.ts';
 import { egressIpv6Tables, egressRules } from './egress.ts';
 import { sameNetwork } from './isolation-sets.ts';
+import { pickupsIn } from './pickups.ts';
 
 export const RESTRICTION_TABLE = 'tsflannel-restricted';
 
@@ -46,7 +47,8 @@ export function restrictionTables(
   if (parts.length === 0) return [];
   const sets = parts.flatMap((part) => part.sets);
   const chains = parts.flatMap((part) => part.chains);
-  return [{ family: 'ip', sets, chains }, ...egressIpv6Tables(confined)];
+  const rechecks = pickupsIn(confined.map(({ range }) => range));
+  return [{ family: 'ip', sets, chains, rechecks }, ...egressIpv6Tables(confined)];
 }
 
 function closingRules(enforced: readonly FirewallNetwork[]): Omit<Table, 'family'> {

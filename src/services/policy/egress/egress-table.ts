@@ -8,6 +8,7 @@ import { bridgeOf, type NamedNetwork } from '../../../cluster/state/networks/nam
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from '../../../dataplane/firewall/rules/drop-record.ts';
 import {
+  exceptedServerRules,
   exceptionRules,
   IS_QUERY,
   leavingRules,
@@ -15,11 +16,18 @@ import {
   surroundingSets,
   TO_DNS_PORT,
 } from '../../../dataplane/firewall/rules/egress.ts';
+import { pickupChain, pickupsIn } from '../../../dataplane/firewall/rules/pickups.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
-import { ipFamily } from '../../../lib/net/ip.ts';
-import { FORWARD, INPUT, PREROUTING } from '../../../linux/firewall/hooks.ts';
+import { type Family, ipFamily } from '../../../lib/net/ip.ts';
+import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { nftName } from '../../../linux/firewall/interface-names.ts';
-import { baseChain, type Chain, regularChain, type Table } from '../../../linux/firewall/nft-description.ts';
+import {
+  baseChain,
+  type Chain,
+  type Recheck,
+  regularChain,
+  type Table,
+} from '../../../linux/firewall/nft-description.ts';
 import { growingSet, verdictMap } from '../../../linux/firewall/nft-text.ts';
 import type { NetworkWithSlice } from '../../catalog/container-networks.ts';
 import { ATTEMPT_RECORD } from '../attempt-record.ts';
@@ -78,8 +86,25 @@ export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): re
     ]),
     // Broadcast and multicast may reach the neighbours, but not the host.
     baseChain('tsf-input', INPUT.egressBroadcasts, ['iifname @tsf-closed fib daddr type != local drop']),
+    pickupChain(POSTROUTING.pickups, [
+      'oifname != @tsf-closed accept',
+      ...bridges.filter(({ network }) => isClosed(network)).flatMap(exceptedServers),
+      'fib saddr type local drop',
+      // The frames of neighbours have no input interface here.
+      'iif != 0 ip saddr @tsf-nearby drop',
+    ]),
   ];
-  return [{ family: 'ip', sets, chains }];
+  return [{ family: 'ip', sets, chains, rechecks: closedPickups(bridges, 4) }];
+}
+
+function exceptedServers({ device, project, network }: ConfinedBridge): readonly string[] {
+  const rules = [...exceptedServerRules(network, null), ...exceptedServerRules(network, project)];
+  return rules.map((rule) => `oifname ${nftName(device)} ${rule}`);
+}
+
+function closedPickups(bridges: readonly ConfinedBridge[], family: Family): readonly Recheck[] {
+  const subnets = bridges.filter(({ network }) => isClosed(network)).flatMap((bridge) => bridge.subnets);
+  return pickupsIn(subnets.filter((subnet) => cidrFamily(subnet) === family));
 }
 
 function projectChain({ device, project, subnets, network }: ConfinedBridge): Chain {
@@ -131,6 +156,11 @@ export function ipv6Tables({ networks, bridges, around }: EgressPlan): readonly 
     baseChain('tsf-forward', FORWARD.ipv6Limit, [
       'iifname @tsf-closed iifname . oifname != @tsf-bridged goto tsf-leaving',
     ]),
+    pickupChain(POSTROUTING.pickups, [
+      'oifname != @tsf-closed accept',
+      'fib saddr type local drop',
+      'iif != 0 drop',
+    ]),
   ];
-  return [{ family: 'ip6', sets, chains }];
+  return [{ family: 'ip6', sets, chains, rechecks: closedPickups(bridges, 6) }];
 }

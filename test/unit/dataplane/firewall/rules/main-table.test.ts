@@ -209,6 +209,26 @@ describe('dual-stack firewall rules', () => {
       		ip daddr 10.5.1.0 ip saddr 10.5.0.0/16 icmp type echo-request iifname "flannel.1" ip dscp set 0x03
       	}
 
+      	chain tsf-ingress {
+      		ct direction reply accept
+      		ct state established,new ct status ! expected ct original ip daddr 10.5.1.0/24 ip saddr != @tsf-members drop
+      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != @tsf-members ct state established,new ct status ! expected,dnat drop
+      		ct state invalid meta l4proto tcp ip daddr 10.5.1.0/24 ip saddr != @tsf-members drop
+      		ct state invalid meta l4proto tcp oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != @tsf-members drop
+      	}
+
+      	chain tsf-pickups {
+      		type nat hook postrouting priority 150; policy accept;
+      		tcp flags syn accept
+      		meta l4proto != tcp accept
+      		ct status dnat accept
+      		tcp sport >= 32768 tcp dport < 32768 accept
+      		ip daddr 10.5.0.0/16 accept
+      		ip daddr @tsf-members accept
+      		ip saddr 10.5.1.0/24 iif != 0 drop
+      		iifname { "br-1", "docker0" } oifname != { "br-1", "docker0" } drop
+      	}
+
       	chain tsf-clamp {
       		ip daddr @tsf-mtu-1400 tcp option maxseg size set 1360
       		ip saddr @tsf-mtu-1400 tcp option maxseg size set 1360
@@ -217,8 +237,7 @@ describe('dual-stack firewall rules', () => {
       	chain tsf-forward {
       		type filter hook forward priority filter - 10; policy accept;
       		tcp flags syn / syn,rst jump tsf-clamp
-      		ip saddr != 10.5.0.0/16 ct state new ct original ip daddr 10.5.1.0/24 ip saddr != @tsf-members drop
-      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != 10.5.0.0/16 ip saddr != @tsf-members ct state new ct status ! dnat drop
+      		ip saddr != 10.5.0.0/16 goto tsf-ingress
       	}
 
       	chain tsf-postrouting {
@@ -276,6 +295,26 @@ describe('dual-stack firewall rules', () => {
       		ip6 daddr fd00:5:1:: ip6 saddr fd00:5::/32 icmpv6 type echo-request iifname "flannel-v6.1" meta mark set meta mark & 0xefffffff | 0x20000000
       	}
 
+      	chain tsf-ingress {
+      		ct direction reply accept
+      		ct state established,new ct status ! expected ct original ip6 daddr fd00:5:1::/64 ip6 saddr != @tsf-members drop
+      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != @tsf-members ct state established,new ct status ! expected,dnat drop
+      		ct state invalid meta l4proto tcp ip6 daddr fd00:5:1::/64 ip6 saddr != @tsf-members drop
+      		ct state invalid meta l4proto tcp oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != @tsf-members drop
+      	}
+
+      	chain tsf-pickups {
+      		type nat hook postrouting priority 150; policy accept;
+      		tcp flags syn accept
+      		meta l4proto != tcp accept
+      		ct status dnat accept
+      		tcp sport >= 32768 tcp dport < 32768 accept
+      		ip6 daddr fd00:5::/32 accept
+      		ip6 daddr @tsf-members accept
+      		ip6 saddr fd00:5:1::/64 iif != 0 drop
+      		iifname { "br-1", "docker0" } oifname != { "br-1", "docker0" } drop
+      	}
+
       	chain tsf-clamp {
       		ip6 daddr @tsf-mtu-1430 tcp option maxseg size set 1370
       		ip6 saddr @tsf-mtu-1430 tcp option maxseg size set 1370
@@ -284,8 +323,7 @@ describe('dual-stack firewall rules', () => {
       	chain tsf-forward {
       		type filter hook forward priority filter - 10; policy accept;
       		tcp flags syn / syn,rst jump tsf-clamp
-      		ip6 saddr != fd00:5::/32 ct state new ct original ip6 daddr fd00:5:1::/64 ip6 saddr != @tsf-members drop
-      		oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != fd00:5::/32 ip6 saddr != @tsf-members ct state new ct status ! dnat drop
+      		ip6 saddr != fd00:5::/32 goto tsf-ingress
       	}
 
       	chain tsf-postrouting {

@@ -1,0 +1,293 @@
+/** Connections that begin while the rules are flushed, against the tables on a real kernel. Only host a has rules. */
+import { once } from 'node:events';
+import { createServer, type Socket } from 'node:net';
+import { setImmediate, setTimeout } from 'node:timers/promises';
+import { afterEach, expect, test } from 'vitest';
+import { isUnchecked } from '../../../src/dataplane/firewall/drivers/rechecker.ts';
+import type { FirewallNetwork } from '../../../src/dataplane/firewall/rules/config.ts';
+import { isolationTables } from '../../../src/dataplane/firewall/rules/isolation-tables.ts';
+import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
+import { restrictionTables } from '../../../src/dataplane/firewall/rules/restriction-tables.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../src/lib/net/ip.ts';
+import type { Table } from '../../../src/linux/firewall/nft-description.ts';
+import { tableText } from '../../../src/linux/firewall/nft-text.ts';
+import { type ConntrackEntry, CT_MSG, entryRequest } from '../../../src/linux/netlink/conntrack.ts';
+import { scanConntrack } from '../../../src/linux/netlink/conntrack-table.ts';
+import { NetlinkHandle } from '../../../src/linux/netlink/handle.ts';
+import { NETLINK_NETFILTER } from '../../../src/linux/netlink/socket.ts';
+import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';
+import { policyTables } from '../../../src/services/policy/policy-table.ts';
+import { inNamespace } from '../../support/in-namespace.ts';
+import type { Host } from '../lab.ts';
+import type { Namespace } from '../namespace.ts';
+import { useLab } from '../use-lab.ts';
+import { labConfig, MEMBERS, runTool, twoHosts } from './lab-firewall.ts';
+import { open } from './sockets.ts';
+
+const LOW_PORT = 7_000;
+/** Above the ports that Linux gives to clients. */
+const HIGH_PORT = 61_500;
+const EXCEPTED_PORT = 445;
+/** The wait for data that must be dropped. */
+const DROPPED_MS = 200;
+const PROJECT_BRIDGE = 'br-0123456789ab';
+const FOREIGN_CONNTRACK =
+  'table inet admin { chain c { type filter hook input priority 0; ct state new; }; }';
+
+/** Network N has the range 10.N.0.0/16. Each host has one container in it, at the second address of its slice. */
+const NETWORKS = {
+  plain: network(6, {}),
+  jail: network(7, { egress: 'internet', allowTo: [`${MEMBERS[0]}:${EXCEPTED_PORT}`] }),
+  enforced: network(8, { policy: 'enforce' }),
+  internal: { ...network(9, {}), internal: true, hostAccess: true },
+};
+
+function network(number: number, options: Pick<FirewallNetwork, 'policy' | 'egress' | 'allowTo'>) {
+  const id = `000000000${number}`;
+  const addresses = { range: toCidr(`10.${number}.0.0/16`), slice: toCidr(`10.${number}.1.0/24`) };
+  const identity = { id, name: id, bridge: `tsfl-${id}`, gateway: toIp(`10.${number}.1.1`) };
+  return { ...identity, ...addresses, internal: false, ...options };
+}
+
+function describeTables(): readonly (readonly [string, Table])[] {
+  const networks = [{ device: 'open0', subnets: [toCidr('172.19.0.0/24')], options: {} }];
+  const engine = { version: '28.5.2', firewallBackend: 'iptables', networks } as const;
+  const base = labConfig('10.5.1.0/24', MEMBERS, { ipMasq: false, engine });
+  const local = Object.values(NETWORKS);
+  const holders = [{ slot: 2, subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
+  const family = { ...(base.families[0] ?? expect.unreachable()), named: { local, holders, clamps: [] } };
+  const config = { ...base, families: [family] };
+  const around = { nearby: [], resolvers: [] };
+  const identity = (name: string, address: string) => ({
+    name,
+    project: 'shop',
+    service: name,
+    address: toIp(address),
+  });
+  const api = { ...identity('api', '10.8.1.2'), allowFrom: ['proxy'] };
+  const db = { ...identity('db', '10.8.2.2'), allowFrom: ['api'] };
+  const listing = { ...NETWORKS.jail, removingOn: [], egressProjects: ['shop'] };
+  const subnets = ['172.18.0.0/24', 'fd18::/64'].map(toCidr);
+  const bridges = [{ device: PROJECT_BRIDGE, project: 'shop', subnets, network: listing }];
+  const egress = { networks: [listing], named: [], bridges, around };
+  return Object.entries({
+    tsflannel: [mainTable(config, family, { openBridges: ['open0'], filterSubnet: true, acceptMark: null })],
+    'tsflannel-networks': isolationTables(config, []),
+    'tsflannel-restricted': restrictionTables(local, around),
+    'tsflannel-policy': policyTables([{ ...NETWORKS.enforced, local: [api], remote: [db] }]),
+    'tsflannel-egress': [...ipv4Tables(egress), ...ipv6Tables(egress)],
+  }).flatMap(([name, tables]) => tables.map((table) => [name, table] as const));
+}
+
+const TABLES = describeTables();
+
+interface End {
+  readonly namespace: Namespace;
+  readonly address: string;
+}
+
+interface Way {
+  readonly name: string;
+  readonly client: End;
+  readonly server: End;
+  readonly port: number;
+}
+
+interface Connection {
+  readonly name: string;
+  readonly client: Socket;
+  readonly server: Socket;
+}
+
+let host: Host;
+let forbidden: readonly Way[];
+let permitted: readonly Way[];
+const sockets: Socket[] = [];
+
+useLab(async (lab) => {
+  const { a, b, externalHost } = await twoHosts(lab);
+  host = a;
+  const container = async (
+    name: string,
+    on: Host,
+    prefix: string,
+    bridge: string,
+    ipv6?: string,
+  ): Promise<End> => {
+    const second = ipv6 && { second: { address: `${ipv6}2/64`, gateway: `${ipv6}1/64` } };
+    const options = { bridge, address: `${prefix}.2/24`, gateway: `${prefix}.1/24`, ...second };
+    return { namespace: await lab.container(name, on, options), address: `${prefix}.2` };
+  };
+  const [plain, jail, api, shared, unprotected, project, farPlain, db, farInternal] = await Promise.all([
+    container('plain', a, '10.6.1', NETWORKS.plain.bridge),
+    container('jail', a, '10.7.1', NETWORKS.jail.bridge),
+    container('api', a, '10.8.1', NETWORKS.enforced.bridge),
+    container('shared', a, '10.5.1', 'docker0'),
+    container('open', a, '172.19.0', 'open0'),
+    container('project', a, '172.18.0', PROJECT_BRIDGE, 'fd18::'),
+    container('fplain', b, '10.6.2', NETWORKS.plain.bridge),
+    container('db', b, '10.8.2', NETWORKS.enforced.bridge),
+    container('fint', b, '10.9.2', NETWORKS.internal.bridge),
+  ]);
+  const routes = (slot: number) =>
+    [6, 8, 9].map((n) => `route add 10.${n}.${slot}.0/24 via ${MEMBERS[slot - 1]}`);
+  await Promise.all([
+    a.configure(['address add 10.9.1.1/32 dev lo', ...routes(2)]),
+    b.configure(routes(1)),
+    externalHost.configure([`route add default via ${a.address}`]),
+    ...[a, b].map((each) => each.sysctl('net.ipv4.ip_forward', 1)),
+  ]);
+
+  const onHost = (address: string): End => ({ namespace: a, address });
+  const lan = { namespace: externalHost, address: externalHost.address };
+  const ways = (port: number, ends: Record<string, readonly [End, End]>): readonly Way[] =>
+    Object.entries(ends).map(([name, [client, server]]) => ({
+      name: `${name}:${port}`,
+      client,
+      server,
+      port,
+    }));
+  const boundaries = {
+    'LAN to a named network': [lan, plain],
+    'LAN to the shared network': [lan, shared],
+    'LAN to an open bridge': [lan, unprotected],
+    'another Docker network to a named network': [unprotected, plain],
+    'host without access to a remote container': [onHost('10.6.1.1'), farPlain],
+    'internal network to another host': [farInternal, onHost('10.9.1.1')],
+    'egress network to its host': [jail, onHost(a.address)],
+    'egress network to the LAN': [jail, lan],
+    'confined project to its host': [project, onHost(a.address)],
+    'confined project to its host by IPv6': [{ ...project, address: 'fd18::2' }, onHost('fd18::1')],
+    'confined project to the LAN': [project, lan],
+  } as const;
+  forbidden = [
+    ...ways(LOW_PORT, { ...boundaries, 'against a grant for all ports': [db, api] }),
+    ...ways(HIGH_PORT, boundaries),
+  ];
+  permitted = [
+    ...ways(LOW_PORT, {
+      'host to an egress network': [onHost('10.7.1.1'), jail],
+      'host to a confined project': [onHost('172.18.0.1'), project],
+      'host with access': [onHost('10.9.1.1'), farInternal],
+      'named network to the LAN': [plain, lan],
+      'shared network to the LAN': [shared, lan],
+      'remote container to a gateway': [farPlain, onHost('10.6.1.1')],
+      'by a grant': [api, db],
+    }),
+    ...ways(HIGH_PORT, { 'within a network': [plain, farPlain], 'by a grant': [api, db] }),
+    ...ways(EXCEPTED_PORT, {
+      'egress network by an exception': [jail, onHost(a.address)],
+      'confined project by an exception': [project, onHost(a.address)],
+    }),
+  ];
+});
+
+afterEach(async () => {
+  for (const socket of sockets.splice(0)) socket.resetAndDestroy();
+  await deleteEntries(() => true);
+});
+
+test.each([
+  { gap: 'conntrack is off', during: '', afterwards: '' },
+  { gap: 'conntrack returns before the tables', during: '', afterwards: FOREIGN_CONNTRACK },
+  { gap: 'conntrack stays on', during: FOREIGN_CONNTRACK, afterwards: FOREIGN_CONNTRACK },
+])(
+  'a repair ends the forbidden connections from a flush in which $gap, and no others',
+  async ({ during, afterwards }) => {
+    await repair();
+    const kept = await connectAll(permitted);
+    await load(`flush ruleset\n${during}`);
+    const leaked = await connectAll(forbidden);
+    if (afterwards !== '') {
+      await load(afterwards);
+      await Promise.all(leaked.map(({ server, client }) => exchange(server, client)));
+    }
+    await repair();
+
+    // An entry in the right direction lets the server send until it misses the acknowledgements.
+    const fromServers = await carrying(leaked, 'server');
+    if (during === '') expect(fromServers).toEqual([]);
+    expect(await carrying(leaked, 'client')).toEqual([]);
+    await Promise.all(kept.map(({ server, client }) => exchange(server, client)));
+    await Promise.all(kept.map(({ server, client }) => exchange(client, server)));
+  },
+);
+
+test('permitted connections go on after conntrack has lost them, also if the server sends first', async () => {
+  await repair();
+  const kept = await connectAll(permitted);
+  await deleteEntries(() => true);
+  // Where only the client may connect, the server's data waits for the client's next packet.
+  const fromServers = Promise.all(kept.map(({ server, client }) => exchange(server, client)));
+  await Promise.all(kept.map(({ server, client }) => exchange(client, server)));
+  await fromServers;
+});
+
+test('a server with an egress exception reaches an idle client after conntrack has lost them', async () => {
+  await repair();
+  const kept = await connectAll(permitted.filter(({ port }) => port === EXCEPTED_PORT));
+  await deleteEntries(() => true);
+  await Promise.all(kept.map(({ server, client }) => exchange(server, client)));
+});
+
+function load(rules: string): Promise<string> {
+  return runTool(host, 'nft -f -', `${rules}\n`);
+}
+
+/** What the agent does: it writes the tables, and deletes the entries that they want to see again. */
+async function repair(): Promise<void> {
+  // Conntrack stays as it is, because this is one transaction.
+  await load(`flush ruleset\n${TABLES.map(([name, table]) => tableText(name, table)).join('')}`);
+  const rechecks = TABLES.flatMap(([, table]) => table.rechecks ?? []);
+  await deleteEntries((entry) => isUnchecked(entry, rechecks));
+}
+
+/** `deleteConntrackEntries` would open its second socket outside the namespace. */
+async function deleteEntries(isUnwanted: (entry: ConntrackEntry) => boolean): Promise<void> {
+  const entries: ConntrackEntry[] = [];
+  const { signal } = new AbortController();
+  await inNamespace(host.netns, () =>
+    scanConntrack((entry) => entries.push(entry), Number.POSITIVE_INFINITY, signal),
+  );
+  const handle = inNamespace(host.netns, () => new NetlinkHandle(NETLINK_NETFILTER));
+  await handle.change(
+    entries.filter(isUnwanted).map(({ original }) => entryRequest(CT_MSG.delete, 0, original)),
+  );
+  handle.close();
+}
+
+async function connectAll(ways: readonly Way[]): Promise<readonly Connection[]> {
+  const connections: Connection[] = [];
+  for (const { name, client: from, server: to, port } of ways) {
+    const listener = createServer();
+    inNamespace(to.namespace.netns, () => listener.listen(port));
+    const client = open(from.namespace, to.address, port, from.address);
+    const [[server]] = await Promise.all([once(listener, 'connection'), once(client, 'connect')]);
+    listener.close();
+    for (const socket of [client, server]) sockets.push(socket.setNoDelay().on('error', () => undefined));
+    connections.push({ name, client, server });
+  }
+  return connections;
+}
+
+async function exchange(sender: Socket, receiver: Socket): Promise<void> {
+  sender.write('.');
+  await once(receiver, 'data');
+}
+
+/** The names of the connections on which data from this side arrives. */
+async function carrying(
+  connections: readonly Connection[],
+  side: 'client' | 'server',
+): Promise<readonly string[]> {
+  const arrived: string[] = [];
+  for (const { name, client, server } of connections) {
+    const [sender, receiver] = side === 'client' ? [client, server] : [server, client];
+    receiver.once('data', () => arrived.push(name));
+    sender.write('.');
+  }
+  await setTimeout(DROPPED_MS);
+  await setImmediate();
+  return [...arrived];
+}

@@ -1,0 +1,82 @@
+/** Which conntrack entries are deleted after a table was written whole, and when. */
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { isUnchecked, Rechecker } from '../../../../src/dataplane/firewall/drivers/rechecker.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import type { Recheck, Table } from '../../../../src/linux/firewall/nft-description.ts';
+import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack.ts';
+import { flow } from '../../../support/conntrack-samples.ts';
+
+const RANGE = toCidr('10.6.0.0/16');
+const RECHECKS: readonly Recheck[] = [
+  { kind: 'pickups', range: RANGE },
+  { kind: 'forbidden', from: toIp('10.6.1.1'), to: RANGE, except: toCidr('10.6.1.0/24') },
+];
+const TABLE: Table = { family: 'ip', sets: [], chains: [], rechecks: RECHECKS };
+const pickedUp = (entry: ConntrackEntry): ConntrackEntry => ({ ...entry, isPickedUp: true });
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+test.each([
+  { kind: 'a pickup to the range', entry: pickedUp(flow('tcp', '10.6.1.2:45000')), fate: 'deleted' },
+  {
+    kind: 'a pickup from the range',
+    entry: pickedUp(flow('tcp', '192.0.2.9:45000', { from: '10.6.1.2' })),
+    fate: 'deleted',
+  },
+  { kind: 'a pickup whose ports show the client', entry: pickedUp(flow('tcp', '10.6.1.2:80')), fate: 'kept' },
+  { kind: "another program's pickup", entry: pickedUp(flow('tcp', '192.0.2.9:45000')), fate: 'kept' },
+  {
+    kind: 'a pickup with NAT',
+    entry: pickedUp(flow('tcp', '10.6.1.1:45000', { natTo: '10.6.1.2:80' })),
+    fate: 'kept',
+  },
+  { kind: 'a connection whose start was seen', entry: flow('tcp', '10.6.1.2:45000'), fate: 'kept' },
+  {
+    kind: "the host's connection to a remote container",
+    entry: flow('tcp', '10.6.2.2:80', { from: '10.6.1.1' }),
+    fate: 'deleted',
+  },
+  {
+    kind: "the host's connection to its own container",
+    entry: flow('tcp', '10.6.1.2:80', { from: '10.6.1.1' }),
+    fate: 'kept',
+  },
+])('the entry of $kind is $fate', ({ entry, fate }) => {
+  expect(isUnchecked(entry, RECHECKS)).toBe(fate === 'deleted');
+});
+
+function start() {
+  const deleteConntrackEntries = vi.fn(async () => undefined);
+  const error = vi.fn();
+  return { rechecker: new Rechecker({ deleteConntrackEntries }, { error }), deleteConntrackEntries, error };
+}
+
+test('conntrack is read once for tables that return together, and not for tables without rechecks', async () => {
+  const { rechecker, deleteConntrackEntries } = start();
+  rechecker.noteRewrite({ ...TABLE, rechecks: [] });
+  await vi.runAllTimersAsync();
+  expect(deleteConntrackEntries).not.toHaveBeenCalled();
+  rechecker.noteRewrite(TABLE);
+  rechecker.noteRewrite(TABLE);
+  await vi.runAllTimersAsync();
+  expect(deleteConntrackEntries).toHaveBeenCalledTimes(1);
+});
+
+test('a table that is rewritten during a read causes another', async () => {
+  const { rechecker, deleteConntrackEntries } = start();
+  deleteConntrackEntries.mockImplementationOnce(async () => void rechecker.noteRewrite(TABLE));
+  rechecker.noteRewrite(TABLE);
+  await vi.runAllTimersAsync();
+  expect(deleteConntrackEntries).toHaveBeenCalledTimes(2);
+});
+
+test('a failed read is logged and repeated', async () => {
+  const { rechecker, deleteConntrackEntries, error } = start();
+  deleteConntrackEntries.mockRejectedValueOnce(new Error('no buffer space'));
+  rechecker.noteRewrite(TABLE);
+  await vi.runAllTimersAsync();
+  expect(error).toHaveBeenCalledWith('data-plane-failed', expect.stringContaining('no buffer space'));
+  expect(deleteConntrackEntries).toHaveBeenCalledTimes(2);
+});
