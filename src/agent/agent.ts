@@ -189,6 +189,7 @@ export class Agent implements RunningAgent {
       macStore: resources.macStore,
       tables: this.#resources.tables,
       agent: options,
+      awaitOtherTables: () => this.egress.flush(),
       subnetFileCopy: files.subnetFileCopy,
       openProbeSocket: system.openProbeSocket,
       agentProbeSockets: agentProbeSockets(system),

@@ -112,6 +112,22 @@ test('a resync that arrives while subnet.env is being updated still restores it'
   expect(await readFile(subnetFile, 'utf8')).toContain('FLANNEL_SUBNET=10.5.1.1/24');
 });
 
+test('the first routes wait for the tables that other parts of the agent keep', async () => {
+  const kernel = new FakeKernel();
+  const hasRoutes = (): boolean => kernel.routes.some(({ dst }) => dst === '10.5.0.0/16');
+  const seen: boolean[] = [];
+  const awaitOtherTables = async (): Promise<void> => {
+    for (let step = 0; step < 10; step++) await turn();
+    seen.push(hasRoutes());
+  };
+  await using plane = dataPlane({ kernel, awaitOtherTables });
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'vxlan' }), own, [own, peer]));
+  while (!plane.ready) await turn();
+  await plane.resync();
+  expect([seen, hasRoutes()]).toEqual([[false], true]);
+});
+
 test('a deleted subnet.env is restored by a resync', async () => {
   const subnetFile = join(directory, 'subnet.env');
   await using plane = dataPlane({}, subnetFile);
