@@ -19,7 +19,7 @@ import type { Log } from '../../lib/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
-import { type NftTables, setOrThrow, type TableClaim } from '../../linux/firewall/nft-tables.ts';
+import type { NftTables, TableClaim } from '../../linux/firewall/nft-tables.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { localFaults } from '../catalog/local/published-ports.ts';
@@ -57,6 +57,8 @@ export class Forwarder implements Feature {
   readonly #cleaning = new CpuBudget({ share: 0.1, burstMs: 200 });
   #catalog: Catalog | null = null;
   #plans: readonly PortPlan[] = [];
+  /** The ports that an earlier table may still forward, because nft has refused every write since. */
+  #earlierPorts: ReadonlySet<string> = new Set();
   #flowRules: FlowRules = flowRules([], []);
   #tunnelPort = 0;
 
@@ -76,12 +78,10 @@ export class Forwarder implements Feature {
 
   /** The ports of which this host is an entry, and then those of which it is only a target. */
   get statuses(): readonly PortStatus[] {
-    const isRefused = this.#claim.error !== null;
-    const ofEntry = this.#plans.map((plan) =>
-      isRefused
-        ? { port: mappingText(plan.port), ...unknownVerdict('The entry host cannot update its rules.') }
-        : entryStatus(plan, this.#tunnelPort),
-    );
+    const ofEntry =
+      this.#claim.error === null
+        ? this.#plans.map((plan) => entryStatus(plan, this.#tunnelPort))
+        : this.#refusedStatuses;
     const ownHost = this.#catalog?.hosts.filter(({ isOwn }) => isOwn) ?? [];
     const others =
       this.#catalog?.settings.ports?.list.filter((port) => !isEntry(port, this.#options.nodeId)) ?? [];
@@ -152,6 +152,17 @@ export class Forwarder implements Feature {
     await Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
   }
 
+  /** The ports that this host should forward, and those that it may still forward. */
+  get #possiblePorts(): ReadonlySet<string> {
+    return new Set([...this.#plans.map(({ port }) => mappingText(port)), ...this.#earlierPorts]);
+  }
+
+  /** A removed port is among them for as long as its rule stays, so that `port rm` does not count this host as confirmed. */
+  get #refusedStatuses(): readonly PortStatus[] {
+    const verdict = unknownVerdict('The entry host cannot update its rules.');
+    return [...this.#possiblePorts].map((port) => ({ port, ...verdict }));
+  }
+
   get #bases(): readonly Ip[] {
     return this.#catalog?.settings.subnets.map(cidrBase).filter((ip) => ipFamily(ip) === 4) ?? [];
   }
@@ -182,9 +193,12 @@ export class Forwarder implements Feature {
     const before = this.#flowRules;
     this.#flowRules = flowRules(plans, peers);
     this.#tunnelPort = transitVxlan(snapshot.config).port;
-    await setOrThrow(this.#claim, entryTables(this.#flowRules.forwards, this.#bases)).finally(() => {
-      this.#plans = plans;
-    });
+    await this.#claim.set(entryTables(this.#flowRules.forwards, this.#bases));
+    const { error } = this.#claim;
+    const hasEarlierTable = error !== null && (await this.#claim.inspect()).state !== 'missing';
+    this.#earlierPorts = hasEarlierTable ? this.#possiblePorts : new Set();
+    this.#plans = plans;
+    if (error !== null) throw error;
     if (!isDeepStrictEqual(before, this.#flowRules)) this.#clean();
   }
 

@@ -97,6 +97,19 @@ describe('port rm', () => {
     }
   });
 
+  test('names an entry host that cannot remove its rule, but not one that has lost its table', async () => {
+    await vps.text('port add 80 81 82 --on vps --to nas');
+    vps.nftables.refuses = /tsflannel-ports/;
+    onTestFinished(() => {
+      vps.nftables.refuses = null;
+    });
+    expect(await vps.json('port rm 80')).toMatchObject({ unconfirmed: ['vps'] });
+    expect(forwards(vps)).toContain(`tcp dport 80 dnat to ${NAS}`);
+    vps.nftables.refuses = /tsflannel-ports \{/;
+    vps.nftables.load('delete table ip tsflannel-ports');
+    expect(await vps.json('port rm 81')).toMatchObject({ unconfirmed: [] });
+  });
+
   test('removes nothing if one port is not found, and suggests a similar one', async () => {
     await vps.text('port add 80 2222:22 100-110/udp --on vps --to nas');
     const advice = {
