@@ -154,6 +154,7 @@ export const PIECES: readonly Piece[] = [
       'docker/restricted-boot': ['docker/restricted'],
       'docker/restricted-projects': ['docker/forwarding-and-egress'],
       'docker/restricted-reboots': ['docker/restricted'],
+      'docker/restricted-reloads': ['lab/firewall/flush'],
       'docker/restricted-starts': ['docker/restricted'],
     },
     longSteps: {
