@@ -5,6 +5,7 @@
 
 import { type Cidr, cidrBase, cidrFamily, cidrLength, netmask } from '../../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../../lib/net/ip.ts';
+import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
 import { type Mark, setMark } from '../../../linux/firewall/marks.ts';
@@ -223,7 +224,7 @@ function fromSubnet({ family: { subnet }, ip, f }: Context): string {
  */
 function forgedAllowedSources(context: Context): readonly string[] {
   const { config, ip, uplinks } = context;
-  const unchecked = anyOf(['lo', ...uplinks.filter((iface) => iface !== config.iface)]);
+  const unchecked = anyOf(['lo', ...uplinks.filter((iface) => !uplinksOf(config).includes(iface))]);
   const external = `${outsideNetwork(context, 'saddr')} ${ip} saddr != @tsf-members`;
   return forAllowedSources(
     context,

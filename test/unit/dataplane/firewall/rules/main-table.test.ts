@@ -16,6 +16,15 @@ const PLAIN = { filterSubnet: false, openBridges: [], acceptMark: null };
 const FILTERED = { ...PLAIN, filterSubnet: true };
 
 describe('the nftables table', () => {
+  test('checks the reverse path of allowed sources on every uplink of a routed host', () => {
+    const config = { ...firewallConfig(), iface: 'lo', uplinks: ['up0', 'up1'], peers: [] };
+    const family = firewallFamily({ allowedSources: [toCidr('192.168.7.0/24')] });
+    const [, unchecked] =
+      /iifname != (.*) fib saddr . iif oif missing drop/.exec(nftRuleset(config, family, PLAIN)) ?? [];
+    expect(unchecked).toContain('"lo"');
+    expect(unchecked).not.toMatch(/up[01]/);
+  });
+
   test("accepts traffic from the host's subnet on its bridge before any other check", () => {
     expect(nftRuleset(firewallConfig(), firewallFamily({ bridge: 'docker0' }), PLAIN)).toContain(
       'raw - 10; policy accept;\n\t\tip saddr & 255.255.255.0 == 10.5.1.0 iifname "docker0" accept\n',
