@@ -184,11 +184,12 @@ describe('a missing network', () => {
 
   test.for(['bridge', 'blog'])('of a plain container on %s gets a command', async (network) => {
     await run('b', 'plain', `--network ${network}`);
-    const advice = await says('why api:80 --from plain', 'On b, run');
-    await createAdvised(advice);
+    const advice = await says('why api:80 --from plain', 'docker network connect');
+    // Nobody else is on blog, so api may join it.
+    if (network === 'bridge') await createAdvised(advice);
     await connectAdvised(advice);
     await reaches('b', 'plain', 'api');
-    await host('a').shell(`docker network disconnect ${/network create (\S+)/.exec(advice)?.[1]} api`);
+    await host('a').shell(`docker network disconnect ${/network connect (\S+)/.exec(advice)?.[1]} api`);
   });
 
   test('beside a project on the shared network gets that network', async () => {
