@@ -66,11 +66,13 @@ import { Sightings } from './membership/sightings.ts';
 import { serveHealth } from './monitoring/health-server.ts';
 import { agentApi } from './operations/agent-api.ts';
 import type { RunningAgent } from './operations/operation.ts';
+import { nodeRef } from './operations/operation.ts';
 import { queryResponder } from './operations/queries/responders.ts';
 import { Outages } from './operations/reports/outages.ts';
 import { Parts } from './parts.ts';
 import { RangeWatch } from './range-watch.ts';
 import { Readiness } from './readiness.ts';
+import { RouteWatch } from './route-watch.ts';
 import { storeOptions } from './store-options.ts';
 
 /** How long after the last request the agent keeps what it needs to list containers and connections. */
@@ -205,6 +207,8 @@ export class Agent implements RunningAgent {
     this.#parts.add({ close: () => dataPlane[Symbol.asyncDispose]() });
     this.#hostChecks = this.#parts.add(new HostChecks({ system, dataPlane, port: options.port, log }));
     this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
+    const nameOf = (peer: NodeId): string => nodeRef(this.replica, peer).name;
+    this.#parts.add(new RouteWatch({ kernel, sysctls: system.sysctls, dataPlane, nameOf, log }));
     const engine = new EngineWatcher({
       socket: () => engineSocket(system.environment, system.root),
       log,

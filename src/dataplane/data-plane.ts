@@ -43,6 +43,7 @@ import type { AgentProbeSockets } from './paths/agent-probes.ts';
 import { PeerPaths } from './paths/peer-paths.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
 import { type HostState, render, withKnownAddresses } from './render.ts';
+import type { SourceRoute } from './transit/source-routes.ts';
 
 export interface DataPlaneOptions extends FirewallPassOptions {
   /** Returns the private key for the WireGuard key in this host's lease; null if this host did not make that key. */
@@ -160,6 +161,7 @@ export class DataPlane implements AsyncDisposable {
         // The bridge of this host's containers may have come or gone.
         if (event.kind === 'address') this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
         if (pass.networks.noteEvent(event)) this.#firewallWorker.wake(ADDRESS_SETTLE_MS);
+        if (pass.sourceRoutes.noteEvent(event)) this.#firewallWorker.wake();
         // A new bridge of a named network needs proxy ARP before its first container sends.
         if (event.kind === 'address' && isNetworkBridge(event.iface ?? '')) this.#firewallWorker.wake();
         if (event.kind !== 'mac' || event.iface !== this.#host?.iface) return;
@@ -229,6 +231,11 @@ export class DataPlane implements AsyncDisposable {
   /** Whether this host should have the tunnel for forwarded ports, and has its table. */
   get hasTransit(): boolean {
     return this.#desired.devices.some(({ name }) => name === TRANSIT_DEVICE);
+  }
+
+  /** The addresses of an entry that reply by a routing table of their own. */
+  get sourceRoutes(): readonly SourceRoute[] {
+    return this.#pass.sourceRoutes.current;
   }
 
   /** Our routes, as they are in the kernel now. */

@@ -25,6 +25,8 @@ import { HostNetworks } from './networks/host-networks.ts';
 import { nextHop } from './paths/next-hop.ts';
 import { type HostState, render, renderClamps } from './render.ts';
 import { SubnetFileWriter } from './subnet-file-writer.ts';
+import { transitLayout } from './transit/layout.ts';
+import { SourceRouteCache } from './transit/source-routes.ts';
 import { TransitFilter } from './transit/transit-filter.ts';
 
 export interface FirewallPassOptions {
@@ -71,6 +73,7 @@ export class FirewallPass {
   readonly counters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
   readonly macs: PeerMacs;
   readonly networks: HostNetworks;
+  readonly sourceRoutes: SourceRouteCache;
   readonly subnetFile: SubnetFileWriter;
   readonly #options: FirewallPassOptions;
   readonly #context: PassContext;
@@ -102,6 +105,7 @@ export class FirewallPass {
     });
     this.macs = new PeerMacs(kernel, options.macStore);
     this.networks = new HostNetworks(kernel, nodeId);
+    this.sourceRoutes = new SourceRouteCache(kernel);
     this.#transit = tables && new TransitFilter(tables, () => context.wake());
   }
 
@@ -111,7 +115,10 @@ export class FirewallPass {
   }
 
   /** The part of `render`'s input that passes find out. */
-  get findings(): Pick<HostState, 'bridges' | 'macs' | 'named' | 'unfiltered' | 'isTransitUnfiltered'> {
+  get findings(): Pick<
+    HostState,
+    'bridges' | 'macs' | 'named' | 'unfiltered' | 'isTransitUnfiltered' | 'sourceRoutes'
+  > {
     const { placed, routed, linksWithoutMac } = this.networks;
     return {
       bridges: this.#bridges,
@@ -119,6 +126,7 @@ export class FirewallPass {
       named: { placed, routed, macs: this.macs.confirmed, linksWithoutMac },
       unfiltered: this.#unfiltered,
       isTransitUnfiltered: !this.#transit?.isInPlace,
+      sourceRoutes: this.sourceRoutes.current,
     };
   }
 
@@ -151,7 +159,8 @@ export class FirewallPass {
     const { unfiltered, networks } = await findInheritance(state.leases, kernel, firewall);
     this.#unfiltered = unfiltered;
     this.networks.inherit(networks);
-    await this.#transit?.prepare(state);
+    await this.#readSourceRoutes(state);
+    await this.#transit?.prepare({ ...state, sourceRoutes: this.sourceRoutes.current });
     await awaitOtherTables?.();
     this.#hasInherited = true;
   }
@@ -200,9 +209,17 @@ export class FirewallPass {
 
   async #filterTransit(): Promise<void> {
     const state = this.#context.state();
-    if (state === null || !(await this.#transit?.apply(state))) return;
+    if (state === null) return;
+    await this.#readSourceRoutes(state);
+    const sourceRoutes = this.sourceRoutes.current;
+    const hasChanged = await this.#transit?.apply({ ...state, sourceRoutes });
+    if (!hasChanged && isDeepStrictEqual(sourceRoutes, state.sourceRoutes)) return;
     this.#context.updateRoutes();
     await this.#context.settleRoutes();
+  }
+
+  #readSourceRoutes({ leases }: HostState): Promise<void> {
+    return this.sourceRoutes.update(transitLayout(leases)?.peers.some(({ isTarget }) => isTarget) ?? false);
   }
 
   /**

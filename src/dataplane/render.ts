@@ -53,6 +53,7 @@ import type { PlacedNetwork } from './networks/placement.ts';
 import { type LocalAddresses, nextHop } from './paths/next-hop.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
 import { firewallTransit, type TransitLayout, transitLayout, withTransit } from './transit/layout.ts';
+import type { SourceRoute } from './transit/source-routes.ts';
 import { firewallRelay } from './tunnels/relay-address.ts';
 import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
 import { tunnelOf } from './tunnels/tunnel-of.ts';
@@ -86,6 +87,8 @@ export interface HostState {
   readonly unfiltered?: readonly Family[];
   /** True while the tunnel for forwarded ports lacks its table, and so must not exist. */
   readonly isTransitUnfiltered?: boolean;
+  /** The addresses of an entry that reply by a routing table of their own. */
+  readonly sourceRoutes?: readonly SourceRoute[];
   readonly options: Pick<
     AgentOptions,
     'ipMasq' | 'ipMasqFullyRandomDisable' | 'iptablesForwardRules' | 'fastPath'
@@ -131,7 +134,7 @@ export function render(state: HostState): Rendered {
         state.localAddresses,
         state.unfiltered,
       );
-      return withTransit(kernel, transitOf(state));
+      return withTransit(kernel, transitOf(state), state.sourceRoutes);
     },
     get firewall() {
       return config.Backend.Type === 'alloc' ? null : renderFirewall({ ...state, host });
@@ -243,7 +246,11 @@ export function renderKernel(
     if (ranges.includes(range))
       routes.push(...virtual.map((dst) => unicast(MAIN_TABLE, dst, LOOPBACK, null, null)));
   }
-  return { ...entries, addresses, routes, rules };
+  const { publicIp, publicIpv6 } = own.attributes;
+  const sources = [...new Set([publicIp, publicIpv6, host.address, host.address6])].filter(
+    (ip) => ip !== null,
+  );
+  return { ...entries, addresses, routes, sources, rules };
 }
 
 const LOOPBACK: Hop = { via: null, iface: 'lo', onlink: false, deviceMtu: 65_536 };
@@ -270,8 +277,8 @@ function peerRoutes(
     const [hop, mtu] = [hops[kind], selected.mtus[kind]];
     if (hop === undefined || mtu === undefined) continue;
     // The host's own packets enter a tunnel with the base address of its subnet as their source, so that the replies
-    // come back through the tunnel. Direct routes get no preferred source address: ICMP errors would be sent from it,
-    // and a traceroute would not show the host's own address.
+    // come back through the tunnel. Direct routes do not take it: ICMP errors would be sent from it, and a traceroute
+    // would not show the host's own address. They get that address where they need it (kernel/route-sources.ts).
     const src = kind === 'direct' ? null : ownBase;
     routes.push(forProbes(PATH_TRAITS[kind].probes, unicast(MAIN_TABLE, base, hop, src, null)));
     // Without an MTU in the route, hosts with unequal jumbo frames on one LAN lose every large packet silently.

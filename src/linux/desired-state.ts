@@ -115,6 +115,8 @@ export interface DesiredState {
   readonly wireguard?: WireguardDevice;
   readonly addresses: readonly InterfaceAddress[];
   readonly routes: readonly Route[];
+  /** The addresses by which peers know this host, best first. The first local one is the source of direct routes. */
+  readonly sources?: readonly Ip[];
   readonly rules: readonly Rule[];
   readonly neighbours: readonly Neighbour[];
   readonly fdb: readonly FdbEntry[];

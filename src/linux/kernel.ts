@@ -6,7 +6,7 @@
  * called periodically.
  */
 import type { Cidr } from '../lib/net/cidr.ts';
-import type { Ip } from '../lib/net/ip.ts';
+import type { Family, Ip } from '../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../lib/net/link.ts';
 import type { Mac } from '../lib/net/mac.ts';
 import type {
@@ -43,6 +43,22 @@ export interface ActualRule extends Rule {
   readonly protocol: number;
   /** True if the routing rule, like ours, matches on nothing but mark, destination and `iif`, and only looks up a table. */
   readonly plain: boolean;
+  /** The source network; left out for any. */
+  readonly from?: Cidr;
+  /** Set if the rule takes the packets that do not match. */
+  readonly isInverted?: true;
+  /** Set if the rule also matches on something that is not listed here, such as a user or a port. */
+  readonly hasOtherSelectors?: true;
+  /** Left out if the rule takes any route of its table. `other`: it jumps, or takes only some routes. */
+  readonly action?: 'drop' | 'other';
+}
+
+/** A packet as routing rules see it. Without `iif` this host sends it. */
+export interface RoutedPacket {
+  readonly to: Ip;
+  readonly from?: Ip;
+  readonly iif?: string;
+  readonly mark: number;
 }
 
 /** A permanent FDB entry of a VXLAN device. `dst` is null if the entry also sets a port, VNI, VLAN or interface. */
@@ -80,6 +96,8 @@ export interface ActualState {
   readonly routes: readonly ActualRoute[];
   /** All routing rules, apart from those that the kernel starts with. */
   readonly rules: readonly ActualRule[];
+  /** The families whose rule "lookup local" is not at priority 0. Left out if there are none. */
+  readonly withoutFirstRule?: readonly Family[];
   readonly broadcasts: readonly Broadcast[];
   /** Permanent neighbour entries of vxlan devices. */
   readonly neighbours: readonly Neighbour[];
@@ -192,6 +210,8 @@ export interface Kernel {
    * KernelError.
    */
   match(ips: readonly Ip[]): Promise<readonly (ActualRoute | null)[]>;
+  /** The table whose route a packet would take now; null if there is none. Rejects with a KernelError. */
+  tableOf(packet: RoutedPacket): Promise<number | null>;
   /**
    * The MACs of the neighbours on an interface, by IP address. Makes the kernel resolve the `wanted` addresses by ARP
    * or NDP, and waits briefly for the replies. Empty if there is no such interface. Rejects with a KernelError.

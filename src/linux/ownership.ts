@@ -21,15 +21,20 @@ export const ROUTE_PROTOCOL = 139;
  * so a metric of our own keeps us from overwriting a foreign route.
  */
 export const ROUTE_METRIC = 6473;
-/** The metric of the unreachable route to the whole container network. It is the highest, so any other route wins. */
+/** The metric of unreachable and spare routes. It is the highest, so any other route wins. */
 export const LAST_RESORT_METRIC = 0xffff_ffff;
 /** The routing table for containers' packets. */
 export const MAIN_TABLE = 254;
 
 /** The table of the host's own addresses, which the kernel consults before any other. */
 export const LOCAL_TABLE = 255;
-/** The tables of the three rules that the kernel starts with: `local`, `main` and `default`. */
-const BUILT_IN_TABLES: readonly number[] = [LOCAL_TABLE, MAIN_TABLE, 253];
+export const MAIN_RULE_PRIORITY = 32_766;
+/** The tables of the three rules that the kernel starts with, by priority: `local`, `main` and `default`. */
+const BUILT_IN_RULES: ReadonlyMap<number, number> = new Map([
+  [0, LOCAL_TABLE],
+  [MAIN_RULE_PRIORITY, MAIN_TABLE],
+  [32_767, 253],
+]);
 
 /** Up to version 0.2.0, IPv4 probes used these tables too. */
 const PROBE_TABLES: readonly number[] = Object.values(PROBE_ROUTING).map(({ table }) => table);
@@ -48,11 +53,6 @@ function isOurTable(table: number): boolean {
  * source-based rules at 100.
  */
 export const RULE_PRIORITY_NETWORK = 66;
-/**
- * The lowest priority number that our rules take. The numbers below stay free for foreign rules that are added without
- * a priority: the kernel numbers those downwards from the first rule, which keeps them in order.
- */
-export const RULE_PRIORITY_MIN = 8;
 /**
  * Marks of our addresses on `lo`, because Linux 5.10 has no owner field for addresses. IPv4 addresses have a label;
  * IPv6 addresses cannot have one and are known by a metric.
@@ -114,27 +114,31 @@ export function isOurRoute({ table, protocol, metric }: ActualRoute): boolean {
   );
 }
 
-/** Whether a route carries containers' packets to a peer, as opposed to a route for probes or an unreachable route. */
-export function leadsToPeer({ type, table, iface }: Route): boolean {
-  return type === 'unicast' && table === MAIN_TABLE && iface !== TRANSIT_DEVICE;
+/** Whether a route carries containers' packets to a peer, as opposed to a route for probes, an unreachable or a spare route. */
+export function leadsToPeer(route: Route): boolean {
+  const { type, table, iface } = route;
+  return type === 'unicast' && table === MAIN_TABLE && iface !== TRANSIT_DEVICE && !isSpare(route);
 }
 
-/** Whether a rule is ours. Its priority does not count, because ours move ahead of foreign rules that divert probes. */
-export function isOurRule({ protocol, table }: ActualRule): boolean {
-  return protocol === ROUTE_PROTOCOL && (table === MAIN_TABLE || isOurTable(table));
+/** Whether one of our routes stands behind another, for the case that the kernel deletes that with its source address. */
+export function isSpare({ type, metric }: Pick<ActualRoute, 'type' | 'metric'>): boolean {
+  return type === 'unicast' && metric === LAST_RESORT_METRIC;
 }
 
-/** Whether a rule is one that the kernel starts with, or a copy of one at another priority. */
-export function isBuiltInRule({ plain, to, iif, mask, table }: ActualRule): boolean {
-  return plain && to === null && iif === undefined && mask === 0 && BUILT_IN_TABLES.includes(table);
+/** Whether a rule is ours. Its priority does not count, because ours move among the foreign ones. */
+export function isOurRule({ protocol, table, iif }: ActualRule): boolean {
+  if (protocol !== ROUTE_PROTOCOL) return false;
+  return table === MAIN_TABLE || table === LOCAL_TABLE || isOurTable(table) || iif === TRANSIT_DEVICE;
 }
 
-/**
- * Whether a foreign rule would send IPv6 probes to the main table, where they would take the selected path and not the path
- * to be tested. wg-quick adds such a rule without a priority, so the kernel puts it before the existing rules.
- */
-export function divertsProbes(rule: ActualRule): boolean {
-  return !isOurRule(rule) && rule.table === MAIN_TABLE && rule.priority < RULE_PRIORITY_NETWORK;
+/** Whether a rule is one that the kernel starts with, at its original priority. */
+export function isBuiltInRule(rule: ActualRule): boolean {
+  return isCatchAll(rule) && BUILT_IN_RULES.get(rule.priority) === rule.table;
+}
+
+/** Whether a rule looks up its table for every packet. */
+export function isCatchAll({ plain, to, iif, mask }: ActualRule): boolean {
+  return plain && to === null && iif === undefined && mask === 0;
 }
 
 /** Whether an address is ours: any permanent global address on one of our devices, or a marked address on `lo`. */

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { Agent } from '../lab/agent.ts';
 import { containers, directPaths, healthy, type Named, startCluster } from '../lab/cluster.ts';
-import { passes, readOnce } from '../lab/eventually.ts';
+import { becomes, passes, readOnce } from '../lab/eventually.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
@@ -69,6 +69,25 @@ test("adding a second address, or re-adding the host's own, changes nothing", as
   await b.restart();
   expect((await readOnce(b.status())).node.publicIp).toBe(OWN);
   await talk();
+});
+
+test('the host sends from its announced address, and keeps its routes if that goes while no agent runs', async () => {
+  const { address } = box('a');
+  const route = (): Promise<string> => host.ip(`route get ${address}`);
+  // The address that was added first in the peer's subnet is the kernel's choice.
+  await host.configure([
+    `address delete ${OWN}/24 dev eth0`,
+    'address add 10.99.1.112/24 dev eth0',
+    `address add ${OWN}/24 dev eth0`,
+  ]);
+  await becomes('the route', route, expect.stringContaining(`dev eth0 src ${OWN} `));
+  await reaches(host, address);
+  await b.stop();
+  await host.ip(`address delete ${OWN}/24 dev eth0`);
+  expect(await route()).toContain('via 10.99.1.11 dev eth0 src 10.99.1.112 ');
+  await host.ip(`address add ${OWN}/24 dev eth0`);
+  await talk();
+  await b.agent();
 });
 
 test('a link-local address is used only during a DHCP outage', async () => {

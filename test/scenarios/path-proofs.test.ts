@@ -114,7 +114,7 @@ describe('two hosts on one L2 and one behind a router', () => {
       );
       for (const rule of added) await hosts.a.ip(`${version} rule add ${rule}`);
       await passes('each kind of packet finds its own route', async () => {
-        expect(await rules()).toMatch(/^66:/m);
+        expect(await rules()).toMatch(/ to \S+ lookup main proto 139/);
         expect(await hosts.a.ip(`route get ${peer} ${direct}`)).toMatch(/dev eth0 table (local|6473)/);
         expect(await hosts.a.ip(`route get ${peer} ${tunnelled}`)).toContain(`dev ${device} `);
         expect(await hosts.a.ip(`route get ${peer}`)).toContain('dev eth0 ');

@@ -153,6 +153,29 @@ test('replies keep their way when a VPN adds the routing rules of wg-quick', asy
   await b.ask('resync', {});
 });
 
+test('an entry with source routing replies by the card that the client used', async () => {
+  const second = '203.0.113.42';
+  await a.host.configure([
+    `link add eth1 up type veth peer name line2 netns ${site.router.netns}`,
+    `address add ${second}/28 dev eth1`,
+  ]);
+  await site.router.configure(['link set line2 up', 'address add 203.0.113.33/28 dev line2']);
+  // As a provider does, the first line drops the address of the second.
+  await shell(site.router, `iptables -A FORWARD ! -i line2 -s ${second} -j DROP`);
+  await a.host.configure([
+    'route add default via 203.0.113.33 table 100',
+    `rule add from ${second} lookup 100`,
+  ]);
+  await passes('the client connects', async () =>
+    expect(await seenAs(site.client, second, 7000)).toBe(CLIENT),
+  );
+  expect(await askUdp(flow, second, 7000)).toBe(`bc ${CLIENT}`);
+  expect(await seenAs(site.client, ENTRY, 7000)).toBe(CLIENT);
+  expect(await seenAs(neighbour, second, 7000)).toBe(ENTRY);
+  await a.host.configure([`rule delete from ${second} lookup 100`, 'link delete eth1']);
+  await becomes('the rules', () => a.host.ip('rule'), expect.not.stringContaining('lookup 100'));
+});
+
 describe('without agents', () => {
   /** Deletes the matching rules of a chain, or runs a command. Resolves to what undoes that. */
   type Removal = () => Promise<() => Promise<unknown>>;
@@ -366,7 +389,7 @@ if (IS_LONG) {
   test('a named entry goes on forwarding when a program listens later, and warns', async () => {
     await a.json('port add 7100 --on a --to b'.split(' '));
     await listen(a.host, [7100]);
-    await a.reports('port-clash', 'reach the target instead');
+    await a.reports('port-clash', 'reach the target host instead');
     expect(await seenAs(b.host, ENTRY, 7100)).toBe(ENTRY);
   });
 
@@ -409,7 +432,7 @@ if (IS_LONG) {
 
   test('leave and down leave nothing behind', async () => {
     await b.json(['leave', '--yes']);
-    await prints(a, 'port ls', 'All its targets have left the cluster.');
+    await prints(a, 'port ls', 'None of its target hosts is a member of the cluster.');
     await c.json(['down', '--yes']);
     for (const { host } of [b, c])
       expect((await kernelState(host)).join('\n')).not.toMatch(/flannel-(ports|transit)|247\.|0x2000/i);

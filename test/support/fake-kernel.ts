@@ -37,6 +37,7 @@ import {
   type KernelEvent,
   type Op,
   type OpFailure,
+  type RoutedPacket,
 } from '../../src/linux/kernel.ts';
 import {
   isOurRoute,
@@ -58,6 +59,7 @@ export class FakeKernel implements Kernel {
   addresses: readonly LinkAddress[] = [];
   routes: readonly ActualRoute[] = [];
   rules: readonly ActualRule[] = [];
+  withoutFirstRule: readonly Family[] = [];
   broadcasts: readonly Broadcast[] = [];
   neighbours: readonly Neighbour[] = [];
   fdb: readonly ActualFdbEntry[] = [];
@@ -89,7 +91,9 @@ export class FakeKernel implements Kernel {
     if (this.#fails('read')) throw new KernelError('EIO', 'read', 'planted');
     const { links, addresses, rules, broadcasts, neighbours, fdb } = this;
     const routes = this.routes.filter(({ protocol }) => protocol === ROUTE_PROTOCOL);
-    return { links, addresses, routes, rules, broadcasts, neighbours, fdb };
+    const state = { links, addresses, routes, rules, broadcasts, neighbours, fdb };
+    const { withoutFirstRule } = this;
+    return withoutFirstRule.length === 0 ? state : { ...state, withoutFirstRule };
   }
 
   async readWireguard(): Promise<null> {
@@ -127,6 +131,11 @@ export class FakeKernel implements Kernel {
       const best = this.#best(ip);
       return best?.type === 'unicast' ? best : null;
     });
+  }
+
+  /** This kernel evaluates no routing rule. */
+  async tableOf({ to }: RoutedPacket): Promise<number | null> {
+    return this.#best(to)?.type === 'unicast' ? MAIN_TABLE : null;
   }
 
   async foreignRoutes(network: Cidr): Promise<readonly ActualRoute[]> {
@@ -393,6 +402,7 @@ function isSameRule(a: ActualRule, b: Rule): boolean {
     a.family === b.family &&
     a.priority === b.priority &&
     a.to === b.to &&
+    a.iif === b.iif &&
     a.mark === b.mark &&
     a.mask === b.mask &&
     a.table === b.table

@@ -8,7 +8,7 @@ import { toIp } from '../../src/lib/net/ip.ts';
 import type { Link, LinkAddress } from '../../src/lib/net/link.ts';
 import { localMac, type Mac } from '../../src/lib/net/mac.ts';
 import type { DesiredState, Route, VxlanDevice } from '../../src/linux/desired-state.ts';
-import type { ActualRoute, Kernel, Op } from '../../src/linux/kernel.ts';
+import type { ActualRoute, ActualRule, Kernel, Op } from '../../src/linux/kernel.ts';
 import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC, ROUTE_PROTOCOL } from '../../src/linux/ownership.ts';
 
 export const NODE_ID = '0123456789abcdef0123456789abcdef';
@@ -43,6 +43,11 @@ export function installed(desired: Route): ActualRoute {
 /** A static route of another program, through the router 10.99.1.1. */
 export function foreignRoute(dst: string, more: Partial<ActualRoute> = {}): ActualRoute {
   return { ...route(dst, '10.99.1.1'), metric: 0, protocol: PROTOCOL_STATIC, plain: true, ...more };
+}
+
+/** An IPv4 routing rule of another program, by default for all packets. */
+export function foreignRule(priority: number, table: number, more: Partial<ActualRule> = {}): ActualRule {
+  return { family: 4, priority, to: null, mark: 0, mask: 0, table, protocol: 0, plain: true, ...more };
 }
 
 /** The desired VXLAN device of the sample host. */

@@ -26,7 +26,14 @@ export const CLUSTER_PROBLEMS = {
     title: 'Cluster has no leader',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['removed', 'newer-epoch', 'no-interface', 'mtu-stall', 'peer-disk-unwritable'],
+    explainedBy: [
+      'removed',
+      'newer-epoch',
+      'no-interface',
+      'mtu-stall',
+      'peer-disk-unwritable',
+      'route-into-cluster',
+    ],
     peers: ({ missing }) => missing,
     examples: [{ voters: 3, missing: ['db-1', 'db-2'] as readonly string[] }],
     text: ({ voters, missing }) =>
@@ -38,7 +45,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Voter is unreachable',
     severity: 'error',
     check: 'D18',
-    explainedBy: ['peer-down', 'tcp-blocked', 'mtu-stall', 'peer-disk-unwritable'],
+    explainedBy: ['peer-down', 'tcp-blocked', 'mtu-stall', 'peer-disk-unwritable', 'route-into-cluster'],
     examples: [{ voters: 3, missing: ['db-1'] as readonly string[], areHostsUp: true as boolean }],
     peers: ({ missing }) => missing,
     text: ({ voters, missing }) =>
@@ -197,6 +204,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'TCP between agents is blocked',
     severity: 'error',
     check: 'D11',
+    explainedBy: ['route-into-cluster'],
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) =>
@@ -207,7 +215,7 @@ export const CLUSTER_PROBLEMS = {
     title: 'Agent of another host is unreachable',
     severity: 'warning',
     check: 'D11',
-    explainedBy: ['peer-down', 'no-interface'],
+    explainedBy: ['peer-down', 'no-interface', 'route-into-cluster'],
     examples: [{ name: 'db-1', ip: '192.0.2.7', port: 6473 }],
     peers: ({ name }) => [name],
     text: ({ name, ip, port }) => `No response from TCP port ${port} of ${name} (${ip}).`,

@@ -49,6 +49,7 @@ function spareTunnelDead(port: number) {
     title: 'Fallback tunnel is down',
     severity: 'warning',
     check: 'D06',
+    explainedBy: ['route-into-cluster'],
     examples: [{ name: 'db-1', port, reason: 'it has never responded' as string | null }],
     peers: ({ name }) => [name],
     text: ({ name, reason }) =>
@@ -70,7 +71,7 @@ export const PEER_PROBLEMS = {
     title: 'Host is unreachable',
     severity: 'error',
     check: 'D22',
-    explainedBy: ['removed', 'no-interface', 'kernel-forbids'],
+    explainedBy: ['removed', 'no-interface', 'kernel-forbids', 'route-into-cluster'],
     examples: FAULTS.map((fault) => ({ name: 'db-1', fault })),
     peers: ({ name }) => [name],
     text: ({ fault }) => describePeerFault(fault).text,
@@ -92,7 +93,7 @@ export const PEER_PROBLEMS = {
     title: "Learner's agent is not responding",
     severity: 'warning',
     check: 'D22',
-    explainedBy: ['peer-down', 'agent-down', 'tcp-blocked', 'mtu-stall'],
+    explainedBy: ['peer-down', 'agent-down', 'tcp-blocked', 'mtu-stall', 'route-into-cluster'],
     examples: [{ name: 'db-1', isHostUp: true as boolean }],
     peers: ({ name }) => [name],
     text: ({ name, isHostUp }) =>

@@ -1,19 +1,80 @@
 /** Problems of this host's routes. */
 
-import { andMore, define, list, plural } from './definition.ts';
+import type { Family } from '../../lib/net/ip.ts';
+import { andMore, commandWord, define, list, plural } from './definition.ts';
 
 /** `destinations` may be empty: `status` only counts routes, and `doctor` names them. */
 const ROUTES = { count: 1, desired: 4, destinations: ['10.5.2.0/24'] as readonly string[] };
+
+const DIVERTED_TRAFFIC = {
+  containers: 'packets to containers',
+  replies: 'the replies of forwarded ports',
+  probes: 'the probes of paths',
+} as const;
+export type DivertedTraffic = keyof typeof DIVERTED_TRAFFIC;
+
+export interface ForeignRule {
+  readonly family: Family;
+  readonly priority: number;
+  /** Null if the rule drops the packets. */
+  readonly table: number | null;
+  readonly traffic: DivertedTraffic;
+}
+
+export interface RouteIntoCluster {
+  readonly dst: string;
+  readonly iface: string;
+  /** Null for the main table. */
+  readonly table: number | null;
+  readonly owner: string;
+  /** The members, and the other destinations, that the route takes away. */
+  readonly hosts: readonly string[];
+  readonly others: readonly string[];
+}
 
 export const ROUTE_PROBLEMS = {
   'foreign-route': define({
     title: "Foreign route overrides tsflannel's",
     severity: 'error',
     check: 'D01',
+    explainedBy: ['foreign-rule'],
     examples: [ROUTES],
     text: ({ count, desired, destinations }) =>
       `Routes of other programs override ${count} of tsflannel's ${desired} routes${named(destinations)}.`,
     fix: () => 'Find them with "tsflannel routes" and remove them; the agent then adds its own at once.',
+  }),
+  'foreign-rule': define({
+    title: "Foreign routing rule overrides tsflannel's",
+    severity: ({ traffic }: ForeignRule) => (traffic === 'probes' ? 'warning' : 'error'),
+    check: 'D01',
+    examples: [{ family: 4, priority: 5, table: 100, traffic: 'containers' }] as ForeignRule[],
+    text: ({ family, priority, table, traffic }) =>
+      `The IPv${family} routing rule with priority ${priority} comes before tsflannel's, and ${table === null ? `drops ${DIVERTED_TRAFFIC[traffic]}` : `diverts ${DIVERTED_TRAFFIC[traffic]} to table ${table}`}.`,
+    fix: ({ family, priority }) =>
+      `Find it with "ip -${family} rule show priority ${priority}", and recreate it with a priority of 1000 or more.`,
+  }),
+  'route-into-cluster': define({
+    title: 'Foreign route cuts this host off',
+    severity: ({ hosts }: RouteIntoCluster) => (hosts.length > 0 ? 'error' : 'warning'),
+    check: 'D01',
+    examples: [
+      { dst: '0.0.0.0/0', iface: 'flannel.1', table: null, owner: 'dhcp', hosts: ['db-1'], others: [] },
+    ] as RouteIntoCluster[],
+    peers: ({ hosts }) => hosts,
+    text: ({ dst, iface, owner, hosts, others }) =>
+      `Another program's route to ${dst} (${owner}) leads into ${iface}, which carries only container traffic. It cuts this host off from ${list([...others, ...hosts])}.`,
+    fix: ({ dst, iface, table }) =>
+      `Run "ip route delete ${dst} dev ${commandWord(iface, 'INTERFACE')}${table === null ? '' : ` table ${table}`}", and configure the DHCP client, network manager or routing daemon that added it to ignore ${iface}.`,
+  }),
+  'source-route-filtered': define({
+    title: 'Reverse path filter drops clients of forwarded ports',
+    severity: 'warning',
+    check: 'D23',
+    examples: [{ iface: 'eth1', address: '203.0.113.42' }],
+    text: ({ iface, address }) =>
+      `The strict reverse path filter (rp_filter) of ${iface} drops the clients of forwarded ports at ${address}, because it does not see that address's routing rule.`,
+    fix: ({ iface }) =>
+      `Run "sysctl net/ipv4/conf/${commandWord(iface, 'INTERFACE')}/src_valid_mark=1", and add that setting to a file in /etc/sysctl.d. The filter stays strict.`,
   }),
   'route-missing': define({
     title: 'Route is missing',

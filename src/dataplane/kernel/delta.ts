@@ -37,7 +37,6 @@ import type {
 } from '../../linux/kernel.ts';
 import {
   aliasOf,
-  divertsProbes,
   isAdoptable,
   isAdoptableWireguard,
   isOurAddress,
@@ -45,8 +44,9 @@ import {
   isOurRoute,
   isOurRule,
   MAIN_TABLE,
-  RULE_PRIORITY_MIN,
 } from '../../linux/ownership.ts';
+import { routesWithSources } from './route-sources.ts';
+import { placeRules } from './rule-placement.ts';
 
 /** The changes to one kind of entry: `set` lists those that are missing or differ, `extra` ours that are not desired. */
 export interface Changes<Desired, Actual = Desired> {
@@ -87,6 +87,8 @@ export interface DeviceChange {
 }
 
 export interface Delta {
+  /** The desired routes and rules, as adapted to the host's addresses and foreign rules. */
+  readonly adapted: Pick<DesiredState, 'routes' | 'rules'>;
   readonly devices: readonly DeviceChange[];
   /** The names of devices to delete. Their addresses, routes and neighbours vanish with them, and so are not listed. */
   readonly extraDevices: readonly string[];
@@ -108,7 +110,12 @@ export function delta(desired: DesiredState, actual: ActualState, nodeId: string
     devices.conflicts.every(({ device }) => device.name !== iface);
   const isOnKept = ({ iface }: OnInterface): boolean => iface !== null && devices.kept.has(iface);
   const withNewMac = new Set(devices.changes.filter(({ setMac }) => setMac).map(({ device }) => device.name));
+  const adapted = {
+    routes: routesWithSources(desired, actual.addresses),
+    rules: placeRules(desired.rules, actual),
+  };
   return {
+    adapted,
     devices: devices.changes,
     extraDevices: devices.extra,
     wireguard:
@@ -135,11 +142,9 @@ export function delta(desired: DesiredState, actual: ActualState, nodeId: string
       ({ iface, mac }) => `${iface} ${mac}`,
       (wanted, found) => wanted.dst === found.dst,
     ),
-    routes: compareRoutes(desired, actual, devices, possible),
+    routes: compareRoutes(adapted.routes, actual, devices, possible),
     rules: compare(
-      desired.rules
-        .filter((rule) => isNeeded(rule, actual.rules))
-        .map((rule) => aheadOfDiversions(rule, actual.rules)),
+      adapted.rules,
       actual.rules.filter(isOurRule),
       () => true,
       ruleKey,
@@ -329,23 +334,22 @@ function compare<Desired, Actual>(
 const knownEqual = new WeakMap<readonly Route[], readonly ActualRoute[]>();
 
 function compareRoutes(
-  desired: DesiredState,
+  desired: readonly Route[],
   actual: ActualState,
   devices: DeviceComparison,
   possible: (wanted: Route) => boolean,
 ): RouteChanges {
   const devicesStay = [devices.changes, devices.conflicts, devices.extra].every(({ length }) => length === 0);
-  if (devicesStay && knownEqual.get(desired.routes) === actual.routes)
-    return { add: [], replace: [], extra: [] };
+  if (devicesStay && knownEqual.get(desired) === actual.routes) return { add: [], replace: [], extra: [] };
   const ours = actual.routes.filter(
     (route) => isOurRoute(route) && !goesWithRecreated(route, devices, actual.addresses),
   );
   // A route on a device that is no longer desired needs no deletion: it vanishes with the device. The device is deleted
   // last, so until then the route can be replaced.
   const staying = ours.filter(({ iface }) => iface === null || !devices.extra.includes(iface));
-  const { set, extra } = compare(desired.routes, staying, possible, routeKey, sameRoute);
+  const { set, extra } = compare(desired, staying, possible, routeKey, sameRoute);
   if (set.length === 0) {
-    if (devicesStay && extra.length === 0) knownEqual.set(desired.routes, actual.routes);
+    if (devicesStay && extra.length === 0) knownEqual.set(desired, actual.routes);
     return { add: [], replace: [], extra };
   }
   const there = new Set(ours.map(routeKey));
@@ -358,20 +362,6 @@ function compareRoutes(
 
 function routeKey({ table, dst, tos, metric }: Omit<Route, 'type'>): string {
   return `${table} ${dst} ${tos} ${metric}`;
-}
-
-function isNeeded({ family, onlyBesideForeign }: Rule, found: readonly ActualRule[]): boolean {
-  return !onlyBesideForeign || found.some((other) => other.family === family && !isOurRule(other));
-}
-
-/** Moves a routing rule for probes or forwarded ports ahead of any foreign rules that would send their packets to the main table. */
-function aheadOfDiversions(rule: Rule, found: readonly ActualRule[]): Rule {
-  if (rule.table === MAIN_TABLE && rule.iif === undefined) return rule;
-  // The rule for an interface is an exception to those for marks, and stays before them.
-  const lead = rule.iif === undefined ? 1 : 2;
-  const diverting = found.filter((other) => other.family === rule.family && divertsProbes(other));
-  const priority = Math.min(rule.priority, ...diverting.map((other) => other.priority - lead));
-  return { ...rule, priority: Math.max(priority, RULE_PRIORITY_MIN) };
 }
 
 /** A rule's key. It has all fields, because a rule is never changed, only added and deleted. */
@@ -395,7 +385,7 @@ function sameRoute(wanted: Route, found: ActualRoute): boolean {
 /**
  * Orders the operations as the kernel needs them: devices, addresses, neighbours, FDB entries, routes, rules, and then
  * deletions in reverse order. So the new path to a peer is complete before the old one is removed. A route is replaced
- * in one step, never deleted and added again.
+ * in one step, never deleted and added again. A rule that is an exception to a later one is added before it, and deleted after it.
  */
 export function plan(delta: Delta, nodeId: string): readonly Op[] {
   const { addresses, neighbours, fdb, routes, rules } = delta;
@@ -408,14 +398,18 @@ export function plan(delta: Delta, nodeId: string): readonly Op[] {
     ...fdb.set.map((entry): Op => ({ kind: 'fdb-set', entry })),
     ...routes.replace.map((route): Op => ({ kind: 'route-replace', route })),
     ...routes.add.map((route): Op => ({ kind: 'route-add', route })),
-    ...rules.set.map((rule): Op => ({ kind: 'rule-add', rule })),
-    ...rules.extra.map((rule): Op => ({ kind: 'rule-delete', rule })),
+    ...rules.set.toSorted(byPriority).map((rule): Op => ({ kind: 'rule-add', rule })),
+    ...rules.extra.toSorted((a, b) => byPriority(b, a)).map((rule): Op => ({ kind: 'rule-delete', rule })),
     ...routes.extra.map((route): Op => ({ kind: 'route-delete', route })),
     ...fdb.extra.map((entry): Op => ({ kind: 'fdb-delete', entry })),
     ...neighbours.extra.map((neighbour): Op => ({ kind: 'neighbour-delete', neighbour })),
     ...addresses.extra.map((address): Op => ({ kind: 'address-delete', address })),
     ...delta.extraDevices.map((name): Op => ({ kind: 'device-delete', name })),
   ];
+}
+
+function byPriority(a: Rule, b: Rule): number {
+  return a.priority - b.priority;
 }
 
 function deviceOps(change: DeviceChange, nodeId: string): readonly Op[] {

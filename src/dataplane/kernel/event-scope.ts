@@ -18,7 +18,8 @@ export function scopeOf({ devices, wireguard, addresses, routes }: DesiredState)
   return {
     networks: outermost(routes.filter(({ table }) => table === MAIN_TABLE).map(({ dst }) => dst)),
     vxlanDevices,
-    interfaces: new Set([...vxlanDevices, wireguard?.name ?? null, ...others]),
+    // The source of direct routes may be on `lo`.
+    interfaces: new Set([...vxlanDevices, wireguard?.name ?? null, 'lo', ...others]),
   };
 }
 

@@ -6,7 +6,7 @@
  * Nothing is written before the first desired state is set. `close` leaves everything in place, because containers must
  * not depend on this process. If another program keeps removing our entries, they are restored at a limited rate and a
  * problem is reported. Each pass is followed by a "survey": route lookups that show whether the kernel uses foreign
- * routes instead of tsflannel's.
+ * routes or rules instead of tsflannel's.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { TokenBucket } from '../../../raft/token-bucket.ts';
@@ -36,6 +36,8 @@ import {
 } from './problems.ts';
 import { RepairCounter } from './repair-counter.ts';
 import { RouteOverrides } from './route-overrides.ts';
+import { isSourceRefused } from './route-sources.ts';
+import { type Routing, ruleOverrides } from './rule-overrides.ts';
 
 /** The interval of the periodic pass, which finds changes for which no kernel event arrived. */
 const RESYNC_MS = 30_000;
@@ -127,6 +129,9 @@ export class Reconciler implements AsyncDisposable {
   #destinations: ReadonlySet<Cidr> = new Set();
   #scope = scopeOf(NOTHING_DESIRED);
   #last: Pass | null = null;
+  /** The routes and rules of the last pass, and the foreign rules that the survey found to win over them. */
+  #routing: Routing | null = null;
+  #ruleProblems: readonly Problem[] = [];
   /** Why the last pass could not read the kernel; null if it could. */
   #unreachable: KernelError | null = null;
   #retryMs = RETRY_MS_MIN;
@@ -160,6 +165,7 @@ export class Reconciler implements AsyncDisposable {
     return [
       ...(this.#unreachable === null ? [] : [unreachableProblem(this.#unreachable)]),
       ...(this.#last?.problems ?? []),
+      ...this.#ruleProblems,
       ...(contested.length === 0 ? [] : [contestedProblem(contested)]),
     ];
   }
@@ -264,23 +270,13 @@ export class Reconciler implements AsyncDisposable {
   }
 
   async #reconcile(desired: DesiredState): Promise<void> {
-    const { kernel, nodeId, onPass, takeover } = this.#options;
     const startedMs = performance.now();
     try {
-      const difference = delta(desired, await kernel.read(), nodeId);
-      const planned = plan(difference, nodeId);
-      const ops = takeover?.needsEntries ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
-      const failures = ops.length === 0 ? [] : await kernel.apply(ops);
-      // Until our rule was added, a foreign table may have overridden any of our routes.
-      if (ops.some(({ kind }) => kind === 'rule-add')) this.#overrides.suspectAll();
-      const needless = await this.#needless(failures);
-      const needed = ops.filter((op) => !needless.has(op));
-      this.#record(
-        desired,
-        difference,
-        needed,
-        failures.filter(({ op }) => !needless.has(op)),
-      );
+      const first = await this.#attempt(desired);
+      // Containers need the route, and only the host's own programs need its source.
+      const refusedSources = first.failures.filter((failure) => isSourceRefused(failure, desired));
+      const last = refusedSources.length === 0 ? first : await this.#attempt({ ...desired, sources: [] });
+      this.#record(desired, last, refusedSources);
       this.#unreachable = null;
     } catch (error) {
       if (!(error instanceof KernelError)) throw error;
@@ -292,8 +288,28 @@ export class Reconciler implements AsyncDisposable {
     if (this.#desired !== null) this.#worker.wake(succeeded ? RESYNC_MS : this.#retryMs);
     this.#retryMs = succeeded ? RETRY_MS_MIN : Math.min(2 * this.#retryMs, RETRY_MS_MAX);
     if (this.#unreachable === null) this.#resolveSynced();
-    onPass?.();
+    this.#options.onPass?.();
     this.#surveying = this.#surveying.then(() => this.#survey());
+  }
+
+  /** Reads the kernel and applies the difference. Rejects with a KernelError. */
+  async #attempt(desired: DesiredState): Promise<Attempt> {
+    const { kernel, nodeId, takeover } = this.#options;
+    const actual = await kernel.read();
+    const difference = delta(desired, actual, nodeId);
+    const { addresses, rules } = actual;
+    this.#routing = { desired: { ...desired, ...difference.adapted }, actual: { addresses, rules } };
+    const planned = plan(difference, nodeId);
+    const ops = takeover?.needsEntries ? planned.filter(({ kind }) => !ENTRY_DELETES.has(kind)) : planned;
+    const failures = ops.length === 0 ? [] : await kernel.apply(ops);
+    // Until our rule was added, a foreign table may have overridden any of our routes.
+    if (ops.some(({ kind }) => kind === 'rule-add')) this.#overrides.suspectAll();
+    const needless = await this.#needless(failures);
+    return {
+      difference,
+      ops: ops.filter((op) => !needless.has(op)),
+      failures: failures.filter(({ op }) => !needless.has(op)),
+    };
   }
 
   /**
@@ -322,8 +338,11 @@ export class Reconciler implements AsyncDisposable {
       this.#surveyedAtMs = nowMs;
       this.#overrides.suspectSome(SURVEY_SLICE);
     }
-    const before = [...this.#overrides.found.keys()].join();
+    const findings = (): unknown => [[...this.#overrides.found.keys()], this.#ruleProblems];
+    const before = findings();
     try {
+      if (this.#routing !== null && !this.#closed)
+        this.#ruleProblems = await ruleOverrides(this.#options.kernel, this.#routing);
       await this.#lookUpSuspects();
       await this.#advanceTakeover();
     } catch (error) {
@@ -331,7 +350,7 @@ export class Reconciler implements AsyncDisposable {
       // stay unreported until a later survey queues them again.
       if (!(error instanceof KernelError)) throw error;
     }
-    if ([...this.#overrides.found.keys()].join() !== before) this.#options.onPass?.();
+    if (!isDeepStrictEqual(findings(), before)) this.#options.onPass?.();
   }
 
   async #lookUpSuspects(): Promise<void> {
@@ -361,16 +380,17 @@ export class Reconciler implements AsyncDisposable {
   /** Stores the result of a pass, and counts its repairs. */
   #record(
     desired: DesiredState,
-    difference: Delta,
-    ops: readonly Op[],
-    failures: readonly OpFailure[],
+    { difference, ops, failures }: Attempt,
+    refusedSources: readonly OpFailure[],
   ): void {
     const absent = absentRoutes(desired, difference, failures);
     const refused = failures.filter((failure) => !isKeptOut(failure));
     const keptOut = failures.filter(isKeptOut).map(({ op }) => op.route);
     for (const { dst } of keptOut) this.#overrides.suspect(dst);
     const failed = new Set(failures.map(({ op }) => op));
-    const previous = this.#last?.desired === desired ? this.#last : null;
+    const { adapted } = difference;
+    const isUnchanged = this.#last?.desired === desired && isDeepStrictEqual(this.#last.adapted, adapted);
+    const previous = isUnchanged ? this.#last : null;
     // An operation is a repair only if its entry was in place before, for the same desired state.
     const wasInPlace = (op: Op): boolean => previous?.neverInPlace.has(describeOp(op)) === false;
     this.#repairs.count(
@@ -378,6 +398,7 @@ export class Reconciler implements AsyncDisposable {
     );
     this.#last = {
       desired,
+      adapted,
       at: new Date(),
       installed: without(desired === this.#desired ? this.#destinations : destinationsOf(desired), absent),
       keptOut: keptOut.filter(leadsToPeer).map(({ dst }) => dst),
@@ -386,7 +407,7 @@ export class Reconciler implements AsyncDisposable {
       problems: [
         ...conflictProblems(difference.conflicts),
         ...routeConflictProblems(keptOut),
-        ...failureProblems(refused),
+        ...failureProblems([...refused, ...refusedSources]),
       ],
     };
   }
@@ -395,9 +416,17 @@ export class Reconciler implements AsyncDisposable {
 /** The deletions that are postponed while a takeover still needs the neighbour and FDB entries. */
 const ENTRY_DELETES: ReadonlySet<Op['kind']> = new Set(['neighbour-delete', 'fdb-delete']);
 
+/** A difference, the operations that it needed, and those that failed. */
+interface Attempt {
+  readonly difference: Delta;
+  readonly ops: readonly Op[];
+  readonly failures: readonly OpFailure[];
+}
+
 /** The result of one pass. */
 interface Pass {
   readonly desired: DesiredState;
+  readonly adapted: Delta['adapted'];
   readonly at: Date;
   readonly installed: ReadonlySet<Cidr>;
   /** Destinations to which our route cannot be added, because a foreign route has the same destination and metric. */

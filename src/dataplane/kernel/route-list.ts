@@ -3,9 +3,9 @@
  */
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
-import type { DesiredState } from '../../linux/desired-state.ts';
+import type { DesiredState, Route } from '../../linux/desired-state.ts';
 import type { ActualRoute, ActualState } from '../../linux/kernel.ts';
-import { leadsToPeer, MAIN_TABLE, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import { isSpare, leadsToPeer, MAIN_TABLE, ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import { delta } from './delta.ts';
 
 export interface ListedRoute {
@@ -36,7 +36,7 @@ export function routeList(
   nodeId: string,
 ): readonly ListedRoute[] {
   const { routes } = delta(desired, actual, nodeId);
-  const missing = new Set([...routes.add, ...routes.replace].filter(inMain).map(({ dst }) => dst));
+  const missing = new Set([...routes.add, ...routes.replace].filter(isListed).map(({ dst }) => dst));
   const wanted = desired.routes.filter(leadsToPeer).map(({ dst, via, iface }): ListedRoute => {
     const override = overrides.get(dst);
     if (override === null) return { dst, via: null, dev: null, state: 'foreign', owner: null };
@@ -44,13 +44,18 @@ export function routeList(
     if (missing.has(dst)) return { dst, via, dev: iface, state: 'missing', owner: null };
     return { dst, via, dev: iface, state: 'installed', owner: 'tsflannel' };
   });
-  return [...wanted, ...routes.extra.filter(inMain).map((route) => listed(route, 'stale'))];
+  return [...wanted, ...routes.extra.filter(isListed).map((route) => listed(route, 'stale'))];
 }
 
-function inMain({ table }: { readonly table: number }): boolean {
-  return table === MAIN_TABLE;
+function isListed(route: Route | ActualRoute): boolean {
+  return route.table === MAIN_TABLE && !isSpare(route);
 }
 
-function listed({ dst, via, iface, protocol }: ActualRoute, state: ListedRoute['state']): ListedRoute {
-  return { dst, via, dev: iface, state, owner: PROTOCOLS.get(protocol) ?? `protocol ${protocol}` };
+function listed(route: ActualRoute, state: ListedRoute['state']): ListedRoute {
+  return { dst: route.dst, via: route.via, dev: route.iface, state, owner: routeOwner(route) };
+}
+
+/** Who has made a route, by its protocol. */
+export function routeOwner({ protocol }: ActualRoute): string {
+  return PROTOCOLS.get(protocol) ?? `protocol ${protocol}`;
 }

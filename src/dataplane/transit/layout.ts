@@ -19,6 +19,7 @@ import {
 import { MAIN_TABLE, ROUTE_METRIC, TRANSIT_TABLES } from '../../linux/ownership.ts';
 import type { FirewallTransit } from '../firewall/rules/config.ts';
 import { TRANSIT_RANGE, transitAddress, transitVxlan } from './addressing.ts';
+import type { SourceRoute } from './source-routes.ts';
 
 export interface TransitLayout {
   readonly device: VxlanDevice;
@@ -41,7 +42,7 @@ export interface TransitPeer {
 /** Clients may ignore ICMP, so no packet is refused for its length: TCP is clamped, and the rest crosses in fragments. */
 const MTU = 9_000;
 /** Before the rules of VPNs, and of the container network. */
-const RULE_PRIORITY = 62;
+export const TRANSIT_RULE_PRIORITY = 62;
 const ANYWHERE = toCidr('0.0.0.0/0');
 
 /** Null on a host that exchanges forwarded traffic with no other. */
@@ -104,7 +105,11 @@ export function firewallTransit({ device: { port, local }, peers }: TransitLayou
 }
 
 /** Adds the tunnel to the rest of the kernel's desired state. */
-export function withTransit(state: DesiredState, layout: TransitLayout | null): DesiredState {
+export function withTransit(
+  state: DesiredState,
+  layout: TransitLayout | null,
+  sourceRoutes: readonly SourceRoute[] = [],
+): DesiredState {
   if (layout === null) return state;
   const { device, peers } = layout;
   const iface = device.name;
@@ -124,7 +129,7 @@ export function withTransit(state: DesiredState, layout: TransitLayout | null): 
       ...peers.map(({ near, far }) => route({ table: MAIN_TABLE, dst: hostCidr(far), via: null, src: near })),
       ...entries.map((peer) => route({ table: replyTable(peer), dst: ANYWHERE, via: peer.far, src: null })),
     ],
-    rules: [...state.rules, ...replyRules(entries)],
+    rules: [...state.rules, ...sourceRules(sourceRoutes), ...replyRules(entries)],
   };
 }
 
@@ -141,15 +146,26 @@ function route(fields: Pick<Route, 'table' | 'dst' | 'via' | 'src'>): Route {
   };
 }
 
+/** They come before the rule that a target has for all packets from the tunnel. */
+function sourceRules(sourceRoutes: readonly SourceRoute[]): readonly Rule[] {
+  const tables = new Map(sourceRoutes.map(({ mark, table }) => [mark, table]));
+  const common = { family: 4, priority: TRANSIT_RULE_PRIORITY - 1, to: null, iif: TRANSIT_DEVICE } as const;
+  return [...tables].map(([mark, table]) => ({ ...common, mark, mask: 0xffff_ffff, table }));
+}
+
 function replyRules(entries: readonly TransitPeer[]): readonly Rule[] {
   if (entries.length === 0) return [];
   const common = { family: 4, to: null } as const;
   return [
     // With src_valid_mark, which wg-quick sets, the reverse path check of a marked reply would use the entry's table.
-    { ...common, priority: RULE_PRIORITY, iif: TRANSIT_DEVICE, mark: 0, mask: 0, table: MAIN_TABLE },
-    ...entries
-      .map(replyTable)
-      .map((table) => ({ ...common, priority: RULE_PRIORITY + 1, mark: table, mask: 0xffff_ffff, table })),
+    { ...common, priority: TRANSIT_RULE_PRIORITY, iif: TRANSIT_DEVICE, mark: 0, mask: 0, table: MAIN_TABLE },
+    ...entries.map(replyTable).map((table) => ({
+      ...common,
+      priority: TRANSIT_RULE_PRIORITY + 1,
+      mark: table,
+      mask: 0xffff_ffff,
+      table,
+    })),
   ];
 }
 

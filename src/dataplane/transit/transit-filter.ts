@@ -64,7 +64,7 @@ export class TransitFilter {
 
 function transitRules(
   { device, peers }: TransitLayout,
-  { leases, own, host, paths, engine }: HostState,
+  { leases, own, host, paths, engine, sourceRoutes = [] }: HostState,
 ): TransitRules {
   // With the least MTU of all paths, a connection needs no fragments after its path has changed.
   const pathMtu = ({ subnet }: TransitPeer): number =>
@@ -81,6 +81,7 @@ function transitRules(
     ],
     bridges: bridges.filter((name) => !USUAL_BRIDGE.test(name)).sort(),
     uplink: host.iface,
+    sourceRoutes,
   };
 }
 

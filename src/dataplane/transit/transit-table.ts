@@ -9,13 +9,14 @@ import { type Ip, ipv4Number } from '../../lib/net/ip.ts';
 import { TRANSIT_DEVICE, type VxlanDevice } from '../../linux/desired-state.ts';
 import { FORWARD, INPUT, OUTPUT, POSTROUTING, PREROUTING } from '../../linux/firewall/hooks.ts';
 import { nftName } from '../../linux/firewall/interface-names.ts';
-import { clearMark, hex, MARKS, setMark } from '../../linux/firewall/marks.ts';
+import { CONNECTION_MARKS, clearMark, hex, MARKS, setMark } from '../../linux/firewall/marks.ts';
 import { baseChain, type Chain, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
 import { growingSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 import { REFUSE_CHAIN } from '../firewall/rules/resets.ts';
 import { CONTAINER_BRIDGES, vxlanPacket } from '../firewall/rules/tunnel-filter.ts';
 import { TRANSIT_PROBE_PORT, TRANSIT_RANGE } from './addressing.ts';
 import { isEntryPeer, replyTable, type TransitPeer } from './layout.ts';
+import type { SourceRoute } from './source-routes.ts';
 
 export const TRANSIT_TABLE = 'tsflannel-transit';
 
@@ -30,6 +31,7 @@ export interface TransitRules {
   readonly bridges: readonly string[];
   /** The interface that leads to the other hosts. It may be named like a bridge of containers. */
   readonly uplink: string;
+  readonly sourceRoutes: readonly SourceRoute[];
 }
 
 const DEVICE = nftName(TRANSIT_DEVICE);
@@ -127,28 +129,39 @@ function sourceChain({ address, network, bridges, uplink }: TransitRules): Chain
   const fromContainers = [...CONTAINER_BRIDGES, ...bridges.map(nftName)].map(
     (name) => `iifname ${name} iifname != ${nftName(uplink)}`,
   );
-  const ambiguous = [
-    'fib saddr type local',
-    `ip saddr ${network}`,
-    'ip saddr @tsf-targets',
-    ...fromContainers,
-  ];
+  const ambiguous = [`ip saddr ${network}`, 'ip saddr @tsf-targets', ...fromContainers];
   return baseChain('tsf-sources', POSTROUTING.transitNat, [
     `oifname != ${DEVICE} accept`,
+    // Also without NAT, because `why` connects straight to each target host.
+    `fib saddr type local ip saddr != ${TRANSIT_RANGE} snat to ${address}`,
     ...ambiguous.map((match) => `ct status dnat ${match} snat to ${address}`),
     // Only the first NAT counts, so this one keeps another program from masquerading.
     'snat to ip saddr',
   ]);
 }
 
-function departureChains({ peers }: TransitRules): readonly Chain[] {
+/**
+ * Marks the connections that come in by the interface of an address with its own routing table. One that another program
+ * has marked stays with that program's rules. The client's packets get the mark too, for a strict reverse path filter.
+ */
+function sourceRouteRules({ sourceRoutes, network }: TransitRules): readonly string[] {
+  const flag = hex(CONNECTION_MARKS.sourceRouted.value);
+  const forwarded = `ip saddr != ${network} ip daddr ${TRANSIT_RANGE} ct mark ${hex(0)}`;
+  return sourceRoutes.flatMap(({ iface, address, mark }) => [
+    `iifname ${nftName(iface)} ct original ip daddr ${address} ${forwarded} ct mark set ${flag}`,
+    `ct mark ${flag} ct original ip daddr ${address} meta mark set ${hex(mark)}`,
+  ]);
+}
+
+function departureChains(rules: TransitRules): readonly Chain[] {
+  const { peers } = rules;
   const markReply = 'ct direction reply meta mark set ct original ip daddr map @tsf-reply-marks';
   const clamps = peers.flatMap(({ near, far, pathMtu }) => {
     const clamp = `tcp option maxseg size set ${pathMtu - SEGMENT_OVERHEAD}`;
     return [`ip saddr ${near} ${clamp}`, `ip daddr ${far} ${clamp}`];
   });
   return [
-    baseChain('tsf-replies', PREROUTING.transitReplies, [markReply]),
+    baseChain('tsf-replies', PREROUTING.transitReplies, [markReply, ...sourceRouteRules(rules)]),
     baseChain('tsf-own-replies', OUTPUT.transitReplies, [markReply]),
     regularChain('tsf-clamp', clamps),
     regularChain('tsf-departures', ['tcp flags syn jump tsf-clamp', setMark(MARKS.transitDeparture)]),

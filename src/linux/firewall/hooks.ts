@@ -72,7 +72,7 @@ export const PREROUTING = stages('ip', 'prerouting', {
   // -100: Docker's destination NAT.
   portFallbacks: { priority: -88, type: 'nat' },
   // After NAT, and after other programs have set their marks.
-  transitReplies: { priority: 200, sets: [MARKS.transitReply] },
+  transitReplies: { priority: 200, sets: [MARKS.transitReply, MARKS.sourceRouted] },
 });
 
 export const INPUT = stages('ip', 'input', {
@@ -168,7 +168,7 @@ export const OUTSIDE = {
   /** The agent's own, before OUTPUT. */
   sockets: { sets: [MARKS.agentDns, ...PROBES] },
   /** After PREROUTING and after OUTPUT. The kernel's reply to a probe inherits its mark. */
-  routingRules: { reads: [MARKS.transitReply, ...PROBES] },
+  routingRules: { reads: [MARKS.transitReply, MARKS.sourceRouted, ...PROBES] },
   /** Docker's nftables backend, or our chain in iptables, after the stages of FORWARD. */
   docker: { reads: [MARKS.dockerAccepts, MARKS.sameNetwork] },
   /** The eBPF program on the outgoing interface, after POSTROUTING. */

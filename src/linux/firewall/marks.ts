@@ -37,6 +37,12 @@ export const MARKS = {
   transitReply: whole(0x0200_0000, 'transit', 'replies through the entry of a forwarded port'),
   /** An inner packet inherits it from the outer one. No host has the slot 0, so it selects no table. */
   transitChecked: whole(0x0200_0000, 'transit', 'checked arrivals from the transit tunnel'),
+  /** The first of 255, one for each routing table that a source address of an entry has. */
+  sourceRouted: whole(
+    0x0200_1000,
+    'transit',
+    'forwarded connections to an address with its own routing table',
+  ),
   admitted: bit(0x0400_0000, 'containers', 'admitted to the fast path'),
   onlyBridged: whole(
     0x0800_0000,
@@ -73,6 +79,11 @@ export const CONNECTION_MARKS = {
     0x4000_0000,
     'containers',
     'under a policy, connections whose client conntrack takes for the server',
+  ),
+  sourceRouted: whole(
+    0x0200_1000,
+    'transit',
+    'forwarded connections that are answered by the card that the client used',
   ),
 } as const satisfies Record<string, DeclaredMark>;
 

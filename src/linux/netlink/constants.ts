@@ -108,6 +108,7 @@ export const RTA = {
   multipath: 9,
   cacheInfo: 12,
   table: 15,
+  mark: 16,
   via: 18,
   encap: 22,
   nhId: 30,
@@ -132,6 +133,7 @@ export const RTM_F = { lookupTable: 0x1000, fibMatch: 0x2000 } as const;
 
 export const FRA = {
   dst: 1,
+  src: 2,
   iifName: 3,
   goto: 4,
   priority: 6,
@@ -149,7 +151,7 @@ export const FRA = {
   sourcePort: 23,
   destinationPort: 24,
 } as const;
-export const FR_ACT = { toTable: 1 } as const;
+export const FR_ACT = { toTable: 1, blackhole: 6, unreachable: 7, prohibit: 8 } as const;
 
 export const NDA = { dst: 1, lladdr: 2, vlan: 5, port: 6, vni: 7, ifindex: 8 } as const;
 export const NTF = { use: 0x1, self: 0x2, router: 0x80 } as const;

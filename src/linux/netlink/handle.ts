@@ -191,10 +191,15 @@ export class NetlinkHandle {
    * source address and whether it forwards. If it would not forward the packet, the result is the name of the errno.
    */
   forwarded(src: Ip, dst: Ip, index: number): Promise<RouteMessage | string> {
-    const op = `look up the route from ${src} to ${dst}`;
+    return this.routeFor(dst, { src, index });
+  }
+
+  /** The routing table entry for one packet, or the name of the errno with which the kernel refuses it. */
+  routeFor(dst: Ip, origin: Origin): Promise<RouteMessage | string> {
+    const op = `look up the route from ${origin.src ?? 'this host'} to ${dst}`;
     return this.#exchange(op, () => {
       const seq = ++this.#seq;
-      this.#send(op, routeLookup(dst, matchFlags(ipFamily(dst)), { src, index }), seq);
+      this.#send(op, routeLookup(dst, matchFlags(ipFamily(dst)), origin), seq);
       for (;;)
         for (const message of this.#answers(op, seq)) {
           const route = message.type === RTM.newRoute ? decodeRoute(message.data) : null;
@@ -376,20 +381,24 @@ export class NetlinkHandle {
   }
 }
 
-/**
- * Builds a route lookup for `dst`. With `from`, the lookup is for a forwarded packet with that source address and
- * incoming interface; without it, for a packet that this host sends.
- */
-function routeLookup(dst: Ip, flags: number, from?: { readonly src: Ip; readonly index: number }): Request {
+/** Where a packet comes from. With `index`, its incoming interface, it is forwarded; otherwise this host sends it. */
+interface Origin {
+  readonly src?: Ip | undefined;
+  readonly index?: number | undefined;
+  readonly mark?: number;
+}
+
+/** Builds a route lookup for `dst`. */
+function routeLookup(dst: Ip, flags: number, { src, index, mark }: Origin = {}): Request {
   const family = ipFamily(dst);
   const write: Request['write'] = (writer) => {
-    writer.u8x4(ADDRESS_FAMILY[family], ipBits(family), from === undefined ? 0 : ipBits(family), 0);
+    writer.u8x4(ADDRESS_FAMILY[family], ipBits(family), src === undefined ? 0 : ipBits(family), 0);
     writer.u32(0);
     writer.u32(flags);
     writer.attribute(RTA.dst, ipToBytes(dst));
-    if (from === undefined) return;
-    writer.attribute(RTA.src, ipToBytes(from.src));
-    writer.attributeU32(RTA.iif, from.index);
+    if (src !== undefined) writer.attribute(RTA.src, ipToBytes(src));
+    if (index !== undefined) writer.attributeU32(RTA.iif, index);
+    if (mark !== undefined) writer.attributeU32(RTA.mark, mark);
   };
   return { type: RTM.getRoute, flags: 0, write };
 }

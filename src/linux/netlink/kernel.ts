@@ -6,7 +6,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type Cidr, cidrBase, cidrLength, cidrsOverlap } from '../../lib/net/cidr.ts';
-import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
+import { FAMILIES, type Family, type Ip } from '../../lib/net/ip.ts';
 import type { Link, RouteAnswer } from '../../lib/net/link.ts';
 import type { Mac } from '../../lib/net/mac.ts';
 import { type Neighbour, WIREGUARD_DEVICE } from '../desired-state.ts';
@@ -21,8 +21,9 @@ import {
   nextHopsOf,
   type Op,
   type OpFailure,
+  type RoutedPacket,
 } from '../kernel.ts';
-import { divertsProbes, isBuiltInRule, isOurRoute, ROUTE_PROTOCOL } from '../ownership.ts';
+import { isBuiltInRule, isOurRoute, ROUTE_PROTOCOL } from '../ownership.ts';
 import { type CoarseNetwork, coarseNetwork, coarsen } from './coarse-network.ts';
 import type { Request } from './codec.ts';
 import { NUD, RT_TABLE, RTN, RTNH_F } from './constants.ts';
@@ -81,10 +82,14 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     const { links, addresses } = await this.interfaces();
     const lists: (readonly RouteMessage[])[] = [];
     const rules: ActualRule[] = [];
+    const withoutFirstRule: Family[] = [];
     for (const family of FAMILIES) {
       lists.push(await this.#handle.routesOf(family, ROUTE_PROTOCOL));
-      for (const rule of await this.#handle.rules(family))
-        if (!isBuiltInRule(rule) || divertsProbes(rule)) rules.push(rule);
+      const all = await this.#handle.rules(family);
+      rules.push(...all.filter((rule) => !isBuiltInRule(rule)));
+      // A kernel without the family, or without routing rules, lists none.
+      if (all.length > 0 && !all.some((rule) => rule.priority === 0 && isBuiltInRule(rule)))
+        withoutFirstRule.push(family);
     }
     const broadcasts = await this.#handle.routesIn(RT_TABLE.local, RTN.broadcast);
     const neighbours: Neighbour[] = [];
@@ -99,6 +104,7 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
       addresses,
       routes: this.#routesOf(lists),
       rules,
+      ...(withoutFirstRule.length > 0 && { withoutFirstRule }),
       broadcasts: broadcasts
         .filter(({ dst }) => cidrLength(dst) === 32)
         .flatMap(({ index, dst }) => this.#withName(index, (iface) => ({ ip: cidrBase(dst), iface }))),
@@ -174,6 +180,13 @@ export class NetlinkKernel implements Kernel, AsyncDisposable {
     const routes = await this.#handle.match(ips);
     await this.#learnNames(routes);
     return routes.map((route) => (route === null ? null : this.#routeOf(route)));
+  }
+
+  async tableOf({ to, from, iif, mark }: RoutedPacket): Promise<number | null> {
+    const index = iif === undefined ? undefined : this.#indexes.get(iif);
+    const route = await this.#handle.routeFor(to, { src: from, index, mark });
+    // A rule that drops a packet yields an errno in IPv4, and a route without a table in IPv6.
+    return typeof route === 'string' || route.table === 0 ? null : route.table;
   }
 
   async foreignRoutes(network: Cidr): Promise<readonly ActualRoute[]> {

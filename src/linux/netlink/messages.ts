@@ -256,35 +256,42 @@ const ANY_IPV6 = toIp('::');
 export function decodeRule(data: Buffer): ActualRule | null {
   if (!isInternet(data)) return null;
   const found = attributes(data, RULE_BYTES);
-  const selects = [u8(data, 2), u8(data, 3)].some((value) => value !== 0);
+  const from = address(found, FRA.src);
   const to = address(found, FRA.dst);
   const iif = text(found, FRA.iifName);
-  const suppress = number(found, FRA.suppressPrefixLength) ?? NO_PREFIX;
+  const action = ruleAction(u8(data, 7), found);
+  const hasTos = u8(data, 3) !== 0;
+  const unlikeOurs: Partial<ActualRule> = {
+    ...(from !== null && { from: cidrOf(from, u8(data, 2)) }),
+    ...((u32(data, 8) & FIB_RULE_INVERT) !== 0 && { isInverted: true }),
+    ...((hasTos || OTHER_SELECTORS.some((type) => found.has(type))) && { hasOtherSelectors: true }),
+    ...(action !== undefined && { action }),
+  };
   return {
     family: u8(data, 0) === AF.inet ? 4 : 6,
     priority: number(found, FRA.priority) ?? 0,
     to: to && cidrOf(to, u8(data, 1)),
-    ...(iif === TRANSIT_DEVICE && { iif }),
+    ...(iif !== null && { iif }),
     mark: number(found, FRA.mark) ?? 0,
     mask: number(found, FRA.mask) ?? 0,
     table: number(found, FRA.table) ?? u8(data, 4),
     protocol: byte(found, FRA.protocol) ?? 0,
-    plain:
-      !selects &&
-      (iif === null || iif === TRANSIT_DEVICE) &&
-      u8(data, 7) === FR_ACT.toTable &&
-      (u32(data, 8) & FIB_RULE_INVERT) === 0 &&
-      suppress === NO_PREFIX &&
-      !OTHER_SELECTORS.some((type) => found.has(type)),
+    plain: (iif === null || iif === TRANSIT_DEVICE) && Object.keys(unlikeOurs).length === 0,
+    ...unlikeOurs,
   };
+}
+
+function ruleAction(type: number, found: Attributes): ActualRule['action'] {
+  if (type === FR_ACT.blackhole || type === FR_ACT.unreachable || type === FR_ACT.prohibit) return 'drop';
+  const suppressedLength = number(found, FRA.suppressPrefixLength) ?? NO_PREFIX;
+  const suppresses = suppressedLength !== NO_PREFIX || found.has(FRA.suppressInterfaceGroup);
+  return type === FR_ACT.toTable && !suppresses ? undefined : 'other';
 }
 
 const FIB_RULE_INVERT = 0x2;
 const NO_PREFIX = 0xffff_ffff;
 const OTHER_SELECTORS = [
-  FRA.goto,
   FRA.tunnel,
-  FRA.suppressInterfaceGroup,
   FRA.oifName,
   FRA.l3mdev,
   FRA.uidRange,

@@ -1,0 +1,127 @@
+/**
+ * Finds the foreign routing rules that come before ours and take their packets. Such a rule may be harmless, because its
+ * table has no route for them. So a packet that both rules match is made up, and the kernel says which table routes it.
+ * A host without foreign rules before ours needs no lookup.
+ */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { DivertedTraffic } from '../../api/problems/routes.ts';
+import type { Problem } from '../../api/status.ts';
+import { type Cidr, cidrBase, cidrContains, cidrLength } from '../../lib/net/cidr.ts';
+import { type Ip, ipAdd, ipFamily } from '../../lib/net/ip.ts';
+import type { DesiredState, Rule } from '../../linux/desired-state.ts';
+import type { ActualRule, ActualState, Kernel, RoutedPacket } from '../../linux/kernel.ts';
+import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../linux/ownership.ts';
+import { EXTERNAL_ADDRESS, isContainerBridge } from './misrouted.ts';
+
+/** The most packets that one search looks up. */
+const LOOKUPS_MAX = 64;
+
+/** What the kernel holds: `desired` has our rules at the priorities that they were given. */
+export interface Routing {
+  readonly desired: Pick<DesiredState, 'routes' | 'rules' | 'sources'>;
+  readonly actual: Pick<ActualState, 'addresses' | 'rules'>;
+}
+
+interface Contest {
+  readonly ours: Rule;
+  readonly foreign: ActualRule;
+  readonly packet: RoutedPacket;
+}
+
+/** One problem for each foreign rule that wins. Rejects with a KernelError. */
+export async function ruleOverrides(
+  kernel: Pick<Kernel, 'tableOf'>,
+  routing: Routing,
+): Promise<readonly Problem[]> {
+  const winners = new Map<ActualRule, Problem>();
+  for (const { ours, foreign, packet } of contests(routing).slice(0, LOOKUPS_MAX)) {
+    if (winners.has(foreign)) continue;
+    const table = await kernel.tableOf(packet);
+    if (table !== (foreign.action === 'drop' ? null : foreign.table)) continue;
+    const { family, priority } = foreign;
+    const facts = { family, priority, table, traffic: trafficOf(ours) };
+    winners.set(foreign, problem('foreign-rule', facts));
+  }
+  return [...winners.values()];
+}
+
+function contests(routing: Routing): readonly Contest[] {
+  // The rules for the transit tunnel's packets come first, so whatever takes those also takes its replies.
+  const ourRules = routing.desired.rules.filter(
+    ({ table, iif }) => table !== LOCAL_TABLE && iif === undefined,
+  );
+  // Containers matter most, and their rules come last.
+  return ourRules.toReversed().flatMap((ours) =>
+    routing.actual.rules
+      .filter((foreign) => mayPrecede(foreign, ours))
+      .flatMap((foreign) => {
+        const packet = commonPacket(ours, foreign, routing);
+        return packet === undefined ? [] : { ours, foreign, packet };
+      }),
+  );
+}
+
+/** Leaves out a rule for certain users, ports or marks, which takes only the packets that someone has chosen for it. */
+function mayPrecede(foreign: ActualRule, ours: Rule): boolean {
+  if (foreign.family !== ours.family || foreign.priority > ours.priority || isOurRule(foreign)) return false;
+  if (foreign.table === ours.table || foreign.table === LOCAL_TABLE || foreign.hasOtherSelectors)
+    return false;
+  return foreign.isInverted === true || hasMarkOf(foreign, ours.mark);
+}
+
+function commonPacket(ours: Rule, foreign: ActualRule, routing: Routing): RoutedPacket | undefined {
+  const senders = sendersOf(ours, routing);
+  for (const to of destinationsOf(ours, routing))
+    for (const sender of senders) {
+      const packet = { ...sender, to, mark: ours.mark };
+      if (packet.from !== to && matches(foreign, packet)) return packet;
+    }
+  return undefined;
+}
+
+/** The host before it has chosen a source, the host with its announced addresses, and a container on each bridge. */
+function sendersOf(ours: Rule, routing: Routing): readonly Pick<RoutedPacket, 'from' | 'iif'>[] {
+  const { desired, actual } = routing;
+  const announced = actual.addresses.filter(
+    ({ ip }) => ipFamily(ip) === ours.family && desired.sources?.includes(ip),
+  );
+  return [{}, ...announced.map(({ ip }) => ({ from: ip })), ...containersOf(ours, routing)];
+}
+
+/** An address behind each of our routes in the rule's table, and a container on each bridge of its network. */
+function destinationsOf(ours: Rule, routing: Routing): readonly Ip[] {
+  const routed = routing.desired.routes
+    .filter(({ table, type }) => table === ours.table && type === 'unicast')
+    .map(({ dst }) => (cidrLength(dst) === 0 ? EXTERNAL_ADDRESS[ours.family] : cidrBase(dst)));
+  const local = ours.table === MAIN_TABLE ? containersOf(ours, routing).map(({ from }) => from) : [];
+  return [...routed, ...local].filter((ip) => isWithin(ours.to, ip));
+}
+
+function containersOf({ family, to }: Rule, { actual }: Routing): readonly { from: Ip; iif: string }[] {
+  return actual.addresses
+    .filter(({ iface, scope }) => scope === 'global' && isContainerBridge(iface))
+    .filter(({ ip }) => ipFamily(ip) === family && isWithin(to, ip))
+    .map(({ ip, iface }) => ({ from: ipAdd(ip, 1), iif: iface }));
+}
+
+function matches(rule: ActualRule, { from, to, iif = 'lo', mark }: RoutedPacket): boolean {
+  const isSelected =
+    (rule.from === undefined || (from !== undefined && cidrContains(rule.from, from))) &&
+    (rule.iif === undefined || rule.iif === iif) &&
+    isWithin(rule.to, to) &&
+    hasMarkOf(rule, mark);
+  return rule.isInverted ? !isSelected : isSelected;
+}
+
+function hasMarkOf(rule: Rule, mark: number): boolean {
+  return ((rule.mark ^ mark) & rule.mask) === 0;
+}
+
+function isWithin(network: Cidr | null, ip: Ip): boolean {
+  return network === null || cidrContains(network, ip);
+}
+
+function trafficOf({ table, family }: Rule): DivertedTraffic {
+  if (table === MAIN_TABLE) return 'containers';
+  return family === 4 ? 'replies' : 'probes';
+}

@@ -1,0 +1,96 @@
+import { describe, expect, test } from 'vitest';
+import { placeRules } from '../../../../src/dataplane/kernel/rule-placement.ts';
+import { toCidr } from '../../../../src/lib/net/cidr.ts';
+import { NOTHING_DESIRED, type Rule, TRANSIT_DEVICE } from '../../../../src/linux/desired-state.ts';
+import type { ActualRule } from '../../../../src/linux/kernel.ts';
+import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../../../src/linux/ownership.ts';
+import { FakeKernel } from '../../../support/fake-kernel.ts';
+import { foreignRule, opsTo } from '../../../support/kernel-samples.ts';
+
+const REPLIES = 0x0200_0001;
+const ANY = { family: 4, to: null, mark: 0, mask: 0 } as const;
+const NETWORK: Rule = {
+  ...ANY,
+  priority: 66,
+  to: toCidr('10.5.0.0/16'),
+  table: MAIN_TABLE,
+  onlyBesideForeign: true,
+};
+const WITH_PORTS: readonly Rule[] = [
+  { ...ANY, priority: 62, iif: TRANSIT_DEVICE, table: MAIN_TABLE },
+  { ...ANY, priority: 63, mark: REPLIES, mask: 0xffff_ffff, table: REPLIES },
+  NETWORK,
+];
+const CILIUM = [foreignRule(9, 2004, { mark: 0x200, mask: 0xf00 }), foreignRule(100, LOCAL_TABLE)];
+
+/** Our priorities, with `local` after those of lookups in the local table. */
+function placed(desired: readonly Rule[], rules: readonly ActualRule[], isLocalMoved = false): string {
+  return placeRules(desired, { rules, withoutFirstRule: isLocalMoved ? [4] : [] })
+    .map(({ priority, table }) => (table === LOCAL_TABLE ? `${priority} local` : `${priority}`))
+    .join(', ');
+}
+
+describe('with the local rule at priority 0', () => {
+  test.each([
+    ['no foreign rule', [], '', '62, 63'],
+    ['a rule of the other family', [foreignRule(20, 100, { family: 6 })], '', '62, 63'],
+    ['a VPN at a priority of its own', [foreignRule(5270, 52)], '66', '62, 63, 66'],
+    ['a VPN that got the place before ours', [foreignRule(61, 100)], '60', '58, 59, 60'],
+    ["wg-quick's lookup in the main table", [foreignRule(60, MAIN_TABLE)], '66', '58, 59, 66'],
+    ['a rule for another network', [foreignRule(50, 100, { to: toCidr('10.9.0.0/16') })], '66', '48, 49, 66'],
+    ['a rule that drops', [foreignRule(50, 0, { action: 'drop' })], '66', '62, 63, 66'],
+    ['a rule that leaves no room', [foreignRule(12, 100), foreignRule(40, 101)], '39', '37, 38, 39'],
+    ['a second local rule', [foreignRule(100, LOCAL_TABLE)], '66', '62, 63, 66'],
+  ])('and %s, ours go ahead only as far as needed', (_, foreign, withoutPorts, withPorts) => {
+    expect([placed([NETWORK], foreign), placed(WITH_PORTS, foreign)]).toEqual([withoutPorts, withPorts]);
+  });
+});
+
+describe('with the local rule moved', () => {
+  test('ours follow it, and leave room for rules without a priority', () => {
+    expect(placed(WITH_PORTS, CILIUM, true)).toBe('162, 163, 166');
+  });
+
+  test('ours fit between it and the next foreign rule', () => {
+    expect(placed(WITH_PORTS, [...CILIUM, foreignRule(110, 10)], true)).toBe('107, 108, 109');
+  });
+
+  test('those of ours that must precede it get local lookups of their own', () => {
+    expect(placed([NETWORK], [foreignRule(5270, 52), foreignRule(32_765, LOCAL_TABLE)], true)).toBe(
+      '5268 local, 5269',
+    );
+    expect(placed(WITH_PORTS, [...CILIUM, foreignRule(102, 10)], true)).toBe(
+      '98 local, 98 local, 99, 100, 101',
+    );
+  });
+
+  test('a local rule for only some packets does not count', () => {
+    const partial = foreignRule(10, LOCAL_TABLE, { iif: 'lo', plain: false });
+    expect(placed([NETWORK], [partial], true)).toBe('32764 local, 32765');
+  });
+});
+
+test.each([
+  ['ahead', [], [foreignRule(63, 100)]],
+  ['back by one', [foreignRule(62, 100)], [foreignRule(63, 100)]],
+  ['behind a moved local rule', [foreignRule(5270, 52)], CILIUM],
+])('while our rules move %s, the first of each kind keep their order', async (_, before, after) => {
+  const kernel = new FakeKernel();
+  const desired = {
+    ...NOTHING_DESIRED,
+    rules: WITH_PORTS.map((rule) => ({ ...rule, onlyBesideForeign: false })),
+  };
+  kernel.rules = before;
+  await kernel.apply(await opsTo(desired, kernel));
+  kernel.rules = [...kernel.rules.filter(isOurRule), ...after];
+  kernel.withoutFirstRule = after === CILIUM ? [4] : [];
+  const kindOf = ({ iif, mark, to }: Rule): string => `${iif} ${mark} ${to}`;
+  const ops = await opsTo(desired, kernel);
+  expect(ops.length).toBeGreaterThan(0);
+  for (const op of ops) {
+    await kernel.apply([op]);
+    const inOrder = kernel.rules.filter(isOurRule).sort((a, b) => a.priority - b.priority);
+    expect([...new Set(inOrder.map(kindOf))]).toEqual(WITH_PORTS.map(kindOf));
+  }
+  expect(kernel.rules.filter(isOurRule)).toHaveLength(WITH_PORTS.length);
+});
