@@ -14,7 +14,7 @@ import type { Sysctls } from '../../linux/sysctl.ts';
 import { EXTERNAL_ADDRESS, isContainerBridge, isOurTunnel } from '../kernel/misrouted.ts';
 
 /** Further addresses reply by the main table. */
-const SOURCE_ROUTES_MAX = 255;
+export const SOURCE_ROUTES_MAX = 255;
 
 /** How connections that come in by `iface` to `address` are answered. */
 export interface SourceRoute {

@@ -1,5 +1,7 @@
 /** Checks the map of src/linux/firewall/hooks.ts: that it says what the rules do, and that no stage disturbs a mark. */
+import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
+import { withMarksTable } from '../../../../deploy/marks-reference.ts';
 import * as hooks from '../../../../src/linux/firewall/hooks.ts';
 import { ALL_BITS, CONNECTION_MARKS, hex, MARKS, type Mark } from '../../../../src/linux/firewall/marks.ts';
 import type { Chain, Table } from '../../../../src/linux/firewall/nft-description.ts';
@@ -89,6 +91,11 @@ describe('the map and the rules', () => {
     const bits = rules.flatMap((rule) => rule.match(/(?<=ct mark (?:[&|]|set) )0x\w+/g) ?? []);
     expect(new Set(bits)).toEqual(new Set(Object.values(CONNECTION_MARKS).map(({ value }) => hex(value))));
   });
+});
+
+test('the table of marks in the manual is up to date ("npm run docs" regenerates it)', () => {
+  const page = readFileSync(new URL('../../../../docs/internals/firewall.md', import.meta.url), 'utf8');
+  expect(page).toBe(withMarksTable(page));
 });
 
 /** The rules that a packet can meet from this base chain on, directly or through a verdict map. */
