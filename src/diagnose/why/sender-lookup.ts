@@ -113,7 +113,8 @@ function isRuntimeServer(host: HostState, { topology }: Sender, server: Ip): boo
 function passesAgent(host: HostState, sender: Sender, server: Ip | undefined, name: string): boolean {
   if (server === undefined) return !usesOwnDevice(sender);
   const route = isLoopback(server) ? 'custom' : routeOf(sender, server);
-  if (typeof route === 'string') return false;
+  // A query to its own address never leaves the container.
+  if (typeof route === 'string' || route.source === server) return false;
   if (!route.isOnLink || hasAddress(host, server)) return true;
   const { named, network } = route.endpoint;
   if (named?.internal && server === dnsAddressOf(named.range)) return true;

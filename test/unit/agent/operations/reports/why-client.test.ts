@@ -125,6 +125,8 @@ test('with br_netfilter, the queries to a resolver on the bridge reach the agent
   onTestFinished(() => void a.system.settings.set(BRIDGE_FILTER, '0'));
   await run(a, 'client', dns(RESOLVER));
   await whyShows(a, 'scanner:80 --from client', reaches(SCANNER));
+  await run(a, 'itself', { ...dns('10.200.1.53'), address: '10.200.1.53' });
+  await whyShows(a, 'scanner:80 --from itself', Object(untested));
 });
 
 test('a sidecar is examined in its own namespace, which is empty after a restart of its owner', async () => {
