@@ -14,6 +14,7 @@ import { containerMtu } from '../dataplane/mtu.ts';
 import { untilAborted } from '../lib/deadline.ts';
 import { systemReason } from '../lib/errors.ts';
 import type { Log } from '../lib/log.ts';
+import { cidrsOverlap } from '../lib/net/cidr.ts';
 import { Worker } from '../lib/worker.ts';
 import type { EngineClient } from '../runtime/engine/engine-client.ts';
 import type { EngineEvent } from '../runtime/engine/engine-event.ts';
@@ -24,8 +25,8 @@ import { Backoff, PAUSE_MS_MIN } from '../runtime/networks/backoff.ts';
 import { isManagedNetwork, type NetworkSpec, planNetwork } from '../runtime/networks/managed-network.ts';
 import { setMarker } from '../runtime/networks/network-marker.ts';
 import { placementProblem } from '../runtime/networks/problems.ts';
+import { readConfiguredBip } from '../runtime/startup/configured-bip.ts';
 import type { DockerUnit } from '../runtime/startup/docker-unit.ts';
-import { gatewayCidr } from '../runtime/startup/subnet-file.ts';
 
 export interface ManagedNetworkKeeperOptions {
   readonly engine: Pick<EngineWatcher, 'state' | 'client' | 'runtime' | 'refresh'>;
@@ -170,7 +171,7 @@ export class ManagedNetworkKeeper implements AsyncDisposable {
 
 /** Whether docker0 gets this host's subnet at Docker's next start. */
 async function givesLeaseToDocker0(unit: DockerUnit, { subnets }: NetworkSpec): Promise<boolean> {
-  const configuration = (await unit.readDaemonJson()) ?? '';
-  const isConfigured = subnets.some((subnet) => configuration.includes(`"${gatewayCidr(subnet)}"`));
+  const bip = await readConfiguredBip(unit);
+  const isConfigured = bip !== null && subnets.some((subnet) => cidrsOverlap(subnet, bip.subnet));
   return isConfigured || (await unit.readDropIn()) !== undefined;
 }

@@ -67,6 +67,10 @@ test('a network that vanished while no agent ran returns', async () => {
 test.each([
   ['the drop-in', { 'etc/systemd/system/docker.service.d/tsflannel.conf': '' }],
   ['daemon.json', { 'etc/docker/daemon.json': '{"bip": "10.5.1.1/24"}' }],
+  [
+    'an edited unit',
+    { 'etc/systemd/system/docker.service': '[Service]\nExecStart=dockerd --bip=10.5.1.1/24\n' },
+  ],
 ])('the network is forgotten when %s gives its subnet to docker0', async (_, files) => {
   const { fake, marked } = await start([], { marker: '', ...files });
   await marked(false);
