@@ -42,8 +42,12 @@ export function destinationMistake(item: string): string {
   if (parseIp(address) === undefined) return 'is not an IPv4 address or subnet. Host names cannot be used.';
   const range = parseCidr(`${address}/${length}`);
   if (range === undefined) return 'needs a prefix length from 0 to 32 after the slash.';
-  if (cidrBase(range) !== address)
-    return `is not the start of a subnet. Write ${address} for one address, or ${range} for the subnet.`;
+  if (cidrBase(range) !== address) {
+    // The advice keeps the project and the ports, without which it would open more.
+    const before = owner === undefined ? '' : `${owner}=`;
+    const after = ports === '' ? '' : `:${ports}`;
+    return `is not the start of a subnet. Write ${before}${address}${after} for one address, or ${before}${range}${after} for the subnet.`;
+  }
   if (ports.includes('/'))
     return `has a protocol, but an exception always opens TCP and UDP. Write ${item.replace(/\/[^/]*$/, '')}.`;
   return portsMistake(ports) ?? 'is not ADDRESS[/LENGTH][:PORT].';
@@ -59,7 +63,7 @@ export function sourceMistake(item: string): string {
   if (parseGrant(selector) === undefined) return 'is not PROJECT/SERVICE, PROJECT/*, */* or /CONTAINER.';
   if (networkEntry(selector) === undefined)
     return selector === '*'
-      ? 'has no project. Write PROJECT/* for one project, or */* for all containers.'
+      ? `has no project. Write PROJECT/${item} for one project, or */${item} for all containers.`
       : `has no project. Write PROJECT/${item} for a Compose service, or /${item} for a container.`;
   const [numbers = '', ...protocols] = afterColon.join(':').split('/');
   return portsMistake(numbers) ?? protocolMistake(protocols.join('/'));

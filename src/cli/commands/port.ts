@@ -54,6 +54,16 @@ function portsOf(lists: readonly string[]): readonly string[] {
   return lists.flatMap(listItems);
 }
 
+/** In `53,5353/udp` the protocol looks as if it applied to both ports, as it does in ufw. */
+function remarkOnProtocol({ output }: Context, lists: readonly string[]): void {
+  for (const list of lists) {
+    const items = listItems(list).map((item) => item.toLowerCase());
+    const bare = items.filter((item) => !item.includes('/') && !items.includes(`${item}/udp`));
+    if (bare.length > 0 && items.at(-1)?.endsWith('/udp'))
+      output.remark(`${shortList(bare)} means TCP. /udp applies only to its own item, as in ${bare[0]}/udp.`);
+  }
+}
+
 /** `ALL` may be the name of a host, so it never means all hosts. */
 function withHintAtAll(error: unknown, on: readonly string[]): unknown {
   if (!(error instanceof TsflannelError) || error.refusal.code !== 'no-such-member') return error;
@@ -79,6 +89,7 @@ const add: CommandSpec = {
     const isOnAll = on.includes('all');
     if (to.includes('all') || (isOnAll && on.length > 1))
       throw usageError('"all" is valid only as the whole value of --on.');
+    remarkOnProtocol(context, lists);
     const added = await context
       .ask('portAdd', { ports, on: isOnAll ? null : on, to }, context.timeoutMs(DEFAULT_WAIT_MS))
       .catch((error: unknown) => Promise.reject(withHintAtAll(error, on)));
@@ -107,6 +118,7 @@ const remove: CommandSpec = {
   examples: ['tsflannel port rm 2222 19132/udp'],
   async run(context, lists) {
     const ports = portsOf(lists);
+    remarkOnProtocol(context, lists);
     const result = await context.ask('portRemove', { ports }, context.timeoutMs(DEFAULT_WAIT_MS));
     context.output.report({ document: { ...result, changed: true }, text: result.removed.join('\n') });
     if (result.unconfirmed.length > 0)

@@ -58,6 +58,17 @@ describe('port add', () => {
   });
 
   test.each([
+    ['27015,27016/udp', '27015 means TCP. /udp applies only to its own item, as in 27015/udp.'],
+    ['53,53/udp', ''],
+    ['80/tcp,443/udp', ''],
+    ['80 443/udp', ''],
+  ])('%s remarks %j', async (ports, remark) => {
+    await host.agent({ portAdd: async () => [] });
+    const { code, stderr } = await host.run(`port add ${ports} --on vps --to nas`);
+    expect([code, stderr.trim()]).toEqual([0, remark]);
+  });
+
+  test.each([
     ['a,,b', 'the list has an empty item'],
     [',b', 'the list has an empty item'],
     ['a,b c', '"b c" is not a host'],
@@ -83,6 +94,7 @@ describe('port add', () => {
 
 test.each([
   ['10.77.0.5/24', 'Write 10.77.0.5 for one address, or 10.77.0.0/24 for the subnet.'],
+  ['wiki=10.77.0.5/24:445', 'Write wiki=10.77.0.5:445 for one address, or wiki=10.77.0.0/24:445 for'],
   [':445/tcp', 'has no address'],
   ['wiki=10.0.0.5:445/tcp', 'always opens TCP and UDP. Write wiki=10.0.0.5:445.'],
   ['0.0.0.0:80:80', 'does not have a port number or a range'],
@@ -106,6 +118,7 @@ test.each([
   [':445/tcp', 'port without a client'],
   ['traefik:80', 'Write PROJECT/traefik:80 for a Compose service, or /traefik:80 for a container.'],
   ['*', '*/* for all containers'],
+  ['*:80', 'Write PROJECT/*:80 for one project, or */*:80 for all containers.'],
   ['a/b/c', 'is not PROJECT/SERVICE'],
   ['a/b:99999', 'outside 1 to 65535'],
   ['a/b:80/icmp', 'unknown protocol'],
