@@ -1,5 +1,12 @@
 /** Problems of the bridges that runtimes create in this host's subnet. */
 import { commandWord, define, list } from './definition.ts';
+import type { RuntimeTerms } from './runtime-terms.ts';
+
+/** The commands that remove the network `tsflannel` permanently. A running agent would recreate Podman's. */
+export function networkRemoval({ name, cli }: Pick<RuntimeTerms, 'name' | 'cli'>): string {
+  const remove = `"${cli} network rm tsflannel"`;
+  return name === 'Docker' ? remove : `"tsflannel down" and ${remove}, then start the agent again`;
+}
 
 export const BRIDGE_PROBLEMS = {
   'subnet-on-several-bridges': define({
@@ -12,7 +19,7 @@ export const BRIDGE_PROBLEMS = {
     text: ({ bridges, subnets }) =>
       `Several bridges have this host's subnet ${subnets.join(' and ')}: ${list(bridges)}. Their containers get the same addresses, and only one bridge is reachable.`,
     fix: (_, runtime) =>
-      `Keep one. Remove tsfl0 with "${runtime.cli} network rm tsflannel". For docker0, see "Switching" in docs/guides/docker.md. For a CNI bridge, remove its pods and its configuration, and run "ip link delete BRIDGE".`,
+      `Keep one. Remove tsfl0 with ${networkRemoval(runtime)}. For docker0, see "Switching" in docs/guides/docker.md. For a CNI bridge, remove its pods and its configuration, and run "ip link delete BRIDGE".`,
   }),
   'bridge-on-former-subnet': define({
     title: 'CNI bridge has a former subnet',

@@ -4,6 +4,7 @@
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { networkRemoval } from '../../api/problems/bridges.ts';
 import { commandWord } from '../../api/problems/definition.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
@@ -93,7 +94,7 @@ function describe(context: Context, bridge: string): { readonly name: string; re
     const runtime = runtimeOf(engineSocket(context.terminal.environment));
     return {
       name: `The ${runtime.name} network ${NETWORK_NAME} (bridge ${bridge})`,
-      release: `To free it, run "${runtime.cli} network rm ${NETWORK_NAME}".`,
+      release: `To free it, run ${networkRemoval(runtime)}.`,
     };
   }
   return {

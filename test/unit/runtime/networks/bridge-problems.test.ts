@@ -1,6 +1,8 @@
 import { expect, test } from 'vitest';
+import { problem } from '../../../../src/api/problems/catalogue.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { bridgeProblems } from '../../../../src/runtime/networks/bridge-problems.ts';
+import { PODMAN } from '../../../../src/runtime/podman.ts';
 import { address, link } from '../../../support/kernel-samples.ts';
 
 const NETWORK = {
@@ -43,4 +45,11 @@ test.each([
   ["Docker's bridges in a draining subnet", { docker0: '10.4.1.1/25', apps: '10.4.1.129/25' }],
 ])('nothing is reported for %s', (_, bridges) => {
   expect(codesOf(bridges)).toEqual([]);
+});
+
+test('the advice for Podman stops the agent first, which would recreate the network', () => {
+  const facts = { bridges: ['cni0', 'tsfl0'], subnets: NETWORK.leases };
+  expect(problem('subnet-on-several-bridges', facts, PODMAN).fix).toContain(
+    '"tsflannel down" and "podman network rm tsflannel"',
+  );
 });
