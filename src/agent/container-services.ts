@@ -10,8 +10,11 @@ import { isEmpty } from '../cluster/lists/host-list.ts';
 import type { ListExchange } from '../cluster/lists/list-exchange.ts';
 import type { ListVersion } from '../cluster/lists/protocol.ts';
 import type { NodeId } from '../cluster/state/members/node-id.ts';
+import type { PortRange } from '../config/ports.ts';
+import { allRejectedPorts } from '../dataplane/firewall/strict-forwarding.ts';
 import { deadline, untilAborted } from '../lib/deadline.ts';
 import { messageOf } from '../lib/errors.ts';
+import { reuse } from '../lib/immutable.ts';
 import { pollUntil } from '../lib/poll.ts';
 import { Worker } from '../lib/worker.ts';
 import type { Kernel } from '../linux/kernel.ts';
@@ -31,6 +34,7 @@ import { Forwarder } from '../services/ports/forwarder.ts';
 import { NatWatch } from '../services/ports/nat-watch.ts';
 import type { TargetFault } from '../services/ports/targets.ts';
 import { LastListKeeper } from './applications/last-list-keeper.ts';
+import { FirewalldWatch } from './firewalld-watch.ts';
 import { hostTopologyProblems } from './host-topology.ts';
 import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
@@ -51,6 +55,7 @@ export class ContainerServices {
   readonly enforcer: Enforcer;
   readonly forwarder: Forwarder;
   readonly nat: NatWatch;
+  readonly firewalld: FirewalldWatch;
   readonly lastLists: LastListKeeper;
   /** Resolves when containers can look up names, and the sockets for proxies exist. */
   readonly started: Promise<unknown>;
@@ -64,6 +69,7 @@ export class ContainerServices {
   /** Each part of the list has one, so that a failure of one does not block the others. */
   readonly #announcers: readonly Announcer[];
   readonly #nameAnnouncer: Announcer;
+  #undelivered: readonly PortRange[] = [];
 
   constructor(agent: RunningAgent, lists: ListExchange, resources: HostResources) {
     const { system, kernel, tables, urgentTables, start } = resources;
@@ -78,6 +84,13 @@ export class ContainerServices {
       onChange: () => this.refresh(),
       onError: (error) => log.warn('ports-not-forwarded', messageOf(error)),
     });
+    this.firewalld = new FirewalldWatch({
+      nodeId,
+      exec: system.exec,
+      rules: resources.ruleChanges,
+      onChange: () => this.refresh(),
+      onError: (error) => log.warn('firewalld-unreadable', messageOf(error)),
+    });
     this.#keeper = new CatalogKeeper({
       nodeId,
       replica: () => agent.connectedReplica,
@@ -86,7 +99,7 @@ export class ContainerServices {
       system,
       dataPlane,
       wantsDns: options.names,
-      undelivered: () => this.nat.current.undelivered,
+      undelivered: () => this.#undeliveredPorts(),
       responds: (host, signal) => this.#responds(host, signal),
       onReachability: (host) => agent.connectedReplica?.sessions.check(host),
       onCatalog: (catalog) => this.#distribute(catalog),
@@ -122,6 +135,7 @@ export class ContainerServices {
       system,
       tables: urgentTables,
       nat: this.nat,
+      firewalld: this.firewalld,
       engine,
       queryFaults: (host, signal) => this.#queryFaults(host, signal),
       log,
@@ -146,6 +160,7 @@ export class ContainerServices {
       this.enforcer,
       this.#balancer,
       this.nat,
+      this.firewalld,
       this.forwarder,
       this.names,
       this.#discovery,
@@ -191,7 +206,7 @@ export class ContainerServices {
    */
   async catchUp(): Promise<ListVersion | null> {
     const signal = deadline(RUNTIME_MS);
-    for (const source of [this.#agent.engine, this.nat]) {
+    for (const source of [this.#agent.engine, this.nat, this.firewalld]) {
       this.#keeper.refresh();
       await untilAborted(source.catchUp(), signal);
     }
@@ -295,6 +310,12 @@ export class ContainerServices {
   async #responds(host: NodeId, signal: AbortSignal): Promise<boolean> {
     const { failure } = await queryHost(this.#agent, host, { method: 'containers', known: null }, signal);
     return failure !== 'unreachable';
+  }
+
+  #undeliveredPorts(): readonly PortRange[] {
+    const rejected = allRejectedPorts(this.firewalld.current.forward);
+    this.#undelivered = reuse(this.#undelivered, [...this.nat.current.undelivered, ...rejected]);
+    return this.#undelivered;
   }
 
   async #queryFaults(host: NodeId, signal: AbortSignal): Promise<readonly TargetFault[]> {

@@ -1,7 +1,8 @@
 /** Problems of the firewall: tsflannel's own rules, and foreign rules that drop container traffic. */
 
 import { shortList } from '../../lib/errors.ts';
-import { define } from './definition.ts';
+import { define, list } from './definition.ts';
+import { type Permit, permitAdvice, STRICT_FIREWALLD } from './firewalld.ts';
 
 const RESTORE = 'Start the agent to restore the rules. If it is running, run "tsflannel doctor --fix".';
 const RULE = 'iptables -A FORWARD -j DROP';
@@ -31,6 +32,27 @@ export const FIREWALL_PROBLEMS = {
         ? `A firewall rule (${rule}) drops traffic between other hosts and this host's containers in ${shortList(subnets, RANGES_MAX)}.`
         : `firewalld rejects traffic between other hosts and the containers in ${shortList(subnets, RANGES_MAX)}.`,
     fix: ({ ranges, firewalld }) => (firewalld === null ? acceptAdvice(ranges) : firewalldAdvice(firewalld)),
+  }),
+  'firewalld-rejects-ports': define<Permit>({
+    title: 'firewalld rejects forwarded ports',
+    severity: 'error',
+    check: 'D04',
+    examples: [{ unused: '247.0.0.0', ports: ['443/tcp'], isForHost: false }],
+    text: ({ ports }) => `${STRICT_FIREWALLD}, and rejects forwarded connections to ${list(ports)}.`,
+    fix: permitAdvice,
+  }),
+  'firewalld-rejects-services': define({
+    title: 'firewalld rejects service addresses',
+    severity: ({ permitsSome }) => (permitsSome ? 'warning' : 'error'),
+    check: 'D04',
+    examples: [
+      { networks: ['shop'] as readonly string[], unused: '10.6.0.0', isForHost: false, permitsSome: false },
+      { networks: ['shop'], unused: '10.6.0.0', isForHost: true, permitsSome: true },
+    ],
+    text: ({ networks, isForHost, permitsSome }) =>
+      `${STRICT_FIREWALLD}, and rejects connections from this host's ${isForHost ? 'programs' : 'containers'} to the service addresses of ${list(networks)}${permitsSome ? ', except on the ports that it forwards itself' : ''}.`,
+    fix: (facts) =>
+      `Permit each PORT on which a service listens. ${permitAdvice({ ...facts, ports: ['PORT/tcp'] })}`,
   }),
   'firewall-unreadable': define({
     title: 'Firewall rules cannot be evaluated',

@@ -2,6 +2,7 @@
  * Keeps an entry's table and the conntrack entries of forwarded ports up to date. Both stay in the kernel when the agent stops.
  * The tunnel between entries and targets depends on no container, and is part of the data plane.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import type { PortStatus } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';
@@ -11,6 +12,7 @@ import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { isEntry } from '../../cluster/state/ports/forwarded-ports.ts';
 import { mappingText } from '../../config/ports.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { allRejectedPorts, type StrictForwarding } from '../../dataplane/firewall/strict-forwarding.ts';
 import { transitVxlan } from '../../dataplane/transit/addressing.ts';
 import { transitLayout } from '../../dataplane/transit/layout.ts';
 import { CpuBudget } from '../../lib/cpu-budget.ts';
@@ -31,7 +33,14 @@ import { type PortPlan, planPorts } from './plan.ts';
 import { clusterPorts, containerPorts, portUses } from './port-uses.ts';
 import { type FlowRules, flowRules, isStale } from './stale-flows.ts';
 import { type TargetFault, type TargetFaults, targetsOf } from './targets.ts';
-import { entryProblems, entryStatus, planProblems, targetStatus, unknownVerdict } from './verdicts.ts';
+import {
+  entryProblems,
+  entryStatus,
+  planProblems,
+  targetStatus,
+  unknownVerdict,
+  withRejected,
+} from './verdicts.ts';
 
 export interface ForwarderOptions {
   readonly nodeId: NodeId;
@@ -41,6 +50,7 @@ export interface ForwarderOptions {
   readonly system: WatchedSystem & Pick<System, 'deleteConntrackEntries'>;
   readonly tables: Pick<NftTables, 'claim'>;
   readonly nat: Pick<NatWatch, 'current' | 'awaitFirstRead'>;
+  readonly firewalld: { readonly current: StrictForwarding };
   readonly engine: { readonly runtime: Pick<RuntimeTerms, 'name'>; readonly state: object | null };
   readonly queryFaults: QueryFaults;
   readonly log: Log;
@@ -78,9 +88,10 @@ export class Forwarder implements Feature {
 
   /** The ports of which this host is an entry, and then those of which it is only a target. */
   get statuses(): readonly PortStatus[] {
+    const { current: strict } = this.#options.firewalld;
     const ofEntry =
       this.#claim.error === null
-        ? this.#plans.map((plan) => entryStatus(plan, this.#tunnelPort))
+        ? this.#plans.map((plan) => withRejected(entryStatus(plan, this.#tunnelPort), plan.forwards, strict))
         : this.#refusedStatuses;
     const ownHost = this.#catalog?.hosts.filter(({ isOwn }) => isOwn) ?? [];
     const others =
@@ -94,15 +105,20 @@ export class Forwarder implements Feature {
 
   /** Why the containers of this host do not serve the ports that are forwarded to it. */
   get faults(): readonly TargetFault[] {
-    const { nodeId, nat, engine } = this.#options;
-    const faults = localFaults({
+    const { nodeId, nat, firewalld, engine } = this.#options;
+    const facts = {
       nodeId,
       ports: this.#catalog?.settings.ports?.list ?? [],
       local: this.#catalog?.local ?? [],
       undelivered: nat.current.undelivered,
       unattended: engine.state === null ? nat.current.ports.filter(({ isPublished }) => isPublished) : [],
-    });
-    return faults.map((fault) => ({ ...fault, runtime: engine.runtime.name }));
+    };
+    const ofRuntime = localFaults(facts);
+    const rejected = allRejectedPorts(firewalld.current.forward);
+    const ofFirewalld = localFaults({ ...facts, undelivered: [...facts.undelivered, ...rejected] })
+      .filter(({ port }) => !ofRuntime.some((fault) => fault.port === port))
+      .map((fault) => ({ ...fault, byFirewalld: true as const }));
+    return [...ofRuntime, ...ofFirewalld].map((fault) => ({ ...fault, runtime: engine.runtime.name }));
   }
 
   /** What this host does with each port of which it is an entry host. */

@@ -1,11 +1,18 @@
 /** Says whether a port is served, and if not, why. Pure. */
+
 import type { PortStatus, PortVerdict, TargetState } from '../../api/ports.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import { list } from '../../api/problems/definition.ts';
+import { permitAdvice, STRICT_FIREWALLD } from '../../api/problems/firewalld.ts';
 import { otherHostsAdvice } from '../../api/problems/ports.ts';
 import type { Problem } from '../../api/status.ts';
 import { type ForwardedPort, isEntry } from '../../cluster/state/ports/forwarded-ports.ts';
 import { mappingText, numbersText, type PortRange, rangeText, targetRange } from '../../config/ports.ts';
+import {
+  portPermit,
+  rejectedPorts,
+  type StrictForwarding,
+} from '../../dataplane/firewall/strict-forwarding.ts';
 import type { CatalogHost } from '../catalog/catalog.ts';
 import type { PortPlan } from './plan.ts';
 import { useText } from './port-uses.ts';
@@ -33,6 +40,29 @@ export function entryStatus(plan: PortPlan, tunnelPort: number): PortStatus {
       state: target.state,
       active: forwards.length > 0 && active.includes(target),
     })),
+  };
+}
+
+/** Takes account of the entry's own firewalld, which has a problem of its own in `status`. */
+export function withRejected(
+  status: PortStatus,
+  forwards: readonly PortRange[],
+  { forward }: StrictForwarding,
+): PortStatus {
+  const rejected = forwards.flatMap((range) => rejectedPorts(forward, range));
+  if (rejected.length === 0) return status;
+  const ofFirewalld = rejection('the entry host', rejected);
+  return {
+    ...status,
+    state: 'unserved',
+    ...joined(status.reason === '' ? [ofFirewalld] : [ofFirewalld, status]),
+  };
+}
+
+function rejection(host: string, ports: readonly PortRange[]): Explanation {
+  return {
+    reason: `On ${host}, ${STRICT_FIREWALLD}, and rejects forwarded connections to ${list(ports.map(rangeText))}.`,
+    fix: `On ${host}: ${permitAdvice(portPermit(ports))}`,
   };
 }
 
@@ -105,6 +135,7 @@ function explainTarget(
   const range = targetRange(port);
   const container = `The container ${fault?.container ? `${fault.container} ` : ''}that publishes ${rangeText(range)} on ${name}`;
   const option = publishOption(range);
+  if (fault?.byFirewalld) return rejection(name, [range]);
   const ofFault = fault && explainFault(fault, container, name);
   if (ofFault) return ofFault;
   const explanations: Record<TargetState, Explanation | null> = {

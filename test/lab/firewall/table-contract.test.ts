@@ -7,6 +7,7 @@ import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { NOT_STRICT } from '../../../src/dataplane/firewall/strict-forwarding.ts';
 import { Cleanup } from '../../../src/lib/cleanup.ts';
 import { descriptorStore } from '../../../src/linux/descriptor-store.ts';
 import { type Exec, runNft } from '../../../src/linux/firewall/exec.ts';
@@ -140,6 +141,7 @@ function createWriter(name: TableName, tables: NftTables): Writer {
       tables,
       log,
       nat: { current: NO_NAT, awaitFirstRead: async () => undefined },
+      firewalld: { current: NOT_STRICT },
       engine: { runtime: { name: 'Docker' }, state: null },
       queryFaults: async () => [],
     });

@@ -1,4 +1,5 @@
 /** The test connections that an entry host makes for `why HOST:PORT`. */
+import { rejectedPorts } from '../../../dataplane/firewall/strict-forwarding.ts';
 import type { TargetConnection } from '../../../api/ports.ts';
 import type { ResponseTo } from '../../../cluster/queries/registry.ts';
 import { rangesOverlap, singlePort } from '../../../config/ports.ts';
@@ -33,8 +34,11 @@ export async function testPort(
   const isMeant = ({ port: range }: PortPlan): boolean => rangesOverlap(range, singlePort('tcp', port));
   const plan = agent.services?.forwarder.plans.find(isMeant);
   if (!address || plan === undefined) return { connection: null };
+  // A strict firewalld has other ports for this host's own connections than for those of clients.
+  const ownHook = agent.services?.firewalld.current.output ?? null;
+  const isTestable = rejectedPorts(ownHook, singlePort('tcp', port)).length === 0;
   const [connection, targetConnections] = await Promise.all([
-    connect(agent, { to: address, port }),
+    isTestable ? connect(agent, { to: address, port }) : null,
     testTargets(agent, plan, { source: address, port: plan.port.target + port - plan.port.first }),
   ]);
   return { connection, targetConnections };

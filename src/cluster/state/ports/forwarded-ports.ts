@@ -14,6 +14,7 @@ import {
 import {
   DecodeError,
   either,
+  flag,
   integer,
   list,
   object,
@@ -79,6 +80,8 @@ export const portFault = openObject({
   /** `no-rules`: the runtime's firewall rules do not lead to the container. `no-runtime`: only those rules tell of one. */
   cause: oneOf('one-address', 'stopping', 'starting', 'unhealthy', 'no-rules', 'no-runtime'),
   container: optional(text(/^[\w.-]{1,255}$/)),
+  /** With `no-rules`: they are in place, but firewalld rejects what they have translated. */
+  byFirewalld: flag,
 });
 export type PortFault = Parsed<typeof portFault>;
 

@@ -1,6 +1,8 @@
 /** The forwarder of host 1 over a simulated kernel. No test calls `flush` to make it work, unless that is its subject. */
+
 import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { type ClusterState, view } from '../../../../src/cluster/state/state.ts';
+import { NOT_STRICT, type StrictForwarding } from '../../../../src/dataplane/firewall/strict-forwarding.ts';
 import { transitAddress } from '../../../../src/dataplane/transit/addressing.ts';
 import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack.ts';
 import type { EngineContainer } from '../../../../src/runtime/containers/containers.ts';
@@ -35,6 +37,7 @@ type System = ForwarderOptions['system'];
 let bench: TableBench;
 let forwarder: Forwarder;
 let dataPlane: { snapshot: ForwarderOptions['dataPlane']['snapshot']; hasTransit: boolean };
+let firewalld: { current: StrictForwarding };
 let conntrack: readonly ConntrackEntry[];
 const listeningPorts = vi.fn<System['listeningPorts']>();
 const probePort = vi.fn<System['probePort']>();
@@ -43,6 +46,7 @@ const deleteConntrackEntries = vi.fn<System['deleteConntrackEntries']>();
 beforeEach(() => {
   bench = tableBench();
   dataPlane = { snapshot: null, hasTransit: true };
+  firewalld = { current: NOT_STRICT };
   conntrack = [];
   listeningPorts.mockReset().mockReturnValue([]);
   probePort.mockReset().mockResolvedValue('closed');
@@ -58,6 +62,7 @@ beforeEach(() => {
     system: { probePort, deleteConntrackEntries, listeningPorts },
     tables: bench.tables,
     nat: { current: NO_NAT, awaitFirstRead: async () => undefined },
+    firewalld,
     engine: { runtime: { name: 'Docker' }, state: null },
     queryFaults: async () => [],
     log: bench.log,
@@ -270,4 +275,33 @@ test('a stopped forwarder leaves its table, and does no more work', async () => 
   await vi.advanceTimersByTimeAsync(10_000);
   expect(forwards()).toHaveLength(1);
   expect([probePort.mock.calls, deleteConntrackEntries.mock.calls]).toEqual([[], []]);
+});
+
+describe('with a strict firewalld', () => {
+  const permitting = (port: number): StrictForwarding => ({
+    forward: { permitted: [{ first: port, last: port }], destinations: [] },
+    output: null,
+  });
+
+  test('an entry serves a port once its number is permitted', async () => {
+    await follow(stateWith('8080:80', [1], [2]), [{}, READY]);
+    firewalld.current = permitting(80);
+    expect(forwarder.statuses).toMatchObject([
+      {
+        state: 'unserved',
+        reason: expect.stringContaining('StrictForwardPorts'),
+        fix: expect.stringContaining('port=8080 '),
+      },
+    ]);
+    firewalld.current = permitting(8080);
+    expect(forwarder.statuses).toMatchObject([{ state: 'served' }]);
+  });
+
+  test("a target blames firewalld for its published port, and not Docker's rules", async () => {
+    await follow(stateWith('8080:80', [2], [1]), [], [publisher(80)]);
+    firewalld.current = permitting(8080);
+    expect(forwarder.faults).toMatchObject([{ port: '80/tcp', byFirewalld: true }]);
+    firewalld.current = permitting(80);
+    expect(forwarder.faults).toEqual([]);
+  });
 });

@@ -1,0 +1,76 @@
+/**
+ * Reads what firewalld permits with `StrictForwardPorts=yes`. Pure.
+ *
+ * It then rejects every connection with destination NAT, before any zone or policy is consulted, unless it has a forward port
+ * of its own with the original port number. Neither that forward port's protocol nor its addresses count.
+ */
+
+import type { Permit } from '../../api/problems/firewalld.ts';
+import { PORT_MAX } from '../../config/limits.ts';
+import { PORT_PROTOCOLS, type PortRange, rangeText, subtractRanges } from '../../config/ports.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import type { NftChain } from '../../linux/firewall/nft-chains.ts';
+import { TRANSIT_RANGE } from '../transit/addressing.ts';
+
+export const FIREWALLD_TABLE = 'firewalld';
+
+export interface StrictHook {
+  readonly permitted: readonly Omit<PortRange, 'protocol'>[];
+  /** The single addresses to which rich rules limit forward ports. */
+  readonly destinations: readonly Ip[];
+}
+
+/** A hook is null if firewalld does not reject such connections there, or has a rule that is not understood. */
+export interface StrictForwarding {
+  /** For containers and other machines. */
+  readonly forward: StrictHook | null;
+  /** For the programs of this host. */
+  readonly output: StrictHook | null;
+}
+
+export const NOT_STRICT: StrictForwarding = { forward: null, output: null };
+
+const PERMISSION = /^ct original proto-dst (\d+)(?:-(\d+))? accept$/;
+const LIMITED_FORWARD_PORT = /\bip daddr (\S+) .*\bdnat\b/;
+
+export function strictForwarding(chains: readonly NftChain[]): StrictForwarding {
+  const own = chains.filter(({ table }) => table === FIREWALLD_TABLE);
+  return {
+    forward: strictHook(own, 'filter_FORWARD_dnat', 'nat_PRE_'),
+    output: strictHook(own, 'filter_OUTPUT_dnat', 'nat_OUT_'),
+  };
+}
+
+function strictHook(chains: readonly NftChain[], filter: string, natPrefix: string): StrictHook | null {
+  const rules = chains.find(({ name }) => name === filter)?.rules ?? [];
+  if (!rules.at(-1)?.startsWith('reject')) return null;
+  const permitted = [];
+  for (const rule of rules.slice(0, -1)) {
+    const [, first, last = first] = PERMISSION.exec(rule) ?? [];
+    if (first === undefined) return null;
+    permitted.push({ first: Number(first), last: Number(last) });
+  }
+  const natRules = chains.filter(({ name }) => name.startsWith(natPrefix)).flatMap((chain) => chain.rules);
+  const destinations = natRules.flatMap((rule) => parseIp(LIMITED_FORWARD_PORT.exec(rule)?.[1] ?? '') ?? []);
+  return { permitted, destinations };
+}
+
+/** The parts of a range of original ports that are rejected. */
+export function rejectedPorts(hook: StrictHook | null, range: PortRange): readonly PortRange[] {
+  if (hook === null) return [];
+  const { protocol } = range;
+  return subtractRanges(
+    range,
+    hook.permitted.map((numbers) => ({ ...numbers, protocol })),
+  );
+}
+
+export function allRejectedPorts(hook: StrictHook | null): readonly PortRange[] {
+  return PORT_PROTOCOLS.flatMap((protocol) => rejectedPorts(hook, { protocol, first: 1, last: PORT_MAX }));
+}
+
+/** What permits forwarded ports. No host has the slot 0, and so none has the first transit address. */
+export function portPermit(ranges: readonly PortRange[]): Permit {
+  return { unused: cidrBase(TRANSIT_RANGE), ports: [...new Set(ranges.map(rangeText))], isForHost: false };
+}

@@ -1,0 +1,74 @@
+/** Which service addresses and forwarded ports of this host a strict firewalld rejects. Pure. */
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { servicePool } from '../../cluster/state/networks/service-addresses.ts';
+import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
+import { type PortRange, targetRange } from '../../config/ports.ts';
+import {
+  allRejectedPorts,
+  portPermit,
+  rejectedPorts,
+  type StrictForwarding,
+  type StrictHook,
+} from '../../dataplane/firewall/strict-forwarding.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { Catalog } from '../../services/catalog/catalog.ts';
+import type { NetworkWithSlice } from '../../services/catalog/container-networks.ts';
+
+type Uses = Pick<Catalog, 'settings' | 'services' | 'local'>;
+
+/** False if nothing on this host depends on destination NAT, so that firewalld need not be read. */
+export function usesNat({ settings }: Uses, nodeId: NodeId): boolean {
+  const ports = settings.ports?.list ?? [];
+  return settings.balancedNetworks.length > 0 || ports.some((port) => natPorts(port, nodeId).length > 0);
+}
+
+export function strictProblems(strict: StrictForwarding, uses: Uses, nodeId: NodeId): readonly Problem[] {
+  const ranges = uses.settings.ports?.list.flatMap((port) => natPorts(port, nodeId)) ?? [];
+  const rejected = ranges.flatMap((range) => rejectedPorts(strict.forward, range));
+  return [
+    ...(rejected.length === 0 ? [] : [problem('firewalld-rejects-ports', portPermit(rejected))]),
+    ...serviceProblems(strict.forward, uses, false),
+    ...serviceProblems(strict.output, uses, true),
+  ];
+}
+
+/** No service gets the first address of a pool. */
+export function unusedServiceAddress({ range }: Pick<NetworkWithSlice, 'range'>): Ip {
+  return cidrBase(servicePool(range));
+}
+
+/** An entry translates the forwarded port, and a target's runtime the published one. */
+function natPorts(port: ForwardedPort, nodeId: NodeId): readonly PortRange[] {
+  return [...(isEntry(port, nodeId) ? [port] : []), ...(isTarget(port, nodeId) ? [targetRange(port)] : [])];
+}
+
+/** Only the administrator knows the ports of services. A forward port for a pool's unused address shows that they are listed. */
+function serviceProblems(
+  hook: StrictHook | null,
+  { settings, services, local }: Uses,
+  isForHost: boolean,
+): readonly Problem[] {
+  if (hook === null || allRejectedPorts(hook).length === 0) return [];
+  const { named } = settings.networks;
+  if (named.some((network) => hook.destinations.includes(unusedServiceAddress(network)))) return [];
+  const hasClients = ({ id, hasHostAccess }: NetworkWithSlice): boolean =>
+    isForHost
+      ? hasHostAccess === true
+      : (local ?? []).some(({ isRunning, networks }) => isRunning && networks.includes(id));
+  const affected = named.filter(
+    (network) => services.some((each) => each.network === network.id) && hasClients(network),
+  );
+  const [first] = affected;
+  if (first === undefined) return [];
+  return [
+    problem('firewalld-rejects-services', {
+      networks: affected.map(({ name }) => name),
+      unused: unusedServiceAddress(first),
+      isForHost,
+      permitsSome: hook.permitted.length > 0,
+    }),
+  ];
+}
