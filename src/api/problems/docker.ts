@@ -137,6 +137,7 @@ export const DOCKER_PROBLEMS = {
         subnets: ['10.5.1.0/24'] as readonly string[],
         isDraining: false,
         networks: ['shop_default'] as readonly string[],
+        hasShared: false,
         named: ['shop'] as readonly string[],
         isMatch: true,
       },
@@ -146,7 +147,7 @@ export const DOCKER_PROBLEMS = {
     fix: (choice, runtime) => {
       const network = advisedNetwork(choice);
       const setUp =
-        choice.named.length === 0 ? 'Create the network with "tsflannel docker-opts --apply". ' : '';
+        choice.named.length === 0 && !choice.hasShared ? 'Create the network with "tsflannel docker-opts --apply". ' : '';
       return `${setUp}If other hosts should reach them, add ${defaultNetworkLine(network)} at the top level of compose.yaml; a service that lists its networks must include default. Then run "${runtime.cli} compose up -d --force-recreate". Without Compose, use "--network ${network}".${alternatives(choice)}`;
     },
   }),

@@ -136,7 +136,8 @@ function outsideProblems(
   const isMisplaced = (container: string, network: EngineNetwork): boolean => {
     if (inside.has(container)) return false;
     if (network.name === DEFAULT_BRIDGE || isOnLease(network, draining)) return true;
-    return !backEnds.has(container) || projectSpansHosts?.(container) === true;
+    if (!backEnds.has(container)) return true;
+    return !network.internal && projectSpansHosts?.(container) === true;
   };
   const outside = bridges
     .map((network) => ({
@@ -178,6 +179,7 @@ function outsideProblems(
         networks: alike.map(({ name }) => name).sort(),
         subnets: leases,
         isDraining: alike.every((network) => isOnLease(network, draining)),
+        hasShared: onLease?.name === NETWORK_NAME,
         ...homesOf(alike[0]),
       }),
     ),

@@ -45,6 +45,12 @@ test("docker0 is not advised to use the managed network's subnet, because Docker
   ]);
 });
 
+test('the advice creates the managed network only if it is missing', () => {
+  const own = network('notes_default', '172.18.0.0/16', ['notes']);
+  const fixes = [[own], [own, network('tsflannel', '10.5.42.0/24')]].map((networks) => engineProblems(engine(networks), WANTED)[0]?.fix);
+  expect(fixes).toEqual([expect.stringMatching(/^Create the network/), expect.stringMatching(/^If other hosts/)]);
+});
+
 test('containers on a draining subnet are not reported as unreachable', () => {
   const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
   expect(problems(engine([network('bridge', '10.5.1.0/24', ['db'])]), moving)).toMatchObject([
@@ -92,6 +98,12 @@ describe('containers', () => {
     test('are reported if their project also runs on another host', () => {
       const wanted = { ...WANTED, projectSpansHosts: () => true };
       expect(engineProblems(behindWeb('private'), wanted)).toMatchObject(onlyDb);
+    });
+
+    test('are not reported on an internal network, wherever their project runs', () => {
+      const { networks } = behindWeb('sandbox');
+      const closed = engine(networks.map((one) => ({ ...one, internal: one.name === 'sandbox' })));
+      expect(engineProblems(closed, { ...WANTED, projectSpansHosts: () => true })).toEqual([]);
     });
 
     test('are reported on docker0, and on a subnet that is to be released', () => {
