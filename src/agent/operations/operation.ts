@@ -37,6 +37,7 @@ import type { NatWatch } from '../../services/ports/nat-watch.ts';
 import type { LastList, ReportedList } from '../applications/last-list.ts';
 import type { ContainerResolvers } from '../container-resolvers.ts';
 import type { DockerNetworks } from '../docker-networks.ts';
+import type { FirewalldWatch } from '../firewalld-watch.ts';
 import { explainLevel } from './cluster/feature-level.ts';
 
 /** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
@@ -64,6 +65,7 @@ export interface RunningAgent {
       remember(host: NodeId, reported: ReportedList): void;
     };
     readonly nat: Pick<NatWatch, 'readOnce'>;
+    readonly firewalld: Pick<FirewalldWatch, 'current' | 'catchUp'>;
     catchUp(): Promise<ListVersion | null>;
     catchUpWith(isChosen: (host: NodeId) => boolean, signal: AbortSignal): Promise<void>;
     flush(): Promise<boolean>;

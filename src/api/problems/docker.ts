@@ -147,7 +147,9 @@ export const DOCKER_PROBLEMS = {
     fix: (choice, runtime) => {
       const network = advisedNetwork(choice);
       const setUp =
-        choice.named.length === 0 && !choice.hasShared ? 'Create the network with "tsflannel docker-opts --apply". ' : '';
+        choice.named.length === 0 && !choice.hasShared
+          ? 'Create the network with "tsflannel docker-opts --apply". '
+          : '';
       return `${setUp}If other hosts should reach them, add ${defaultNetworkLine(network)} at the top level of compose.yaml; a service that lists its networks must include default. Then run "${runtime.cli} compose up -d --force-recreate". Without Compose, use "--network ${network}".${alternatives(choice)}`;
     },
   }),

@@ -30,6 +30,8 @@ export function permitAdvice({ unused, ports, isForHost }: Permit): string {
       ]
     : [rules.join(' ')];
   const commands = calls.map((options) => `"firewall-cmd --permanent ${options}"`).join(', ');
-  const effect = isForHost ? '' : ' A container that publishes such a port on this host is then open too.';
+  const effect = isForHost
+    ? ' If that policy exists, the last two suffice.'
+    : ' A container that publishes such a port on this host is then open too.';
   return `Run ${commands} and "firewall-cmd --reload".${effect}`;
 }

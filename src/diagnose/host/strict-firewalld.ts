@@ -1,10 +1,14 @@
 /** Which service addresses and forwarded ports of this host a strict firewalld rejects. Pure. */
+
 import { problem } from '../../api/problems/catalogue.ts';
+import { cause } from '../../api/problems/conclusions.ts';
+import { permitAdvice, STRICT_FIREWALLD } from '../../api/problems/firewalld.ts';
 import type { Problem } from '../../api/status.ts';
+import type { Conclusion } from '../../api/why.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { servicePool } from '../../cluster/state/networks/service-addresses.ts';
 import { type ForwardedPort, isEntry, isTarget } from '../../cluster/state/ports/forwarded-ports.ts';
-import { type PortRange, targetRange } from '../../config/ports.ts';
+import { type PortRange, singlePort, targetRange } from '../../config/ports.ts';
 import {
   allRejectedPorts,
   portPermit,
@@ -35,8 +39,30 @@ export function strictProblems(strict: StrictForwarding, uses: Uses, nodeId: Nod
   ];
 }
 
+/** For `why`, about a TCP port of a service address, or a ping. Null if firewalld permits it. */
+export function serviceRejection(
+  strict: StrictForwarding,
+  host: string,
+  network: Pick<NetworkWithSlice, 'range'>,
+  { port, isForHost }: { readonly port: number | null; readonly isForHost: boolean },
+): Conclusion | null {
+  const hook = isForHost ? strict.output : strict.forward;
+  const rejected = port === null ? allRejectedPorts(hook) : rejectedPorts(hook, singlePort('tcp', port));
+  if (rejected.length === 0) return null;
+  const traffic =
+    port === null
+      ? 'pings to service addresses, and the ports that it does not forward itself'
+      : `TCP port ${port} of service addresses`;
+  const permit = { unused: unusedServiceAddress(network), ports: [`${port ?? 'PORT'}/tcp`], isForHost };
+  return cause(
+    'firewall-here',
+    `On ${host}, ${STRICT_FIREWALLD}, and rejects ${traffic}.`,
+    `On ${host}: ${permitAdvice(permit)}`,
+  );
+}
+
 /** No service gets the first address of a pool. */
-export function unusedServiceAddress({ range }: Pick<NetworkWithSlice, 'range'>): Ip {
+function unusedServiceAddress({ range }: Pick<NetworkWithSlice, 'range'>): Ip {
   return cidrBase(servicePool(range));
 }
 

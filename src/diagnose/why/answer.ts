@@ -2,12 +2,14 @@
  * The answer of the sender's agent to `why`, from everything that it has observed. The command adds what the containers of all
  * hosts tell, in causes.ts. Pure.
  */
+
 import type { WhyAnswer } from '../../api/answers.ts';
 import { clashAdvice } from '../../api/bypasses.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import { SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
+import { serviceRejection } from '../host/strict-firewalld.ts';
 import { concludeAttempt } from './attempt.ts';
 import type { Attempt, Destination, Observations, Query, Sender } from './observations.ts';
 import { uncheckedParts } from './sender-faults.ts';
@@ -80,6 +82,14 @@ function answerDestination(
 ): WhyAnswer | undefined {
   const answer = worstOf(attempts.map((attempt) => answerAttempt(observations, attempt)));
   if (answer === undefined || service === undefined) return answer;
+  // The probes go to the replicas, and so do not meet firewalld's rules for translated connections.
+  const { host, request } = observations;
+  const network = host.ranges.named.find(({ name }) => name === service.network);
+  if (network !== undefined && answer.conclusion.kind === 'works') {
+    const traffic = { port: request.port ?? null, isForHost: request.from === null };
+    const conclusion = serviceRejection(host.firewalld, host.name, network, traffic) ?? answer.conclusion;
+    return { ...answer, service, conclusion };
+  }
   // No host holds the address of a service.
   const isEmpty = answer.conclusion.code === 'no-lease';
   return { ...answer, service, ...(isEmpty && { conclusion: NETWORK_CAUSES.noReplica(service.name) }) };

@@ -1,4 +1,5 @@
 /** What the sender's agent gathers for `why`. answer.ts concludes from it, and reads nothing else. */
+
 import type { WhyAnswer } from '../../api/answers.ts';
 import type { ClashOnNetwork } from '../../api/bypasses.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
@@ -6,6 +7,7 @@ import type { Params } from '../../api/protocol.ts';
 import type { Problem } from '../../api/status.ts';
 import type { Listeners, WhyObservations } from '../../api/why.ts';
 import type { Surroundings } from '../../dataplane/firewall/rules/config.ts';
+import type { StrictForwarding } from '../../dataplane/firewall/strict-forwarding.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -42,6 +44,7 @@ export interface HostState {
   readonly surroundings: Surroundings;
   /** Whether br_netfilter shows IPv4 packets within a bridge to the firewall. */
   readonly filtersBridges: boolean;
+  readonly firewalld: StrictForwarding;
   /** By the id of each named network. */
   readonly enforcement: ReadonlyMap<string, Enforcement>;
   /** By the id of each named network, the command that gives this host access; null if it has access. */

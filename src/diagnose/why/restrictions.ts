@@ -1,4 +1,5 @@
 /** What a network's policy and its egress rules do to the connection that `why` examines. Pure. */
+
 import { egressCause } from '../../api/denials.ts';
 import { cause, unknown } from '../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
@@ -11,6 +12,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { type NetworkWithSlice, networkAt } from '../../services/catalog/container-networks.ts';
 import { identityAt } from '../../services/catalog/permissions.ts';
 import { closureBetween, closuresOn, hostWithoutList } from '../../services/catalog/unconfirmed.ts';
+import { isIsolatedFrom } from '../../services/policy/egress/isolation.ts';
 import { policyNetworks } from '../../services/policy/policy-networks.ts';
 import type { EgressLimit } from '../topology/projects.ts';
 import type { Connection, HostState } from './observations.ts';
@@ -61,15 +63,16 @@ function isGateway({ range }: NetworkWithSlice, ip: Ip): boolean {
 }
 
 /** The limit of the sender's named network, if the address is not that of a container. */
-function leftNetwork({ catalog }: HostState, { ip, from }: Connection): EgressLimit | null {
-  const { named = [], sharedRanges = [] } = catalog?.settings.networks ?? {};
-  const source = from === null ? undefined : networkAt(named, from);
-  if (source === undefined) return null;
-  // No exception to the egress rules would open another container network.
-  const isContainer =
-    networkAt(named, ip) !== undefined || sharedRanges.some((range) => cidrContains(range, ip));
-  if (isContainer && !isGateway(source, ip)) return null;
-  const sender = from && identityAt(catalog?.hosts ?? [], from);
+function leftNetwork(
+  { catalog, ranges, addresses }: HostState,
+  { ip, from }: Connection,
+): EgressLimit | null {
+  const source = from === null ? undefined : networkAt(catalog?.settings.networks.named ?? [], from);
+  if (from === null || source === undefined) return null;
+  const isMember = cidrContains(source.range, ip) && !isGateway(source, ip);
+  const hostAddresses = addresses.map((address) => address.ip);
+  if (isMember || isIsolatedFrom(ranges, hostAddresses, from, ip)) return null;
+  const sender = identityAt(catalog?.hosts ?? [], from);
   return { network: source, project: sender?.project ?? null, bridgeSubnets: null };
 }
 

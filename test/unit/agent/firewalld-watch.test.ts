@@ -1,6 +1,9 @@
 /** What `status` says about firewalld's StrictForwardPorts. The rules are spelled as firewalld 2.3.1 writes them. */
+
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { FirewalldWatch } from '../../../src/agent/firewalld-watch.ts';
+import { serviceRejection } from '../../../src/diagnose/host/strict-firewalld.ts';
+import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Catalog } from '../../../src/services/catalog/catalog.ts';
 import { node } from '../cluster/state/samples.ts';
@@ -124,4 +127,16 @@ test.each<[string, Catalog, Chains | null]>([
 ])('no program is started on a host %s', async (_, catalog, chains) => {
   const { problemsWith, exec } = start(catalog);
   expect([await problemsWith(chains), exec.mock.calls]).toEqual([[], []]);
+});
+
+test.each([
+  [5432, false, 'port=5432 '],
+  [80, false, null],
+  [80, true, '--policy=tsflannel-host'],
+  [null, false, 'port=PORT '],
+])('why about port %s of a service (from the host: %s) advises %s', (port, isForHost, advice) => {
+  const forward = { permitted: [{ first: 80, last: 80 }], destinations: [] };
+  const hooks = { forward, output: { permitted: [], destinations: [] } };
+  const conclusion = serviceRejection(hooks, 'a', { range: toCidr('10.6.0.0/16') }, { port, isForHost });
+  expect(conclusion?.fix ?? null).toEqual(advice && expect.stringContaining(advice));
 });

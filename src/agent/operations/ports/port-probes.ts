@@ -1,8 +1,9 @@
 /** The test connections that an entry host makes for `why HOST:PORT`. */
-import { rejectedPorts } from '../../../dataplane/firewall/strict-forwarding.ts';
+
 import type { TargetConnection } from '../../../api/ports.ts';
 import type { ResponseTo } from '../../../cluster/queries/registry.ts';
 import { rangesOverlap, singlePort } from '../../../config/ports.ts';
+import { rejectedPorts } from '../../../dataplane/firewall/strict-forwarding.ts';
 import { transitLayout } from '../../../dataplane/transit/layout.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';

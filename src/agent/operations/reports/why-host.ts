@@ -1,5 +1,7 @@
 /** Takes down the state of this host that `why` depends on. */
+
 import { hasHostAccess, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
+import { NOT_STRICT } from '../../../dataplane/firewall/strict-forwarding.ts';
 import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';
 import { BRIDGE_FILTER } from '../../../diagnose/why/trace-passage.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
@@ -12,6 +14,7 @@ export async function observeHost(agent: RunningAgent): Promise<HostState> {
     kernel.interfaces(),
     hostSurroundings(agent),
     system.sysctls.read(BRIDGE_FILTER[4]),
+    services?.firewalld.catchUp(),
   ]);
   const named = dataPlane.snapshot?.networks?.list ?? [];
   return {
@@ -21,6 +24,7 @@ export async function observeHost(agent: RunningAgent): Promise<HostState> {
     catalog: services?.catalog ?? null,
     addresses,
     surroundings,
+    firewalld: services?.firewalld.current ?? NOT_STRICT,
     filtersBridges: bridgeFilter === '1',
     enforcement: new Map(named.map(({ id }) => [id, enforcementOn(agent, id)])),
     accessCommands: new Map(named.map((network) => [network.id, hostAccessCommand(agent, network)])),

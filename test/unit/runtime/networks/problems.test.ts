@@ -47,8 +47,13 @@ test("docker0 is not advised to use the managed network's subnet, because Docker
 
 test('the advice creates the managed network only if it is missing', () => {
   const own = network('notes_default', '172.18.0.0/16', ['notes']);
-  const fixes = [[own], [own, network('tsflannel', '10.5.42.0/24')]].map((networks) => engineProblems(engine(networks), WANTED)[0]?.fix);
-  expect(fixes).toEqual([expect.stringMatching(/^Create the network/), expect.stringMatching(/^If other hosts/)]);
+  const fixes = [[own], [own, network('tsflannel', '10.5.42.0/24')]].map(
+    (networks) => engineProblems(engine(networks), WANTED)[0]?.fix,
+  );
+  expect(fixes).toEqual([
+    expect.stringMatching(/^Create the network/),
+    expect.stringMatching(/^If other hosts/),
+  ]);
 });
 
 test('containers on a draining subnet are not reported as unreachable', () => {
@@ -102,7 +107,9 @@ describe('containers', () => {
 
     test('are not reported on an internal network, wherever their project runs', () => {
       const { networks } = behindWeb('sandbox');
-      const closed = engine(networks.map((one) => ({ ...one, internal: one.name === 'sandbox' })));
+      const closed = engine(
+        networks.map((one) => (one.name === 'sandbox' ? { ...one, internal: true } : one)),
+      );
       expect(engineProblems(closed, { ...WANTED, projectSpansHosts: () => true })).toEqual([]);
     });
 
