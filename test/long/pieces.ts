@@ -137,9 +137,10 @@ export const PIECES: readonly Piece[] = [
   {
     name: 'ports',
     description:
-      'forwarded ports to sshd and nginx, with ufw and firewalld; redeploys and reboots under load',
+      'forwarded ports to sshd and nginx, with ufw and firewalld; redeploys, reboots and seeded faults',
     longOnly: {
       'docker/ports': ['docker/forwarding-and-egress', 'scenarios/ports'],
+      'docker/ports-faults': ['scenarios/ports'],
       'docker/ports-firewalls': ['docker/forwarding-and-egress', 'scenarios/ports'],
     },
     needs: ['need_lab', 'need_docker', 'need_debian_ssh', 'need_ufw', 'need_firewalld'],
