@@ -18,7 +18,6 @@ import {
 } from '../diagnose/why/case.ts';
 import { concludeCase } from '../diagnose/why/causes.ts';
 import { namedNetworkAt, withoutClusterAddress } from '../diagnose/why/container-causes.ts';
-import { concludePort, concludePortFrom } from '../diagnose/why/forwarded-port.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../lib/errors.ts';
 import { cidrBase, parseCidr } from '../lib/net/cidr.ts';
 import { type Ip, ipFamily, parseIp } from '../lib/net/ip.ts';
@@ -47,12 +46,7 @@ export async function askWhy(
   source: string | null,
   node?: string,
 ): Promise<WhyReport> {
-  const forwarded = await askWhyPort(context, text);
-  if (forwarded === null) return await askWhyAddress(context, text, source, node);
-  const hasSender = source !== null || (node !== undefined && node !== forwarded.entry);
-  if (!hasSender) return { facts: null, conclusion: concludePort(forwarded) };
-  const ofSender = await askWhyAddress(context, text, source, node);
-  return { facts: null, conclusion: concludePortFrom(forwarded, ofSender.conclusion) };
+  return await askWhyPort(context, { text, source, node }, () => askWhyAddress(context, text, source, node));
 }
 
 async function askWhyAddress(

@@ -95,20 +95,16 @@ function failureText({ name, result }: TargetConnection): string {
     : `Target host ${name} does not respond to a connection`;
 }
 
-/**
- * For a port of which the host forwards only the other protocol. `ofAddress` is the conclusion about the host's own TCP port;
- * null for UDP, which cannot be tested.
- */
+/** For a port of which the host forwards only the other protocol. `ofAddress` is the conclusion about the host's own port. */
 export function concludeOtherProtocol(
   { entry, status }: PortExamination,
   asked: PortRange,
-  ofAddress: Conclusion | null,
+  ofAddress: Conclusion,
 ): Conclusion {
   const other = `${asked.first}/${otherProtocol(asked.protocol)}`;
   const text = `${entry} forwards ${status.port}, but not ${rangeText(asked)}.`;
   const fix = `Run "tsflannel why ${entry}:${other}", or forward ${rangeText(asked)} too with "tsflannel port add".`;
-  if (ofAddress?.kind === 'works') return { ...ofAddress, text: `${ofAddress.text} ${text}` };
-  if (ofAddress === null) return { kind: 'cause', code: 'port-not-served', text, fix };
+  if (ofAddress.kind === 'works') return { ...ofAddress, text: `${ofAddress.text} ${text}` };
   return { ...ofAddress, text: `${text} ${ofAddress.text}`, fix: `${fix} ${ofAddress.fix}`.trim() };
 }
 

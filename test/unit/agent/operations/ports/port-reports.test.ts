@@ -97,6 +97,13 @@ describe('why HOST:PORT', () => {
     expect(await nas.text('why vps:2222')).toMatch(/^works: VPS\.example forwards 2222:22\/tcp to nas/);
   });
 
+  test.each([
+    ['vps:2222/udp', 'forwards 2222:22/tcp, but not 2222/udp.'],
+    ['vps:52', 'forwards 50-53/udp, but not 52/tcp.'],
+  ])('%s says that only the other protocol is forwarded', async (target, text) => {
+    expect((await nas.json(`why ${target}`)).conclusion.text).toContain(text);
+  });
+
   test('makes no connection while the entry has no address', async () => {
     using _ = vi.spyOn(vps.agent.dataPlane, 'host', 'get').mockReturnValue(null);
     expect(await examine('vps', 2222)).toMatchObject({ connection: null });
