@@ -5,6 +5,7 @@ import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { Link, LinkAddress, RouteAnswer } from '../../lib/net/link.ts';
 import { isAddressHolder } from '../../lib/net/uplinks.ts';
 import { type ActualRoute, type Kernel, nextHopsOf } from '../../linux/kernel.ts';
+import { isMarked, wasMadeByUs } from '../../linux/ownership.ts';
 
 export interface InterfaceFacts {
   readonly links: readonly Link[];
@@ -47,13 +48,18 @@ export async function readInterfaceFacts(
   criteria: Destinations,
 ): Promise<InterfaceFacts> {
   const { links, addresses } = await kernel.read();
-  const routes = await kernel.defaultRoutes();
+  // A foreign route may lead into one of our tunnels. As an uplink it would keep shrinking, because its MTU follows theirs.
+  const tunnels = links.filter(wasMadeByUs).map(({ name }) => name);
+  const mayBeUplink = (iface: string): boolean => !tunnels.includes(iface);
+  const routes = (await kernel.defaultRoutes()).filter((route) => ifacesOf([route]).some(mayBeUplink));
   const ipv4 = bestRoute(routes, '0.0.0.0/0');
   const ipv6 = bestRoute(routes, '::/0');
   const gateway = ipv4 && nextHopsOf(ipv4)[0]?.via;
   const toGateway = gateway && ipFamily(gateway) === 4 ? await kernel.lookup(gateway) : null;
   const holders = links.filter(isAddressHolder).map(({ name }) => name);
-  const mayBeRouted = addresses.some(({ iface, scope }) => scope !== 'host' && holders.includes(iface));
+  const mayBeRouted = addresses.some(
+    (one) => holders.includes(one.iface) && one.scope !== 'host' && !isMarked(one),
+  );
   const toHosts = mayBeRouted ? await kernel.match(sampleHosts(criteria)) : [];
   return {
     links,
@@ -64,8 +70,8 @@ export async function readInterfaceFacts(
     defaultSource: ipv4?.src ?? toGateway?.src ?? null,
     ifacesToHosts: ifacesOf(
       toHosts.filter((route) => route?.type === 'unicast' && cidrLength(route.dst) > 0),
-    ),
-    ifacesToAnywhere: ifacesOf([ipv4 ?? ipv6]),
+    ).filter(mayBeUplink),
+    ifacesToAnywhere: ifacesOf([ipv4 ?? ipv6]).filter(mayBeUplink),
   };
 }
 
@@ -76,7 +82,7 @@ function ifacesOf(routes: readonly (ActualRoute | null | undefined)[]): readonly
 
 function bestRoute(routes: readonly ActualRoute[], anywhere: string): ActualRoute | undefined {
   const [best] = routes
-    .filter((route) => route.dst === anywhere && route.type === 'unicast' && ifacesOf([route]).length > 0)
+    .filter((route) => route.dst === anywhere && route.type === 'unicast')
     .sort((a, b) => a.metric - b.metric);
   return best;
 }

@@ -11,9 +11,10 @@ import { createLog } from '../../../../src/lib/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Link } from '../../../../src/lib/net/link.ts';
 import type { ActualRoute } from '../../../../src/linux/kernel.ts';
+import { aliasOf } from '../../../../src/linux/ownership.ts';
 import { becomes } from '../../../lab/eventually.ts';
 import { FakeKernel } from '../../../support/fake-kernel.ts';
-import { address, foreignRoute, link } from '../../../support/kernel-samples.ts';
+import { address, foreignRoute, link, NODE_ID } from '../../../support/kernel-samples.ts';
 
 const OWN = toIp('10.70.0.11');
 const PEER = toIp('10.70.0.12');
@@ -132,6 +133,32 @@ test('the uplinks follow the routes to peers, and stay when those routes are wit
   kernel.routes = kernel.routes.filter((route) => route !== toPeer);
   change(kernel, 'up1', { mtu: 7000 });
   await becomes('the host', () => watcher.selection?.host, { uplinks: ['up0', 'up1'], mtu: 7000 });
+});
+
+test.each([`${PEER}/32`, '0.0.0.0/0'])(
+  'a foreign route to %s does not make our tunnel an uplink',
+  async (dst) => {
+    const kernel = routedHost([
+      overBoth('0.0.0.0/0', { metric: 100 }),
+      foreignRoute(dst, { iface: 'flannel.1', via: null }),
+    ]);
+    kernel.links = [
+      ...kernel.links,
+      link('flannel.1', 7, { kind: 'vxlan', alias: aliasOf(NODE_ID), mtu: 7950 }),
+    ];
+    expect(await select(kernel, { peers: [OWN, PEER] })).toMatchObject({
+      uplinks: ['up0', 'up1'],
+      mtu: 8000,
+    });
+  },
+);
+
+test('our own address on lo costs a host on a LAN no lookups of its peers', async () => {
+  const kernel = routedHost([foreignRoute(`${PEER}/32`)]);
+  kernel.removeAddress('lo', OWN);
+  expect(await readInterfaceFacts(kernel, { ...NO_OPTIONS, peers: [PEER] })).toMatchObject({
+    ifacesToHosts: [],
+  });
 });
 
 describe('an interface in a VRF', () => {
