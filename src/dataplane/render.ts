@@ -22,6 +22,7 @@ import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
 import { mergeCidrs } from '../lib/net/cidr-set.ts';
 import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
 import type { Mac } from '../lib/net/mac.ts';
+import { isPrivate } from '../lib/net/private-ranges.ts';
 import {
   type DesiredState,
   type InterfaceAddress,
@@ -246,11 +247,16 @@ export function renderKernel(
     if (ranges.includes(range))
       routes.push(...virtual.map((dst) => unicast(MAIN_TABLE, dst, LOOPBACK, null, null)));
   }
+  return { ...entries, addresses, routes, sources: directSources(config, own, host), rules };
+}
+
+/** The addresses from which peers accept this host's own packets on the direct path, best first. */
+function directSources(config: NetworkConfig, own: Lease, host: HostInterface): readonly Ip[] {
   const { publicIp, publicIpv6 } = own.attributes;
-  const sources = [...new Set([publicIp, publicIpv6, host.address, host.address6])].filter(
-    (ip) => ip !== null,
-  );
-  return { ...entries, addresses, routes, sources, rules };
+  // In an encrypted network, peers on the LAN prove a private address of the interface, and accept clear text only from it.
+  const isProved = config.WireGuard?.Mode === 'ipv4' && host.address !== null && isPrivate(host.address);
+  const ipv4 = isProved ? [host.address, publicIp] : [publicIp, host.address];
+  return [...new Set([...ipv4, publicIpv6, host.address6])].filter((ip) => ip !== null);
 }
 
 const LOOPBACK: Hop = { via: null, iface: 'lo', onlink: false, deviceMtu: 65_536 };

@@ -289,3 +289,24 @@ test("peers probe a host's draining subnet like its current one", () => {
     { iface: 'flannel.1', address: '10.5.9.0/32' },
   ]);
 });
+
+test.each([
+  ['without encryption is its public one', {}, '10.99.1.11', '203.0.113.7'],
+  [
+    'with encryption is the private one that peers prove',
+    { Encryption: 'sites' },
+    '10.99.1.11',
+    '10.99.1.11',
+  ],
+  [
+    'with encryption is its public one if peers prove no other',
+    { Encryption: 'sites' },
+    '203.0.113.8',
+    '203.0.113.7',
+  ],
+])('the best source of a host with two addresses %s', (_, settings, address, source) => {
+  const parsed = parseNetworkConfig(JSON.stringify({ Network: '10.5.0.0/16', ...settings }));
+  if (!parsed.ok) throw new Error(parsed.refusal.text);
+  const leases = snapshot(parsed.config, { number: 1, address: '203.0.113.7' }, []);
+  expect(renderKernel(leases, { ...host, address: toIp(address) }, new Map()).sources?.[0]).toBe(source);
+});
