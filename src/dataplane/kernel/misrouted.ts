@@ -53,8 +53,12 @@ export async function misroutedProblems(
   const routes = await kernel.match(destinations.map(({ ip }) => ip));
   const lost = destinations.flatMap((destination, place) => {
     const route = routes[place];
-    if (route?.iface == null || route.iface === uplink || !losesPackets(route, destination)) return [];
-    return { ...destination, route, iface: route.iface };
+    if (route == null) return [];
+    return nextHopsOf(route).flatMap(({ iface, via }) => {
+      if (iface === null || iface === uplink || !losesPackets({ ...route, iface, via }, destination))
+        return [];
+      return { ...destination, route, iface };
+    });
   });
   return [...groupBy(lost, ({ route, iface }) => `${route.dst} ${iface}`).values()].map((same) => {
     const [{ route, iface }] = same;

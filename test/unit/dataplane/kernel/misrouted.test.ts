@@ -63,6 +63,13 @@ test.each([
   expect(await problemsWith(route)).toEqual([]);
 });
 
+test('a route with several next hops is named if one of them leads into the tunnel', async () => {
+  const nextHops = ['eth0', 'flannel.1'].map((iface) => ({ iface, via: toIp('10.99.1.1') }));
+  expect(
+    await problemsWith(foreignRoute('10.98.0.0/16', { iface: null, via: null, nextHops })),
+  ).toMatchObject([{ peers: ['far'], text: expect.stringContaining('leads into flannel.1') }]);
+});
+
 test('status names such a route until it is gone', async () => {
   const { a, b } = await testCluster(['a', 'b']);
   const { kernel } = a.system;
