@@ -42,7 +42,7 @@ export function transitSample(): readonly Table[] {
     network: toCidr('10.5.0.0/16'),
     targetAddresses: [toIp('192.0.2.12')],
     bridges: ['mail0'],
-    uplink: 'eth0',
+    uplinks: ['eth0'],
     sourceRoutes: [{ iface: 'eth1', address: toIp('203.0.113.42'), table: 100, mark: 0x0200_1000 }],
   };
   return [transitTable(rules)];

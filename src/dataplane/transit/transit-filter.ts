@@ -8,6 +8,7 @@ import { subnetRange } from '../../config/network-config.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { hostCidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
+import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { Table } from '../../linux/firewall/nft-description.ts';
 import type { NftTables, TableClaim } from '../../linux/firewall/nft-tables.ts';
 import type { HostState } from '../render.ts';
@@ -80,7 +81,7 @@ function transitRules(
       ...new Set(peers.filter(({ isTarget }) => isTarget).flatMap(({ lease }) => ownAddresses(lease))),
     ],
     bridges: bridges.filter((name) => !USUAL_BRIDGE.test(name)).sort(),
-    uplink: host.iface,
+    uplinks: uplinksOf(host),
     sourceRoutes,
   };
 }

@@ -11,7 +11,7 @@ import { FORWARD, INPUT, OUTPUT, POSTROUTING, PREROUTING } from '../../linux/fir
 import { nftName } from '../../linux/firewall/interface-names.ts';
 import { CONNECTION_MARKS, clearMark, hex, MARKS, setMark } from '../../linux/firewall/marks.ts';
 import { baseChain, type Chain, regularChain, type Table } from '../../linux/firewall/nft-description.ts';
-import { growingSet, verdictMap } from '../../linux/firewall/nft-text.ts';
+import { anyOf, growingSet, verdictMap } from '../../linux/firewall/nft-text.ts';
 import { REFUSE_CHAIN } from '../firewall/rules/resets.ts';
 import { CONTAINER_BRIDGES, vxlanPacket } from '../firewall/rules/tunnel-filter.ts';
 import { TRANSIT_PROBE_PORT, TRANSIT_RANGE } from './addressing.ts';
@@ -29,8 +29,8 @@ export interface TransitRules {
   readonly network: Cidr;
   readonly targetAddresses: readonly Ip[];
   readonly bridges: readonly string[];
-  /** The interface that leads to the other hosts. It may be named like a bridge of containers. */
-  readonly uplink: string;
+  /** The interfaces that lead to the other hosts. They may be named like bridges of containers. */
+  readonly uplinks: readonly string[];
   readonly sourceRoutes: readonly SourceRoute[];
 }
 
@@ -125,9 +125,9 @@ function arrivalChains(entries: readonly TransitPeer[]): readonly Chain[] {
   ];
 }
 
-function sourceChain({ address, network, bridges, uplink }: TransitRules): Chain {
+function sourceChain({ address, network, bridges, uplinks }: TransitRules): Chain {
   const fromContainers = [...CONTAINER_BRIDGES, ...bridges.map(nftName)].map(
-    (name) => `iifname ${name} iifname != ${nftName(uplink)}`,
+    (name) => `iifname ${name} iifname != ${anyOf(uplinks)}`,
   );
   const ambiguous = [`ip saddr ${network}`, 'ip saddr @tsf-targets', ...fromContainers];
   return baseChain('tsf-sources', POSTROUTING.transitNat, [
