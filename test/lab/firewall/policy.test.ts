@@ -1,10 +1,14 @@
-/** Compares the kernel's verdicts with `isPermitted` on random policies. One host has the rules, and its peer none. */
+/** The policy table on a real kernel, mainly against `isPermitted` on random policies. One host has the rules, and its peer none. */
 import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { bridgeOf } from '../../../src/cluster/state/networks/named-network.ts';
+import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
+import { restrictionTables } from '../../../src/dataplane/firewall/rules/restriction-tables.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { MARKS } from '../../../src/linux/firewall/marks.ts';
 import { NftTables, setOrThrow } from '../../../src/linux/firewall/nft-tables.ts';
+import { tableText } from '../../../src/linux/firewall/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { isPermitted, PING, type Traffic } from '../../../src/services/catalog/permissions.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
@@ -12,7 +16,8 @@ import { inNamespace } from '../../support/in-namespace.ts';
 import type { Host } from '../lab.ts';
 import { type Peer, serve, surprises, TRAFFIC } from '../reachability.ts';
 import { useLab } from '../use-lab.ts';
-import { runTool, toolsOf } from './lab-firewall.ts';
+import { allowing, labConfig, runTool, toolsOf } from './lab-firewall.ts';
+import { isBlocked, listen, PORT, seenAs } from './sockets.ts';
 
 const RUNS = process.env['TSFLANNEL_TEST_LONG'] === '1' ? 150 : 8;
 const SEED = Number(process.env['TSFLANNEL_TEST_SEED'] ?? 1);
@@ -103,4 +108,31 @@ test('the kernel passes exactly what the function permits', { timeout: 600_000 }
   await fc.assert(agree, { numRuns: RUNS, seed: SEED, endOnFailure: true });
   expect(verdicts.size).toBe(2);
   expect(handles.size, 'the table is never replaced, which would lose its records').toBe(1);
+});
+
+test("Docker's accept mark does not pass for a project's egress exception", async () => {
+  const [wiki = expect.unreachable(), blog = expect.unreachable()] = peers;
+  const dockerGateway = '10.5.1.1';
+  const config = allowing(labConfig('10.5.1.0/24', [host.address]), '10.0.0.0/8');
+  const needs = { openBridges: [], filterSubnet: false, acceptMark: MARKS.dockerAccepts };
+  const limits = { policy: 'audit', egress: 'internet', allowTo: [`wiki=${dockerGateway}:${PORT}`] } as const;
+  const network = { ...NETWORK, ...limits, bridge: bridgeOf(NETWORK) };
+  const local = Object.entries({ wiki, blog }).map(([project, { address }]) => ({
+    name: project,
+    project,
+    service: 'web',
+    address: toIp(address),
+  }));
+  const tables = {
+    tsflannel: config.families.map((family) => mainTable(config, family, needs)),
+    'tsflannel-restricted': restrictionTables([network], { nearby: [], resolvers: [] }),
+    'tsflannel-policy': policyTables([{ ...network, local, remote: [] }]),
+  };
+  const texts = Object.entries(tables).flatMap(([name, all]) => all.map((table) => tableText(name, table)));
+  await host.configure([`address add ${dockerGateway}/32 dev lo`]);
+  await listen(host);
+  await runTool(host, 'nft -f -', `flush ruleset\n${texts.join('')}`);
+
+  expect(await seenAs(wiki.namespace, dockerGateway)).toBe(wiki.address);
+  expect(await isBlocked(blog.namespace, dockerGateway)).toBe(true);
 });
