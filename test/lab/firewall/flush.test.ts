@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { setImmediate, setTimeout } from 'node:timers/promises';
-import { afterEach, expect, test } from 'vitest';
+import { afterEach, expect, onTestFinished, test } from 'vitest';
 import { isUnchecked } from '../../../src/dataplane/firewall/drivers/rechecker.ts';
 import type { FirewallNetwork } from '../../../src/dataplane/firewall/rules/config.ts';
 import { isolationTables } from '../../../src/dataplane/firewall/rules/isolation-tables.ts';
@@ -16,6 +16,7 @@ import { type ConntrackEntry, CT_MSG, entryRequest } from '../../../src/linux/ne
 import { scanConntrack } from '../../../src/linux/netlink/conntrack-table.ts';
 import { NetlinkHandle } from '../../../src/linux/netlink/handle.ts';
 import { NETLINK_NETFILTER } from '../../../src/linux/netlink/socket.ts';
+import { balancingTables } from '../../../src/services/addresses/balancing-table.ts';
 import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
@@ -31,6 +32,8 @@ const HIGH_PORT = 61_500;
 const EXCEPTED_PORT = 445;
 /** The wait for data that must be dropped. */
 const DROPPED_MS = 200;
+/** The wait for a reset that must arrive; it allows for a busy machine. */
+const REFUSED_MS = 10_000;
 const PROJECT_BRIDGE = 'br-0123456789ab';
 const FOREIGN_CONNTRACK =
   'table inet admin { chain c { type filter hook input priority 0; ct state new; }; }';
@@ -71,11 +74,14 @@ function describeTables(): readonly (readonly [string, Table])[] {
   const subnets = ['172.18.0.0/24', 'fd18::/64'].map(toCidr);
   const bridges = [{ device: PROJECT_BRIDGE, project: 'shop', subnets, network: listing }];
   const egress = { networks: [listing], named: [], bridges, around };
+  const pool = toCidr('10.8.0.0/24');
+  const balanced = { bridge: NETWORKS.enforced.bridge, pool, hasHostAccess: false, services: [] };
   return Object.entries({
     tsflannel: [mainTable(config, family, { openBridges: ['open0'], filterSubnet: true, acceptMark: null })],
     'tsflannel-networks': isolationTables(config, []),
     'tsflannel-restricted': restrictionTables(local, around),
     'tsflannel-policy': policyTables([{ ...NETWORKS.enforced, local: [api], remote: [db] }]),
+    'tsflannel-services': balancingTables([balanced]),
     'tsflannel-egress': [...ipv4Tables(egress), ...ipv6Tables(egress)],
   }).flatMap(([name, tables]) => tables.map((table) => [name, table] as const));
 }
@@ -103,6 +109,7 @@ interface Connection {
 let host: Host;
 let forbidden: readonly Way[];
 let permitted: readonly Way[];
+let refused: readonly Way[];
 const sockets: Socket[] = [];
 
 useLab(async (lab) => {
@@ -181,6 +188,10 @@ useLab(async (lab) => {
       'confined project by an exception': [project, onHost(a.address)],
     }),
   ];
+  refused = ways(LOW_PORT, {
+    'enforced network to a service without replicas': [api, onHost('10.8.0.9')],
+    'confined project to its host by IPv6': boundaries['confined project to its host by IPv6'],
+  });
 });
 
 afterEach(async () => {
@@ -230,6 +241,24 @@ test('a server with an egress exception reaches an idle client after conntrack h
   await deleteEntries(() => true);
   await Promise.all(kept.map(({ server, client }) => exchange(server, client)));
 });
+
+test("the firewall's own resets are not taken for a server's packets", async () => {
+  // With br_netfilter, the kernel sends a reset straight to the bridge's port, past all chains.
+  await setBridgeNetfilter(0);
+  onTestFinished(() => setBridgeNetfilter(1));
+  await repair();
+  const outcomes = refused.map(async ({ name, client, server, port }) => {
+    const socket = open(client.namespace, server.address, port, client.address);
+    socket.setTimeout(REFUSED_MS, () => socket.destroy(new Error('no response')));
+    const [error] = await once(socket, 'error');
+    return `${name}: ${error.message}`;
+  });
+  expect(await Promise.all(outcomes)).toEqual(refused.map(() => expect.stringContaining('ECONNREFUSED')));
+});
+
+async function setBridgeNetfilter(value: 0 | 1): Promise<void> {
+  for (const tool of ['iptables', 'ip6tables']) await host.sysctl(`net.bridge.bridge-nf-call-${tool}`, value);
+}
 
 function load(rules: string): Promise<string> {
   return runTool(host, 'nft -f -', `${rules}\n`);

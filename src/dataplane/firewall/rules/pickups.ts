@@ -22,6 +22,8 @@ export const CLIENT_PORT_MIN = 32_768;
 const NO_DOUBT: readonly string[] = [
   'tcp flags syn accept',
   'meta l4proto != tcp accept',
+  // The reset of a `reject` rule passes NAT chains with the entry of the packet that it refuses.
+  'ct direction reply accept',
   // The server's packets never go to the address that NAT translates.
   'ct status dnat accept',
   `tcp sport >= ${CLIENT_PORT_MIN} tcp dport < ${CLIENT_PORT_MIN} accept`,

@@ -230,6 +230,7 @@ describe('dual-stack firewall rules', () => {
       		type nat hook postrouting priority 150; policy accept;
       		tcp flags syn accept
       		meta l4proto != tcp accept
+      		ct direction reply accept
       		ct status dnat accept
       		tcp sport >= 32768 tcp dport < 32768 accept
       		ip daddr 10.5.0.0/16 accept
@@ -316,6 +317,7 @@ describe('dual-stack firewall rules', () => {
       		type nat hook postrouting priority 150; policy accept;
       		tcp flags syn accept
       		meta l4proto != tcp accept
+      		ct direction reply accept
       		ct status dnat accept
       		tcp sport >= 32768 tcp dport < 32768 accept
       		ip6 daddr fd00:5::/32 accept
