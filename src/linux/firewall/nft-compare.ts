@@ -33,12 +33,13 @@ export function hooksOf({ frame }: Listing): readonly string[] {
   return frame.match(/(?<=^\t\t)type \w+ hook .*/gm)?.sort() ?? [];
 }
 
-/** Like `hasObjectsOf`, and each chain has as many rules, and each set as many elements, as described. */
+/** Like `hasObjectsOf`, and each chain has its policy and as many rules, and each set as many elements, as described. */
 export function hasShapeOf(listing: Listing, table: Table): boolean {
   if (!hasObjectsOf(listing, table)) return false;
   const { frame, elements } = listing;
   const { sets, chains } = table;
   const listed = parseNftRuleset(frame);
+  if (listed.some(({ policy }) => policy === 'drop')) return false;
   const counts = (all: readonly Pick<NftChain, 'name' | 'rules'>[]): unknown =>
     new Map(all.map(({ name, rules }) => [name, rules.length]));
   const isComplete = (set: NamedSet): boolean =>

@@ -57,7 +57,12 @@ type Write =
       readonly version: number;
       readonly hooks: Known['hooks'];
     }
-  | { readonly kind: 'refill'; readonly table: Table; readonly commands: readonly string[] }
+  | {
+      readonly kind: 'refill';
+      readonly table: Table;
+      readonly commands: readonly string[];
+      readonly hooks: Known['hooks'];
+    }
   | { readonly kind: 'replace'; readonly table: Table };
 
 /** Equals no version, not even itself. */
@@ -120,7 +125,7 @@ export class TableWriter {
       if (write.kind === 'change') {
         this.#known.set(table.family, { table, version: write.version, listing: null, hooks: write.hooks });
         wasUndisturbed &&= this.#versionOf(table.family) === write.version;
-      } else await this.#learnListing(table, versionsBefore.get(table));
+      } else await this.#learnListing(write, versionsBefore.get(table));
     }
     return wasUndisturbed;
   }
@@ -146,7 +151,7 @@ export class TableWriter {
       hasObjectsOf(listing, known.table) &&
       isDeepStrictEqual(hooks, known.hooks);
     const commands = canRefill ? tableRefill(name, known.table, table) : null;
-    return commands === null ? { kind: 'replace', table } : { kind: 'refill', table, commands };
+    return commands === null ? { kind: 'replace', table } : { kind: 'refill', table, commands, hooks };
   }
 
   #planChange(intact: Known, table: Table): Write | null {
@@ -211,14 +216,18 @@ export class TableWriter {
   }
 
   /** Each nft has its own spelling, so a table that was written whole is listed to recognise it later. */
-  async #learnListing(table: Table, versionBefore: number | undefined): Promise<void> {
+  async #learnListing(write: Write, versionBefore: number | undefined): Promise<void> {
+    const { table } = write;
     const version = this.#versionOf(table.family);
     this.#known.delete(table.family);
     const listing = await this.#list(table);
     // Somebody else may have damaged the table between the write and the listing.
     const wasAlone = this.#versionOf(table.family) - 1 === versionBefore;
-    if (wasAlone || hasShapeOf(listing, table))
-      this.#known.set(table.family, { table, version, listing, hooks: hooksOf(listing) });
+    // A refill does not declare the chains, so it keeps a hook or policy that was changed after it was planned.
+    const hooks = hooksOf(listing);
+    const hasHooks = write.kind !== 'refill' || isDeepStrictEqual(hooks, write.hooks);
+    if (hasHooks && (wasAlone || hasShapeOf(listing, table)))
+      this.#known.set(table.family, { table, version, listing, hooks });
     else this.#damaged.add(table.family);
   }
 

@@ -19,6 +19,8 @@ const NAME = 'tsflannel-names';
 let host: Namespace;
 /** The tables that were replaced or deleted. */
 let replaced: string[];
+/** An nft command of another program, which runs right before our next write. */
+let beforehand: string | null;
 /** An nft command of another program, which runs right after our next write. */
 let meanwhile: string | null;
 
@@ -27,7 +29,7 @@ useLab(async (lab) => {
 });
 beforeEach(async () => {
   await nft('flush ruleset');
-  [replaced, meanwhile] = [[], null];
+  [replaced, beforehand, meanwhile] = [[], null, null];
 });
 
 const nft = (command: string): Promise<string> => host.run(['nft', command]);
@@ -58,8 +60,10 @@ function start(): NftTables {
   const watch = inNamespace(host.netns, () => RulesetWatch.open());
   const session = new NftSession(toolsOf(host, 'nft'), host.command([`${host.tools}/nft`]));
   const run: Exec = async (argv, input) => {
+    if (input === undefined) return await session.exec(argv);
+    if (beforehand !== null) await nft(beforehand);
+    beforehand = null;
     const result = await session.exec(argv, input);
-    if (input === undefined) return result;
     for (const [, name = ''] of input.matchAll(/^delete table (.*)$/gm)) replaced.push(name);
     if (meanwhile !== null) await nft(meanwhile);
     meanwhile = null;
@@ -110,6 +114,36 @@ test.each([
   const intact = await nft('list ruleset');
   await nft(damage);
   await eventually('the repair', async () => (await nft('list ruleset')) === intact || undefined);
+});
+
+test.each([
+  ['policy', `chain inet ${NAME} tsf-output { policy drop; }`],
+  [
+    'priority',
+    `flush chain inet ${NAME} tsf-output; delete chain inet ${NAME} tsf-output
+    add chain inet ${NAME} tsf-output { type filter hook output priority 300; }`,
+  ],
+])('a %s that is changed while a foreign rule is being removed is repaired too', async (_, damage) => {
+  await start()
+    .claim(NAME)
+    .set([table(0, 2)]);
+  const intact = await nft('list ruleset');
+  beforehand = damage;
+  await nft(`insert rule inet ${NAME} tsf-output oifname "wt0" accept`);
+  await eventually('the repair', async () => (await nft('list ruleset')) === intact || undefined);
+  expect(beforehand).toBeNull();
+});
+
+test('a policy that is changed right after the table was written is repaired', async () => {
+  meanwhile = `chain inet ${NAME} tsf-output { policy drop; }`;
+  await start()
+    .claim(NAME)
+    .set([table(0, 2)]);
+  await eventually(
+    'the repair',
+    async () => (await nft('list ruleset')).includes('policy accept') || undefined,
+  );
+  expect(meanwhile).toBeNull();
 });
 
 test('a table that the kernel rejects fails only the feature that owns it', async () => {
