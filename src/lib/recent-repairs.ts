@@ -4,8 +4,14 @@
  * After this many repairs of one thing within a minute, it counts as contested. Harmless causes stay below the limit: a
  * flush and a restart of a network manager cause two repairs.
  */
-const CONTESTED_REPAIRS = 5;
-const CONTESTED_WINDOW_MS = 60_000;
+const CONTESTED: Rate = { repairs: 5, withinMs: 60_000 };
+/** No administrator reloads anything this often. */
+const CONSTANT: Rate = { repairs: 20, withinMs: 30_000 };
+
+interface Rate {
+  readonly repairs: number;
+  readonly withinMs: number;
+}
 
 export class RecentRepairs {
   /** The times of the latest repairs, by the description of what was repaired. */
@@ -14,21 +20,26 @@ export class RecentRepairs {
   /** The descriptions of what another program keeps changing. Each leaves the list within a minute of its last repair. */
   get contested(): readonly string[] {
     return [...this.#times]
-      .filter(([, times]) => times.filter(isRecent).length >= CONTESTED_REPAIRS)
+      .filter(([, times]) => reaches(times, CONTESTED))
       .map(([description]) => description);
+  }
+
+  /** Whether one of them is changed again almost as soon as it has been repaired. */
+  get isConstant(): boolean {
+    return [...this.#times.values()].some((times) => reaches(times, CONSTANT));
   }
 
   /** Notes one repair of each. */
   note(descriptions: readonly string[]): void {
     for (const [description, times] of this.#times)
-      if (!times.some(isRecent)) this.#times.delete(description);
+      if (!reaches(times, { ...CONTESTED, repairs: 1 })) this.#times.delete(description);
     for (const description of descriptions) {
       const times = this.#times.get(description) ?? [];
-      this.#times.set(description, [...times, performance.now()].slice(-CONTESTED_REPAIRS));
+      this.#times.set(description, [...times, performance.now()].slice(-CONSTANT.repairs));
     }
   }
 }
 
-function isRecent(atMs: number): boolean {
-  return performance.now() - atMs < CONTESTED_WINDOW_MS;
+function reaches(times: readonly number[], { repairs, withinMs }: Rate): boolean {
+  return times.filter((atMs) => performance.now() - atMs < withinMs).length >= repairs;
 }

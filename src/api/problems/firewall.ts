@@ -129,11 +129,14 @@ export const FIREWALL_PROBLEMS = {
   }),
   'firewall-contested': define({
     title: "Another program keeps changing tsflannel's firewall rules",
-    severity: 'warning',
+    severity: ({ isConstant }) => (isConstant ? 'error' : 'warning'),
     check: 'D04',
-    examples: [{ places: ['nftables table ip tsflannel', 'chains in iptables'] as readonly string[] }],
-    text: ({ places }) =>
-      `Another program on this host keeps changing tsflannel's ${shortList(places)}. The agent restores the rules each time; until then, containers may be exposed or unreachable.`,
+    examples: [
+      { places: ['nftables table ip tsflannel'] as readonly string[], isConstant: true },
+      { places: ['chains in iptables'], isConstant: false },
+    ],
+    text: ({ places, isConstant }) =>
+      `Another program on this host keeps changing tsflannel's ${shortList(places)}${isConstant ? ', almost every second' : ''}. The agent restores the rules each time; until then, containers may be exposed or unreachable.`,
     fix: () =>
       'Find the program with "nft monitor", which names the process after each change (often a VPN client or a firewall manager), and configure it to leave these rules alone.',
   }),

@@ -225,7 +225,11 @@ export class HostFirewall implements Firewall {
       ...tables.map((table) => `nftables table ${table}`),
       ...this.#iptablesRepairs.contested.map((tool) => `chains in ${tool}`),
     ];
-    return places.length === 0 ? [] : [problem('firewall-contested', { places })];
+    const isConstant =
+      this.tables.isConstantlyRepaired ||
+      this.urgentTables.isConstantlyRepaired ||
+      this.#iptablesRepairs.isConstant;
+    return places.length === 0 ? [] : [problem('firewall-contested', { places, isConstant })];
   }
 
   async #apply(given: FirewallConfig): Promise<boolean> {

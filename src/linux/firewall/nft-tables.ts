@@ -92,6 +92,11 @@ export class NftTables {
     return this.#repairs.contested;
   }
 
+  /** Whether one of those is under constant repair. */
+  get isConstantlyRepaired(): boolean {
+    return this.#repairs.isConstant;
+  }
+
   /** Claims the tables of this name in these families. `onWrite` is called after each write, repairs included. */
   claim(
     name: TableName,

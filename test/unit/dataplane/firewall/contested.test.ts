@@ -24,6 +24,18 @@ test('status names the tables and iptables chains that were repaired five times,
     await repair();
   }
   await becomes('the status', () => a.status(), {
+    health: 'healthy',
     problems: [{ code: 'firewall-contested', text: BOTH }],
+  });
+
+  // Constant repairs are an error.
+  const isError = (): boolean => a.agent.dataPlane.problems.some(({ severity }) => severity === 'error');
+  for (let round = 0; round < 40 && !isError(); round++) {
+    a.nftables.load('insert rule ip tsflannel tsf-prerouting iifname "wt0" accept');
+    await repair();
+  }
+  await becomes('the status', () => a.status(), {
+    health: 'degraded',
+    problems: [{ code: 'firewall-contested', text: /almost every second/ }],
   });
 });

@@ -43,6 +43,18 @@ describe('a table is contested', () => {
     },
   );
 
+  test('and under constant repair after twenty in half a minute, until they cease', async () => {
+    await claim.set([tableFor('docker0')]);
+    for (let repairs = 0; repairs < 20; repairs++) {
+      expect(bench.tables.isConstantlyRepaired).toBe(false);
+      bench.nftables.load(FOREIGN_ACCEPT);
+      await vi.advanceTimersByTimeAsync(1_000);
+    }
+    expect(bench.tables.isConstantlyRepaired).toBe(true);
+    await vi.advanceTimersByTimeAsync(15_000);
+    expect([bench.tables.isConstantlyRepaired, bench.tables.contested]).toEqual([false, ['ip tsflannel']]);
+  });
+
   test('also if each repair comes with a change', async () => {
     await claim.set([tableFor('docker0')]);
     for (let round = 0; round < 5; round++) {
