@@ -1,10 +1,11 @@
 /** What the firewall rules of other programs mean for the forwarded ports of this host. Pure. */
 import { type PortRange, subtractRanges } from '../../config/ports.ts';
 import { evaluatePacket, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
-import { cidrContains, cidrOf } from '../../lib/net/cidr.ts';
+import { cidrContains, cidrOf, parseCidr } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, isLoopback, toIp } from '../../lib/net/ip.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
+import type { ChainTable } from '../../linux/firewall/iptables-text.ts';
 import { type NatPort, natPorts } from './nat-ports.ts';
 
 export interface HostNat {
@@ -35,29 +36,56 @@ export function hostNat(
     own.map(({ ip }) => ip),
   );
   if (ports === null) return NO_NAT;
+  const iptables = published.length === 0 ? [] : ruleset.iptables.map((tables) => forAnyClient(tables, own));
   const undelivered = published.flatMap((range) => {
-    const first = ports.find((port) => port.protocol === range.protocol && port.first === range.first);
-    return first !== undefined && meetsDropPolicy(ruleset, own, first) ? range : subtractRanges(range, ports);
+    const firsts = ports.filter((port) => port.protocol === range.protocol && port.first === range.first);
+    const isDropped = firsts.length > 0 && firsts.every((port) => meetsDropPolicy(iptables, own, port));
+    return isDropped ? range : subtractRanges(range, ports);
   });
   return { ports, undelivered };
+}
+
+/** Widens the rules that accept only some remote clients to all, because such a port serves those for whom it is meant. */
+function forAnyClient(
+  tables: ReadonlyMap<string, ChainTable>,
+  own: readonly Address[],
+): ReadonlyMap<string, ChainTable> {
+  const widened = (rule: string): string => {
+    const [option = '', source = ''] = /(?<! !) -s (\S+)(?=.* -j ACCEPT$)/.exec(rule) ?? [];
+    const range = parseCidr(source);
+    const isRemote = range !== undefined && !own.some(({ ip }) => cidrContains(range, ip));
+    return isRemote ? rule.replace(option, '') : rule;
+  };
+  const filter = new Map(tables.get('filter'));
+  for (const [name, chain] of filter)
+    if (!name.startsWith('TSFLANNEL-')) filter.set(name, { ...chain, rules: chain.rules.map(widened) });
+  return new Map(tables).set('filter', filter);
 }
 
 /**
  * `iptables -F` leaves Docker's NAT and its policy DROP, but not the rule that accepts a published port. Other drops may be
  * meant for some clients only.
  */
-function meetsDropPolicy({ iptables }: Ruleset, own: readonly Address[], { protocol, to }: NatPort): boolean {
+function meetsDropPolicy(
+  iptables: Ruleset['iptables'],
+  own: readonly Address[],
+  { protocol, to }: NatPort,
+): boolean {
   if (to === null) return false;
-  const bridge = own.find(({ ip, prefixLength }) => cidrContains(cidrOf(ip, prefixLength), to.ip));
-  const { verdict, rule } = evaluatePacket({ iptables, nftables: [] }, ['forward'], {
-    src: CLIENT,
-    dst: to.ip,
-    originalDst: TRANSIT_ADDRESS,
-    in: TRANSIT_DEVICE,
-    out: bridge?.iface ?? null,
-    protocol,
-    port: to.port,
-    state: 'new',
-  });
-  return verdict === 'drop' && rule?.endsWith('-P FORWARD DROP') === true;
+  const isDropped = (out: string | null): boolean => {
+    const { verdict, rule } = evaluatePacket({ iptables, nftables: [] }, ['forward'], {
+      src: CLIENT,
+      dst: to.ip,
+      originalDst: TRANSIT_ADDRESS,
+      in: TRANSIT_DEVICE,
+      out,
+      protocol,
+      port: to.port,
+      state: 'new',
+    });
+    return verdict === 'drop' && rule?.endsWith('-P FORWARD DROP') === true;
+  };
+  // The range of a LAN or a VPN may include that of the bridge.
+  const links = own.filter(({ ip, prefixLength }) => cidrContains(cidrOf(ip, prefixLength), to.ip));
+  return links.length === 0 ? isDropped(null) : links.every(({ iface }) => isDropped(iface));
 }

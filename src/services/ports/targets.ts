@@ -74,6 +74,7 @@ const PREFERENCES: readonly ((target: Target) => boolean)[] = [
   ({ state, host }) => state === 'unknown' && host.liveness !== 'lost' && host.publications.some(isServing),
   ({ state }) => state === 'unknown',
   ({ state }) => state === 'no-tunnel',
+  ({ fault }) => fault?.cause === 'no-rules',
   ({ state }) => state === 'unpublished' || state === 'one-address',
   ({ state }) => state === 'unreachable',
 ];

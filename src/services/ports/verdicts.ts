@@ -13,6 +13,7 @@ import {
   rejectedPorts,
   type StrictForwarding,
 } from '../../dataplane/firewall/strict-forwarding.ts';
+import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
 import type { CatalogHost } from '../catalog/catalog.ts';
 import type { PortPlan } from './plan.ts';
 import { useText } from './port-uses.ts';
@@ -182,14 +183,18 @@ function explainFault(fault: TargetFault, container: string, host: string): Expl
       };
     case 'unhealthy':
       return { reason: `${container} fails its health check.`, fix: inspect };
-    case 'no-rules':
+    case 'no-rules': {
+      const rewrite =
+        fault.runtime === 'Podman'
+          ? `Run "podman network reload --all" on ${host}.`
+          : `Restart Docker on ${host}: "systemctl restart docker". It must not be rootless, nor have "iptables": false.`;
+      // Podman, and Docker with nftables, write no rule that passes iptables' policy.
+      const accept = `If the port stays closed under iptables' FORWARD policy DROP, as with ufw, accept what comes in on ${TRANSIT_DEVICE} there.`;
       return {
         reason: `${container} gets no forwarded connections, because ${fault.runtime}'s firewall rules for the port are missing, as after a flush.`,
-        fix:
-          fault.runtime === 'Podman'
-            ? `Run "podman network reload --all" on ${host}.`
-            : `Restart Docker on ${host}: "systemctl restart docker". It must not be rootless, nor have "iptables": false.`,
+        fix: `${rewrite} ${accept}`,
       };
+    }
     case 'no-runtime':
       return {
         reason: `${fault.runtime} on ${host} is not responding, so its containers are not known.`,

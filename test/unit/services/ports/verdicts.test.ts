@@ -45,7 +45,14 @@ test('the advice for a range publishes the same numbers, on all addresses', () =
 describe('the verdict of an entry', () => {
   test.each([
     ['no-rules', [READY], { state: 'served', reason: '' }],
-    ['no-rules', [], { state: 'unserved', fix: 'Run "podman network reload --all" on host-2.' }],
+    [
+      'no-rules',
+      [],
+      {
+        state: 'unserved',
+        fix: expect.stringMatching(/^Run "podman network reload --all" on host-2.* ufw.* flannel-ports/),
+      },
+    ],
     [
       'no-runtime',
       [],
@@ -55,6 +62,12 @@ describe('the verdict of an entry', () => {
     const faults = new Map([[node(2), [{ port: '80/tcp', cause, runtime: 'Podman' as const }]]]);
     const plan = planOf(['80', [1], [2]], [{}, ...list], { faults });
     expect(entryStatus(plan, TUNNEL_PORT)).toMatchObject(expected);
+  });
+
+  test('tries a target host whose rules seem to be missing before one without a container', () => {
+    const faults = new Map([[node(2), [{ port: '80/tcp', cause: 'no-rules', runtime: 'Docker' } as const]]]);
+    const { active } = planOf(['80', [1], [1, 2, 3]], [], { faults });
+    expect(active.map(({ host }) => host.memberName)).toEqual(['host-2']);
   });
 
   test('is served while one target serves, and explains the others without a problem', () => {
