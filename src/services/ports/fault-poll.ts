@@ -6,6 +6,8 @@ import { mayHaveFault, type Target, type TargetFault, type TargetFaults } from '
 
 /** A cause can change while the state stays, as when a first health check fails. */
 const POLL_MS = 5_000;
+/** With many entry hosts the pause grows, so that a target host gets at most five queries a second from them all. */
+const POLL_MS_PER_ENTRY = 200;
 
 /** Resolves with nothing if the host gives no response. */
 export type QueryFaults = (host: NodeId, signal: AbortSignal) => Promise<readonly TargetFault[]>;
@@ -16,6 +18,7 @@ export class FaultPoll implements AsyncDisposable {
   readonly #onChange: () => void;
   readonly #worker: Worker;
   #watched: readonly (readonly [host: NodeId, state: Target['state']])[] = [];
+  #pollMs = POLL_MS;
 
   constructor(query: QueryFaults, onChange: () => void, onError: (error: unknown) => void) {
     this.#query = query;
@@ -23,7 +26,9 @@ export class FaultPoll implements AsyncDisposable {
     this.#worker = new Worker({ run: (signal) => this.#poll(signal), onError });
   }
 
-  watch(targets: readonly Target[]): void {
+  /** `entryCount` is the number of hosts that watch the same target hosts. */
+  watch(targets: readonly Target[], entryCount: number): void {
+    this.#pollMs = Math.max(POLL_MS, entryCount * POLL_MS_PER_ENTRY);
     const before = this.#watched;
     const others = targets.filter((target) => !target.host.isOwn && mayHaveFault(target));
     this.#watched = others.map(({ host, state }) => [host.nodeId, state]);
@@ -45,6 +50,6 @@ export class FaultPoll implements AsyncDisposable {
     const before = this.faults;
     this.faults = new Map(await Promise.all(responses));
     if (!isDeepStrictEqual(this.faults, before)) this.#onChange();
-    if (hosts.length > 0) this.#worker.wake(POLL_MS);
+    if (hosts.length > 0) this.#worker.wake(this.#pollMs);
   }
 }

@@ -205,7 +205,9 @@ export class Forwarder implements Feature {
     const cluster = clusterPorts(snapshot.config, agentPort);
     const uses = portUses({ cluster, containers: published, nat: nat.current.ports, sockets });
     const plans = planPorts({ nodeId, catalog, uses, addresses, unresponsive, faults: this.#allFaults() });
-    this.#faultPoll.watch(plans.flatMap((plan) => plan.targets));
+    const entryCounts = plans.map(({ port }) => (port.on === 'all' ? catalog.hosts : port.on).length);
+    const watched = plans.flatMap((plan) => plan.targets);
+    this.#faultPoll.watch(watched, Math.max(0, ...entryCounts));
     const before = this.#flowRules;
     this.#flowRules = flowRules(plans, peers);
     this.#tunnelPort = transitVxlan(snapshot.config).port;
