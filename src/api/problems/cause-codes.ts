@@ -16,7 +16,7 @@ export const CAUSE_CODES = {
     "a container's fixed address is outside its host's slice of the network; a free one is shown",
   'no-replica': 'the address belongs to a service without a running container',
   'port-not-served':
-    'a forwarded port has no reachable target with a healthy container, or its entry keeps it',
+    'a forwarded port has no reachable target host with a healthy container, or its entry host keeps it',
   'link-down-here': "this host's interface to the other hosts is down",
   'wrong-address':
     'a host announces one address and is seen at another: public and private addresses are mixed, or NAT translates it',
