@@ -12,8 +12,8 @@ import type { ActualRule, ActualState } from '../../linux/kernel.ts';
 import { isCatchAll, isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY } from '../../linux/ownership.ts';
 
 /**
- * Ours overtake no rule with a lower number. They take at most five, which leaves some for further rules without a
- * priority, and stay behind Cilium's 9 and 10.
+ * Ours overtake no rule with a lower number, such as Cilium's 9 and 10, unless they need the room. They take at most five
+ * numbers, which leaves some for further rules without a priority, and ends a race with a program that wants to be first.
  */
 export const OVERTAKEN_PRIORITY_MIN = 13;
 
@@ -51,7 +51,7 @@ function aheadOfRivals(
   let next = MAIN_RULE_PRIORITY;
   for (const usual of lastFirst) {
     const group = rules.filter(({ priority }) => priority === usual);
-    const rivals = foreign.filter((other) => group.some((rule) => isRival(other, rule)));
+    const rivals = foreign.filter((other) => group.some((rule) => isRival(other, rule, local)));
     const before = rivals.reduce((lowest, { priority }) => Math.min(lowest, priority), next);
     const priority = Math.min(local + usual, before - 1);
     placed.unshift(...group.map((rule) => ({ ...rule, priority })));
@@ -60,10 +60,13 @@ function aheadOfRivals(
   return placed;
 }
 
-/** Whether our rule has to come before a foreign one. A rule that drops packets is never bypassed on purpose. */
-function isRival(other: ActualRule, ours: Rule): boolean {
-  if (other.priority < OVERTAKEN_PRIORITY_MIN || other.action === 'drop') return false;
-  if (other.table === ours.table || other.table === LOCAL_TABLE) return false;
+/** Whether our rule, given with its usual priority, has to come before a foreign one. */
+function isRival(other: ActualRule, ours: Rule, local: number): boolean {
+  if (other.priority < OVERTAKEN_PRIORITY_MIN || other.table === LOCAL_TABLE) return false;
+  // A rule that drops packets is never bypassed on purpose, but it does not win just because the local rule has moved.
+  if (other.action === 'drop' && other.priority <= ours.priority) return false;
+  // Before the local rule, even a lookup in our own table takes the packets for the host's addresses.
+  if (other.table === ours.table && other.priority > local) return false;
   return (
     ours.to === null || other.to === null || other.isInverted === true || cidrsOverlap(ours.to, other.to)
   );

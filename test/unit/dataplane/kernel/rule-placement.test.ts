@@ -46,6 +46,15 @@ describe('with the local rule at priority 0', () => {
   });
 });
 
+test('a program that moves its rule ahead of ours whenever it is not first has the last word', () => {
+  let theirs = foreignRule(5270, 100);
+  const ourFirst = (): number =>
+    Math.min(...placeRules(WITH_PORTS, { rules: [theirs] }).map(({ priority }) => priority));
+  for (let moves = 0; moves < 20 && ourFirst() <= theirs.priority; moves++)
+    theirs = foreignRule(ourFirst() - 1, 100);
+  expect([theirs.priority, ourFirst()]).toEqual([9, 62]);
+});
+
 describe('with the local rule moved', () => {
   test('ours follow it, and leave room for rules without a priority', () => {
     expect(placed(WITH_PORTS, CILIUM, true)).toBe('162, 163, 166');
@@ -62,6 +71,17 @@ describe('with the local rule moved', () => {
     expect(placed(WITH_PORTS, [...CILIUM, foreignRule(102, 10)], true)).toBe(
       '98 local, 98 local, 99, 100, 101',
     );
+  });
+
+  test('ours precede a lookup in the main table that comes before it', () => {
+    expect(placed([NETWORK], [...CILIUM, foreignRule(50, MAIN_TABLE)], true)).toBe('48 local, 49');
+    expect(placed([NETWORK], [...CILIUM, foreignRule(109, MAIN_TABLE)], true)).toBe('166');
+  });
+
+  test('ours do not follow it behind a rule that drops', () => {
+    const dropping = (priority: number): ActualRule => foreignRule(priority, 0, { action: 'drop' });
+    expect(placed([NETWORK], [...CILIUM, dropping(150)], true)).toBe('149');
+    expect(placed([NETWORK], [...CILIUM, dropping(50)], true)).toBe('166');
   });
 
   test('a local rule for only some packets does not count', () => {
