@@ -164,7 +164,7 @@ test('an entry with source routing replies by the card that the client used', as
   await shell(site.router, `iptables -A FORWARD ! -i line2 -s ${second} -j DROP`);
   await a.host.configure([
     'route add default via 203.0.113.33 table 100',
-    `rule add from ${second} lookup 100`,
+    'rule add from 203.0.113.32/28 lookup 100',
   ]);
   await passes('the client connects', async () =>
     expect(await seenAs(site.client, second, 7000)).toBe(CLIENT),
@@ -172,7 +172,9 @@ test('an entry with source routing replies by the card that the client used', as
   expect(await askUdp(flow, second, 7000)).toBe(`bc ${CLIENT}`);
   expect(await seenAs(site.client, ENTRY, 7000)).toBe(CLIENT);
   expect(await seenAs(neighbour, second, 7000)).toBe(ENTRY);
-  await a.host.configure([`rule delete from ${second} lookup 100`, 'link delete eth1']);
+  // The foreign rule matches this client's own packets too.
+  expect(await seenAs(site.router, second, 7000)).toBe('203.0.113.33');
+  await a.host.configure(['rule delete from 203.0.113.32/28 lookup 100', 'link delete eth1']);
   await becomes('the rules', () => a.host.ip('rule'), expect.not.stringContaining('lookup 100'));
 });
 

@@ -16,7 +16,7 @@ import {
   TRANSIT_DEVICE,
   type VxlanDevice,
 } from '../../linux/desired-state.ts';
-import { MAIN_TABLE, ROUTE_METRIC, TRANSIT_TABLES } from '../../linux/ownership.ts';
+import { MAIN_TABLE, ROUTE_METRIC, RULE_PRIORITY_NETWORK, TRANSIT_TABLES } from '../../linux/ownership.ts';
 import type { FirewallTransit } from '../firewall/rules/config.ts';
 import { TRANSIT_RANGE, transitAddress, transitVxlan } from './addressing.ts';
 import type { SourceRoute } from './source-routes.ts';
@@ -129,7 +129,7 @@ export function withTransit(
       ...peers.map(({ near, far }) => route({ table: MAIN_TABLE, dst: hostCidr(far), via: null, src: near })),
       ...entries.map((peer) => route({ table: replyTable(peer), dst: ANYWHERE, via: peer.far, src: null })),
     ],
-    rules: [...state.rules, ...sourceRules(sourceRoutes), ...replyRules(entries)],
+    rules: [...state.rules, ...sourceRules(sourceRoutes), ...replyRules(entries), ...targetRules(peers)],
   };
 }
 
@@ -167,6 +167,13 @@ function replyRules(entries: readonly TransitPeer[]): readonly Rule[] {
       table,
     })),
   ];
+}
+
+/** Keeps an entry's packets for its targets out of foreign tables, such as that of a rule "from SUBNET" with a client in it. */
+function targetRules(peers: readonly TransitPeer[]): readonly Rule[] {
+  if (!peers.some(({ isTarget }) => isTarget)) return [];
+  const selector = { family: 4, to: TRANSIT_RANGE, mark: 0, mask: 0 } as const;
+  return [{ ...selector, priority: RULE_PRIORITY_NETWORK, table: MAIN_TABLE, onlyBesideForeign: true }];
 }
 
 function transitMac(nodeId: NodeId): Mac {

@@ -1,4 +1,4 @@
-/** Our routing rules beside foreign ones, judged by the real kernel's route lookups. The host is the target of a forwarded port. */
+/** Our routing rules beside foreign ones, judged by the real kernel's route lookups. The host is the target or the entry of a forwarded port. */
 import { afterAll, afterEach, describe, expect, test } from 'vitest';
 import { renderKernel } from '../../../src/dataplane/render.ts';
 import { transitLayout, withTransit } from '../../../src/dataplane/transit/layout.ts';
@@ -18,6 +18,7 @@ const WITHOUT_PORTS = renderKernel(
   new Map([[toCidr('10.5.2.0/24'), { kind: 'direct', mtus: { direct: 1500 } }]]),
 );
 const WITH_PORTS = withTransit(WITHOUT_PORTS, transitLayout(LEASES));
+const AS_ENTRY = withTransit(WITHOUT_PORTS, transitLayout(leasesWith(forwarded('80', [1], [2]))));
 
 /** Route lookups, and what their results must contain. */
 const CONTAINERS = {
@@ -90,6 +91,7 @@ describe.each([
     ],
     ['two scripts that give no priority', [['add lookup 100'], ['add from 10.5.1.0/24 lookup 100']]],
     ["Cilium's rules, and then wg-quick's", [CILIUM, WG_QUICK]],
+    ["Cilium's rules, and then wg-quick's one by one", [CILIUM, ...WG_QUICK.map((line) => [line])]],
     ["wg-quick's rules, and then Cilium's", [WG_QUICK, CILIUM]],
     ['an early rule whose table has other routes', [['add priority 5 lookup 101']]],
   ])('packets keep their routes beside %s', async (_, scripts) => {
@@ -107,6 +109,15 @@ describe.each([
     expect(await host.ip(`route get ${OWN.address}`)).toContain(`local ${OWN.address} `);
   });
 });
+
+test.each(['from 203.0.113.0/24 lookup 100', 'iif eth0 lookup 100', 'lookup 100'])(
+  'an entry forwards its clients into the transit tunnel beside the rule "%s"',
+  async (rule) => {
+    await plane.apply(AS_ENTRY);
+    await run([`add ${rule}`]);
+    expect(await host.ip('route get 247.0.32.1 from 203.0.113.7 iif eth0')).toContain(' dev flannel-ports ');
+  },
+);
 
 test.each([
   ['lookup 100', 'diverts packets to containers to table 100'],

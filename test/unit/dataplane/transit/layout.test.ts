@@ -94,7 +94,7 @@ describe("the kernel's desired state", () => {
     onlink: false,
   };
 
-  test("has a device on an entry that reaches the target's device at its base address, and no rules", () => {
+  test("has a device on an entry that reaches the target's device at its base address, and a rule only beside foreign ones", () => {
     const own = lease({ number: 2, address: '192.0.2.12' }, ON_ENTRY.config.Backend);
     const peers = [lease({ number: 1, address: '192.0.2.11' }, ON_ENTRY.config.Backend)];
     const targetMac = transitLayout({ ...ON_ENTRY, own, peers })?.device.mac;
@@ -114,6 +114,17 @@ describe("the kernel's desired state", () => {
       neighbours: [{ iface: DEVICE, ip: '247.0.32.1', mac: targetMac }],
       fdb: [{ iface: DEVICE, mac: targetMac, dst: '10.5.2.0' }],
       routes: [TO_PEER],
+      rules: [
+        {
+          family: 4,
+          priority: 66,
+          to: '247.0.0.0/8',
+          mark: 0,
+          mask: 0,
+          table: MAIN_TABLE,
+          onlyBesideForeign: true,
+        },
+      ],
     });
   });
 
