@@ -175,13 +175,13 @@ export const DOCKER_PROBLEMS = {
         isRunning: false,
       },
     ],
-    text: ({ subnet, file, isRunning }) =>
-      `Docker ${isRunning ? 'will fail at its next start' : 'cannot start'}: ${file} sets --bip, but the Docker network tsflannel already has ${subnet}.`,
+    text: ({ subnet, file, isRunning }, { name }) =>
+      `${name} ${isRunning ? 'will fail at its next start' : 'cannot start'}: ${file} sets --bip, but the ${name} network tsflannel already has ${subnet}.`,
     fix: ({ isRunning }, runtime) => {
-      const removeNetwork = 'remove the containers of that network and run "docker network rm tsflannel"';
+      const removeNetwork = `remove the containers of that network and run "${runtime.cli} network rm tsflannel"`;
       return isRunning
         ? `To use docker0, ${removeNetwork}. To keep the network, take --bip out of that file.`
-        : `Take --bip out of that file, and run "systemctl daemon-reload && systemctl reset-failed ${runtime.unit} && ${runtime.restart}". To use docker0 instead, then ${removeNetwork}, put --bip back, and restart Docker again.`;
+        : `Take --bip out of that file, and run "systemctl daemon-reload && systemctl reset-failed ${runtime.unit} && ${runtime.restart}". To use docker0 instead, then ${removeNetwork}, put --bip back, and restart ${runtime.name} again.`;
     },
   }),
   'docker-network-overlap': define({

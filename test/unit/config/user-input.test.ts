@@ -46,7 +46,8 @@ it('an address list is rejected as a whole if any item is invalid', () => {
     { ip: '10.0.0.1', port: null },
     { ip: 'fc00::1', port: 7 },
   ]);
-  for (const bad of ['', '10.0.0.1,', '10.0.0.1,x']) expect(parseAddressList(bad)).toBeUndefined();
+  for (const bad of ['', ',', ',10.0.0.1', '10.0.0.1,,', '10.0.0.1,x'])
+    expect(parseAddressList(bad)).toBeUndefined();
 });
 
 it('a parsed address is formatted back to the same text', () => {

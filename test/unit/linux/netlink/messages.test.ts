@@ -199,15 +199,16 @@ describe('unexpected netlink input', () => {
   });
 
   test.each([
-    ['several next hops', 9],
-    ['an encapsulation', 22],
-    ['a next hop object', 30],
-  ])('a route with %s is not classified as a plain route', (_, type) => {
+    // One `struct rtnexthop`: its length, its flags and its interface.
+    ['several next hops', 9, Uint32Array.of(8, 1)],
+    ['an encapsulation', 22, Uint32Array.of(1)],
+    ['a next hop object', 30, Uint32Array.of(1)],
+  ])('a route with %s is not classified as a plain route', (_, type, value) => {
     const write = (writer: MessageWriter): void => {
       writer.u8x4(2, 0, 0, 0);
       writer.u8x4(254, 139, 0, 1);
       writer.u32(0);
-      writer.attributeU32(type, 1);
+      writer.attribute(type, new Uint8Array(value.buffer));
     };
     expect(decodeRoute(message({ type: 24, flags: 0, write }).data)).toMatchObject({
       dst: '0.0.0.0/0',
