@@ -351,6 +351,7 @@ function renderFirewall(state: HostState): FirewallConfig {
     families: FAMILIES.flatMap((family) => firewallFamily(state, tunnel, family) ?? []),
     iface: host.iface,
     ...(host.uplinks && { uplinks: host.uplinks }),
+    ...(host.areUplinksAssumed && { areUplinksAssumed: true }),
     peers: FAMILIES.flatMap((family) => peerSources(state, tunnel, family)),
     clamps: renderClamps(state),
     counted,

@@ -35,6 +35,8 @@ export interface HostInterface {
   readonly mtu: number;
   /** The interfaces that carry the packets, if `iface` is `lo` or a dummy device. Read them with `uplinksOf`. */
   readonly uplinks?: readonly string[];
+  /** Set until routes to other hosts have shown the `uplinks`. */
+  readonly areUplinksAssumed?: true;
   /**
    * Other interfaces with an address in the same network. Linux answers ARP for any of its addresses on any interface, so
    * packets of peers may come by them. Left out where there are none.
@@ -205,7 +207,13 @@ function routedCarriers(holder: Link, last: LastInterface, network: InterfaceFac
       `The address of this host is on ${holder.name}, but no interface leads to other hosts.`,
       network,
     );
-  return { mtu: Math.min(...uplinks.map(({ mtu }) => mtu)), uplinks: uplinks.map(({ name }) => name) };
+  const names = uplinks.map(({ name }) => name);
+  const areKnown = names.every((name) => network.ifacesToHosts.includes(name) || earlier.includes(name));
+  return {
+    mtu: Math.min(...uplinks.map(({ mtu }) => mtu)),
+    uplinks: names,
+    ...(!areKnown && { areUplinksAssumed: true }),
+  };
 }
 
 /**

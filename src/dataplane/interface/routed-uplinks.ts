@@ -3,11 +3,8 @@
  * routes say by which interfaces the packets to other hosts leave. Pure.
  */
 import type { Link } from '../../lib/net/link.ts';
-import { isAddressHolder } from '../../lib/net/uplinks.ts';
+import { isAddressHolder, isCard } from '../../lib/net/uplinks.ts';
 import type { InterfaceFacts } from './interface-facts.ts';
-
-/** The kinds of interfaces that may attach a host to a network. A network card has no kind, and a system container has a veth. */
-const CARD_KINDS: readonly (string | null)[] = [null, 'bond', 'ipvlan', 'macvlan', 'team', 'veth', 'vlan'];
 
 /**
  * The uplinks, sorted by name; none if the host has no network at all. `earlier` are the interfaces by which routes of their
@@ -20,7 +17,7 @@ export function findUplinks(network: InterfaceFacts, earlier: readonly string[])
   const named = (names: readonly string[]): readonly Link[] =>
     usable.filter(({ name }) => names.includes(name));
   // At boot the routes come later, and the least MTU of all cards is safe until then.
-  const cards = usable.filter(({ kind }) => CARD_KINDS.includes(kind));
+  const cards = usable.filter(isCard);
   const choices = [named(ifacesToHosts), named(earlier), named(ifacesToAnywhere), cards];
   const found = choices.find((choice) => choice.length > 0) ?? [];
   return found.toSorted((a, b) => (a.name < b.name ? -1 : 1));

@@ -12,7 +12,7 @@ import { call } from '../../api/client.ts';
 import { readFound, writeFound } from '../../dataplane/firewall/drivers/found-file.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { uplinksOf } from '../../lib/net/uplinks.ts';
+import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
 import { BOOT_ID, procSysctls, settingChanges } from '../../linux/sysctl.ts';
 import { writeSubnetFile } from '../../runtime/startup/subnet-file.ts';
 import { expectedSubnetFile } from './expected.ts';
@@ -98,7 +98,9 @@ async function loosenReversePath({
   const tunnels = isUnknown(kernel)
     ? []
     : kernel.value.state.links.filter(({ alias }) => alias?.startsWith('tsflannel:') === true);
-  const uplinks = [...uplinksOf(chosen.value.host), ...tunnels.map(({ name }) => name)];
+  const { host } = chosen.value;
+  const known = uplinksOf(host).filter((iface) => !assumedUplinks(host).includes(iface));
+  const uplinks = [...known, ...tunnels.map(({ name }) => name)];
   const families = snapshot?.config.EnableIPv4 === true ? ([4] as const) : [];
   const changes = await settingChanges(procSysctls, { families, uplinks, devices: [], hasProbes: false });
   const bootId = (await procSysctls.read(BOOT_ID)) ?? '';

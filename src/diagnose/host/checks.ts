@@ -4,7 +4,7 @@
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { uplinksOf } from '../../lib/net/uplinks.ts';
+import { assumedUplinks, uplinksOf } from '../../lib/net/uplinks.ts';
 import type { OpenPorts } from './formats.ts';
 import {
   type DeviceSettings,
@@ -62,10 +62,9 @@ function checkForwarding({ sysctls }: HostSettings, needs: HostNeeds): readonly 
 function checkReversePath({ sysctls }: HostSettings, needs: HostNeeds): readonly Problem[] {
   const key = (iface: string): string => `net/ipv4/conf/${iface}/rp_filter`;
   const value = (iface: string): number => Number(sysctls[key(iface)] ?? 0);
+  const ifaces = ipv4Ifaces(needs).filter((iface) => !assumedUplinks(needs).includes(iface));
   // A device that does not exist has no value.
-  const strict = ipv4Ifaces(needs).find(
-    (iface) => key(iface) in sysctls && Math.max(value('all'), value(iface)) === 1,
-  );
+  const strict = ifaces.find((iface) => key(iface) in sysctls && Math.max(value('all'), value(iface)) === 1);
   if (strict === undefined) return [];
   const strictSysctl = setting(key(value(strict) === 1 ? strict : 'all'));
   return [problem('strict-reverse-path', { iface: strict, strictSysctl, ifaceSysctl: setting(key(strict)) })];

@@ -35,6 +35,7 @@ export interface HostNeeds {
   /** The interface for traffic between hosts. */
   readonly iface: string;
   readonly uplinks?: readonly string[];
+  readonly areUplinksAssumed?: true;
   readonly devices: readonly NeededDevice[];
   /** The port of the agents, UDP and TCP. */
   readonly port: number;
@@ -51,7 +52,7 @@ export interface HostNeeds {
 /** What a network with this configuration needs; null with the alloc backend, which sets up nothing. */
 export function hostNeeds(
   { config, own }: LeaseSnapshot<NetworkConfig>,
-  { iface, uplinks }: Pick<HostNeeds, 'iface' | 'uplinks'>,
+  { iface, uplinks, areUplinksAssumed }: Pick<HostNeeds, 'iface' | 'uplinks' | 'areUplinksAssumed'>,
   devices: readonly NeededDevice[],
   port: number,
 ): HostNeeds | null {
@@ -62,6 +63,7 @@ export function hostNeeds(
   return {
     iface,
     ...(uplinks && { uplinks }),
+    ...(areUplinksAssumed && { areUplinksAssumed }),
     devices,
     port,
     tunnelPort: tunnel?.port ?? null,

@@ -5,6 +5,14 @@ interface Attachment {
   readonly iface: string;
   /** Left out where `iface` carries the packets itself. */
   readonly uplinks?: readonly string[];
+  readonly areUplinksAssumed?: true;
+}
+
+/** The kinds of interfaces that may attach a host to a network. A network card has no kind, and a system container has a veth. */
+const CARD_KINDS: readonly (string | null)[] = [null, 'bond', 'ipvlan', 'macvlan', 'team', 'veth', 'vlan'];
+
+export function isCard({ kind, loopback }: Link): boolean {
+  return !loopback && CARD_KINDS.includes(kind);
 }
 
 /** Whether an interface only holds addresses. */
@@ -17,7 +25,12 @@ export function uplinksOf({ iface, uplinks }: Attachment): readonly string[] {
   return uplinks ?? [iface];
 }
 
-/** One of them, for messages and for examining a sample packet. */
+/** Those of them that may belong to a management network instead, and so keep their reverse path filter. */
+export function assumedUplinks({ uplinks = [], areUplinksAssumed }: Attachment): readonly string[] {
+  return areUplinksAssumed ? uplinks : [];
+}
+
+/** One uplink, for messages and for examining a sample packet. */
 export function firstUplink({ iface, uplinks }: Attachment): string {
   return uplinks?.[0] ?? iface;
 }

@@ -1,6 +1,6 @@
 /** Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down` can restore it. */
 import type { Family } from '../../../lib/net/ip.ts';
-import { uplinksOf } from '../../../lib/net/uplinks.ts';
+import { assumedUplinks, uplinksOf } from '../../../lib/net/uplinks.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
 import {
   forwardingChanges,
@@ -26,9 +26,11 @@ export class KernelSettings {
   /** Turns forwarding on only in the families `forwarded`. Resolves to whether anything was changed. */
   async apply(config: FirewallConfig, forwarded: readonly Family[], failures: Failures): Promise<boolean> {
     const transit = config.families.some((family) => family.transit) ? [TRANSIT_DEVICE] : [];
+    const arrivals = new Set(config.families.flatMap((family) => uplinks(config, family)));
+    for (const iface of assumedUplinks(config)) arrivals.delete(iface);
     const settings = await settingChanges(this.#sysctls, {
       families: config.families.map(familyOf),
-      uplinks: [...new Set(config.families.flatMap((family) => uplinks(config, family))), ...transit],
+      uplinks: [...arrivals, ...transit],
       devices: config.families.flatMap((family) => tunnelDevice(family) ?? []),
       hasProbes: config.hasProbes,
       proxiesArp: localNetworks(config).length > 0,

@@ -176,6 +176,7 @@ export interface FirewallConfig {
   /** The interface with this host's address. It leads to the other hosts, unless there are `uplinks`. */
   readonly iface: string;
   readonly uplinks?: readonly string[];
+  readonly areUplinksAssumed?: true;
   readonly peers: readonly PeerSource[];
   readonly clamps: readonly Clamp[];
   /** Subnets of peers for which the kernel counts the packets that leave. */

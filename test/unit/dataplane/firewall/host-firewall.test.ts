@@ -222,6 +222,17 @@ describe('the traffic counter table', () => {
 describe('the reverse path filter', () => {
   const rp = (iface: string): string => `net/ipv4/conf/${iface}/rp_filter`;
 
+  test('of a routed host stays strict until an uplink is known to lead to other hosts', async () => {
+    host = new FakeHost({ [rp('mgmt')]: '1', [rp('up0')]: '1' });
+    const values = (): unknown => ['mgmt', 'up0'].map((iface) => host.sysctls.get(rp(iface)));
+    const routed = { ...firewallConfig(), iface: 'lo' };
+    const firewall = newFirewall();
+    await firewall.apply({ ...routed, uplinks: ['mgmt', 'up0'], areUplinksAssumed: true });
+    expect(values()).toEqual(['1', '1']);
+    await firewall.apply({ ...routed, uplinks: ['up0'] });
+    expect(values()).toEqual(['1', '2']);
+  });
+
   test.each([
     // all, interface, afterwards
     ['0', '0', '0'],

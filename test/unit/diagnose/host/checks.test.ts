@@ -138,6 +138,11 @@ test('a host that only connects outwards is not told to open ports', () => {
   expect(problems({ firewalls: [{ program: 'ufw', open: [] }] }, { dialsOut: true })).toEqual([]);
 });
 
+test('a strict rp_filter is no problem on a card that is only assumed to be an uplink', () => {
+  const strict = withSysctl('net/ipv4/conf/eth0.7/rp_filter', '1');
+  expect(problems(strict, { iface: 'lo', uplinks: ['eth0.7'], areUplinksAssumed: true })).toEqual([]);
+});
+
 test('a loose rp_filter for all interfaces overrides a strict one on a single interface', () => {
   const both = { ...sysctls, 'net/ipv4/conf/all/rp_filter': '2', 'net/ipv4/conf/eth0.7/rp_filter': '1' };
   expect(problems({ sysctls: both })).toEqual([]);
