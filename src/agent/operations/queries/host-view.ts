@@ -16,6 +16,7 @@ import {
 import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import { hostAddress } from '../../../dataplane/interface/interface-selection.ts';
+import { uplinkTo } from '../../../dataplane/interface/uplink-to.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
 import { networkAt } from '../../../diagnose/why/named-networks.ts';
@@ -24,7 +25,6 @@ import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrContains } from '../../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
-import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import { PROBE_ROUTING } from '../../../linux/probe-routing.ts';
@@ -82,7 +82,7 @@ export async function viewOfThisHost(
   query: PacketQuery,
   signal: AbortSignal,
 ): Promise<HostView | null> {
-  const host = tracedHost(agent, snapshot, query, signal);
+  const host = await tracedHost(agent, snapshot, query, signal);
   if (host === null) return null;
   const view = await tracePackets(host, query).catch((error: unknown) => {
     if (error instanceof KernelError) return null;
@@ -99,12 +99,12 @@ export async function viewOfThisHost(
   return view && { ...view, hasAgentProbes, ...(isReachedThroughNat && { isReachedThroughNat }) };
 }
 
-function tracedHost(
+async function tracedHost(
   agent: RunningAgent,
   snapshot: HostLeases,
   { src, dst }: PacketQuery,
   signal: AbortSignal,
-): TracedHost | null {
+): Promise<TracedHost | null> {
   const family = ipFamily(src);
   const { host } = agent.dataPlane;
   const lease = ownPart(agent, snapshot, dst);
@@ -119,7 +119,7 @@ function tracedHost(
     host: agent.options.name,
     lease,
     ...(isInNamedNetwork(snapshot, dst) && { mark: MARKS.sameNetwork.value }),
-    uplink: host && firstUplink(host),
+    uplink: host && (await uplinkTo(host, peer ?? null, agent.kernel)),
     device: tunnel?.device(family) ?? null,
     tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },
     signal,

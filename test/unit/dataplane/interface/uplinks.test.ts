@@ -6,6 +6,7 @@ import {
   selectInterface,
 } from '../../../../src/dataplane/interface/interface-selection.ts';
 import { InterfaceWatcher } from '../../../../src/dataplane/interface/interface-watcher.ts';
+import { uplinkTo } from '../../../../src/dataplane/interface/uplink-to.ts';
 import { orThrow } from '../../../../src/lib/errors.ts';
 import { createLog } from '../../../../src/lib/log.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
@@ -115,6 +116,7 @@ test('before there are routes all cards count as uplinks, and a host without any
   const kernel = routedHost([]);
   expect(await select(kernel, { iface: ['lo'] })).toMatchObject({
     uplinks: ['eth0', 'up0', 'up1'],
+    areUplinksAssumed: true,
     mtu: 1500,
   });
   for (const name of ['eth0', 'up0', 'up1']) kernel.setUp(name, false);
@@ -126,13 +128,22 @@ test('before there are routes all cards count as uplinks, and a host without any
 test('the uplinks follow the routes to peers, and stay when those routes are withdrawn', async () => {
   const kernel = routedHost([foreignRoute('0.0.0.0/0')]);
   const watcher = await watch(kernel, 'lo');
-  expect(watcher.selection?.host).toMatchObject({ uplinks: ['eth0'], mtu: 1500 });
+  expect(watcher.selection?.host).toMatchObject({ uplinks: ['eth0'], mtu: 1500, areUplinksAssumed: true });
   const toPeer = overBoth(`${PEER}/32`);
   kernel.addRoute(toPeer);
   await becomes('the host', () => watcher.selection?.host, { uplinks: ['up0', 'up1'], mtu: 8000 });
   kernel.routes = kernel.routes.filter((route) => route !== toPeer);
   change(kernel, 'up1', { mtu: 7000 });
   await becomes('the host', () => watcher.selection?.host, { uplinks: ['up0', 'up1'], mtu: 7000 });
+  expect(watcher.selection?.host).not.toHaveProperty('areUplinksAssumed');
+});
+
+test.each([
+  ['up1', 'up1'],
+  ['eth0', 'up0'],
+])('with a route to a peer on %s, the uplink to examine is %s', async (iface, expected) => {
+  const kernel = routedHost([foreignRoute(`${PEER}/32`, { iface })]);
+  expect(await uplinkTo({ iface: 'lo', uplinks: ['up0', 'up1'] }, PEER, kernel)).toBe(expected);
 });
 
 test.each([`${PEER}/32`, '0.0.0.0/0'])(
