@@ -6,10 +6,11 @@ import { type Ip, ipFamily, isLoopback, toIp } from '../../lib/net/ip.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
 import type { ChainTable } from '../../linux/firewall/iptables-text.ts';
+import type { Exposure } from './nat-clients.ts';
 import { type NatPort, natPorts } from './nat-ports.ts';
 
 export interface HostNat {
-  /** The ports that NAT rules pass on. */
+  /** The ports that NAT rules pass on for external clients. */
   readonly ports: readonly NatPort[];
   /** The published ports that do not lead forwarded connections to their container. */
   readonly undelivered: readonly PortRange[];
@@ -24,16 +25,22 @@ const TRANSIT_ADDRESS: Ip = toIp('247.0.0.1');
 
 type Address = Pick<LinkAddress, 'iface' | 'ip' | 'prefixLength'>;
 
+export interface NatNetwork {
+  readonly addresses: readonly Address[];
+  readonly exposure: Exposure;
+}
+
 /** `published` are the ports of containers that ran before the rules were read. */
 export function hostNat(
   ruleset: Ruleset,
-  addresses: readonly Address[],
+  { addresses, exposure }: NatNetwork,
   published: readonly PortRange[],
 ): HostNat {
   const own = addresses.filter(({ ip }) => ipFamily(ip) === 4 && !isLoopback(ip));
   const ports = natPorts(
     ruleset,
     own.map(({ ip }) => ip),
+    exposure,
   );
   if (ports === null) return NO_NAT;
   const iptables = published.length === 0 ? [] : ruleset.iptables.map((tables) => forAnyClient(tables, own));
@@ -42,7 +49,7 @@ export function hostNat(
     const isDropped = firsts.length > 0 && firsts.every((port) => meetsDropPolicy(iptables, own, port));
     return isDropped ? range : subtractRanges(range, ports);
   });
-  return { ports, undelivered };
+  return { ports: ports.filter(({ isExternal }) => isExternal), undelivered };
 }
 
 /** Widens the rules that accept only some remote clients to all, because such a port serves those for whom it is meant. */

@@ -6,13 +6,23 @@ import { PORT_MAX } from '../../config/limits.ts';
 import { PORT_PROTOCOLS, type PortRange, rangesOverlap } from '../../config/ports.ts';
 import type { Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import { cached, NONE } from '../../lib/immutable.ts';
-import { cidrContains, parseCidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { isOfIptables } from '../../linux/firewall/nft-chains.ts';
+import {
+  type ClientMatch,
+  type Exposure,
+  includesAny,
+  iptablesClients,
+  matchesExternalClients,
+  nftClients,
+  nftValues,
+} from './nat-clients.ts';
 
 export interface NatPort extends PortRange {
   /** Whether Docker or Podman has written the rule. */
   readonly isPublished: boolean;
+  /** Whether external clients meet the rule, and not only those of a LAN or of some sources. */
+  readonly isExternal: boolean;
   /** Where the first port leads; null unless the rule names one address. */
   readonly to: { readonly ip: Ip; readonly port: number } | null;
 }
@@ -22,7 +32,7 @@ interface NatRule {
   /** Each of these is null if the rule matches any. */
   readonly protocols: readonly string[] | null;
   readonly ports: readonly string[] | null;
-  readonly destinations: readonly string[] | null;
+  readonly clients: ClientMatch;
   /** Whether it matches only loopback traffic, or only traffic for other machines. */
   readonly isForOthers: boolean;
   readonly jump: string | undefined;
@@ -49,26 +59,38 @@ const iptablesRules = cached((lines: readonly string[]) => lines.map(iptablesRul
 const nftRules = cached((lines: readonly string[]) => lines.map(nftRule));
 
 /** `addresses` are this host's, without those of loopback. Null if the rules are too many or cannot all be read. */
-export function natPorts(ruleset: Ruleset, addresses: readonly Ip[]): readonly NatPort[] | null {
+export function natPorts(
+  ruleset: Ruleset,
+  addresses: readonly Ip[],
+  exposure: Exposure,
+): readonly NatPort[] | null {
   if (ruleset.unreadable !== undefined) return null;
   const found: NatPort[] = [];
   let visits = 0;
 
-  function follow(table: NatTable, chain: string, arriving: readonly PortRange[], depth: number): void {
+  function follow(
+    table: NatTable,
+    chain: string,
+    arriving: readonly PortRange[],
+    isExternalChain: boolean,
+    depth: number,
+  ): void {
     const rules = table.rules(chain);
     visits += rules.length;
     if (depth > DEPTH_MAX || visits > RULE_VISITS_MAX) return;
     const isPublished = OF_RUNTIME.test(`${table.name} ${chain}`);
     for (const rule of rules) {
       const matched = isForHost(rule, addresses) ? matchedPorts(rule, arriving) : [];
-      if (rule.jump !== undefined && matched.length > 0) follow(table, rule.jump, matched, depth + 1);
+      if (matched.length === 0) continue;
+      const isExternal = isExternalChain && matchesExternalClients(rule.clients, exposure);
+      if (rule.jump !== undefined) follow(table, rule.jump, matched, isExternal, depth + 1);
       if (rule.translation === undefined) continue;
       for (const range of matched.filter(({ first, last }) => first > 1 || last < PORT_MAX))
-        found.push({ ...range, isPublished, to: destinationOf(rule.translation, range) });
+        found.push({ ...range, isPublished, isExternal, to: destinationOf(rule.translation, range) });
     }
   }
 
-  for (const table of natTables(ruleset)) follow(table, table.base, ALL_PORTS, 0);
+  for (const table of natTables(ruleset)) follow(table, table.base, ALL_PORTS, true, 0);
   return visits > RULE_VISITS_MAX ? null : found;
 }
 
@@ -105,7 +127,7 @@ function iptablesRule(line: string): NatRule {
   return {
     protocols: listOf('-p'),
     ports: listOf('--dports?'),
-    destinations: listOf('-d'),
+    clients: iptablesClients(text),
     isForOthers: /(?<! !) -i lo | ! --dst-type LOCAL /.test(text),
     jump: translates ? undefined : target,
     translation: translates ? (listOf('--to-destination')?.[0] ?? '') : undefined,
@@ -114,19 +136,15 @@ function iptablesRule(line: string): NatRule {
 
 function nftRule(line: string): NatRule {
   const text = ` ${withoutComment(line)}`;
-  const listOf = (key: string): readonly string[] | null => {
-    const [, value] = new RegExp(` ${key} (\\{[^}]*\\}|(?!!=|@|\\. |v?map )\\S+)`).exec(text) ?? [];
-    return value?.split(/[{}, ]+/).filter(Boolean) ?? null;
-  };
   // As in `dnat to tcp dport map { 80 : 10.0.0.2, 443 : 10.0.0.3 }`.
   const [, map] = / dport map \{([^}]*)\}/.exec(text) ?? [];
   const mappedPorts = map?.split(',').map((element) => element.replace(/:.*/, '').trim());
   const [, protocol] = / (tcp|udp|sctp) dport /.exec(text) ?? [];
   const [, to = ''] = / dnat (?:ip )?to (\S+)/.exec(text) ?? [];
   return {
-    protocols: protocol === undefined ? listOf('(?:l4proto|ip protocol)') : [protocol],
-    ports: listOf('dport') ?? mappedPorts ?? null,
-    destinations: listOf('ip daddr'),
+    protocols: protocol === undefined ? nftValues(text, '(?:l4proto|ip protocol)') : [protocol],
+    ports: nftValues(text, 'dport') ?? mappedPorts ?? null,
+    clients: nftClients(text),
     isForOthers: / (iif(name)? "lo"|fib daddr type != local|ip6|nfproto ipv6) /.test(text),
     jump: / (?:jump|goto) (\S+)$/.exec(text)?.[1],
     translation: /(?<! status) (dnat|redirect|xt target "?(DNAT|REDIRECT)"?)( |$)/.test(text)
@@ -139,13 +157,8 @@ function withoutComment(rule: string): string {
   return rule.replace(/ (?:--comment|comment|prefix) (?:"(?:[^"\\]|\\.)*"|(?!-)\S+)/g, '');
 }
 
-function isForHost({ isForOthers, destinations }: NatRule, addresses: readonly Ip[]): boolean {
-  if (isForOthers) return false;
-  const isOwn = (text: string): boolean => {
-    const range = parseCidr(text);
-    return addresses.some((ip) => (range === undefined ? ip === text : cidrContains(range, ip)));
-  };
-  return destinations?.some(isOwn) ?? true;
+function isForHost({ isForOthers, clients: { destinations } }: NatRule, addresses: readonly Ip[]): boolean {
+  return !isForOthers && (destinations === null || includesAny(destinations, addresses));
 }
 
 /** Those of the arriving ports that the rule matches. */

@@ -5,22 +5,27 @@ import { involves, isTarget } from '../../cluster/state/ports/forwarded-ports.ts
 import { type PortRange, rangesOverlap, targetRange } from '../../config/ports.ts';
 import { ForeignTables } from '../../dataplane/firewall/drivers/foreign-tables.ts';
 import { TsflannelError } from '../../lib/errors.ts';
+import { ipFamily } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
+import type { KernelEvent } from '../../linux/kernel.ts';
 import type { HostKernel } from '../../linux/system.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
-import { type HostNat, hostNat, NO_NAT } from './host-nat.ts';
+import { type HostNat, hostNat, type NatNetwork, NO_NAT } from './host-nat.ts';
+import { exposureOf } from './nat-clients.ts';
 
-/** A read starts up to four programs, so the pause after it is this many times as long as it took. */
-const PAUSE_FACTOR = 10;
-const PAUSE_MS_MAX = 2_000;
+/**
+ * The pause after a read is this many times as long as it took, so reads use at most a tenth of the time. `CpuBudget` would miss
+ * the up to four programs that a read starts.
+ */
+const PAUSE_FACTOR = 9;
 
 export interface NatWatchOptions {
   readonly nodeId: NodeId;
   readonly exec: Exec;
   readonly rules: RuleChanges;
-  readonly kernel: Pick<HostKernel, 'interfaces'>;
+  readonly kernel: Pick<HostKernel, 'interfaces' | 'defaultRoutes' | 'onEvent'>;
   readonly onChange: () => void;
   readonly onError: (error: unknown) => void;
 }
@@ -29,11 +34,28 @@ export interface NatWatchOptions {
 export async function readHostNat(
   tables: ForeignTables,
   kernel: NatWatchOptions['kernel'],
-  published: readonly PortRange[] = [],
+): Promise<HostNat> {
+  return readRules(tables, await readNetwork(kernel), []);
+}
+
+async function readNetwork(kernel: NatWatchOptions['kernel']): Promise<NatNetwork> {
+  const interfaces = await kernel.interfaces();
+  const addresses = interfaces.addresses.filter(({ ip }) => ipFamily(ip) === 4);
+  return { addresses, exposure: exposureOf(interfaces, await kernel.defaultRoutes()) };
+}
+
+function mayChangeNetwork(event: KernelEvent): boolean {
+  if (event.kind === 'address') return !event.iface?.startsWith('veth');
+  return event.kind === 'overflow' || (event.kind === 'route' && event.dst === '0.0.0.0/0');
+}
+
+async function readRules(
+  tables: ForeignTables,
+  network: NatNetwork,
+  published: readonly PortRange[],
 ): Promise<HostNat> {
   try {
-    const [ruleset, { addresses }] = await Promise.all([tables.read(4), kernel.interfaces()]);
-    return hostNat(ruleset, addresses, published);
+    return hostNat(await tables.read(4), network, published);
   } catch (error) {
     if (error instanceof TsflannelError) return NO_NAT;
     throw error;
@@ -46,18 +68,29 @@ export class NatWatch implements Feature {
   readonly #options: NatWatchOptions;
   readonly #tables: ForeignTables;
   readonly #reader: Worker;
-  readonly #unsubscribe: () => void;
+  readonly #unsubscribes: readonly (() => void)[];
   /** The ports that containers publish, and that are forwarded to this host. Null while the host has no role. */
   #published: readonly PortRange[] | null = null;
   /** What `current` was read from: the fingerprint of the rules, and `#published`. Null before the first read. */
   #inputs: readonly unknown[] | null = null;
+  /** The addresses and interfaces that `current` was read with. */
+  #network: NatNetwork | null = null;
+  #mayNetworkDiffer = false;
+  /** Infinite during a read, whose end decides the pause. */
   #readNotBeforeMs = 0;
 
   constructor(options: NatWatchOptions) {
     this.#options = options;
     this.#tables = new ForeignTables(options.exec, options.rules);
     this.#reader = new Worker({ run: () => this.#read(), onError: options.onError });
-    this.#unsubscribe = options.rules.onChange(() => this.#readSoon());
+    this.#unsubscribes = [
+      options.rules.onChange(() => this.#readSoon()),
+      options.kernel.onEvent((event) => {
+        if (!mayChangeNetwork(event)) return;
+        this.#mayNetworkDiffer = true;
+        this.#readSoon();
+      }),
+    ];
   }
 
   update({ settings, local }: Catalog): void {
@@ -87,7 +120,7 @@ export class NatWatch implements Feature {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#unsubscribe();
+    for (const unsubscribe of this.#unsubscribes) unsubscribe();
     await this.#reader.close();
   }
 
@@ -96,6 +129,7 @@ export class NatWatch implements Feature {
   }
 
   #isBehind(): boolean {
+    if (this.#published !== null && this.#mayNetworkDiffer) return true;
     return !isDeepStrictEqual(this.#presentInputs(), this.#inputs);
   }
 
@@ -105,17 +139,33 @@ export class NatWatch implements Feature {
 
   async #read(): Promise<void> {
     if (!this.#isBehind()) return;
-    const { kernel, onChange } = this.#options;
-    const published = this.#published;
     const beganMs = performance.now();
-    const inputs = this.#presentInputs();
-    const nat = published === null ? NO_NAT : await readHostNat(this.#tables, kernel, published);
-    const endedMs = performance.now();
-    this.#readNotBeforeMs = endedMs + Math.min(PAUSE_FACTOR * (endedMs - beganMs), PAUSE_MS_MAX);
-    this.#inputs = inputs;
+    this.#readNotBeforeMs = Number.POSITIVE_INFINITY;
+    const nat = await this.#readChanges().finally(() => {
+      const endedMs = performance.now();
+      this.#readNotBeforeMs = endedMs + PAUSE_FACTOR * (endedMs - beganMs);
+    });
     this.#readSoon();
     if (isDeepStrictEqual(nat, this.current)) return;
     this.current = nat;
-    onChange();
+    this.#options.onChange();
+  }
+
+  async #readChanges(): Promise<HostNat> {
+    const published = this.#published;
+    const inputs = this.#presentInputs();
+    this.#mayNetworkDiffer = false;
+    try {
+      const network = published && (await readNetwork(this.#options.kernel));
+      // Most events only renew an address.
+      if (isDeepStrictEqual([inputs, network], [this.#inputs, this.#network])) return this.current;
+      const nat = published && network ? await readRules(this.#tables, network, published) : NO_NAT;
+      this.#inputs = inputs;
+      this.#network = network;
+      return nat;
+    } catch (error) {
+      this.#mayNetworkDiffer = true;
+      throw error;
+    }
   }
 }

@@ -26,7 +26,11 @@ function delivers({ filter, nat = [], prefixLength = 24 }: Host): boolean {
     { iface: 'eth0', ip: toIp('172.16.0.5'), prefixLength },
     { iface: 'docker0', ip: toIp('172.17.0.1'), prefixLength: 16 },
   ];
-  return hostNat(parseRuleset('', [saved.join('\n')]), addresses, [range('80')]).undelivered.length === 0;
+  const exposure = { ifaces: ['eth0'], addresses: [toIp('172.16.0.5')] };
+  return (
+    hostNat(parseRuleset('', [saved.join('\n')]), { addresses, exposure }, [range('80')]).undelivered
+      .length === 0
+  );
 }
 
 test.each<[string, Host]>([

@@ -2,9 +2,13 @@ import { describe, expect, test } from 'vitest';
 import { rangeText } from '../../../../src/config/ports.ts';
 import { parseRuleset } from '../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
+import { exposureOf } from '../../../../src/services/ports/nat-clients.ts';
 import { natPorts } from '../../../../src/services/ports/nat-ports.ts';
+import { address, foreignRoute, link } from '../../../support/kernel-samples.ts';
 
 const OWN = toIp('203.0.113.10');
+const LAN = toIp('192.168.1.1');
+const EXPOSURE = { ifaces: ['eth0'], addresses: [OWN] };
 const TO_VM = '-j DNAT --to-destination 10.0.0.2:80';
 
 function savedNat(rules: readonly string[]): string {
@@ -25,7 +29,9 @@ function listing(table: string, rules: readonly string[], other: readonly string
 }
 
 function found(nft: string, saved: readonly string[]): string | undefined {
-  const ports = natPorts(parseRuleset(nft, saved), [OWN]);
+  const ports = natPorts(parseRuleset(nft, saved), [OWN, LAN], EXPOSURE)?.filter(
+    ({ isExternal }) => isExternal,
+  );
   return ports?.map((port) => `${rangeText(port)}${port.isPublished ? ' published' : ''}`).join(', ');
 }
 
@@ -83,7 +89,7 @@ describe('the NAT of iptables', () => {
       `PREROUTING -p tcp --dport 1 ${TO_VM}`,
       'PREROUTING -p tcp --dport 2 -j DNAT --to-destination 10.0.0.3',
     ];
-    expect(natPorts(parseRuleset('', [savedNat(rules)]), [OWN])?.map(({ to }) => to)).toEqual([
+    expect(natPorts(parseRuleset('', [savedNat(rules)]), [OWN], EXPOSURE)?.map(({ to }) => to)).toEqual([
       { ip: '10.0.0.2', port: 80 },
       { ip: '10.0.0.3', port: 2 },
     ]);
@@ -91,6 +97,63 @@ describe('the NAT of iptables', () => {
 
   test('is unknown if chains jump to each other without end', () => {
     expect(found('', [savedNat(['PREROUTING -j A', 'A -j A', 'A -j A', 'A -j A'])])).toBeUndefined();
+  });
+});
+
+describe('a rule counts only if external clients meet it', () => {
+  test.each([
+    ['-i eth+', true],
+    ['! -i br-lan', true],
+    ['! -s 10.0.0.0/8', true],
+    ['! -d 127.0.0.0/8', true],
+    ['-m set ! --match-set banned src', true],
+    ['-i br-lan', false],
+    ['! -i eth0', false],
+    ['-s 192.168.1.0/24', false],
+    ['-m iprange --src-range 10.0.0.1-10.0.0.9', false],
+    [`-d ${LAN}/32`, false],
+    [`! -d ${OWN}/32`, false],
+    ['-m set --match-set proxied dst', false],
+    ['-m set ! --match-set direct dst', false],
+    ['-m mark --mark 0x1', false],
+  ])('iptables %s: %s', (match, counts) => {
+    const redirect = '-p tcp -m tcp --dport 80 -j REDIRECT --to-ports 3128';
+    for (const rules of [[`PREROUTING ${match} ${redirect}`], [`PREROUTING ${match} -j A`, `A ${redirect}`]])
+      expect(found('', [savedNat(rules)])).toBe(counts ? '80/tcp' : '');
+  });
+
+  test.each([
+    ['iifname { "eth*", "wg0" }', true],
+    ['iifname != "br-lan"', true],
+    ['ip saddr != @banned', true],
+    ['iif "br-lan"', false],
+    ['iifname != { "eth0", "eth1" }', false],
+    ['iifname @lans', false],
+    ['ip saddr 192.168.1.0/24', false],
+    ['ip saddr @guests', false],
+    ['ip daddr @proxied', false],
+    [`ip daddr != ${OWN}`, false],
+    ['ip daddr . tcp dport @proxied', false],
+    ['meta mark 0x00000001', false],
+  ])('nftables %s: %s', (match, counts) => {
+    const rule = `${match} tcp dport 80 redirect to :3128`;
+    expect(found(listing('inet own', [rule]), [])).toBe(counts ? '80/tcp' : '');
+  });
+
+  test.each([
+    ['eth0', ['eth0', 'eth1'], ['10.0.0.5', OWN]],
+    ['br-lan', ['br-lan', 'eth1'], ['10.0.0.5', OWN, LAN]],
+  ])('with a default route on %s they arrive by %j', (iface, ifaces, reached) => {
+    const links = [link('eth0', 2), link('eth1', 3), link('br-lan', 4, { kind: 'bridge' })];
+    const addresses = [address('eth0', '10.0.0.5'), address('eth1', OWN), address('br-lan', LAN)];
+    const exposure = exposureOf({ links, addresses }, [foreignRoute('0.0.0.0/0', { iface })]);
+    expect(exposure).toEqual({ ifaces, addresses: reached });
+  });
+
+  test('without a default route or a public address they arrive by any card', () => {
+    const links = [link('eth0', 2), link('br-lan', 4, { kind: 'bridge' })];
+    const addresses = [address('eth0', '10.0.0.5'), address('br-lan', LAN)];
+    expect(exposureOf({ links, addresses }, []).ifaces).toEqual(['eth0']);
   });
 });
 
