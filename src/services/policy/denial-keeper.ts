@@ -4,11 +4,11 @@ import { DENIALS_MAX } from '../../config/limits.ts';
 import { StateFile } from '../../lib/state-file.ts';
 import { integer, list, object, oneOf, type Parsed } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
-import { AttemptLog } from './attempt-log.ts';
+import { AttemptLog, type RecordedAttempt } from './attempt-log.ts';
 import { POLICY_TABLE } from './attempt-record.ts';
 import { AttemptSets, type AttemptSetsOptions } from './attempt-sets.ts';
 import { DENIAL_RULES, denialRecord, departures, describeDenials } from './denials.ts';
-import { unconfirmedDenial } from './denials-unconfirmed.ts';
+import { stillUnconfirmed, unconfirmedDenial } from './denials-unconfirmed.ts';
 import type { PolicyNetwork } from './policy-networks.ts';
 
 export interface DenialReport {
@@ -34,6 +34,8 @@ export class DenialKeeper {
   readonly #file: StateFile<Parsed<typeof denialFile>>;
   /** Reads and writes in the background, so that a stalled disk delays no rule. */
   readonly #saver: Worker;
+  /** The collected attempts that were dropped for an unconfirmed address. They are never stored. */
+  #unconfirmed: readonly RecordedAttempt[] = [];
 
   constructor({ path, ...options }: DenialKeeperOptions) {
     this.#sets = new AttemptSets({
@@ -52,7 +54,8 @@ export class DenialKeeper {
     const inKernel = networks.length === 0 ? [] : this.#sets.read();
     const nowMs = Date.now();
     const { records, isComplete } = this.#log.report(inKernel, nowMs);
-    const unconfirmed = inKernel.flatMap((attempt) => unconfirmedDenial(attempt, networks, nowMs) ?? []);
+    const attempts = [...inKernel, ...this.#unconfirmed];
+    const unconfirmed = attempts.flatMap((attempt) => unconfirmedDenial(attempt, networks, nowMs) ?? []);
     const denials = [...unconfirmed, ...describeDenials(records, networks, nowMs, departed)];
     denials.sort((a, b) => a.ageSeconds - b.ageSeconds);
     return {
@@ -68,6 +71,7 @@ export class DenialKeeper {
     const nowMs = Date.now();
     const departed = departures(before.departed, before.networks, networks, nowMs);
     this.#log.add(attempts, { networks, departed }, nowMs);
+    this.#unconfirmed = stillUnconfirmed([...attempts, ...this.#unconfirmed], before.networks, networks);
     if (before.networks.length + networks.length > 0) this.#saver.wake();
   }
 

@@ -2,7 +2,11 @@
  * The attempts that were dropped because an address is not confirmed. They are shown while that lasts, and never stored:
  * the remote end's identity may be outdated, so they would suggest labels for the wrong container. Pure.
  */
+
+import { isDeepStrictEqual } from 'node:util';
 import type { Denial } from '../../api/applications.ts';
+import { DENIALS_MAX } from '../../config/limits.ts';
+import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { identityName } from '../catalog/permissions.ts';
 import { closureBetween } from '../catalog/unconfirmed.ts';
@@ -35,4 +39,21 @@ export function unconfirmedDenial(
     };
   }
   return null;
+}
+
+/**
+ * The attempts that are dropped for the same reason, and between the same containers, after the networks have changed.
+ * Of those with the same ends and port, the first stays.
+ */
+export function stillUnconfirmed(
+  attempts: readonly RecordedAttempt[],
+  before: readonly PolicyNetwork[],
+  after: readonly PolicyNetwork[],
+): readonly RecordedAttempt[] {
+  const lasting = attempts.filter((attempt) => {
+    const denial = unconfirmedDenial(attempt, before, attempt.lastMs);
+    return denial !== null && isDeepStrictEqual(denial, unconfirmedDenial(attempt, after, attempt.lastMs));
+  });
+  const byTraffic = groupBy(lasting, ({ from, to, protocol, port }) => `${from} ${to} ${protocol} ${port}`);
+  return [...byTraffic.values()].map(([first]) => first).slice(0, DENIALS_MAX);
 }

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { DENIALS_MAX } from '../../../../src/config/limits.ts';
 import { AttemptLog, type RecordedAttempt } from '../../../../src/services/policy/attempt-log.ts';
 import { DENIAL_RULES, departures, describeDenials } from '../../../../src/services/policy/denials.ts';
-import { unconfirmedDenial } from '../../../../src/services/policy/denials-unconfirmed.ts';
+import { stillUnconfirmed, unconfirmedDenial } from '../../../../src/services/policy/denials-unconfirmed.ts';
 import { type PolicyNetwork, policyNetworks } from '../../../../src/services/policy/policy-networks.ts';
 import { attempt, attribute, catalogWith, member, remote, stillDenied, withUnconfirmed } from './samples.ts';
 
@@ -140,6 +140,13 @@ describe('while another host has not confirmed an address', () => {
       ...{ protocol: 'tcp', port: 80, packets: 1, ageSeconds: 2, entries: [], missingEntry: null },
       unconfirmedBy: catalog.hosts.find(({ isOwn }) => !isOwn)?.memberName,
     });
+  });
+
+  test('its latest attempt outlasts a write of the rules, until the address is confirmed', () => {
+    const [latest, earlier] = [attempt('10.6.2.2', DB, 80, 900), attempt('10.6.2.2', DB, 80, 500)];
+    const attempts = [latest, earlier, attempt('10.6.2.2', '10.6.1.3', 80)];
+    expect(stillUnconfirmed(attempts, closed, closed)).toEqual([latest]);
+    expect(stillUnconfirmed(attempts, closed, policyNetworks(catalog))).toEqual([]);
   });
 
   test('attempts at other addresses, and at port 0, are not blamed on it', () => {
