@@ -28,10 +28,8 @@ const ADDRESS_ROW: RegExp = /-- ([\d.]+)\n(?: +\/.*\n)*? +\/32 host LOCAL/g;
 
 /** Null if the process is gone or cannot be seen, or has too many routes. */
 export function readNetworkStack(container: ContainerProcess): NetworkStack | null {
-  const [dev = '', route = '', trie = ''] = ['dev', 'route', 'fib_trie'].map((name) =>
-    readNetFile(container, name),
-  );
-  return parseNetworkStack({ dev, route, trie });
+  const read = (name: string): string => readNetFile(container, name);
+  return parseNetworkStack({ dev: read('dev'), route: read('route'), trie: read('fib_trie') });
 }
 
 /** Parses the files dev, route and fib_trie of /proc/net. Pure. */

@@ -1,5 +1,5 @@
 /**
- * `docker-opts`: prints the options that put Docker or a CNI runtime on the lease of this host, from subnet.env, or applies
+ * `docker-opts`: prints the options that put Docker or a CNI runtime in this host's subnet, from subnet.env, or applies
  * them. Needs no agent. Refuses a subnet.env that lacks a value: with an empty `--bip` dockerd would choose a subnet of its own.
  */
 

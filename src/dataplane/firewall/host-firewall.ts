@@ -256,7 +256,7 @@ export class HostFirewall implements Firewall {
       break;
     }
     this.#otherFailures = failures.problems;
-    // Docker inserts rules in front of ours whenever it creates a bridge, which is no contest.
+    // Docker inserts rules ahead of tsflannel's whenever it creates a bridge, which is no contest.
     if (text === this.#input) this.#iptablesRepairs.note([...this.#repairedTools]);
     this.#repairedTools.clear();
     this.#input = text;

@@ -1,7 +1,7 @@
 /**
  * Finds the addresses of an entry that have a routing table of their own, by a rule "from ADDRESS lookup TABLE". The reply
  * to a forwarded connection gets its source address only after it has been routed, so that rule misses it. Such a
- * connection is marked instead, and a rule of ours leads the mark to the same table.
+ * connection is marked instead, and one of tsflannel's rules leads the mark to the same table.
  */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';

@@ -27,7 +27,8 @@ export function withCniAccepts(filter: RoutingRules | null, zones: CniZones | nu
 }
 
 function rulesOfBridge(bridge: string, range: Cidr, closed: readonly string[]): readonly string[] {
-  const [toPods, fromPods] = [`-d ${range} -o ${bridge}`, `-s ${range} -i ${bridge}`];
+  const toPods = `-d ${range} -o ${bridge}`;
+  const fromPods = `-s ${range} -i ${bridge}`;
   // With br_netfilter, neighbour discovery between pods passes FORWARD too.
   const neighbourDiscovery = `-s fe80::/10 -i ${bridge} -o ${bridge} -p ipv6-icmp -j ACCEPT`;
   return [

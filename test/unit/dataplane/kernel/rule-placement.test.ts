@@ -46,7 +46,7 @@ describe('with the local rule at priority 0', () => {
   });
 });
 
-test('a program that moves its rule ahead of ours whenever it is not first has the last word', () => {
+test('a race with a program that always moves its rule to the front ends with that rule first', () => {
   let theirs = foreignRule(5270, 100);
   const ourFirst = (): number =>
     Math.min(...placeRules(WITH_PORTS, { rules: [theirs] }).map(({ priority }) => priority));
@@ -64,7 +64,7 @@ describe('with the local rule moved', () => {
     expect(placed(WITH_PORTS, [...CILIUM, foreignRule(110, 10)], true)).toBe('107, 108, 109');
   });
 
-  test('those of ours that must precede it get local lookups of their own', () => {
+  test("tsflannel's rules that must precede it get local lookups of their own", () => {
     expect(placed([NETWORK], [foreignRule(5270, 52), foreignRule(32_765, LOCAL_TABLE)], true)).toBe(
       '5268 local, 5269',
     );
