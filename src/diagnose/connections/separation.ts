@@ -30,12 +30,19 @@ export function separated(client: Container, server: Container, all: readonly Co
   return cause('networks-isolated', `${placeOf(client)} and ${placeOf(server)}. ${rule}`, fix);
 }
 
-/** The conclusion for a container that no other host can reach. `partners` may be meant to talk to it. */
+/**
+ * The conclusion of `why` for a container that no other host can reach, and the advice of `status`. Its `clients` are
+ * meant to talk to it, and the other containers of its project may be.
+ */
 export function outsideCluster(
   server: Container,
-  partners: readonly Container[],
+  clients: readonly Container[],
   all: readonly Container[],
 ): Conclusion {
+  const relatives = all
+    .filter(({ project }) => project !== null && project === server.project)
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
+  const partners = [...clients, ...relatives];
   const fix = repairOf(server, partners) ?? stepsOf(planEntry(server, partners, all), all);
   return cause('networks-isolated', `${placeOf(server)}, so it has no address in the cluster.`, fix);
 }

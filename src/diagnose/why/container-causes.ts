@@ -55,7 +55,5 @@ export function withoutClusterAddress(
       `Test it with "docker exec" on ${server.node.name}. On the network bridge, Docker resolves no names.`,
     );
   if (clusterNetworkOf(server) !== undefined) return null;
-  const relatives = index.containers.filter(({ project }) => project !== null && project === server.project);
-  const candidates = client === undefined ? relatives : [client, ...relatives];
-  return outsideCluster(server, candidates, index.containers);
+  return outsideCluster(server, client === undefined ? [] : [client], index.containers);
 }
