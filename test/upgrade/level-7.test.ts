@@ -104,7 +104,7 @@ test('an upgrade replaces the rules for probes and the jump in raw, and the docu
   });
 
   await exchange(b, released.executable);
-  await b.host.run(['sh', '-ec', documented('downgrade')]);
+  await b.host.run(['sh', '-ec', documented('reference/versions.md', 'downgrade')]);
   expect(await b.host.ip('route show table local proto 139')).toBe('');
   await passes('only the old jump is left', async () =>
     expect(await jumps()).toEqual(['-A PREROUTING -j TSFLANNEL-RAW']),

@@ -38,11 +38,11 @@ export async function hasInstalledSnapshot({ host }: Agent): Promise<void> {
   );
 }
 
-/** The commands of a labelled block in docs/guides/upgrading.md. */
-export function documented(label: string): string {
-  const document = readFileSync(join(import.meta.dirname, '../../docs/guides/upgrading.md'), 'utf8');
+/** The commands of a labelled block in the manual. `page` is a path from docs/. */
+export function documented(page: string, label: string): string {
+  const document = readFileSync(join(import.meta.dirname, '../../docs', page), 'utf8');
   const line = document.split(`\`\`\`sh ${label}\n`)[1]?.split('\n```')[0];
-  if (line === undefined) throw new Error(`docs/guides/upgrading.md has no block "sh ${label}"`);
+  if (line === undefined) throw new Error(`docs/${page} has no block "sh ${label}"`);
   return line;
 }
 
@@ -51,7 +51,7 @@ export function documented(label: string): string {
  * the time for which it waits, so that a test of a broken host need not.
  */
 export function documentedCheck(agent: Agent, seconds?: number): Promise<RunResult> {
-  const line = documented('check');
+  const line = documented('guides/upgrading.md', 'check');
   const bin = join(agent.host.directory, 'bin');
   mkdirSync(bin, { recursive: true });
   writeFileSync(join(bin, 'tsflannel'), `#!/bin/sh\nexec ${agent.commandLine([]).join(' ')} "$@"\n`, {
