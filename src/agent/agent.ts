@@ -36,10 +36,10 @@ import { engineSocket, isStartedBySystemd, serviceRuntime } from '../runtime/eng
 import { EngineWatcher } from '../runtime/engine/engine-watcher.ts';
 import { containerNetwork, engineFailure, engineProblems } from '../runtime/networks/problems.ts';
 import { DockerUnit } from '../runtime/startup/docker-unit.ts';
-import { projectNetworks, projectSpansHosts } from '../services/catalog/project-networks.ts';
 import type { NameService } from '../services/dns/name-service.ts';
 import type { EgressKeeper } from '../services/policy/egress/egress-keeper.ts';
 import { ContainerReader } from './applications/container-reader.ts';
+import { projectAdvice } from './applications/project-advice.ts';
 import { Backups } from './backups.ts';
 import { BondAnnouncer } from './bonds/bond-announcer.ts';
 import { BondRecords } from './bonds/bond-records.ts';
@@ -485,8 +485,7 @@ export class Agent implements RunningAgent {
     const wanted = {
       ...network,
       isLeaseTaken: isLeaseTaken(this, network.leases),
-      projectNetworks: (container: string) => projectNetworks(this.services?.catalog, container),
-      projectSpansHosts: (container: string) => projectSpansHosts(this.services?.catalog, container),
+      projects: this.services ? projectAdvice(this.services.catalog, this.containers.present()) : undefined,
     };
     return [
       ...engineProblems(state, wanted, isFilteredAtBoot),

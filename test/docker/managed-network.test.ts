@@ -72,7 +72,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
       }
   }
 
-  test("containers outside the host's subnet are reported, with advice", async () => {
+  test('containers of a host that has none in its subnet are reported, with advice', async () => {
     await engineA.docker(['network', 'create', 'shop_default']);
     await Promise.all([
       engineA.runContainer('plain'),
@@ -81,7 +81,7 @@ describe('a managed network for docker compose on real Docker daemons', () => {
     await a.reports('docker0-outside-lease', 'plain');
     await a.reports('containers-outside-lease', {
       text: /^1 container runs on other Docker networks \(shop_default\).* shop\.$/,
-      fix: 'docker-opts --apply',
+      fix: 'No container of this host is on a network of the cluster.',
     });
     await healthy([a]);
     await passes('status succeeds with the advice', async () => {

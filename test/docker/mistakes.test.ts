@@ -135,15 +135,18 @@ describe('a missing network', () => {
     await host('b').agent.reportsNo('containers-outside-lease');
   });
 
-  test('is reported for a private database only once its project spans hosts', async () => {
+  test('is not reported for a private database, and connections names it once another host looks it up', async () => {
     await up('b', 'wiki', 'wiki-db');
-    await says('status', 'wiki-wiki-db-1', 'b');
-    await up('b', 'wiki', 'wiki-web', 'networks: [default, shop]', 'networks: {shop: {external: true}}');
+    await says('ps', 'wiki-wiki-db-1', 'b');
     await host('b').agent.reportsNo('containers-outside-lease');
-    expect(await output('doctor', 'b')).not.toContain('wiki-wiki-db-1');
+    await up('b', 'wiki', 'wiki-web', 'networks: [default, shop]', 'networks: {shop: {external: true}}');
     await up('a', 'wiki', 'wiki-worker', '', ON_SHOP);
-    expect(await connect('a', 'wiki-wiki-worker-1', 'wiki-db')).toContain('bad address');
-    for (const command of ['status', 'doctor']) await says(command, 'do not reach them: wiki-wiki-db-1', 'b');
+    await reaches('a', 'wiki-wiki-worker-1', 'wiki-web');
+    for (const command of ['status', 'doctor'])
+      expect(await output(command, 'b')).not.toContain('wiki-wiki-db-1');
+    for (const name of ['wiki-db', 'wiki-db'])
+      expect(await connect('a', 'wiki-wiki-worker-1', name)).toContain('bad address');
+    await says('connections wiki-wiki-worker-1', "wiki-wiki-db-1 is on b's local network wiki_default");
     for (const on of ['a', 'b']) await host(on).shell('docker compose down --remove-orphans');
   });
 
@@ -153,8 +156,8 @@ describe('a missing network', () => {
     const advice = await says('why db2:80 --from web2', /compose.yaml on b.*compose.yaml on a/);
     await createAdvised(advice);
     const line = quoted(advice, 'networks:');
-    for (const on of ['a', 'b']) await says('status', line, on);
     await up('a', 'two', 'web2', '', line);
+    await says('status', line, 'b');
     await up('b', 'two', 'db2', '', line);
     await reaches('a', 'two-web2-1', 'db2');
   });
@@ -232,7 +235,7 @@ describe('names', () => {
     await shell('docker create --name eager --network app_default busybox nc -w 5 api 80');
     await shell('docker network connect shop eager');
     await run(on, 'neighbour', '--network app_default');
-    await agent.reports('containers-outside-lease');
+    await says('ps neighbour', 'app_default', on);
     await agent.ask('names', { name: 'api' });
     expect(await shell('docker start --attach eager')).toBe('served\n');
     for (const name of ['api', 'web3', 'api.shop.tsflannel.internal'])

@@ -141,14 +141,11 @@ describe.each([
     expect(await fromOutside(addressOf('p-web'), '8')).toBe('');
   });
 
-  test('a container on another Podman network gets no short names, and status names it in Podman terms', async () => {
+  test('a container on another Podman network gets no short names, and no warning', async () => {
     await podman('network', 'create', 'local');
     await runOnPodman('p-other', 'local');
-    await becomes(
-      'the warning',
-      async () => (await status()).problems.find(({ code }) => code === 'containers-outside-lease'),
-      { text: /on other Podman networks \(local\)/ },
-    );
+    await becomes('the containers', () => root.run(['tsflannel', 'ps']), /p-other/);
+    await hasNoProblem();
     expect([await resolves('p-other', 'example.org'), await resolves('p-other', 'd-cache')]).toEqual([
       true,
       false,

@@ -54,6 +54,12 @@ export class ContainerReader {
     };
   }
 
+  /** This host's containers, running or stopped. */
+  present(): readonly HostContainer[] {
+    this.update();
+    return this.#all.filter(({ removed }) => !removed);
+  }
+
   /** To be called at every change of the containers, so that their history is complete. */
   update(): void {
     const { engine, dataPlane, services } = this.#agent;

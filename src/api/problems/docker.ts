@@ -4,13 +4,17 @@ import { commandWord, define, list, plural } from './definition.ts';
 import { defaultNetworkLine } from './network-advice.ts';
 import { checkApi, type RuntimeTerms } from './runtime-terms.ts';
 
-/** The networks of the cluster that some containers may belong on. */
-export interface NetworkChoice {
-  /** None stands for the shared network. */
-  readonly named: readonly string[];
-  /** Whether a project or a name points to these, the likeliest first. Otherwise the user has to choose. */
-  readonly isMatch: boolean;
+/** A Compose project of this host, and another host that runs it on a network of the cluster. */
+export interface SplitProject {
+  readonly project: string;
+  readonly host: string;
 }
+
+/** Why containers on a user-defined network get a warning. `steps` is the advice of `why`; null if it is not known. */
+type OutsideReason =
+  | { readonly kind: 'former-subnet'; readonly hasShared: boolean }
+  | ({ readonly kind: 'needed'; readonly steps: string | null } & SplitProject)
+  | { readonly kind: 'cluster-unused'; readonly container: string; readonly steps: string | null };
 
 export const DOCKER_PROBLEMS = {
   'docker-unreadable': define({
@@ -112,16 +116,16 @@ export const DOCKER_PROBLEMS = {
         isDraining: false,
         bridgeSubnets: ['172.17.0.0/16'] as readonly string[],
         usableNetwork: null as string | null,
-        named: [] as readonly string[],
-        isMatch: true,
+        choices: [] as readonly string[],
+        steps: null as string | null,
       },
     ],
     text: ({ containers, subnets, isDraining, bridgeSubnets }) =>
       `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
-    fix: ({ usableNetwork, ...choice }, runtime) => {
-      const network = advisedNetwork(choice);
-      if (choice.named.length > 0)
-        return `Run them with "docker run --network ${network}". In compose.yaml, remove network_mode and add ${defaultNetworkLine(network)} at the top level.${alternatives(choice)}`;
+    fix: ({ usableNetwork, choices, steps }, runtime) => {
+      if (steps !== null) return stepsAdvice(steps, runtime);
+      if (choices.length > 0)
+        return `Run them with "docker run --network NETWORK". In compose.yaml, remove network_mode and add ${defaultNetworkLine('NETWORK')} at the top level. A network opens them to all its containers, so choose from ${list(choices)} only their own application's, or create one with "tsflannel network create NETWORK".`;
       return usableNetwork === null
         ? `Start Docker with ${runtime.bridgeOptions}, or run them on the network that "tsflannel docker-opts --apply" creates.`
         : `Run them with "docker run --network ${commandWord(usableNetwork, 'NETWORK')}".`;
@@ -135,23 +139,18 @@ export const DOCKER_PROBLEMS = {
       {
         containers: ['web'] as readonly string[],
         subnets: ['10.5.1.0/24'] as readonly string[],
-        isDraining: false,
         networks: ['shop_default'] as readonly string[],
-        hasShared: false,
-        named: ['shop'] as readonly string[],
-        isMatch: true,
+        reason: {
+          kind: 'needed',
+          project: 'shop',
+          host: 'db-1',
+          steps: `For project shop, in compose.yaml on web-1, add ${defaultNetworkLine('shop')} at the top level. Then run "docker compose up -d --force-recreate" there.`,
+        } as OutsideReason,
       },
     ],
-    text: ({ containers, subnets, isDraining, networks }, runtime) =>
-      `${running(containers)} on other ${runtime.name} networks (${list(networks)}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
-    fix: (choice, runtime) => {
-      const network = advisedNetwork(choice);
-      const setUp =
-        choice.named.length === 0 && !choice.hasShared
-          ? 'Create the network with "tsflannel docker-opts --apply". '
-          : '';
-      return `${setUp}If other hosts should reach them, add ${defaultNetworkLine(network)} at the top level of compose.yaml; a service that lists its networks must include default. Then run "${runtime.cli} compose up -d --force-recreate". Without Compose, use "--network ${network}".${alternatives(choice)}`;
-    },
+    text: ({ containers, subnets, networks, reason }, runtime) =>
+      `${running(containers)} on other ${runtime.name} networks (${list(networks)}), ${outside(subnets, reason.kind === 'former-subnet')}: ${list(containers)}.`,
+    fix: ({ reason }, runtime) => outsideFix(reason, runtime),
   }),
   'docker-not-on-lease': define({
     title: "No Docker network has the host's subnet",
@@ -226,15 +225,23 @@ export const DOCKER_PROBLEMS = {
   }),
 };
 
-function advisedNetwork({ named, isMatch }: NetworkChoice): string {
-  return isMatch ? commandWord(named[0] ?? 'tsflannel', 'NETWORK') : 'NETWORK';
+function outsideFix(reason: OutsideReason, runtime: RuntimeTerms): string {
+  switch (reason.kind) {
+    case 'former-subnet': {
+      const setUp = reason.hasShared ? '' : 'Create the network with "tsflannel docker-opts --apply". ';
+      return `${setUp}If other hosts should reach them, add ${defaultNetworkLine('tsflannel')} at the top level of compose.yaml; a service that lists its networks must include default. Then run "${runtime.cli} compose up -d --force-recreate". Without Compose, use "--network tsflannel".`;
+    }
+    case 'needed':
+      return `Project ${reason.project} also runs on ${reason.host}. ${stepsAdvice(reason.steps, runtime)}`;
+    case 'cluster-unused':
+      return `No container of this host is on a network of the cluster. If other hosts should reach ${reason.container}: ${stepsAdvice(reason.steps, runtime)}`;
+  }
 }
 
-function alternatives({ named, isMatch }: NetworkChoice): string {
-  if (!isMatch)
-    return ` For NETWORK, choose from ${list(named)}, or create one with "tsflannel network create NETWORK".`;
-  const others = named.slice(1);
-  return others.length === 0 ? '' : ` If they belong on another network, name that instead: ${list(others)}.`;
+function stepsAdvice(steps: string | null, { cli }: RuntimeTerms): string {
+  const why = '"tsflannel why CONTAINER --from CLIENT"';
+  if (steps === null) return `Run ${why} for the steps.`;
+  return `${steps.replaceAll('"docker ', `"${cli} `)} For any one connection, ${why} gives the steps.`;
 }
 
 function running(containers: readonly string[]): string {

@@ -3,7 +3,7 @@
  */
 
 import { inTermsOf, problem } from '../../api/problems/catalogue.ts';
-import type { NetworkChoice } from '../../api/problems/docker.ts';
+import type { SplitProject } from '../../api/problems/docker.ts';
 import type { Problem } from '../../api/status.ts';
 import { type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
@@ -17,7 +17,13 @@ import { harmfulOptions, isOpen } from './bridge-options.ts';
 import { isManagedNetwork } from './managed-network.ts';
 import { LABELS } from './network-driver.ts';
 
-const SHARED: NetworkChoice = { named: [], isMatch: true };
+/** What an agent knows of a local container from the containers of all hosts. */
+export interface ProjectAdvice {
+  /** Set if another host runs the container's project on a network of the cluster, and reaches none of this host's part. */
+  splitOf(container: string): SplitProject | null;
+  /** The steps that put the container on a network of the cluster; null if it is not listed yet. */
+  stepsFor(container: string): string | null;
+}
 
 export interface ContainerNetwork {
   /** The container network of the cluster: one range for each address family. */
@@ -28,10 +34,8 @@ export interface ContainerNetwork {
   readonly draining?: readonly Cidr[];
   /** Whether another runtime, such as Kubernetes, has this host's subnet. */
   readonly isLeaseTaken?: boolean;
-  /** The networks of the cluster on which the Compose project of a local container runs, on any host. */
-  readonly projectNetworks?: (container: string) => readonly string[];
-  /** Whether the Compose project of a local container also runs on another host. */
-  readonly projectSpansHosts?: (container: string) => boolean;
+  /** Left out where no agent tells. */
+  readonly projects?: ProjectAdvice | undefined;
 }
 
 /** The ranges that the engine's networks are compared with; null while this host has no lease. */
@@ -117,94 +121,107 @@ function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
 }
 
 /**
- * Warns of containers that are on bridge networks, but neither on one that has the lease nor on a named network. It leaves
- * out those that are private on purpose, such as the database behind a web server that is on both kinds of network.
+ * Warns of containers on bridge networks that have neither the lease nor a slice. Many are private on purpose, or belong
+ * to a project on one host, so on a user-defined network there must be a further reason.
  */
-function outsideProblems(
-  networks: readonly EngineNetwork[],
-  { leases, draining = [], isLeaseTaken, projectNetworks, projectSpansHosts }: ContainerNetwork,
-): readonly Problem[] {
+function outsideProblems(networks: readonly EngineNetwork[], wanted: ContainerNetwork): readonly Problem[] {
+  const { leases, draining = [], isLeaseTaken } = wanted;
   const bridges = networks.filter(({ driver }) => driver === 'bridge');
-  const isRouted = (network: EngineNetwork): boolean =>
-    isOnLease(network, leases) || LABELS.network in network.labels;
-  const inside = new Set(bridges.filter(isRouted).flatMap(({ containers }) => containers));
-  const backEnds = new Set(
-    bridges
-      .filter(({ name, containers }) => name !== DEFAULT_BRIDGE && containers.some((one) => inside.has(one)))
-      .flatMap(({ containers }) => containers),
-  );
-  const isMisplaced = (container: string, network: EngineNetwork): boolean => {
-    if (inside.has(container)) return false;
-    if (network.name === DEFAULT_BRIDGE || isOnLease(network, draining)) return true;
-    if (!backEnds.has(container)) return true;
-    return !network.internal && projectSpansHosts?.(container) === true;
-  };
-  const outside = bridges
-    .map((network) => ({
-      ...network,
-      containers: network.containers.filter((one) => isMisplaced(one, network)),
-    }))
-    .filter(({ containers }) => containers.length > 0);
-  const onLease = bridges.find((network) => isOnLease(network, leases));
-  const byDefault = outside.filter(({ name }) => name === DEFAULT_BRIDGE);
-  const others = outside.filter(({ name }) => name !== DEFAULT_BRIDGE);
+  const routed = bridges.filter((network) => isOnLease(network, leases) || LABELS.network in network.labels);
+  const inside = new Set(routed.flatMap(({ containers }) => containers));
+  const outside = narrowed(bridges, (container) => !inside.has(container));
+  const former = outside.filter((network) => isOnLease(network, draining));
   // An internal network in place of their own would cut containers off from the internet.
   const named = bridges
     .filter(({ labels, internal }) => LABELS.network in labels && !internal)
     .map(({ name }) => name)
     .sort();
   // The containers have no network of the cluster to move to.
-  if (isLeaseTaken === true && named.length === 0 && !outside.some((one) => isOnLease(one, draining)))
-    return [];
-  const homesOf = (network: EngineNetwork): NetworkChoice => {
-    if (isOnLease(network, draining)) return SHARED;
-    const used = network.containers.flatMap((container) => projectNetworks?.(container) ?? []);
-    return likelyNetworks(network.name, used, named, onLease?.name);
-  };
+  if (isLeaseTaken === true && named.length === 0 && former.length === 0) return [];
+
+  const shared = bridges.find((network) => isOnLease(network, leases))?.name;
+  const isUserDefined = ({ name }: EngineNetwork): boolean => name !== DEFAULT_BRIDGE;
+  const docker0 = outside.filter((network) => !isUserDefined(network));
+  const local = outside.filter((network) => isUserDefined(network) && !former.includes(network));
+  const isClusterUsed = inside.size > 0 || former.length > 0;
   return [
-    ...byDefault.map((docker0) =>
-      problem('docker0-outside-lease', {
-        containers: docker0.containers,
-        bridgeSubnets: docker0.subnets,
-        subnets: leases,
-        isDraining: isOnLease(docker0, draining),
-        ...homesOf(docker0),
-        // Docker does not start with docker0 on a subnet that another of its networks has.
-        usableNetwork: onLease === undefined || onLease.name === DEFAULT_BRIDGE ? null : onLease.name,
-      }),
-    ),
-    ...[...groupBy(others, (network) => JSON.stringify(homesOf(network))).values()].map((alike) =>
-      problem('containers-outside-lease', {
-        containers: [...new Set(alike.flatMap(({ containers }) => containers))].sort(),
-        networks: alike.map(({ name }) => name).sort(),
-        subnets: leases,
-        isDraining: alike.every((network) => isOnLease(network, draining)),
-        hasShared: onLease?.name === NETWORK_NAME,
-        ...homesOf(alike[0]),
-      }),
-    ),
+    ...docker0.map((network) => docker0Problem(network, wanted, named, shared)),
+    ...formerSubnetProblems(former.filter(isUserDefined), leases, shared === NETWORK_NAME),
+    ...localNetworkProblems(local, wanted, isClusterUsed),
   ];
 }
 
-/**
- * The networks that the containers of the network `local` may belong on. Their projects' other containers
- * are on the networks `used`.
- */
-function likelyNetworks(
-  local: string,
-  used: readonly string[],
+/** `shared` is the network that has the lease. */
+function docker0Problem(
+  docker0: EngineNetwork,
+  { leases, draining = [], projects }: ContainerNetwork,
   named: readonly string[],
-  shared?: string,
-): NetworkChoice {
-  const byUse = named.filter((name) => used.includes(name));
-  if (byUse.length > 0) return { named: byUse, isMatch: true };
-  if (named.length === 0 || used.includes(NETWORK_NAME)) return SHARED;
-  // Compose calls a network PROJECT_KEY, unless it is declared as external.
-  const byKey = named.filter((name) => local.endsWith(`_${name}`));
-  const byProject = named.filter((name) => local.startsWith(`${name}_`));
-  if (byKey.length + byProject.length > 0)
-    return { named: [...new Set([...byKey, ...byProject])], isMatch: true };
-  return { named: shared === NETWORK_NAME ? [...named, shared] : named, isMatch: false };
+  shared: string | undefined,
+): Problem {
+  const isDraining = isOnLease(docker0, draining);
+  const needed = isDraining ? undefined : docker0.containers.find((one) => projects?.splitOf(one));
+  const choices = shared === NETWORK_NAME ? [...named, shared] : named;
+  return problem('docker0-outside-lease', {
+    containers: docker0.containers,
+    bridgeSubnets: docker0.subnets,
+    subnets: leases,
+    isDraining,
+    steps: needed === undefined ? null : (projects?.stepsFor(needed) ?? null),
+    choices: isDraining || named.length === 0 ? [] : choices,
+    // Docker does not start with docker0 on a subnet that another of its networks has.
+    usableNetwork: shared === undefined || shared === DEFAULT_BRIDGE ? null : shared,
+  });
+}
+
+function formerSubnetProblems(
+  networks: readonly EngineNetwork[],
+  subnets: readonly Cidr[],
+  hasShared: boolean,
+): readonly Problem[] {
+  if (networks.length === 0) return [];
+  const reason = { kind: 'former-subnet', hasShared } as const;
+  return [problem('containers-outside-lease', { ...namesIn(networks), subnets, reason })];
+}
+
+/** One warning for each project that another host needs. Without any, one for a host that does not use the cluster. */
+function localNetworkProblems(
+  networks: readonly EngineNetwork[],
+  { leases: subnets, projects }: ContainerNetwork,
+  isClusterUsed: boolean,
+): readonly Problem[] {
+  const all = namesIn(networks);
+  const needed = all.containers.flatMap((container) => {
+    const split = projects?.splitOf(container);
+    return split ? { container, ...split } : [];
+  });
+  if (needed.length > 0)
+    return [...groupBy(needed, ({ project }) => project).values()].map((relatives) => {
+      const [{ container, ...split }] = relatives;
+      const theirs = narrowed(networks, (name) => relatives.some((one) => one.container === name));
+      const reason = { kind: 'needed', ...split, steps: projects?.stepsFor(container) ?? null } as const;
+      return problem('containers-outside-lease', { ...namesIn(theirs), subnets, reason });
+    });
+  const [container] = all.containers;
+  if (isClusterUsed || container === undefined) return [];
+  const reason = { kind: 'cluster-unused', container, steps: projects?.stepsFor(container) ?? null } as const;
+  return [problem('containers-outside-lease', { ...all, subnets, reason })];
+}
+
+/** The networks that have some of the chosen containers, with only those. */
+function narrowed(
+  networks: readonly EngineNetwork[],
+  isChosen: (container: string) => boolean,
+): readonly EngineNetwork[] {
+  return networks
+    .map((network) => ({ ...network, containers: network.containers.filter(isChosen) }))
+    .filter(({ containers }) => containers.length > 0);
+}
+
+function namesIn(networks: readonly EngineNetwork[]): Record<'containers' | 'networks', readonly string[]> {
+  return {
+    containers: [...new Set(networks.flatMap(({ containers }) => containers))].sort(),
+    networks: networks.map(({ name }) => name).sort(),
+  };
 }
 
 function overlapProblems(engine: EngineState, wanted: ContainerNetwork): readonly Problem[] {

@@ -2,7 +2,11 @@ import { describe, expect, test } from 'vitest';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import type { EngineNetwork, EngineState } from '../../../../src/runtime/engine/engine.ts';
 import { LABELS } from '../../../../src/runtime/networks/network-driver.ts';
-import { engineProblems } from '../../../../src/runtime/networks/problems.ts';
+import {
+  type ContainerNetwork,
+  engineProblems,
+  type ProjectAdvice,
+} from '../../../../src/runtime/networks/problems.ts';
 import { network as bridgeNetwork } from '../networks.ts';
 
 const WANTED = { networks: [toCidr('10.5.0.0/16')], leases: [toCidr('10.5.42.0/24')] };
@@ -15,7 +19,13 @@ function engine(networks: readonly EngineNetwork[], more: Partial<EngineState> =
   return { ...known, addressPools: null, networks, stranded: [], unreadable: [], ...more };
 }
 
-const problems = (facts: EngineState, wanted = WANTED) =>
+/** The project of a container `PROJECT-SERVICE` also runs on another host. */
+const SPLIT: ProjectAdvice = {
+  splitOf: (name) => (name.includes('-') ? { project: name.replace(/-.*/, ''), host: 'vps' } : null),
+  stepsFor: (name) => `Move ${name}.`,
+};
+
+const problems = (facts: EngineState, wanted: ContainerNetwork = WANTED) =>
   engineProblems(facts, wanted).map(({ code, severity, text }) => ({ code, severity, text }));
 
 test('an unprotected managed network also needs the ingress filter after a boot', () => {
@@ -45,10 +55,11 @@ test("docker0 is not advised to use the managed network's subnet, because Docker
   ]);
 });
 
-test('the advice creates the managed network only if it is missing', () => {
-  const own = network('notes_default', '172.18.0.0/16', ['notes']);
+test('the advice for a former subnet creates the managed network only if it is missing', () => {
+  const own = network('notes_default', '10.5.1.0/24', ['notes']);
+  const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
   const fixes = [[own], [own, network('tsflannel', '10.5.42.0/24')]].map(
-    (networks) => engineProblems(engine(networks), WANTED)[0]?.fix,
+    (networks) => engineProblems(engine(networks), moving)[0]?.fix,
   );
   expect(fixes).toEqual([
     expect.stringMatching(/^Create the network/),
@@ -77,7 +88,7 @@ describe('containers', () => {
     expect(problems(engine([network('half', '10.5.42.128/25', ['a'])]))).toEqual([]);
   });
 
-  test('on networks of docker compose are counted once, with their networks', () => {
+  test('of a host that has none on a network of the cluster are counted once, with their networks', () => {
     const networks = [
       network('shop_back', '172.18.0.0/16', ['db', 'web']),
       network('shop_front', '172.19.0.0/16', ['web']),
@@ -100,24 +111,30 @@ describe('containers', () => {
       expect(engineProblems(behindWeb('private'), WANTED)).toEqual([]);
     });
 
-    test('are reported if their project also runs on another host', () => {
-      const wanted = { ...WANTED, projectSpansHosts: () => true };
-      expect(engineProblems(behindWeb('private'), wanted)).toMatchObject(onlyDb);
-    });
-
-    test('are not reported on an internal network, wherever their project runs', () => {
-      const { networks } = behindWeb('sandbox');
-      const closed = engine(
-        networks.map((one) => (one.name === 'sandbox' ? { ...one, internal: true } : one)),
-      );
-      expect(engineProblems(closed, { ...WANTED, projectSpansHosts: () => true })).toEqual([]);
-    });
-
     test('are reported on docker0, and on a subnet that is to be released', () => {
       expect(engineProblems(behindWeb('bridge'), WANTED)).toMatchObject(onlyDb);
       const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
       expect(engineProblems(behindWeb('former', '10.5.1.0/24'), moving)).toMatchObject(onlyDb);
     });
+  });
+
+  test('that other hosts need get one warning for each project, and the others none', () => {
+    const networks = [
+      network('blog_default', '172.18.0.0/16', ['blog-db', 'blog-cache']),
+      network('notes_default', '172.19.0.0/16', ['notes']),
+      network('shop_default', '172.20.0.0/16', ['shop-db']),
+    ];
+    expect(engineProblems(engine(networks), { ...WANTED, projects: SPLIT })).toMatchObject([
+      { text: expect.stringMatching(/\(blog_default\).*: blog-cache, blog-db\.$/) },
+      { fix: expect.stringMatching(/^Project shop also runs on vps\. Move shop-db\./) },
+    ]);
+  });
+
+  test('on a former subnet count as being on a network of the cluster', () => {
+    const networks = [network('old', '10.5.1.0/24', ['web']), network('own', '172.18.0.0/16', ['notes'])];
+    expect(problems(engine(networks), { ...WANTED, draining: [toCidr('10.5.1.0/24')] })).toMatchObject([
+      { text: expect.stringContaining('cannot be released: web.') },
+    ]);
   });
 
   test("on a docker0 outside the host's subnet are reported, a few of them by name", () => {
@@ -179,26 +196,23 @@ test('harmful options are reported for the managed network only', () => {
   ]);
 });
 
-describe('the advised network', () => {
+describe('beside named networks, the advice for a container on docker0', () => {
   const named = ['archive', 'blog', 'shop'].map((name) =>
     bridgeNetwork(name, [], {
       labels: { [LABELS.network]: name },
       ...(name === 'archive' && { internal: true }),
     }),
   );
-  const fixFor = (local: string, ...used: readonly string[]): string | undefined => {
-    const networks = [...named, network(local, '172.18.0.0/16', ['web'])];
-    return engineProblems(engine(networks), { ...WANTED, projectNetworks: () => used })[0]?.fix;
+  const fixFor = (container: string): string | undefined => {
+    const networks = [...named, network('bridge', '172.17.0.0/16', [container])];
+    return engineProblems(engine(networks), { ...WANTED, projects: SPLIT })[0]?.fix;
   };
 
-  test.for(['bridge', 'wiki_default'])('is a placeholder for %s, which matches none', (local) => {
-    expect(fixFor(local)).toMatch(/--network NETWORK".*choose from blog, shop,/);
+  test('chooses no network, even one that has its name', () => {
+    expect(fixFor('shop')).toMatch(/--network NETWORK".*choose from blog, shop only/);
   });
 
-  test('is the one that the name or the project points to, unless that is internal', () => {
-    expect(fixFor('shop_default')).toContain('--network shop"');
-    expect(fixFor('wiki_default', 'tsflannel')).toContain('--network tsflannel"');
-    expect(fixFor('wiki_default', 'archive', 'shop')).toContain('--network shop"');
-    expect(fixFor('wiki_default', 'archive')).toContain('--network NETWORK"');
+  test('is that of why if another host needs it', () => {
+    expect(fixFor('shop-db')).toMatch(/^Move shop-db\./);
   });
 });

@@ -1,0 +1,71 @@
+/** When `status` warns of a container on a local network, and that its advice is that of `why`. */
+import { expect, test } from 'vitest';
+import { becomes } from '../../../lab/eventually.ts';
+import { useCluster } from '../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../support/in-process/test-host.ts';
+import { testsAreSteps } from '../../../support/steps.ts';
+
+let a: TestHost;
+let b: TestHost;
+useCluster(['a', 'b'], async (hosts) => {
+  ({ a, b } = hosts);
+  for (const network of ['shop', 'proxy']) await a.text(`network create ${network}`);
+});
+testsAreSteps();
+
+/** Starts `PROJECT/SERVICE` as Compose would. */
+async function up(host: TestHost, compose: string, ...networks: readonly string[]): Promise<void> {
+  await host.runContainer(`${compose.replace('/', '-')}-1`, { compose, networks });
+}
+
+const hasNoWarning = (): Promise<unknown> => becomes('the problems of b', () => b.problems(), []);
+
+/** Awaits the only warning of b, and returns its advice, which must include that of `why`. */
+async function adviceFor(container: string): Promise<string> {
+  const [warning] = await becomes('the problems of b', () => b.problems(), [
+    { code: 'containers-outside-lease', text: new RegExp(`: ${container}\\.$`) },
+  ]);
+  const { conclusion } = await a.json(`why ${container}`);
+  expect(conclusion).toMatchObject({
+    code: 'networks-isolated',
+    fix: expect.stringContaining('compose.yaml'),
+  });
+  expect(warning?.fix).toContain(conclusion.fix);
+  return warning?.fix ?? '';
+}
+
+test('a host with no container on a network of the cluster is warned', async () => {
+  b.docker.createProjectNetwork('notes', '172.18.0.0/16');
+  await up(b, 'notes/app', 'notes_default');
+  expect(await adviceFor('notes-app-1')).toMatch(/^No container of this host .*network create notes"/);
+});
+
+test('a project on one host gets no warning beside one that uses the cluster', async () => {
+  await up(b, 'blog/app', 'proxy');
+  await hasNoWarning();
+});
+
+test('nor does one of which another host has its own copy', async () => {
+  await up(a, 'notes/app', 'proxy');
+  await hasNoWarning();
+});
+
+test('a project of which another host reaches no container here is told to join its own network', async () => {
+  b.docker.createProjectNetwork('shop', '172.19.0.0/16');
+  await up(b, 'shop/db', 'shop_default');
+  await up(a, 'shop/web', 'proxy', 'shop');
+  expect(await adviceFor('shop-db-1')).toMatch(/^Project shop also runs on a\. .*\{name: shop,/);
+});
+
+test('a network that has another project is not advised, although the project is on it', async () => {
+  await up(a, 'wiki/app', 'shop');
+  expect(await adviceFor('shop-db-1')).toContain('network create shop-2');
+});
+
+test('a private container beside a reachable one of its project gets no warning, even while that is stopped', async () => {
+  await up(b, 'shop/worker', 'shop', 'shop_default');
+  await hasNoWarning();
+  b.docker.stopContainer('shop-worker-1');
+  await becomes('the containers', () => b.text('ps --all shop-worker-1'), /exited|stopped/);
+  await hasNoWarning();
+});
