@@ -1,13 +1,41 @@
 /** Reads a file that is mounted into a container, which may have replaced it with anything. */
 import { constants } from 'node:fs';
 import { lstat, open } from 'node:fs/promises';
+import { type ContainerProcess, readProcessFile } from './container-sockets.ts';
 
 export const CONTAINER_FILE_BYTES_MAX: number = 1 << 20;
 /** The file may be replaced after it was checked, so opening must neither follow a link nor wait for a writer. */
 const FLAGS: number = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK | constants.O_NOCTTY;
 
+/** A read from a dead network file system holds one of the agent's few threads, so a file has only one at a time. */
+const readsUnderWay = new Map<string, Promise<string | null>>();
+
 /** Null for a file that is missing, unreadable, too large, or no regular file. The text is not fit to be printed. */
-export async function readContainerFile(path: string): Promise<string | null> {
+export function readContainerFile(path: string): Promise<string | null> {
+  const reading = readsUnderWay.get(path) ?? readRegularFile(path).finally(() => readsUnderWay.delete(path));
+  readsUnderWay.set(path, reading);
+  return reading;
+}
+
+/**
+ * The paths in a container at which it keeps a mounted file that the host has deleted, as an editor does when it saves
+ * under the same name. Neither the host's file nor `docker cp` shows what the container reads there.
+ */
+export function outdatedMounts(container: ContainerProcess): readonly string[] {
+  return parseOutdatedMounts(readProcessFile(container, 'mountinfo'));
+}
+
+/** Parses /proc/PID/mountinfo, where a later mount hides an earlier one at the same path. Pure. */
+export function parseOutdatedMounts(mountinfo: string): readonly string[] {
+  const sources = new Map<string, string>();
+  for (const line of mountinfo.split('\n')) {
+    const [, , , source = '', path = ''] = line.split(' ');
+    sources.set(path, source);
+  }
+  return [...sources].filter(([, source]) => source.endsWith('//deleted')).map(([path]) => path);
+}
+
+async function readRegularFile(path: string): Promise<string | null> {
   try {
     // Merely opening a device can have an effect.
     if (!(await lstat(path)).isFile()) return null;

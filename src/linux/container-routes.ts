@@ -1,7 +1,7 @@
-/** Reads the devices, IPv4 addresses and main IPv4 routing table of a container from /proc, which needs no capability. */
-import { type Cidr, cidrOf } from '../lib/net/cidr.ts';
+/** Reads the devices, addresses and routes of a container from /proc, which needs no capability. */
+import { type Cidr, cidrBase, cidrOf } from '../lib/net/cidr.ts';
 import { type Ip, ipFromBytes, parseIp } from '../lib/net/ip.ts';
-import { type ContainerProcess, readNetFile } from './container-sockets.ts';
+import { type ContainerProcess, readProcessFile } from './container-sockets.ts';
 
 export interface ContainerRoute {
   readonly dst: Cidr;
@@ -14,7 +14,7 @@ export interface ContainerRoute {
 export interface NetworkStack {
   readonly devices: readonly { readonly name: string; readonly hasSent: boolean }[];
   readonly addresses: readonly Ip[];
-  /** Of the routes to one prefix, the preferred one comes first. */
+  /** The main table for IPv4, and all tables for IPv6. Of the routes to one prefix, the preferred one comes first. */
   readonly routes: readonly ContainerRoute[];
 }
 
@@ -22,27 +22,47 @@ export interface NetworkStack {
 const ROUTES_MAX = 4_096;
 /** The device, and the destination, gateway and mask, each little-endian. */
 const ROUTE_ROW: RegExp = /^(\S+)\t([0-9A-F]{8})\t([0-9A-F]{8})(?:\t\S+){4}\t([0-9A-F]{8})/gm;
+/** The destination, its length, the gateway, the metric, the flags and the device. */
+const ROUTE6_ROW: RegExp = /^(\w{32}) (\w{2}) \w{32} \w{2} (\w{32}) (\w{8}) \w{8} \w{8} (\w{8}) +(\S*)/gm;
+const RTF_GATEWAY = 0x2;
+const RTF_REJECT = 0x200;
+const RTF_LOCAL = 0x8000_0000;
 /** The name and the bytes sent. */
 const DEVICE_ROW: RegExp = /^ *(\S+): *(?:\d+ +){8}(\d+)/gm;
 const ADDRESS_ROW: RegExp = /-- ([\d.]+)\n(?: +\/.*\n)*? +\/32 host LOCAL/g;
 
 /** Null if the process is gone or cannot be seen, or has too many routes. */
 export function readNetworkStack(container: ContainerProcess): NetworkStack | null {
-  const read = (name: string): string => readNetFile(container, name);
-  return parseNetworkStack({ dev: read('dev'), route: read('route'), trie: read('fib_trie') });
+  const read = (name: string): string => readProcessFile(container, `net/${name}`);
+  return parseNetworkStack({
+    dev: read('dev'),
+    route: read('route'),
+    trie: read('fib_trie'),
+    route6: read('ipv6_route'),
+  });
 }
 
-/** Parses the files dev, route and fib_trie of /proc/net. Pure. */
-export function parseNetworkStack(files: Record<'dev' | 'route' | 'trie', string>): NetworkStack | null {
+/** Parses the files dev, route, fib_trie and ipv6_route of /proc/net. Pure. */
+export function parseNetworkStack(
+  files: Record<'dev' | 'route' | 'trie' | 'route6', string>,
+): NetworkStack | null {
   const devices = [...files.dev.matchAll(DEVICE_ROW)].map(([, name = '', sentBytes]) => ({
     name,
     hasSent: sentBytes !== '0',
   }));
   const rows = [...files.route.matchAll(ROUTE_ROW)];
+  const rows6 = [...files.route6.matchAll(ROUTE6_ROW)];
   // Every namespace has a loopback device.
-  if (devices.length === 0 || rows.length > ROUTES_MAX) return null;
+  if (devices.length === 0 || rows.length + rows6.length > ROUTES_MAX) return null;
   const addresses = [...files.trie.matchAll(ADDRESS_ROW)].flatMap(([, text = '']) => parseIp(text) ?? []);
-  return { devices, addresses: [...new Set(addresses)], routes: rows.map(parseRoute) };
+  const entries6 = rows6.map(parseRoute6).sort((a, b) => a.metric - b.metric);
+  const addresses6 = entries6.filter(({ isLocal }) => isLocal).map(({ route }) => cidrBase(route.dst));
+  const routes6 = entries6.filter(({ isLocal }) => !isLocal).map(({ route }) => route);
+  return {
+    devices,
+    addresses: [...new Set([...addresses, ...addresses6])],
+    routes: [...rows.map(parseRoute), ...routes6],
+  };
 }
 
 function parseRoute([, device = '', dst = '', gateway = '', mask = '']: RegExpMatchArray): ContainerRoute {
@@ -52,6 +72,17 @@ function parseRoute([, device = '', dst = '', gateway = '', mask = '']: RegExpMa
     device: device === '*' ? null : device,
     gateway: gateway === '00000000' ? null : ipFromBytes(bytesOf(gateway)),
   };
+}
+
+function parseRoute6(row: RegExpMatchArray): { route: ContainerRoute; metric: number; isLocal: boolean } {
+  const [, dst = '', length = '', gateway = '', metric = '', flags = '', device = ''] = row;
+  const has = (flag: number): boolean => (Number.parseInt(flags, 16) & flag) !== 0;
+  const route = {
+    dst: cidrOf(ipFromBytes(Buffer.from(dst, 'hex')), Number.parseInt(length, 16)),
+    device: has(RTF_REJECT) ? null : device,
+    gateway: has(RTF_GATEWAY) ? ipFromBytes(Buffer.from(gateway, 'hex')) : null,
+  };
+  return { route, metric: Number.parseInt(metric, 16), isLocal: has(RTF_LOCAL) };
 }
 
 function bytesOf(hex: string): Buffer {

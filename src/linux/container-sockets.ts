@@ -39,9 +39,9 @@ export function readSocketTables(pid: number | 'thread-self', protocol: 'tcp' | 
   return [protocol, `${protocol}6`].map((table) => readUntil(`/proc/${pid}/net/${table}`, end)).join('\n');
 }
 
-/** A file of the container's /proc/net; empty if the process is gone or cannot be seen. */
-export function readNetFile(container: ContainerProcess, name: string): string {
-  return isVisible(container) ? readUntil(`/proc/${container.pid}/net/${name}`, null) : '';
+/** A file of the container's process in /proc, such as `net/route`; empty if the process is gone or cannot be seen. */
+export function readProcessFile(container: ContainerProcess, name: string): string {
+  return isVisible(container) ? readUntil(`/proc/${container.pid}/${name}`, null) : '';
 }
 
 /** In another pid namespace than the runtime's, the number is that of another process. */

@@ -11,6 +11,7 @@ import { broadcastArp } from './arp.ts';
 import { hasNetworkAdmin } from './capabilities.ts';
 import { openConnections } from './connection-peers.ts';
 import { readConntrackUsage } from './conntrack-usage.ts';
+import { outdatedMounts } from './container-files.ts';
 import { probeAsContainer } from './container-probe.ts';
 import { readNetworkStack } from './container-routes.ts';
 import { boundSockets } from './container-sockets.ts';
@@ -71,12 +72,13 @@ export interface System {
   readonly watchUnrepliedEnds: () => Public<UnrepliedEnds>;
   readonly readConntrackUsage: typeof readConntrackUsage;
 
-  // The sockets and routes of programs and containers
+  // The sockets, routes and mounts of programs and containers
   readonly listeningPorts: typeof listeningPorts;
   readonly isUdpPortInUse: typeof isUdpPortInUse;
   readonly openConnections: typeof openConnections;
   readonly boundSockets: typeof boundSockets;
   readonly readNetworkStack: typeof readNetworkStack;
+  readonly outdatedMounts: typeof outdatedMounts;
 
   // Packets
   /** The address on which an agent listens, given the one that it announces. */
@@ -125,6 +127,7 @@ export const LINUX: System = {
   openConnections,
   boundSockets,
   readNetworkStack,
+  outdatedMounts,
 
   listenAddress,
   pingOnce,

@@ -42,6 +42,16 @@ export const SENDER_DOUBTS = {
         : `${client} sends its DNS queries to ${server}, past tsflannel, so it depends on that server whether ${name} resolves. A resolver gets no short names of other hosts.`,
       `Test it with "docker exec ${commandWord(client, 'CONTAINER')} nslookup ${commandWord(name, 'NAME')}". If that fails, recreate ${client} without its own resolver, or use a fixed address.`,
     ),
+  irregularResolvConf: (client: string): Conclusion =>
+    unknown(
+      `The /etc/resolv.conf of ${client} has a nameserver line that glibc ignores, so its programs may resolve no names.`,
+      'Remove the indentation of that line, a Windows line ending, or whatever touches the address.',
+    ),
+  searchesFirst: (client: string, name: string, domain: string): Conclusion =>
+    unknown(
+      `${client} looks up ${name}.${domain} before ${name}, because of the search domains in its /etc/resolv.conf, and so may get another machine's address.`,
+      `Test it with "docker exec ${commandWord(client, 'CONTAINER')} getent hosts ${commandWord(name, 'NAME')}". If that is wrong, recreate ${client} without the search domain or the option ndots.`,
+    ),
   nameIsItself: (client: string, name: string, ip: string): Conclusion =>
     unknown(
       `${name} leads to ${ip}, which is ${client} itself, where connections are not tested.`,
@@ -52,7 +62,7 @@ export const SENDER_DOUBTS = {
   unchecked: ({ text }: Conclusion, client: string, parts: readonly string[]): Conclusion =>
     unknown(
       `${text} But the agent cannot read the ${parts.join(', ')} of ${client}, so they may lead elsewhere.`,
-      `Test it from inside the container, with "docker exec". An agent in a container needs the host's pid namespace to read routes.`,
+      `Test it from inside the container, with "docker exec". An agent in a container needs the host's pid namespace to read routes, and a container needs a restart after a file that is mounted into it was replaced.`,
     ),
   udpUntested: ({ text }: Conclusion, port: number): Conclusion =>
     unknown(

@@ -17,6 +17,7 @@ import type { Catalog } from '../../services/catalog/catalog.ts';
 import type { ContainerNetworks } from '../../services/catalog/container-networks.ts';
 import type { Route, Topology } from '../topology/topology.ts';
 import type { Passage } from './passage.ts';
+import type { ResolvConf } from './resolv-conf.ts';
 
 export interface Observations extends Vantage {
   readonly request: Params<'why'>;
@@ -65,9 +66,8 @@ export interface Sender {
   readonly stack: NetworkStack | null;
   /** The text of its /etc/hosts. The container controls it, so it is never printed. */
   readonly hostsFile: string | null;
-  /** Those in its /etc/resolv.conf. */
-  readonly nameservers: readonly Ip[] | null;
-  /** The values of `--dns`. */
+  readonly resolvConf: ResolvConf | null;
+  /** The values of `--dns`, or else those of daemon.json. */
   readonly dnsServers: readonly Ip[];
 }
 
@@ -77,6 +77,8 @@ export interface Query {
   readonly addresses: readonly Ip[];
   /** What in the sender's set-up keeps it from getting any. */
   readonly obstacle: Pick<Problem, 'text' | 'fix'> | null;
+  /** The host's search domains, without those in which the name is known to have an address. */
+  readonly harmlessDomains: readonly string[];
   /** What `status` reports about this name and sender. */
   readonly clash: ClashOnNetwork | null;
 }

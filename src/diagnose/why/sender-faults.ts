@@ -55,6 +55,6 @@ export function uncheckedParts(sender: Sender, lookup: Lookup | undefined): read
   const parts = sender.stack === null ? ['interfaces and routes'] : [];
   if (lookup === undefined) return parts;
   if (sender.hostsFile === null) parts.push('/etc/hosts');
-  if (sender.nameservers === null && !lookup.isFromHostsFile) parts.push('/etc/resolv.conf');
+  if (sender.resolvConf === null && !lookup.isFromHostsFile) parts.push('/etc/resolv.conf');
   return parts;
 }

@@ -5,12 +5,13 @@
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import { SENDER_CAUSES, SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
 import { type Conclusion, LOOKUP_ADDRESSES_MAX, type Lookup, NO_ADDRESS } from '../../api/why.ts';
-import { dnsAddressOf } from '../../config/domain.ts';
+import { DOMAIN, dnsAddressOf } from '../../config/domain.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, isLoopback, parseIp, toIp } from '../../lib/net/ip.ts';
 import { isInDomain } from '../../services/catalog/name-grammar.ts';
 import { shadowedHolder } from '../topology/name-clashes.ts';
 import type { HostState, Query, Sender } from './observations.ts';
+import { domainsTriedFirst } from './resolv-conf.ts';
 import { lostNetwork } from './sender-faults.ts';
 import { hasAddress, isStranded, routeOf, usesOwnDevice } from './sender-route.ts';
 
@@ -20,27 +21,25 @@ export interface Resolution {
   readonly obstacle: Conclusion | null;
 }
 
+type Host = Pick<HostState, 'addresses' | 'filtersBridges'>;
+
 const DOCKER_DNS: Ip = toIp('127.0.0.11');
+/** Podman's DNS server responds for it as for the bare name. */
+const PODMAN_DOMAIN = 'dns.podman';
 /** Where queries go if resolv.conf names no server. */
 const DEFAULT_SERVER: Ip = toIp('127.0.0.1');
 const NOTHING: Lookup = { resolver: 'cluster', addresses: [] };
+const UNKNOWN: Lookup = { resolver: 'unknown', addresses: [] };
 
-export function resolve(host: HostState, sender: Sender, query: Query, family: Family): Resolution {
-  const { topology, container } = sender;
+export function resolve(host: Host, sender: Sender, query: Query, family: Family): Resolution {
   const { name } = query;
   if (isStranded(sender)) return { lookup: NOTHING, obstacle: lostNetwork(sender, null) };
   const listed = hostsFileAddresses(sender, name);
   if (listed.length > 0) return fromHostsFile(sender, name, listed, family);
 
-  const neighbours = topology.resolve(container, name).flatMap(({ addresses }) => addresses);
-  if (neighbours.length === 0 || !asksRuntime(host, sender))
-    return beyondRuntime(host, sender, { ...query, addresses: usable(query.addresses, family) });
-  const own = shadowedHolder(topology, container, name);
-  const shadowed = own && { shadowed: { container: own.container.name, network: own.network.name } };
-  return {
-    lookup: { resolver: 'runtime', addresses: usable(neighbours, family), ...shadowed },
-    obstacle: null,
-  };
+  const resolution = fromServers(host, sender, query, family);
+  const doubt = resolution.lookup.addresses.length > 0 ? resolvConfDoubt(host, sender, query) : null;
+  return doubt === null ? resolution : { lookup: UNKNOWN, obstacle: doubt };
 }
 
 export function hostsFileAddresses({ hostsFile }: Sender, name: string): readonly Ip[] {
@@ -54,9 +53,9 @@ export function hostsFileAddresses({ hostsFile }: Sender, name: string): readonl
 }
 
 /** The servers that get the queries which the runtime does not respond to; none if those are the host's. */
-export function upstreamServers(host: HostState, sender: Sender): readonly Ip[] {
+export function upstreamServers(host: Host, sender: Sender): readonly Ip[] {
   if (asksRuntime(host, sender)) return sender.dnsServers;
-  return sender.nameservers?.length ? sender.nameservers : [DEFAULT_SERVER];
+  return sender.resolvConf?.nameservers.length ? sender.resolvConf.nameservers : [DEFAULT_SERVER];
 }
 
 /** An entry of either family ends the search. */
@@ -75,17 +74,44 @@ function fromHostsFile(
   };
 }
 
-function beyondRuntime(host: HostState, sender: Sender, query: Query): Resolution {
-  const { topology, container, nameservers } = sender;
+function fromServers(host: Host, sender: Sender, query: Query, family: Family): Resolution {
+  const { topology, container } = sender;
+  const neighbours = topology.resolve(container, query.name).flatMap(({ addresses }) => addresses);
+  if (neighbours.length === 0 || !asksRuntime(host, sender))
+    return beyondRuntime(host, sender, { ...query, addresses: usable(query.addresses, family) });
+  const own = shadowedHolder(topology, container, query.name);
+  const shadowed = own && { shadowed: { container: own.container.name, network: own.network.name } };
+  return {
+    lookup: { resolver: 'runtime', addresses: usable(neighbours, family), ...shadowed },
+    obstacle: null,
+  };
+}
+
+/** Why the sender may not query that server for the name as it stands; null if it does. */
+function resolvConfDoubt(host: Host, sender: Sender, query: Query): Conclusion | null {
+  const { topology, container, resolvConf } = sender;
+  if (resolvConf === null) return null;
+  if (resolvConf.isIrregular) return SENDER_DOUBTS.irregularResolvConf(container.name);
+  // The agent checks the host's search domains for containers without Docker's DNS server, which sets ndots:0.
+  const harmless = topology.isDocker && asksRuntime(host, sender) ? [] : query.harmlessDomains;
+  const domain = domainsTriedFirst(resolvConf, query.name).find(
+    (each) => each !== DOMAIN && each !== PODMAN_DOMAIN && !harmless.includes(each),
+  );
+  return domain === undefined ? null : SENDER_DOUBTS.searchesFirst(container.name, query.name, domain);
+}
+
+function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
+  const { topology, container, resolvConf } = sender;
   const { name, addresses, obstacle } = query;
   const [server] = upstreamServers(host, sender);
   const isNeighbour = topology.resolve(container, name).length > 0;
   // musl queries all servers at once, and takes the first response.
-  const mayAskRuntime = isNeighbour && nameservers?.some((each) => isRuntimeServer(host, sender, each));
+  const mayAskRuntime =
+    isNeighbour && resolvConf?.nameservers.some((each) => isRuntimeServer(host, sender, each));
   const isKnown = isNeighbour || addresses.length > 0;
   if (mayAskRuntime || (isKnown && !passesAgent(host, sender, server, name))) {
     const doubt = SENDER_DOUBTS.ownResolver(container.name, name, server && describeServer(sender, server));
-    return { lookup: { resolver: 'unknown', addresses: [] }, obstacle: doubt };
+    return { lookup: UNKNOWN, obstacle: doubt };
   }
   if (addresses.length > 0) return { lookup: { resolver: 'cluster', addresses }, obstacle: null };
 
@@ -93,26 +119,28 @@ function beyondRuntime(host: HostState, sender: Sender, query: Query): Resolutio
     server !== undefined && !asksRuntime(host, sender) && topology.hasRuntimeDns(container);
   if (skipsRuntime && (isNeighbour || obstacle !== null))
     return { lookup: NOTHING, obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server) };
-  const lookup: Lookup = topology.knowsAllNames(container) ? NOTHING : { resolver: 'unknown', addresses: [] };
+  const lookup = topology.knowsAllNames(container) ? NOTHING : UNKNOWN;
   const unresolved = NETWORK_CAUSES.unresolved(container.name, name, null);
   return { lookup, obstacle: obstacle && { ...unresolved, text: obstacle.text, fix: obstacle.fix } };
 }
 
-function asksRuntime(host: HostState, sender: Sender): boolean {
-  if (sender.nameservers === null) return true;
-  const [first] = sender.nameservers;
+function asksRuntime(host: Host, sender: Sender): boolean {
+  if (sender.resolvConf === null) return true;
+  const [first] = sender.resolvConf.nameservers;
   return first !== undefined && isRuntimeServer(host, sender, first);
 }
 
-/** Podman's listens on the host's bridges. */
-function isRuntimeServer(host: HostState, { topology }: Sender, server: Ip): boolean {
-  return topology.isDocker ? server === DOCKER_DNS : hasAddress(host, server);
+/** Only user-defined networks have one. Podman's listens on the host's address in each. */
+function isRuntimeServer(host: Host, { topology, container }: Sender, server: Ip): boolean {
+  if (!topology.hasRuntimeDns(container)) return false;
+  if (topology.isDocker) return server === DOCKER_DNS;
+  return hasAddress(host, server) && topology.routeTo(container, server)?.isOnLink === true;
 }
 
 /** Whether the rules of src/services/dns/intercept/ruleset.ts take a query on its way to the server. */
-function passesAgent(host: HostState, sender: Sender, server: Ip | undefined, name: string): boolean {
+function passesAgent(host: Host, sender: Sender, server: Ip | undefined, name: string): boolean {
   if (server === undefined) return !usesOwnDevice(sender);
-  const route = isLoopback(server) ? 'custom' : routeOf(sender, server);
+  const route = isLoopback(server) ? 'custom' : routeOf(host, sender, server);
   // A query to its own address never leaves the container.
   if (typeof route === 'string' || route.source === server) return false;
   if (!route.isOnLink || hasAddress(host, server)) return true;

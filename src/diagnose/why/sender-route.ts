@@ -1,19 +1,22 @@
 /** Compares the route that the runtime gave a container with the container's own devices and routing table. Pure. */
 import { cidrContains, cidrLength } from '../../lib/net/cidr.ts';
-import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import type { Ip } from '../../lib/net/ip.ts';
 import type { ContainerRoute } from '../../linux/container-routes.ts';
+import type { EngineNetwork } from '../../runtime/engine/engine.ts';
 import type { Route } from '../topology/topology.ts';
 import type { HostState, NoRoute, Sender } from './observations.ts';
 
+type HostAddresses = Pick<HostState, 'addresses'>;
+
 const RUNTIME_DEVICE: RegExp = /^eth\d+$/;
 
-/** The runtime's route stands in if the routing table is not known, as for IPv6. */
-export function routeOf(sender: Sender, ip: Ip): Route | NoRoute {
+/** The runtime's route stands in if the routing table is not known. */
+export function routeOf(host: HostAddresses, sender: Sender, ip: Ip): Route | NoRoute {
   const { topology, container, stack } = sender;
   const expected = topology.routeTo(container, ip);
   if (isStranded(sender)) return 'lost';
   if (!expected?.isOnLink && usesOwnDevice(sender)) return 'custom';
-  if (stack === null || ipFamily(ip) === 6) return expected ?? 'none';
+  if (stack === null) return expected ?? 'none';
 
   const entry = longestMatch(stack.routes, ip);
   if (entry === undefined || entry.device === null) return expected === null ? 'none' : 'lost';
@@ -23,7 +26,16 @@ export function routeOf(sender: Sender, ip: Ip): Route | NoRoute {
     RUNTIME_DEVICE.test(entry.device) || toHop.endpoint.network.subnets.includes(entry.dst);
   if (!isFromRuntime) return 'custom';
   if (entry.gateway === null) return toHop;
-  return topology.endpointAt(entry.gateway) === undefined ? { ...toHop, isOnLink: false } : 'custom';
+  const isContainer =
+    topology.endpointAt(entry.gateway) !== undefined ||
+    bypassesHost(host, toHop.endpoint.network, entry.gateway);
+  return isContainer ? 'custom' : { ...toHop, isOnLink: false };
+}
+
+/** On a bridge where the host has an address, any other gateway is a container, even if that has stopped. */
+function bypassesHost(host: HostAddresses, { device, subnets }: EngineNetwork, gateway: Ip): boolean {
+  const isOnNetwork = host.addresses.some(({ ip }) => subnets.some((subnet) => cidrContains(subnet, ip)));
+  return device !== null && isOnNetwork && !hasAddress(host, gateway);
 }
 
 /** Whether it has none of the interfaces that the runtime lists, as a sidecar after a restart of its owner. */
@@ -49,7 +61,7 @@ export function isClusterTraffic(host: HostState, { endpoint }: Route, ip: Ip): 
   );
 }
 
-export function hasAddress({ addresses }: HostState, ip: Ip): boolean {
+export function hasAddress({ addresses }: HostAddresses, ip: Ip): boolean {
   return addresses.some((address) => address.ip === ip);
 }
 

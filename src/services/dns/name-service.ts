@@ -171,6 +171,14 @@ export class NameService implements Feature {
     return bypassProblems([client], docker)[0] ?? ndots[0] ?? asServer;
   }
 
+  /** The host's search domains, without those in which `name` is known to have an address. */
+  harmlessDomainsFor(name: string): readonly string[] {
+    const { wildcards, shadows } = this.#lanNames;
+    const hasName = (domain: string): boolean =>
+      wildcards.includes(domain) || shadows.some(({ lanName }) => lanName === `${name}.${domain}`);
+    return this.#settings.searchDomains.filter((domain) => !hasName(domain));
+  }
+
   /** How many DNS queries were answered here and how many passed on, since the start. */
   get questions(): Responder['counters'] {
     return this.#responder.counters;

@@ -162,6 +162,7 @@ export class FakeSystem implements System, Machine {
   };
   readNetworkStack: System['readNetworkStack'] = ({ id }) =>
     this.docker.running.find((each) => each.id === id)?.stack ?? null;
+  outdatedMounts: System['outdatedMounts'] = () => [];
 
   /** The hosts of a cluster share a port, each at a loopback address of its own. */
   listenAddress: System['listenAddress'] = async (own) => own;

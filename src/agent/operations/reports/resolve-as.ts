@@ -37,7 +37,8 @@ export function observeQuery(agent: RunningAgent, host: HostState, sender: Sende
   const client = described && { ...described, dnsServers: upstreamServers(host, sender) };
   const obstacle = (client && agent.names?.obstacleFor(client, name)) ?? null;
   const addresses = client && obstacle === null ? clusterAddresses(agent, client, name) : [];
-  return { name, addresses, obstacle, clash: clashOf(host, topology, owner, name) };
+  const harmlessDomains = agent.names?.harmlessDomainsFor(name) ?? [];
+  return { name, addresses, obstacle, harmlessDomains, clash: clashOf(host, topology, owner, name) };
 }
 
 function clashOf(

@@ -35,7 +35,7 @@ export async function survey(
 ): Promise<Attempt> {
   if (sender === null || asked.from === null) return surveyCluster(agent, host, asked, null);
   const { ip, port } = asked;
-  const route = routeOf(sender, ip);
+  const route = routeOf(host, sender, ip);
   if (typeof route === 'string') {
     const way = { kind: 'unrouted', sender, reason: route } as const;
     return onNetwork(null, unprobed(locate(agent, asked), asked, way));

@@ -2,12 +2,13 @@
 import { join } from 'node:path';
 import type { Params } from '../../../api/protocol.ts';
 import type { Sender } from '../../../diagnose/why/observations.ts';
+import { parseResolvConf } from '../../../diagnose/why/resolv-conf.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/container-files.ts';
 import { type ClientSettings, parseClientSettings } from '../../../runtime/containers/client-settings.ts';
 import { readArchivedFile } from '../../../runtime/containers/container-archive.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
-import { parseResolverSettings } from '../../../services/dns/upstream/resolver-settings.ts';
+import { readDaemonResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
 import { hostTopology } from '../../host-topology.ts';
 import type { RunningAgent } from '../operation.ts';
 
@@ -31,18 +32,21 @@ export async function observeSender(
     askRuntime(agent, limit, (engine) => engine.get(`/containers/${of}/json`, parseClientSettings));
   const own = await inspect(id);
   const owner = networkOwner === null ? own : await inspect(networkOwner);
-  const read = (path: string, onHost: string): Promise<string | null> =>
-    readFile(agent, { container: id, path }, onHost, limit);
-  const needsFiles = own !== undefined && name !== undefined;
-  const hostsFile = needsFiles ? await read('/etc/hosts', own.hostsPath) : null;
-  const resolvConf = needsFiles ? await read('/etc/resolv.conf', own.resolvConfPath) : null;
+  const stack = own ? agent.system.readNetworkStack({ id, pid: own.pid }) : null;
+  const unread = { topology, container, stack, hostsFile: null, resolvConf: null, dnsServers: [] };
+  if (own === undefined || owner === undefined || name === undefined) return unread;
+
+  const outdated = agent.system.outdatedMounts({ id, pid: own.pid });
+  const read = async (path: string, onHost: string): Promise<string | null> =>
+    outdated.includes(path) ? null : await readFile(agent, { container: id, path }, onHost, limit);
+  const hostsFile = await read('/etc/hosts', own.hostsPath);
+  const resolvConf = await read('/etc/resolv.conf', own.resolvConfPath);
+  const usesDaemonServers = owner.dnsServers.length === 0 && topology.isDocker;
   return {
-    topology,
-    container,
-    stack: own ? agent.system.readNetworkStack({ id, pid: own.pid }) : null,
+    ...unread,
     hostsFile,
-    nameservers: resolvConf === null ? null : parseResolverSettings(resolvConf, '').resolvers,
-    dnsServers: owner?.dnsServers ?? [],
+    resolvConf: resolvConf === null ? null : parseResolvConf(resolvConf),
+    dnsServers: usesDaemonServers ? readDaemonResolvers(agent.system.root) : owner.dnsServers,
   };
 }
 

@@ -44,6 +44,12 @@ export function readAllResolvers(root: string, daemonArguments: readonly string[
   ];
 }
 
+/** The DNS servers that daemon.json gives to containers without `--dns`. */
+export function readDaemonResolvers(root: string): readonly Ip[] {
+  const servers = stringsOf(readText(daemonJsonPath(root)), 'dns');
+  return servers.flatMap((text) => parseIp(text.trim()) ?? []).slice(0, RESOLVERS_MAX);
+}
+
 /** Parses the texts of resolv.conf and daemon.json, each of which may be empty or damaged. Pure. */
 export function parseResolverSettings(
   resolvConf: string,

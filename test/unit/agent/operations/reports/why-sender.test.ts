@@ -1,9 +1,11 @@
 /** `why --from` for packets that leave the cluster's networks: to neighbours, to the host and to the internet. */
-import { describe, expect, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { observeSender } from '../../../../../src/agent/operations/reports/why-sender.ts';
 import { hostCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import type { NetworkStack } from '../../../../../src/linux/container-routes.ts';
 import { readOnce } from '../../../../lab/eventually.ts';
+import { containing } from '../../../../lab/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
 import { useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';
@@ -161,6 +163,23 @@ describe('the shared network', () => {
   });
 });
 
+describe("the sender's files", () => {
+  test.for(['/etc/hosts', '/etc/resolv.conf'])('are not known if the host has replaced %s', async (path) => {
+    vi.spyOn(a.system, 'outdatedMounts').mockReturnValue([path]);
+    await whyShows(a, 'db:5432 --from app', {
+      conclusion: { kind: 'unknown', text: containing(`cannot read the ${path} of app`) },
+    });
+  });
+
+  test('do not show the DNS servers of daemon.json, which are read too', async () => {
+    a.system.writeFile('/etc/docker/daemon.json', `{"dns": ["${DB}"]}`);
+    onTestFinished(() => a.system.writeFile('/etc/docker/daemon.json', '{}'));
+    const request = { ip: toIp(INTERNET), from: toIp(APP), name: 'web' };
+    const sender = await observeSender(a.agent, request, new AbortController().signal);
+    expect(sender?.dnsServers).toEqual([DB]);
+  });
+});
+
 describe("the sender's own routing table", () => {
   const custom = {
     facts: { network: null },
@@ -190,6 +209,7 @@ describe("the sender's own routing table", () => {
     ],
     ['the neighbour itself', DB, 'eth0', null, { conclusion: { code: 'local' } }],
     ['another container', INTERNET, 'eth0', DB, custom],
+    ['a container that has stopped', INTERNET, 'eth0', '172.20.0.99', custom],
     ['an address on none of its networks', INTERNET, 'eth0', '10.99.0.1', custom],
     ['a device of its own', DB, 'tun0', null, custom],
     ['a blackhole', DB, null, null, lost],

@@ -1,0 +1,34 @@
+/** A container's /etc/resolv.conf, as its C library reads it. Pure. */
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { parseResolverSettings } from '../../services/dns/upstream/resolver-settings.ts';
+
+export interface ResolvConf {
+  readonly nameservers: readonly Ip[];
+  /** Set if a server is on a line that only some libraries accept. */
+  readonly isIrregular: boolean;
+  /** Only valid domains, so they are fit to be printed. */
+  readonly searchDomains: readonly string[];
+  /** A name with fewer dots is looked up in the search domains first. */
+  readonly ndots: number;
+}
+
+/** glibc ignores a line that is indented, or has a carriage return or a comment directly after the address. */
+const REGULAR_SERVER: RegExp = /(?<=^|\n)nameserver[ \t]+([^ \t\n%]+)/g;
+const DEFAULT_NDOTS = 1;
+
+export function parseResolvConf(text: string): ResolvConf {
+  const { resolvers, searchDomains, ndots } = parseResolverSettings(text, '');
+  const regular = new Set([...text.matchAll(REGULAR_SERVER)].map(([, address = '']) => parseIp(address)));
+  return {
+    nameservers: resolvers,
+    isIrregular: resolvers.some((server) => !regular.has(server)),
+    searchDomains,
+    ndots: ndots === null ? DEFAULT_NDOTS : Number(ndots.option.slice('ndots:'.length)),
+  };
+}
+
+/** The domains in which a name is looked up before it is as it stands. */
+export function domainsTriedFirst({ searchDomains, ndots }: ResolvConf, name: string): readonly string[] {
+  const dots = name.split('.').length - 1;
+  return dots < ndots ? searchDomains : [];
+}
