@@ -1,14 +1,62 @@
-/** Keeps the memory of a long-running process close to what it uses. */
-import { setFlagsFromString } from 'node:v8';
+/**
+ * Keeps V8's heap of a long-running process close to what it uses. The flags are set from inside, because the program has
+ * several launchers, and flags on their command lines would each need another compile cache.
+ *
+ * No collection is forced: that would stop the event loop for all of its 80 ms, where V8's own ones mark in the background.
+ */
+import { PerformanceObserver } from 'node:perf_hooks';
+import { getHeapSpaceStatistics, type HeapSpaceInfo, setFlagsFromString } from 'node:v8';
 
-const GROWTH_PERCENT = 100;
 /** From this version on, V8 has a second, smaller optimising compiler. */
 const FIRST_NODE_WITH_MAGLEV = 24;
+const OLD_GROWTH_PERCENT = 30;
+/** The young generation doubles only while the old one holds this many times its capacity. */
+const OLD_TO_YOUNG_MIN = 10;
+/** By then V8 has made its two or three collections that follow a start. */
+const AFTER_START_MS = 30_000;
+
+type Space = Pick<HeapSpaceInfo, 'space_name' | 'space_used_size' | 'space_available_size'>;
 
 /** Call it after the start, because a changed flag voids the compile caches of Node's modules. */
 export function limitV8Memory(): void {
-  // On a host with much memory, V8 lets the heap grow to four times its live data before it collects. This makes that twice.
-  setFlagsFromString(`--heap-growing-percent=${GROWTH_PERCENT}`);
+  // On a host with much memory, V8 lets the old generation grow to four times its live data before it collects.
+  setFlagsFromString(`--heap-growing-percent=${OLD_GROWTH_PERCENT}`);
   // The large compiler takes 5 to 12 MB. Where it is the only one, a DNS lookup would cost 70 % more without it.
   if (Number.parseInt(process.versions.node, 10) >= FIRST_NODE_WITH_MAGLEV) setFlagsFromString('--no-opt');
+  limitYoungGeneration();
+  shrinkAfterStart();
+}
+
+/**
+ * The compile cache brings the bytecode of every function, and 7 MB of it serve only the start or other commands. V8 drops
+ * bytecode that has not run for five full collections, which an idle process does not reach. So the collections that follow
+ * the start drop it at once, and compact the heap. A dropped function is compiled again at its next call.
+ */
+function shrinkAfterStart(): void {
+  setFlagsFromString('--optimize-for-size --bytecode-old-age=1');
+  setTimeout(() => setFlagsFromString('--no-optimize-for-size --bytecode-old-age=5'), AFTER_START_MS).unref();
+}
+
+/**
+ * Under steady work, V8 doubles the young generation up to 32 MB, or 128 MB in Node 24, however small the heap is. That
+ * limit is fixed when Node starts, but the factor of growth is read at each collection.
+ */
+function limitYoungGeneration(): void {
+  let factor: number | undefined;
+  const adjust = (): void => {
+    const wanted = youngGrowthFactor(getHeapSpaceStatistics());
+    if (wanted !== factor) setFlagsFromString(`--semi-space-growth-factor=${wanted}`);
+    factor = wanted;
+  };
+  adjust();
+  new PerformanceObserver(adjust).observe({ type: 'gc' });
+}
+
+/** 2 if the young generation may double, and 1 if not. A large cluster needs a larger one, so it depends on the old one. */
+export function youngGrowthFactor(spaces: readonly Space[]): 1 | 2 {
+  const young = spaces.find(({ space_name }) => space_name === 'new_space');
+  const old = spaces.find(({ space_name }) => space_name === 'old_space');
+  if (young === undefined || old === undefined) return 2;
+  const capacity = young.space_used_size + young.space_available_size;
+  return old.space_used_size >= OLD_TO_YOUNG_MIN * capacity ? 2 : 1;
 }

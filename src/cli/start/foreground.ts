@@ -45,6 +45,7 @@ async function supervise<R extends Ready>(
   // Like the agent's code, this loads native code that other commands do without.
   const { descriptorStore } = await import('../../linux/descriptor-store.ts');
   const { startWatchdog } = await import('../../linux/watchdog.ts');
+  const { startTrimming } = await import('../../linux/malloc-trim.ts');
   const running = await plan.launch(
     launcher,
     isDetached(context) ? { ...options, showWarning: warnParent } : options,
@@ -69,6 +70,7 @@ async function supervise<R extends Ready>(
       log.warn('sd-notify-failed', "Cannot use systemd's watchdog", { err }),
     );
     limitV8Memory();
+    startTrimming();
     return await untilStopped(running, log);
   } catch (error) {
     await running.stop();

@@ -119,6 +119,23 @@ export const interfaceIndex: (name: string) => number = libc.func(
 export const pipe2: (fds: Int32Array, flags: number) => number = libc.func('int pipe2(void *fds, int flags)');
 export const close: (fd: number) => number = libc.func('int close(int fd)');
 
+export interface Malloc {
+  readonly mallopt: (parameter: number, value: number) => number;
+  readonly trim: (keptBytes: number) => number;
+}
+
+/** The controls of glibc's allocator; null if the C library lacks them. */
+export function glibcMalloc(): Malloc | null {
+  try {
+    return {
+      mallopt: libc.func('int mallopt(int parameter, int value)'),
+      trim: libc.func('int malloc_trim(size_t pad)'),
+    };
+  } catch {
+    return null;
+  }
+}
+
 /** The errno of the last system call that was made through this file. */
 export function errno(): number {
   return koffi.errno();

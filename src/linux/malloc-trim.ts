@@ -1,0 +1,18 @@
+/**
+ * Has glibc return freed memory to the kernel. Otherwise the process keeps the peak of each thread's arena, such as what
+ * filling the compile cache took. Unlike MALLOC_ variables, these calls serve every launcher, and no tool inherits them.
+ */
+import { glibcMalloc, type Malloc } from './syscalls/libc.ts';
+
+const M_TRIM_THRESHOLD = -1;
+/** The free space at the end of an arena that glibc keeps. It would otherwise raise this to twice the largest block freed. */
+const KEPT_BYTES: number = 256 << 10;
+const TRIM_EVERY_MS = 10_000;
+
+/** Runs until the process ends. Does nothing with another C library, such as musl, which returns memory by itself. */
+export function startTrimming(malloc: Malloc | null = glibcMalloc()): void {
+  if (malloc === null) return;
+  // `malloc_trim` releases the gaps in all arenas, but the end only of the main thread's.
+  malloc.mallopt(M_TRIM_THRESHOLD, KEPT_BYTES);
+  setInterval(() => malloc.trim(0), TRIM_EVERY_MS).unref();
+}
