@@ -21,6 +21,8 @@ const LIST_TABLES = 'list tables';
 const TIMEOUT_MS = 5_000;
 /** The number of characters after which the process is replaced, because nft keeps every line in its history. */
 const CHARACTERS_MAX: number = 4 << 20;
+/** The same for commands, because nft leaks tens of kilobytes with each, however short it is. */
+const COMMANDS_MAX = 100;
 
 export class NftSession {
   readonly #fallback: Exec;
@@ -31,6 +33,7 @@ export class NftSession {
   #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
   /** The number of characters that the current process has read and printed. */
   #characters = 0;
+  #commands = 0;
   /** False after `close`, and if this nft has no interactive mode or prints prompts into a pipe. */
   #isUsable = true;
   readonly #enqueue = serial();
@@ -66,7 +69,7 @@ export class NftSession {
   }
 
   async #run(line: string): Promise<string | null> {
-    if (this.#characters > CHARACTERS_MAX) this.#stop();
+    if (this.#characters > CHARACTERS_MAX || this.#commands >= COMMANDS_MAX) this.#stop();
     if (this.#child === null && this.#isUsable) {
       this.#start();
       const isWorking = (await this.#send('')) === '';
@@ -74,6 +77,7 @@ export class NftSession {
       if (!isWorking) this.close();
     }
     if (!this.#isUsable) return null;
+    this.#commands++;
     const reply = await this.#send(`${line}\n`);
     if (reply === null && this.#isUsable)
       this.#onFailure('the interactive nft process exited, hung or printed too much');
@@ -96,6 +100,7 @@ export class NftSession {
     child.stdout.setEncoding('utf8');
     this.#child = child;
     this.#characters = 0;
+    this.#commands = 0;
   }
 
   #stop(): void {

@@ -39,6 +39,13 @@ function open(nft: readonly string[]) {
   session = new NftSession(fallback, onHost(nft), (reason) => failures.push(reason));
 }
 
+function onlyProcess(): Promise<number> {
+  return eventually('one process', async () => {
+    const { stdout } = await exec(['ip', 'netns', 'pids', host.netns]);
+    return /^\d+\n$/.test(stdout) ? Number(stdout) : undefined;
+  });
+}
+
 useLab(async (lab) => {
   host = await lab.namespace('a');
 });
@@ -77,14 +84,20 @@ test('foreign rules are read by a separate nft process', async () => {
 
 test('an nft that is killed loses no command, and is replaced', async () => {
   await session.exec(WRITE, script('10.5.1.0/24'));
-  const pid = await eventually('one process', async () => {
-    const { stdout } = await exec(['ip', 'netns', 'pids', host.netns]);
-    return /^\d+\n$/.test(stdout) ? Number(stdout) : undefined;
-  });
-  process.kill(pid, 'SIGKILL');
+  process.kill(await onlyProcess(), 'SIGKILL');
   await session.exec(WRITE, script('10.5.2.0/24'));
   expect((await session.exec(LIST)).stdout).toContain('10.5.2.0/24');
   expect(processes).toEqual(['nft -f -']);
+});
+
+test('the process is replaced after a hundred commands, because nft leaks memory with each', async () => {
+  await session.exec(WRITE, script('10.5.1.0/24'));
+  const first = await onlyProcess();
+  for (let done = 1; done < 100; done++) await session.exec(LIST);
+  expect(await onlyProcess()).toBe(first);
+  for (const _ of [1, 2]) expect((await session.exec(LIST)).stdout).toContain('10.5.1.0/24');
+  expect(await onlyProcess()).not.toBe(first);
+  expect([processes, failures]).toEqual([[], []]);
 });
 
 test('an nft that prints multi-line syntax errors, as 1.1.7 does, is supported', async () => {
