@@ -10,6 +10,7 @@ import { measureAgents } from './agents.ts';
 import { applicationTable, measureApplications } from './applications.ts';
 import { budgetTable } from './budgets.ts';
 import { changesTable, measureChanges } from './changes.ts';
+import { churnTable, measureChurn } from './churn.ts';
 import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplane.ts';
 import { measureDiscovery } from './discovery.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
@@ -31,6 +32,7 @@ const { positionals, values } = parseArgs({
     short: { type: 'boolean' },
     profile: { type: 'string' },
     etcd: { type: 'boolean' },
+    docker: { type: 'boolean' },
     hosts: { type: 'string' },
     paths: { type: 'string' },
     rows: { type: 'string' },
@@ -72,6 +74,7 @@ const discovery = isAsked('discovery') ? { discovery: await measureDiscovery() }
 const restricted = isAsked('restricted') ? { restricted: await measureRestricted(progress) } : {};
 const ports = isAsked('ports') ? { ports: await measurePorts() } : {};
 const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
+const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
@@ -96,6 +99,7 @@ const figures = {
   ...restricted,
   ...ports,
   ...(changes.length > 0 && { changes }),
+  ...(churn.length > 0 && { churn }),
   ...fleet,
   ...profiles,
 };
@@ -106,5 +110,6 @@ process.stderr.write(
     packetTable(packets) +
     applicationTable(applications) +
     changesTable(changes) +
+    churnTable(churn) +
     budgetTable(figures),
 );

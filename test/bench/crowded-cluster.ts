@@ -25,7 +25,7 @@ export interface ClusterPlan {
 
 export class CrowdedCluster implements AsyncDisposable {
   readonly observed: LightHost;
-  readonly #changing: LightHost;
+  readonly changing: LightHost;
   readonly #plan: ClusterPlan;
   readonly #l2: L2;
   #hosts = 2;
@@ -34,7 +34,7 @@ export class CrowdedCluster implements AsyncDisposable {
   private constructor(plan: ClusterPlan, l2: L2, changing: LightHost, observed: LightHost) {
     this.#plan = plan;
     this.#l2 = l2;
-    this.#changing = changing;
+    this.changing = changing;
     this.observed = observed;
   }
 
@@ -72,24 +72,24 @@ export class CrowdedCluster implements AsyncDisposable {
 
   /** A further container of the first project, for `toggle`. */
   describe(role: string, suffix: string): Promise<FakeContainer> {
-    return describe(this.#changing, 0, role, suffix);
+    return describe(this.changing, 0, role, suffix);
   }
 
   /** Starts a container on the changing host, or removes it if it runs. */
   toggle(container: FakeContainer): void {
-    const { engine } = this.#changing;
+    const { engine } = this.changing;
     if (engine.containers.includes(container)) {
       engine.containers = engine.containers.filter((each) => each !== container);
       engine.emit({ Type: 'container', Action: 'destroy', Actor: { ID: container.Id } });
-    } else this.#changing.start(container);
+    } else this.changing.start(container);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const { engine } of [this.#changing, this.observed]) await engine[Symbol.asyncDispose]();
+    for (const { engine } of [this.changing, this.observed]) await engine[Symbol.asyncDispose]();
   }
 
   async #join({ agent }: LightHost): Promise<void> {
-    const voter = this.#changing.agent;
+    const voter = this.changing.agent;
     await agent.join(
       await voter.createToken(),
       [voter.host.address],

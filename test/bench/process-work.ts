@@ -39,7 +39,7 @@ function isRunnable(pid: number): boolean {
 }
 
 /** Reads something of a process and of each of its children. */
-function readTree<T>(pid: number, read: (pid: number) => T): readonly T[] {
+export function readTree<T>(pid: number, read: (pid: number) => T): readonly T[] {
   const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean);
   try {
     return [pid, ...children.map(Number)].map(read);
