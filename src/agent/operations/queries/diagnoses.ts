@@ -6,6 +6,8 @@ import { notResponding } from '../../../cluster/forwarding.ts';
 import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { matchMember } from '../../../cluster/state/members/member-match.ts';
+import type { HostRecord } from '../../../diagnose/doctor/host-record.ts';
+import type { ReadOptions } from '../../../diagnose/doctor/read-host.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
 import type { Directories } from '../../control/local-api.ts';
@@ -26,15 +28,17 @@ export function whyResponder(agent: RunningAgent): (query: QueryOf<'why'>) => Pr
 }
 
 /** Queries that arrive while the checks run share that run. */
-export function checksResponder({ dataDir, runDir }: Directories): () => Promise<object> {
+export function checksResponder(
+  { dataDir, runDir }: Directories,
+  readRecord: typeof readThisHost = readThisHost,
+): () => Promise<object> {
   const admit = rateLimit({ burst: 3, intervalMs: 3_000 });
   let running: Promise<object> | null = null;
   const check = async (): Promise<object> => {
     admit();
-    const { readHostRecord } = await import('../../../diagnose/doctor/read-host.ts');
     const { examine } = await import('../../../diagnose/doctor/checks.ts');
     const options = { dataDir, runDir, subnetFile: null, environment: process.env, timeoutMs: WORK_MS };
-    return { checks: examine(await readHostRecord(options)) };
+    return { checks: examine(await readRecord(options)) };
   };
   return () => {
     running ??= check().finally(() => {
@@ -42,6 +46,11 @@ export function checksResponder({ dataDir, runDir }: Directories): () => Promise
     });
     return running;
   };
+}
+
+async function readThisHost(options: ReadOptions): Promise<HostRecord> {
+  const { readHostRecord } = await import('../../../diagnose/doctor/read-host.ts');
+  return await readHostRecord(options);
 }
 
 export function whyOnHost(operation: Operation, { node, ...params }: Params<'hostWhy'>): Promise<WhyAnswer> {

@@ -1,11 +1,11 @@
 /** Queries between the agents of a voter and two learners: status, packet traces and remote diagnoses. */
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { checksResponder } from '../../../../../src/agent/operations/queries/diagnoses.ts';
 import { queryAll, queryHost } from '../../../../../src/agent/operations/queries/query-host.ts';
 import { queryResponder } from '../../../../../src/agent/operations/queries/responders.ts';
 import type { HostQuery, QueryOf } from '../../../../../src/cluster/queries/registry.ts';
 import { examine } from '../../../../../src/diagnose/doctor/checks.ts';
-import * as doctor from '../../../../../src/diagnose/doctor/read-host.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { replicaOf } from '../../../../support/in-process/agents.ts';
@@ -214,9 +214,8 @@ test.each<[string, () => HostQuery, number, number]>([
 
 test('concurrent queries for the checks of doctor share one run, of which three are admitted at once', async () => {
   applyRateLimits();
-  const read = vi.spyOn(doctor, 'readHostRecord').mockResolvedValue(healthy);
-  const respond = queryResponder(c.agent, c);
-  const run = () => respond({ method: 'checks' });
+  const read = vi.fn(async () => healthy);
+  const run = checksResponder(c, read);
   // With a fraction, rounding could cost the last request of the burst.
   vi.spyOn(performance, 'now').mockReturnValue(Math.round(performance.now()));
   for (const runs of [1, 2, 3]) {
