@@ -7,7 +7,6 @@ import { cpSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
-import { repositoryRoot } from '../lab/agent.ts';
 import type { Named } from '../lab/cluster.ts';
 import { becomes, eventually, until } from '../lab/eventually.ts';
 import { containing } from '../lab/expected.ts';
@@ -17,10 +16,9 @@ import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.t
 import { runTraefik, runWebServer } from '../support/discovery.ts';
 import { ENGINES } from '../support/docker-engine.ts';
 import { commandLine, commands } from '../support/manual.ts';
+import { repository } from '../support/repository.ts';
 import { ALLOW_FROM, composeLabels, labelOptions } from '../support/restricted.ts';
 import { Load, request } from '../support/shop.ts';
-
-const ROOT = repositoryRoot(import.meta.dirname);
 
 interface Visit {
   readonly replica: string;
@@ -38,9 +36,11 @@ useLab(async (lab) => {
   await Promise.all(
     ['a', 'b', 'c'].map((on) => {
       const { directory } = host(on).agent.host;
-      cpSync(join(ROOT, 'deploy/examples/shop'), join(directory, 'shop'), { recursive: true });
-      cpSync(join(ROOT, 'deploy/examples/laptop-gateway'), join(directory, 'gateway'), { recursive: true });
-      return host(on).shell(join(ROOT, 'test/support/example-images.sh'));
+      cpSync(join(repository, 'deploy/examples/shop'), join(directory, 'shop'), { recursive: true });
+      cpSync(join(repository, 'deploy/examples/laptop-gateway'), join(directory, 'gateway'), {
+        recursive: true,
+      });
+      return host(on).shell(join(repository, 'test/support/example-images.sh'));
     }),
   );
 });

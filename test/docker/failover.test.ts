@@ -11,7 +11,7 @@ import { bootDockerHost } from '../support/booted-host.ts';
 import { COMPOSE } from '../support/compose.ts';
 import type { DebianRoot } from '../support/debian-root.ts';
 import { TRAEFIK } from '../support/discovery.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { runbook, runbookTitles } from '../support/runbook.ts';
 
 const FLOATING = '10.99.1.100';

@@ -10,7 +10,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { bootWithDocker } from '../support/booted-host.ts';
 import type { DebianRoot } from '../support/debian-root.ts';
 import { codeBlock, commands } from '../support/manual.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 
 const GUIDE = 'flannel.md';
 const README = '../../README.md';

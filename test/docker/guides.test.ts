@@ -14,7 +14,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { type DebianRoot, PROGRAM } from '../support/debian-root.ts';
 import { PROMETHEUS, TRAEFIK } from '../support/discovery.ts';
 import { bootWithCompose, codeBlock, commandLine, commands, importImage } from '../support/manual.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { runbook } from '../support/runbook.ts';
 
 const README = '../../README.md';

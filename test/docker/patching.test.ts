@@ -10,7 +10,7 @@ import { useLab } from '../lab/use-lab.ts';
 import { bootDockerHost } from '../support/booted-host.ts';
 import type { DebianRoot } from '../support/debian-root.ts';
 import { TRAEFIK } from '../support/discovery.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { runbook } from '../support/runbook.ts';
 import { Load, NGINX, request } from '../support/shop.ts';
 

@@ -2,7 +2,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { repositoryRoot } from '../lab/agent.ts';
 import type { Named } from '../lab/cluster.ts';
 import { becomes, passes, until } from '../lab/eventually.ts';
 import { Namespace } from '../lab/namespace.ts';
@@ -10,9 +9,10 @@ import { useLab } from '../lab/use-lab.ts';
 import { CURRENT_COMPOSE } from '../support/compose.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES, startEngine } from '../support/docker-engine.ts';
+import { repository } from '../support/repository.ts';
 import { composeLabels, labelOptions } from '../support/restricted.ts';
 
-const DNS_SERVER = join(repositoryRoot(import.meta.dirname), 'dist/test/support/dns-server.js');
+const DNS_SERVER = join(repository, 'dist/test/support/dns-server.js');
 const API = ['--network=web', ...labelOptions(composeLabels('staging', 'api'))];
 
 describe.each(ENGINES)('starts on Docker $version', (engine) => {

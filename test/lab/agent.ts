@@ -4,14 +4,14 @@
  * Node: a tenth of a second that the agents of other tests need.
  */
 import { existsSync, readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { join } from 'node:path';
 import type { LeaseEntry, Member } from '../../src/api/answers.ts';
 import { call } from '../../src/api/client.ts';
 import type { Answer, MethodName, Params } from '../../src/api/protocol.ts';
 import type { PeerStatus, Problem, Status } from '../../src/api/status.ts';
 import { cidrOf } from '../../src/lib/net/cidr.ts';
 import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
+import { repository } from '../support/repository.ts';
 import type { Program, RunOptions, RunResult } from './command.ts';
 import { becomes, eventually } from './eventually.ts';
 import { containing, type Expected, matches, mismatch } from './expected.ts';
@@ -337,18 +337,12 @@ export class Agent {
 
 /** The path of the built executable that package.json names. */
 export function executable(): string {
-  const root = repositoryRoot(dirname(fileURLToPath(import.meta.url)));
   const manifest: { bin: { tsflannel: string } } = JSON.parse(
-    readFileSync(join(root, 'package.json'), 'utf8'),
+    readFileSync(join(repository, 'package.json'), 'utf8'),
   );
-  const path = join(root, manifest.bin.tsflannel);
+  const path = join(repository, manifest.bin.tsflannel);
   if (!existsSync(path)) throw new Error(`${path} is missing; run npm run build`);
   return path;
-}
-
-/** Searches upwards for package.json, because tests run from test/ under vitest and from dist/test/ once built. */
-export function repositoryRoot(directory: string): string {
-  return existsSync(join(directory, 'package.json')) ? directory : repositoryRoot(dirname(directory));
 }
 
 function problemPattern(code: string, expected: ExpectedProblem): Expected<Problem> {

@@ -15,7 +15,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, describe, expect, test } from 'vitest';
 import { AS_NOBODY, NOBODY } from '../support/nobody.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { type RunResult, tryRun } from './command.ts';
 
 const prepare = fileURLToPath(new URL('../../deploy/prepare.sh', import.meta.url));

@@ -5,18 +5,18 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import type { Random } from '../../raft/sim/random.ts';
 import { run } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { type Host, Lab } from '../lab/lab.ts';
 import { createTestAuthority } from '../support/certificates.ts';
+import { repository } from '../support/repository.ts';
 import { Clients } from './clients.ts';
 import type { KeyValueOp } from './key-value-model.ts';
 import { MemberProcess } from './member-process.ts';
 import type { Answer, MemberConfig, MemberState, Mistake, PeerConfig, Request } from './protocol.ts';
 
-const PROGRAM = fileURLToPath(new URL('../../dist/test/linearizability/member.js', import.meta.url));
+const PROGRAM = join(repository, 'dist/test/linearizability/member.js');
 const PORT = 7_400;
 /** An operation that is not answered within this time has an unknown outcome. */
 const ANSWER_MS_MAX = 2_000;

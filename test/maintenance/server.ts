@@ -10,7 +10,7 @@ import type { Host, L2 } from '../lab/lab.ts';
 import { releasePath } from '../released/releases.ts';
 import { DebianRoot, PROGRAM } from '../support/debian-root.ts';
 import { type DebianEngine, pathOf } from '../support/docker-engine.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import type { History, Step } from './history.ts';
 import {
   APPLICATIONS,

@@ -8,7 +8,8 @@ import type { RunResult } from '../lab/command.ts';
 import { RunningPing } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
-import { buildArchive, packBuilt, repository } from '../support/packages.ts';
+import { buildArchive, packBuilt } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 
 const BASE = '/usr/local/lib/tsflannel';
 const UNIT = '/etc/systemd/system/tsflannel.service';

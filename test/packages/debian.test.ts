@@ -16,7 +16,8 @@ import { baseImage } from '../support/base-image.ts';
 import { DebianRoot } from '../support/debian-root.ts';
 import { type Engine, startEngine } from '../support/docker-engine.ts';
 import { SHIPPED_DROP_IN } from '../support/first-release.ts';
-import { buildDeb, pack, pinnedNodes, repository } from '../support/packages.ts';
+import { buildDeb, pack, pinnedNodes } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 
 const DROP_IN = '/etc/systemd/system/docker.service.d/tsflannel.conf';
 const directory = mkdtempSync(join(tmpdir(), 'tsflannel-packages-'));

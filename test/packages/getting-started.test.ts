@@ -10,7 +10,8 @@ import { passes } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
-import { buildArchive, packBuilt, repository } from '../support/packages.ts';
+import { buildArchive, packBuilt } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { follow, runbook, runbookTitles, type Shell } from '../support/runbook.ts';
 import { NGINX } from '../support/shop.ts';
 

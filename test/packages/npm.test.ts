@@ -8,7 +8,8 @@ import { type RunOptions, run } from '../lab/command.ts';
 import { becomes } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
-import { commitTree, installNode, installNpm, pack, pinnedNodes, repository } from '../support/packages.ts';
+import { commitTree, installNode, installNpm, pack, pinnedNodes } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 
 const NPM_INSTALL = 'npm install --global --ignore-scripts --no-audit --no-fund --prefer-offline'.split(' ');
 const directory = mkdtempSync(join(tmpdir(), 'tsflannel-npm-'));

@@ -8,7 +8,8 @@ import { type RunResult, run } from '../lab/command.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { DebianRoot } from '../support/debian-root.ts';
-import { buildArchive, packBuilt, repository } from '../support/packages.ts';
+import { buildArchive, packBuilt } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 
 /** Unpacked by `need_debian_ssh` of deploy/prepare.sh. */
 const SSH = '/var/cache/tsflannel-ssh/bookworm';

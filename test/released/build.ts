@@ -3,11 +3,11 @@ import { execFile } from 'node:child_process';
 import { mkdtemp, readFile, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
+import { repository } from '../support/repository.ts';
 import { releasePath } from './releases.ts';
 
-const dependencies = fileURLToPath(new URL('../../node_modules', import.meta.url));
+const dependencies = join(repository, 'node_modules');
 
 export interface ReleasedBuild extends AsyncDisposable {
   readonly executable: string;

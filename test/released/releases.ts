@@ -1,7 +1,8 @@
 /** The releases that this build must stay compatible with. Each has a folder in `releases/`, named after its version. */
-import { fileURLToPath } from 'node:url';
+import { join } from 'node:path';
+import { repository } from '../support/repository.ts';
 
-const DIRECTORY = fileURLToPath(new URL('releases/', import.meta.url));
+const DIRECTORY = join(repository, 'test/released/releases');
 
 /** The commit from which each baseline was recorded, oldest first. Two builds have the version 0.1.0. */
 const RECORDED_COMMITS = {
@@ -32,7 +33,7 @@ export const LEVEL_9_RELEASE: Release = '0.4.0';
 export const LEVEL_10_RELEASE: Release = '0.5.0';
 
 export function releasePath(release: string, file: string): string {
-  return `${DIRECTORY}${release}/${file}`;
+  return join(DIRECTORY, release, file);
 }
 
 /** The release that a test of `test/upgrade` starts from. vitest.config.ts has one project for each. */

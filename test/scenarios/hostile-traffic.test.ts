@@ -3,11 +3,12 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { Agent, repositoryRoot } from '../lab/agent.ts';
+import { Agent } from '../lab/agent.ts';
 import { type Cluster, fourHosts, healthy, startVoters } from '../lab/cluster.ts';
 import { readOnce, until } from '../lab/eventually.ts';
 import type { Host } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { repository } from '../support/repository.ts';
 
 const PORT = 6473;
 const GROWTH_BYTES_MAX = 15 * 1024 * 1024;
@@ -55,7 +56,7 @@ const connections = (seed: string, target: string, count: number): string => `${
 
 /** Joins with a secret that is wrong, from ten addresses, until it is stopped. Prints each `too-many-attempts`. */
 const wrongSecrets = (target: string, tokenId: string): string => `(async () => {
-  const { connectAnonymous } = await import('${pathToFileURL(join(repositoryRoot(import.meta.dirname), 'dist/raft/index.js'))}');
+  const { connectAnonymous } = await import('${pathToFileURL(join(repository, 'dist/raft/index.js'))}');
   const request = Buffer.from(JSON.stringify({
     method: 'join', requestId: 'r'.repeat(36), tokenId: '${tokenId}', secret: 's'.repeat(43), publicKey: 'a'.repeat(60),
     proof: 'b'.repeat(88), name: 'x', address: '10.99.1.70', port: 6473, role: null, featureLevel: 99 }));

@@ -4,15 +4,16 @@
  */
 import { execFile } from 'node:child_process';
 import { createRequire } from 'node:module';
-import { fileURLToPath } from 'node:url';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { setFlagsFromString } from 'node:v8';
+import { repository } from '../support/repository.ts';
 
 /** With its usual inlining V8 spends more time on optimising the simulator than a short run takes. */
 const LESS_INLINING = '--max-inlined-bytecode-size-cumulative=100';
 
 function builtFrom(path: string): string {
-  return fileURLToPath(new URL(`../../dist/${path.replace(/\.ts$/, '.js')}`, import.meta.url));
+  return join(repository, 'dist', path.replace(/\.ts$/, '.js'));
 }
 
 /** Loads the compiled form of a source file, given by its path in the repository. Pass `typeof import(…)` as `Module`. */

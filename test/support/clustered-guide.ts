@@ -2,16 +2,15 @@
 import { strictEqual } from 'node:assert/strict';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { repositoryRoot } from '../lab/agent.ts';
 import type { Named } from '../lab/cluster.ts';
 import { hasEnded, run } from '../lab/command.ts';
 import { passes, until } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from './compose-guide.ts';
 import { ENGINES, startEngine } from './docker-engine.ts';
+import { repository } from './repository.ts';
 
-const ROOT = repositoryRoot(import.meta.dirname);
-const GUIDE = readFileSync(join(ROOT, 'docs/guides/clustered.md'), 'utf8');
+const GUIDE = readFileSync(join(repository, 'docs/guides/clustered.md'), 'utf8');
 const FILE = /^```\w+ (\S+)\n(.*?)^```/gms;
 const COMMAND = /^host-(\w)\$ (.*)\n((?:(?!host-|```).*\n)*)/gm;
 
@@ -80,6 +79,6 @@ export class ClusteredGuide {
   async #createImages(on: string): Promise<void> {
     const { client, socket } = this.host(on).engine;
     const env = { DOCKER_HOST: socket, PATH: `${dirname(client)}:${process.env['PATH']}` };
-    await run([join(ROOT, 'test/support/clustered-images.sh')], { env, timeoutMs: 170_000 });
+    await run([join(repository, 'test/support/clustered-images.sh')], { env, timeoutMs: 170_000 });
   }
 }

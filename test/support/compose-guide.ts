@@ -5,7 +5,7 @@
 import { strictEqual } from 'node:assert/strict';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Agent, executable, repositoryRoot } from '../lab/agent.ts';
+import { type Agent, executable } from '../lab/agent.ts';
 import { byName, type Named, startCluster } from '../lab/cluster.ts';
 import { eventually } from '../lab/eventually.ts';
 import type { Lab } from '../lab/lab.ts';
@@ -13,8 +13,8 @@ import { pathIn } from '../lab/namespace.ts';
 import { AgentWithCgroups } from './agent-with-cgroups.ts';
 import { COMPOSE, dnsmasq } from './compose.ts';
 import { type DebianEngine, ENGINES, type Engine, startEngine } from './docker-engine.ts';
+import { repository } from './repository.ts';
 
-const ROOT = repositoryRoot(import.meta.dirname);
 export const ROUTER = '10.99.1.1';
 
 export interface GuideHost {
@@ -30,7 +30,7 @@ export async function followComposeGuide(
   which: DebianEngine | undefined,
   resolver: string,
 ): Promise<Named<GuideHost>> {
-  const guide = readFileSync(join(ROOT, 'docs/guides/compose.md'), 'utf8');
+  const guide = readFileSync(join(repository, 'docs/guides/compose.md'), 'utf8');
   const host = await composeHosts(lab, which, resolver, true);
   for (const name of ['a', 'b', 'c'])
     writeFileSync(
@@ -43,7 +43,7 @@ export async function followComposeGuide(
 
 /** Follows docs/guides/compose-override.md, whose YAML blocks name their files. */
 export async function followOverrideGuide(lab: Lab): Promise<Named<GuideHost>> {
-  const guide = readFileSync(join(ROOT, 'docs/guides/compose-override.md'), 'utf8');
+  const guide = readFileSync(join(repository, 'docs/guides/compose-override.md'), 'utf8');
   const host = await composeHosts(lab, undefined, ROUTER, true);
   for (const [, file = '', text = ''] of guide.matchAll(/```yaml (\S+)\n(.*?)```/gs))
     for (const name of ['a', 'b']) writeFileSync(join(host(name).agent.host.directory, file), text);
@@ -86,7 +86,9 @@ export async function composeHosts(
     'address add 10.99.1.12/24 dev br0',
     `route add default via ${ROUTER}`,
   ]);
-  await router.start([process.execPath, join(ROOT, 'dist/test/support/dns-server.js')]).line(/listening/);
+  await router
+    .start([process.execPath, join(repository, 'dist/test/support/dns-server.js')])
+    .line(/listening/);
   await a.start(dnsmasq(ROUTER)).line(/started/);
   for (const each of [a, b, c]) each.resolvConf(`nameserver ${each === a ? resolver : ROUTER}\n`);
   const { agents } = await startCluster([a, b, c], [], {}, AgentWithCgroups);

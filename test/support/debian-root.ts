@@ -11,7 +11,7 @@ import { type RunOptions, run, tryRun } from '../lab/command.ts';
 import { eventually, until } from '../lab/eventually.ts';
 import type { Host, L2, Lab } from '../lab/lab.ts';
 import { cgroupOf } from '../lab/leftovers.ts';
-import { repository } from './packages.ts';
+import { repository } from './repository.ts';
 
 /** Where `npm install -g` puts the program. The repository itself may be below /tmp, which a service does not see. */
 export const PROGRAM = '/usr/local/lib/node_modules/tsflannel';

@@ -5,7 +5,7 @@ import type { Host } from '../lab/lab.ts';
 import { bootWithDocker } from './booted-host.ts';
 import { COMPOSE } from './compose.ts';
 import type { DebianRoot } from './debian-root.ts';
-import { repository } from './packages.ts';
+import { repository } from './repository.ts';
 
 export interface Command {
   /** The name in the prompt, such as `host-a`. */

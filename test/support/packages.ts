@@ -1,11 +1,8 @@
 /** Creates the packages of this tree, and fetches Nodes to install them on, with the scripts that a release uses. */
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
-import { repositoryRoot } from '../lab/agent.ts';
 import { run } from '../lab/command.ts';
-
-export const repository: string = repositoryRoot(fileURLToPath(new URL('.', import.meta.url)));
+import { repository } from './repository.ts';
 
 const TIMEOUT_MS = 240_000;
 const NPM_OPTIONS = ['--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline'];

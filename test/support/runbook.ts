@@ -4,9 +4,8 @@
  * the last token that was printed.
  */
 import { readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
-import { repositoryRoot } from '../lab/agent.ts';
+import { join } from 'node:path';
+import { repository } from './repository.ts';
 
 export interface Step {
   readonly host: string;
@@ -18,12 +17,7 @@ export interface Shell {
   sh(script: string): Promise<string>;
 }
 
-const DOCUMENT = join(
-  repositoryRoot(dirname(fileURLToPath(import.meta.url))),
-  'docs',
-  'guides',
-  'operations.md',
-);
+const DOCUMENT = join(repository, 'docs', 'guides', 'operations.md');
 const TOKEN = /\btsf1\.[\w-]+\.[\w-]+\.[\w-]+/g;
 
 /** The titles of all runbooks, in the order of the document. */

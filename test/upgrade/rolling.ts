@@ -7,6 +7,7 @@ import { leaderOf } from '../lab/cluster.ts';
 import type { RunResult } from '../lab/command.ts';
 import { becomes, until } from '../lab/eventually.ts';
 import { pathIn } from '../lab/namespace.ts';
+import { repository } from '../support/repository.ts';
 
 /** Restarts an agent with the program at `path`, as a package manager does. */
 export async function exchange(agent: Agent, path: string): Promise<void> {
@@ -40,7 +41,7 @@ export async function hasInstalledSnapshot({ host }: Agent): Promise<void> {
 
 /** The commands of a labelled block in the manual. `page` is a path from docs/. */
 export function documented(page: string, label: string): string {
-  const document = readFileSync(join(import.meta.dirname, '../../docs', page), 'utf8');
+  const document = readFileSync(join(repository, 'docs', page), 'utf8');
   const line = document.split(`\`\`\`sh ${label}\n`)[1]?.split('\n```')[0];
   if (line === undefined) throw new Error(`docs/${page} has no block "sh ${label}"`);
   return line;

@@ -9,7 +9,8 @@ import { join } from 'node:path';
 import { Program, run, tryRun } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { freePort } from '../support/free-port.ts';
-import { buildDeb, pack, repository } from '../support/packages.ts';
+import { buildDeb, pack } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 
 /** The directory of the disk image, which is built once. Each machine writes to a copy-on-write layer above it. */
 const IMAGE = '/var/cache/tsflannel-vm';

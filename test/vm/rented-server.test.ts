@@ -11,7 +11,7 @@ import { eventually } from '../lab/eventually.ts';
 import { COMPOSE } from '../support/compose.ts';
 import { TRAEFIK } from '../support/discovery.ts';
 import { freePorts } from '../support/free-port.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { type Cable, Machine } from './machine.ts';
 

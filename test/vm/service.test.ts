@@ -7,7 +7,7 @@
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import { becomes, eventually } from '../lab/eventually.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
 

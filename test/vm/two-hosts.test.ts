@@ -6,7 +6,8 @@ import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vit
 import { run } from '../lab/command.ts';
 import { eventually } from '../lab/eventually.ts';
 import { freePorts } from '../support/free-port.ts';
-import { buildArchive, pack, repository } from '../support/packages.ts';
+import { buildArchive, pack } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { type Cable, Machine } from './machine.ts';
 
