@@ -11,12 +11,15 @@ import {
   LEVEL_9_RELEASE,
   RELEASES,
 } from './test/released/releases.ts';
+import { builtModules } from './test/support/built-modules.ts';
 import { proxySettings } from './test/support/environment.ts';
 import { ProjectOrder } from './test/support/sequencer.ts';
 
 type Options = NonNullable<TestProjectInlineConfiguration['test']>;
 
 const IS_LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
+/** Set by deploy/verify.sh, which has just built. */
+const IS_BUILT = process.env['TSFLANNEL_TEST_BUILT'] === '1';
 /** Set by test/guest/run.sh. */
 const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
 /**
@@ -41,10 +44,12 @@ const INTEGRATION = [
   'test/unit/raft/transport/{hostile,peer-transport,read-backlog,rolled-back,udp-blocked}.test.ts',
   'test/released/{surface,log}.test.ts',
 ];
-/** The same, but they replace a module. */
-const INTEGRATION_MOCKING = ['test/unit/agent/{first-start,membership/membership}.test.ts'];
+/** The same, but they replace functions of Node, and so need a process each. */
+const INTEGRATION_MOCKING = [
+  'test/unit/agent/{first-start,membership/membership,membership/recovery}.test.ts',
+];
 
-/** The unit tests that replace a module, and so need a process each. */
+/** The unit tests that replace a module, and so need the source and a process each. */
 const MOCKING = readdirSync(`${import.meta.dirname}/test/unit`, { recursive: true, encoding: 'utf8' })
   .filter((name) => name.endsWith('.test.ts'))
   .map((name) => `test/unit/${name}`)
@@ -71,6 +76,7 @@ const SHARED_TRANSFORMS: Options = {
 function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
   const include = [`test/${name}/**/*.test.ts`];
   return {
+    plugins: IS_BUILT && options.include !== MOCKING ? [builtModules()] : [],
     test: {
       name,
       include,
@@ -111,13 +117,12 @@ export default defineConfig({
       project('unit-mocking', UNIT_TIMEOUT_MS, {
         ...FIRST,
         include: MOCKING,
-        exclude: INTEGRATION_MOCKING,
         isolate: true,
       }),
       project('unit', UNIT_TIMEOUT_MS, {
         ...FIRST,
         include: ['test/{unit,paper,golden}/**/*.test.ts', 'test/rulesets/golden.test.ts'],
-        exclude: [...MOCKING, ...INTEGRATION],
+        exclude: [...MOCKING, ...INTEGRATION, ...INTEGRATION_MOCKING],
       }),
       project('packages', 600_000, { ...THEN, env: {} }),
       ...(IS_LONG ? RELEASES : [PREVIOUS_RELEASE]).map((release) =>

@@ -48,4 +48,5 @@ case ${1-} in
   *) if need_test_machine; then prepare_full_run; else prepare_quick_run; fi ;;
 esac
 say "vitest run $*"
+export TSFLANNEL_TEST_BUILT=1
 exec node_modules/.bin/vitest run --reporter=default --reporter=./test/support/summary-reporter.ts "$@"

@@ -1,13 +1,14 @@
 /**
- * A file system that accepts a limited number of changes, as if the process were killed after the last one. Use it with
- * `vi.mock('node:fs/promises', ...)`. LevelDB writes its files itself and is not affected.
+ * A file system that accepts a limited number of changes, as if the process were killed after the last one. It replaces
+ * functions of `node:fs/promises` for the whole process. LevelDB writes its files itself and is not affected.
  */
-import type * as files from 'node:fs/promises';
+import files from 'node:fs/promises';
+import { syncBuiltinESMExports } from 'node:module';
 
 const disk = { changesLeft: Number.POSITIVE_INFINITY, isDead: (): void => undefined };
 
-export async function dyingDisk(load: () => Promise<unknown>): Promise<object> {
-  const real = (await load()) as typeof files;
+/** Call it once, in a test file that vitest.config.ts gives a process of its own. */
+export function useDyingDisk(): void {
   const limited =
     <A extends readonly unknown[], R>(
       change: (...args: A) => Promise<R>,
@@ -20,14 +21,14 @@ export async function dyingDisk(load: () => Promise<unknown>): Promise<object> {
       }
       return await change(...args);
     };
-  return {
-    ...real,
-    mkdir: limited(real.mkdir),
-    rename: limited(real.rename),
-    rm: limited(real.rm),
-    unlink: limited(real.unlink),
-    open: limited(real.open, ([, flags]) => typeof flags === 'string' && flags !== 'r'),
-  };
+  Object.assign(files, {
+    mkdir: limited(files.mkdir),
+    rename: limited(files.rename),
+    rm: limited(files.rm),
+    unlink: limited(files.unlink),
+    open: limited(files.open, ([, flags]) => typeof flags === 'string' && flags !== 'r'),
+  });
+  syncBuiltinESMExports();
 }
 
 /** Runs `work` and allows it this many changes. Returns true if they were enough, and false if the disk died first. */

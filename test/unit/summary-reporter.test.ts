@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { type RunResult, tryRun } from '../lab/command.ts';
 import { FileTree } from '../support/file-tree.ts';
-import { repository } from '../support/packages.ts';
+import { repository } from '../support/repository.ts';
 
 const SUPPORT = join(repository, 'test/support');
 const VITEST = `npx vitest run --reporter ${SUPPORT}/summary-reporter.ts`;
@@ -113,7 +113,9 @@ describe('a failure', { timeout: 60_000 }, () => {
         import fc from '${repository}/node_modules/fast-check/lib/fast-check.js';
         test('fails', () => fc.assert(fc.property(fc.nat(), () => false)));`,
     });
-    const first = await run(`TSFLANNEL_TEST_LONG=1 TSFLANNEL_TEST_NFT="/it's here" ${VITEST}`);
+    const first = await run(
+      `TSFLANNEL_TEST_BUILT=1 TSFLANNEL_TEST_LONG=1 TSFLANNEL_TEST_NFT="/it's here" ${VITEST}`,
+    );
     const commands = linesOf(first).flatMap((line) => line.split('To repeat the file: ').slice(1));
     const settings = `TSFLANNEL_TEST_LONG=1 TSFLANNEL_TEST_NFT='/it'\\''s here'`;
     expect(linesOf(first).at(-1)).toBe('1 passed, 4 failed');

@@ -2,14 +2,14 @@
  * `init` and `join` that are killed after any change on the disk: the same command continues, and costs one member and one
  * lease.
  */
-import { expect, test, vi } from 'vitest';
+import { expect, test } from 'vitest';
 import type { InitReady, Ready } from '../../../src/agent/control/local-api.ts';
-import { withChanges } from '../../support/dying-disk.ts';
+import { useDyingDisk, withChanges } from '../../support/dying-disk.ts';
 import { TestCluster } from '../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../support/in-process/test-host.ts';
 import { configOf } from '../cluster/state/samples.ts';
 
-vi.mock('node:fs/promises', async (load) => (await import('../../support/dying-disk.ts')).dyingDisk(load));
+useDyingDisk();
 
 const network = configOf('{"Network":"10.5.0.0/16","Backend":{"Type":"alloc"}}');
 

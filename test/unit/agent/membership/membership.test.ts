@@ -27,11 +27,11 @@ import { Replica, type ReplicaOptions } from '../../../../src/cluster/replica.ts
 import { createLog } from '../../../../src/lib/log.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
 import type { Worker } from '../../../../src/lib/worker.ts';
-import { withChanges } from '../../../support/dying-disk.ts';
+import { useDyingDisk, withChanges } from '../../../support/dying-disk.ts';
 import { freePort } from '../../../support/free-port.ts';
 import { attributes, bootstrapCommand, profile } from '../../cluster/state/samples.ts';
 
-vi.mock('node:fs/promises', async (load) => (await import('../../../support/dying-disk.ts')).dyingDisk(load));
+useDyingDisk();
 
 const log = createLog({ level: 'error', format: 'json', colours: false }, { write: () => true });
 const clusterId = 'c'.repeat(32);

@@ -2,7 +2,7 @@
 import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { toLogIndex, toReplicaId, toTerm } from '../../../../raft/core/types.ts';
 import { oneVoterState } from '../../../../raft/runtime/quorum-recovery.ts';
 import { LevelStorage } from '../../../../raft/storage/level.ts';
@@ -10,10 +10,10 @@ import { recovery } from '../../../../src/agent/membership/recovery.ts';
 import { createIdentity, saveIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { saveClusterFile } from '../../../../src/cluster/cluster-file.ts';
 import { encodeState } from '../../../../src/cluster/state/state.ts';
-import { withChanges } from '../../../support/dying-disk.ts';
+import { useDyingDisk, withChanges } from '../../../support/dying-disk.ts';
 import { cluster, profile } from '../../cluster/state/samples.ts';
 
-vi.mock('node:fs/promises', async (load) => (await import('../../../support/dying-disk.ts')).dyingDisk(load));
+useDyingDisk();
 
 /** The data directory of a member of a cluster that has lost its other hosts. */
 async function survivor(): Promise<string> {
