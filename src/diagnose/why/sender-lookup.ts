@@ -28,6 +28,8 @@ const DOCKER_DNS: Ip = toIp('127.0.0.11');
 const PODMAN_DOMAIN = 'dns.podman';
 /** Where queries go if resolv.conf names no server. */
 const DEFAULT_SERVER: Ip = toIp('127.0.0.1');
+/** Only ASCII white space separates the words of a hosts file. */
+const WORD: RegExp = /[^ \t\r\v\f]+/g;
 const NOTHING: Lookup = { resolver: 'cluster', addresses: [] };
 const UNKNOWN: Lookup = { resolver: 'unknown', addresses: [] };
 
@@ -45,7 +47,7 @@ export function resolve(host: Host, sender: Sender, query: Query, family: Family
 export function hostsFileAddresses({ hostsFile }: Sender, name: string): readonly Ip[] {
   const addresses = new Set<Ip>();
   for (const line of hostsFile?.toLowerCase().split('\n') ?? []) {
-    const [first = '', ...names] = line.replace(/#.*/s, '').trim().split(/\s+/);
+    const [first = '', ...names] = line.replace(/#.*/s, '').match(WORD) ?? [];
     const address = names.includes(name) ? parseIp(first) : undefined;
     if (address !== undefined) addresses.add(address);
   }

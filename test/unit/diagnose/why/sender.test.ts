@@ -77,6 +77,11 @@ describe('a nameserver line', () => {
   });
 });
 
+test('a no-break space does not separate the names in a hosts file', () => {
+  const hostsFile = Buffer.from('10.0.0.7 database\u00a0db\n').toString('latin1');
+  expect(lookUp({ ...client('shop', 'nameserver 127.0.0.11\n'), hostsFile }, 'db')).toBe(ADDRESSES.db);
+});
+
 describe('a search domain', () => {
   test.for([
     ['shop', 'Docker', 'nameserver 127.0.0.11\nsearch corp.example\noptions ndots:0', 'db'],
