@@ -114,6 +114,8 @@ export const containerFields = {
   hostname: optional(reportedName),
   /** Whether it has got its stop signal, and still runs. */
   stopping: optional(boolean),
+  /** Set if its Docker has the nftables backend, with which an internal network does not span hosts. */
+  usesNftablesBackend: optional(boolean),
   networks: list(containerNetwork, NETWORKS_PER_CONTAINER_MAX),
   ports: list(publishedPort, PORTS_PER_CONTAINER_MAX),
 };

@@ -15,7 +15,7 @@ import type { Cidr } from '../../lib/net/cidr.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { EngineContainer } from '../../runtime/containers/containers.ts';
 import { misplacedAddresses } from '../../runtime/containers/fixed-addresses.ts';
-import type { EngineNetwork } from '../../runtime/engine/engine.ts';
+import type { EngineInfo, EngineNetwork } from '../../runtime/engine/engine.ts';
 import { word } from '../../runtime/engine/engine-fields.ts';
 import { NETWORK_NAME } from '../../runtime/names.ts';
 import { LABELS } from '../../runtime/networks/network-driver.ts';
@@ -32,6 +32,7 @@ export interface HostRuntime {
   readonly subnets: readonly Cidr[];
   readonly named: readonly NetworkWithSlice[];
   readonly hasDns: boolean;
+  readonly firewallBackend?: EngineInfo['firewallBackend'] | undefined;
 }
 
 /** All containers of this host, stopped ones last. */
@@ -90,6 +91,7 @@ export function describeContainers(host: HostRuntime): readonly HostContainer[] 
       ...(networkOwner && { networkOwner }),
       ...(hostname?.includes('.') && { hostname }),
       ...(container.isStopping && state !== 'stopped' && { stopping: true }),
+      ...(host.firewallBackend === 'nftables' && { usesNftablesBackend: true }),
       networks: [...clusterNetworks, ...localNetworks].slice(0, NETWORKS_PER_CONTAINER_MAX),
       ports: summary?.ports ?? [],
     };

@@ -74,6 +74,7 @@ export class ContainerReader {
       subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
       named: containerNetworks(snapshot).named,
       hasDns,
+      firewallBackend: engine.state?.firewallBackend,
     });
     this.#all = withHistory(all, this.#all);
     this.#listings = {};

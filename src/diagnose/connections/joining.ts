@@ -1,6 +1,6 @@
 /**
  * Chooses which container should join which network so that two can talk. The choice opens them to no other
- * application, and leaves their way to the LAN and the internet as it is. Pure.
+ * application, and leaves their way to the LAN and the internet as it is, as far as Docker allows. Pure.
  */
 import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { NETWORK_NAME_PATTERN } from '../../cluster/state/networks/named-network.ts';
@@ -20,6 +20,8 @@ export interface Plan {
 /** The values of `network_mode`. A container with one of the first two cannot be connected to a network. */
 export const EXCLUSIVE_MODES: readonly string[] = ['host', 'none'];
 const MODES: readonly string[] = [...EXCLUSIVE_MODES, DEFAULT_BRIDGE];
+/** Docker takes a container's default route from the first of its networks by name. */
+const LAST_IN_ORDER = 'zz-';
 
 /** A project's own network comes first, and of each kind the server's. `all` are the containers of all hosts. */
 export function planConnection(client: Container, server: Container, all: readonly Container[]): Plan {
@@ -57,6 +59,11 @@ export function isOnShared({ networks }: Container): boolean {
   return networks.some(({ kind }) => kind === 'shared');
 }
 
+/** Whether it reaches neither the LAN nor the internet. */
+export function hasNoWayOut({ networks }: Container): boolean {
+  return networks.every(({ name, internal }) => internal || name === 'none');
+}
+
 function joinOne(
   container: Container,
   partner: Container,
@@ -66,6 +73,7 @@ function joinOne(
   const network = networks.find(
     (each) =>
       canJoin(container, partner, each) &&
+      (each.kind === 'local' || !each.internal || spansInternal([container, partner])) &&
       keepsRoutes(container, each) &&
       isPrivate(container, partner, each, all),
   );
@@ -95,8 +103,13 @@ function keepsRoutes(container: Container, { internal, limited }: Network): bool
   return internal === true || (!limited && !isConfined(container) && !isOnShared(container));
 }
 
-function isConfined({ networks }: Container): boolean {
-  return networks.some(({ limited }) => limited) || networks.every(({ internal }) => internal);
+function isConfined(container: Container): boolean {
+  return container.networks.some(({ limited }) => limited) || hasNoWayOut(container);
+}
+
+/** Whether an internal named network works on the hosts of these containers. */
+function spansInternal(containers: readonly Container[]): boolean {
+  return !containers.some(({ usesNftablesBackend }) => usesNftablesBackend);
 }
 
 /** Whether the network has nobody but the partner, its replicas, and the container's own project. */
@@ -118,24 +131,27 @@ function areRelatives(one: Container, other: Container): boolean {
   return one.project !== null && one.project === other.project;
 }
 
-/** An internal network, which changes nobody's routes, unless it can replace the default network of one project. */
+/**
+ * An internal network, which changes nobody's routes, unless it can replace the default network of one project. Where
+ * internal networks do not work, one that comes last in Docker's order keeps the routes too.
+ */
 function newNetwork(joining: readonly [Container, ...Container[]], all: readonly Container[]): Plan {
   const [first] = joining;
   const isOneProject = joining.every((each) => areRelatives(each, first));
   const movesProject = isOneProject && joining.every((each) => isOnProjectDefault(each) && !isConfined(each));
   const stem = isOneProject ? `${first.project}` : joining.map(({ name }) => name).join('-');
-  const network = {
-    name: freeName(stem, [...joining, ...all]),
-    kind: 'named',
-    internal: !movesProject,
-  } as const;
-  return { network, isNew: true, joining, replacesDefault: movesProject };
+  const known = [...joining, ...all];
+  const plan = { isNew: true, joining, replacesDefault: movesProject };
+  if (movesProject || spansInternal(known))
+    return { ...plan, network: { name: freeName(stem, known), kind: 'named', internal: !movesProject } };
+  const name = freeName(stem, known, LAST_IN_ORDER);
+  return { ...plan, network: { name, kind: 'named', limited: joining.some(isConfined) } };
 }
 
-function freeName(stem: string, containers: readonly Container[]): string {
+function freeName(stem: string, containers: readonly Container[], prefix = ''): string {
   const used = containers.flatMap(({ networks }) => networks.map(({ name }) => name));
   const taken = new Set([...MODES, NETWORK_NAME, 'default', ...used]);
-  const base = NETWORK_NAME_PATTERN.test(`${stem}-000`) ? stem : 'link';
+  const base = prefix + (NETWORK_NAME_PATTERN.test(`${prefix}${stem}-000`) ? stem : 'link');
   let name = base;
   for (let number = 2; taken.has(name); number++) name = `${base}-${number}`;
   return name;

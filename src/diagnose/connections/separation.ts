@@ -1,7 +1,7 @@
 /** Says why two containers without a common network cannot talk, and words the steps that joining.ts has chosen. Pure. */
 import type { Container } from '../../api/applications.ts';
 import { cause } from '../../api/problems/conclusions.ts';
-import { commandWord } from '../../api/problems/definition.ts';
+import { commandWord, list } from '../../api/problems/definition.ts';
 import {
   defaultNetworkLine,
   serviceNetworkChange,
@@ -11,6 +11,7 @@ import type { Conclusion } from '../../api/why.ts';
 import {
   EXCLUSIVE_MODES,
   hasNetworkMode,
+  hasNoWayOut,
   isOnProjectDefault,
   isOnShared,
   type Network,
@@ -24,9 +25,7 @@ export function separated(client: Container, server: Container, all: readonly Co
   const areInCluster = clusterNetworkOf(client) !== undefined && clusterNetworkOf(server) !== undefined;
   const rule = areInCluster ? 'tsflannel drops packets between networks.' : 'They have no network in common.';
   const fix =
-    repairOf(client, [server]) ??
-    repairOf(server, [client]) ??
-    stepsOf(planConnection(client, server, all), all);
+    repairOf(client, [server]) ?? repairOf(server, [client]) ?? connectionSteps(client, server, all);
   return cause('networks-isolated', `${placeOf(client)} and ${placeOf(server)}. ${rule}`, fix);
 }
 
@@ -43,7 +42,9 @@ export function outsideCluster(
     .filter(({ project }) => project !== null && project === server.project)
     .sort((a, b) => (a.name < b.name ? -1 : 1));
   const partners = [...clients, ...relatives];
-  const fix = repairOf(server, partners) ?? stepsOf(planEntry(server, partners, all), all);
+  const plan = planEntry(server, partners, all);
+  const reminder = plan.isNew ? ' Its clients must join that network too.' : '';
+  const fix = repairOf(server, partners) ?? stepsOf(plan, all) + reminder;
   return cause('networks-isolated', `${placeOf(server)}, so it has no address in the cluster.`, fix);
 }
 
@@ -78,6 +79,16 @@ function repairOf({ name, node, networks }: Container, partners: readonly Contai
   return `On ${node.name}, remove the containers of that local network, run "docker network rm ${commandWord(twin.name, 'NETWORK')}", and recreate them once tsflannel has created its own.`;
 }
 
+function connectionSteps(client: Container, server: Container, all: readonly Container[]): string {
+  const plan = planConnection(client, server, all);
+  const { name, kind, internal } = plan.network;
+  const steps = stepsOf(plan, all);
+  // A client that is on a named network already may have been given a DNS server.
+  const staysInternal = kind === 'named' && internal && hasNoWayOut(client) && !clusterNetworkOf(client);
+  if (!staysInternal || client.node.id === server.node.id) return steps;
+  return `${steps} To resolve names on other hosts, ${client.name} also needs "dns:" (--dns) with the address that "tsflannel network inspect ${commandWord(name, 'NETWORK')}" shows.`;
+}
+
 function stepsOf(plan: Plan, all: readonly Container[]): string {
   const { network, isNew, joining } = plan;
   const steps = joining.map((container) => joinAdvice(container, plan));
@@ -86,13 +97,19 @@ function stepsOf(plan: Plan, all: readonly Container[]): string {
   );
   if (network.kind === 'shared' && lacksShared !== undefined)
     steps.unshift(`Run "tsflannel docker-opts --apply" on ${lacksShared.node.name}.`);
-  if (isNew) {
-    const command = `tsflannel network create ${network.name}${network.internal ? ' --internal' : ''}`;
-    steps.unshift(
-      `A new network opens them to no other application: run "${command}" on a voter, unless it exists.`,
-    );
-  }
+  if (isNew) steps.unshift(creationAdvice(plan));
   return [...new Set(steps)].join(' ');
+}
+
+function creationAdvice({ network, joining, replacesDefault }: Plan): string {
+  const { name, internal, limited } = network;
+  const option = internal ? ' --internal' : limited ? ' --egress internet' : '';
+  const step = `A new network opens them to no other application: run "tsflannel network create ${name}${option}" on a voter, unless it exists.`;
+  if (internal || replacesDefault) return step;
+  const reason =
+    "It cannot be internal with Docker's nftables backend, so its name sorts last, which keeps the default routes.";
+  const closed = joining.filter(hasNoWayOut).map((container) => container.name);
+  return `${step} ${reason}${closed.length > 0 ? ` It opens the internet to ${list(closed)}.` : ''}`;
 }
 
 function joinAdvice(container: Container, plan: Plan): string {
@@ -122,8 +139,8 @@ function composeChange(container: Container, subject: string, { network, replace
 }
 
 /** The keys in compose.yaml of the networks that the service needs beside the new one; null if they are not known. */
-function keptKeys(container: Container, { internal }: Network): readonly string[] | null {
+function keptKeys(container: Container, { internal, limited }: Network): readonly string[] | null {
   if (!hasNetworkMode(container)) return isOnProjectDefault(container) ? ['default'] : null;
-  const needsWayOut = internal && container.networks.every(({ name }) => name !== 'none');
+  const needsWayOut = (internal || limited) && !hasNoWayOut(container);
   return needsWayOut ? ['default'] : [];
 }

@@ -1,5 +1,5 @@
 /** The advice for two containers without a common network. */
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import type { Container, ContainerNetwork } from '../../../../src/api/applications.ts';
 import { outsideCluster, separated } from '../../../../src/diagnose/connections/separation.ts';
 
@@ -124,4 +124,37 @@ test('a container without any network is to be recreated', () => {
 test('without a client, a database is not moved to the network of a proxy either', () => {
   const [db, app] = [container('wiki/db@a wiki_default'), container('wiki/app@a proxy')];
   expect(outsideCluster(db, [app], [db, app, container(BLOG)]).fix).not.toContain('proxy');
+});
+
+test('a client without a way out is told of the DNS server that it needs for another host', () => {
+  const words =
+    'wiki-db also needs "dns:" (--dns) with the address that "tsflannel network inspect wiki" shows';
+  expect(advice('wiki/db@a wiki_back!', 'wiki/app@b proxy', BLOG)).toContain(words);
+  expect(advice('wiki/app@b proxy', 'wiki/db@a wiki_back!', BLOG)).not.toContain('dns');
+});
+
+describe("with Docker's nftables backend on one host", () => {
+  function adviceWithNftables(client: string, server: string): string {
+    const pair = [container(client), { ...container(server), usesNftablesBackend: true }] as const;
+    return separated(...pair, [...pair, container(BLOG)]).fix;
+  }
+
+  test.for([
+    ['wiki/app@a proxy', 'wiki/db@b wiki_default', 'create zz-wiki" '],
+    ['wiki/app@a wiki_default', 'wiki/db@b data!', 'create zz-wiki --egress internet" '],
+    ['wiki/app@a apps~', 'wiki/db@b bridge', '"networks: [default, zz-wiki]"'],
+    ['wiki/app@a wiki_default', 'wiki/db@b wiki_default', 'create wiki" '],
+  ] as const)(
+    '%s and %s get no internal network, and keep their default routes',
+    ([client, server, words]) => {
+      expect(adviceWithNftables(client, server)).toContain(words);
+    },
+  );
+
+  test('the advice names the container that gains the internet', () => {
+    expect(adviceWithNftables('wiki/app@a proxy', 'wiki/db@b wiki_back!')).toContain(
+      'It opens the internet to wiki-db.',
+    );
+    expect(adviceWithNftables('wiki/app@a proxy', 'wiki/db@b wiki_default')).not.toContain('internet');
+  });
 });
