@@ -68,11 +68,14 @@ export function egressCause(
       'Use an IPv4 address of the server.',
     );
   const entry = missingException(network, outbound);
+  const isForProject = entry.includes('=');
+  const everybody = egressProjects.length > 0 ? 'the network and its listed projects' : 'the network';
+  const scope = isForProject ? `project ${outbound.project}` : everybody;
   const warning = outbound.port === null ? ' An entry without a port opens all ports.' : '';
   return cause(
     'egress-denied',
     `${subject} may reach only the internet, and its --allow-to lacks the entry "${entry}".`,
-    `To permit it, run "${allowToCommand(name, [...allowTo, entry])}" on a voter.${warning}`,
+    `To permit it for all containers of ${scope}, run "${allowToCommand(name, [...allowTo, entry])}" on a voter.${warning}`,
   );
 }
 

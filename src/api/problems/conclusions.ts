@@ -197,3 +197,9 @@ export function cause(code: CauseCode, text: string, fix: string): Conclusion {
 export function unknown(text: string, fix: string): Conclusion {
   return { kind: 'unknown', code: 'unknown', text, fix };
 }
+
+/** For a cause whose fix opens something. That fix is left out, because it would not help before the further obstacle is gone. */
+export function withFurtherObstacle(first: Conclusion, further: Conclusion): Conclusion {
+  const text = `${first.text} That is not the only obstacle. ${further.text}`;
+  return { ...first, text, fix: `${further.fix} Then run this command again.` };
+}

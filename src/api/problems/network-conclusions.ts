@@ -9,6 +9,9 @@ function inWords(network: string | null): string {
   return network === null ? 'the shared network' : `network ${network}`;
 }
 
+export const HOST_ACCESS_WARNING =
+  'That opens every port of every container on the network to all users and programs of the host.';
+
 export const NETWORK_CAUSES = {
   isolated: (from: string, source: string | null, ip: string, target: string | null): Conclusion =>
     cause(
@@ -16,12 +19,18 @@ export const NETWORK_CAUSES = {
       `${from} is on ${inWords(source)} and ${ip} is on ${inWords(target)}. tsflannel drops packets between networks.`,
       'Put the two containers on a further network. For the commands, run this one again with their names.',
     ),
-  /** `others` are the hosts that have access, whose list the option would replace. */
-  noHostAccess: (client: string, host: string, network: string, others: readonly string[]): Conclusion =>
+  /** `others` are the hosts that have access, whose list the option would replace. `name` is null for an address. */
+  noHostAccess: (
+    client: string,
+    host: string,
+    network: string,
+    others: readonly string[],
+    name: string | null,
+  ): Conclusion =>
     cause(
       'networks-isolated',
       `${client} has the network mode host, and ${host} has no host access to network ${network}.`,
-      `Recreate ${client} on that network, or give all programs of ${host} access with "tsflannel network update ${network} --host-access=${[...others, host].join(',')}".`,
+      `If ${client} has to keep the network mode host, run "tsflannel network update ${network} --host-access=${[...others, host].join(',')}" on a voter. ${HOST_ACCESS_WARNING}${name === null ? '' : ` Use the name ${name}.`}`,
     ),
   internal: (from: string, network: string, ip: string): Conclusion =>
     cause(

@@ -96,8 +96,12 @@ function answerDestination(
 }
 
 function answerAttempt(observations: Observations, attempt: Attempt): WhyAnswer {
-  const { facts, name, listeners } = attempt;
-  return { facts, conclusion: concludeAttempt(observations, attempt), name, ...(listeners && { listeners }) };
+  const { name, listeners } = attempt;
+  const conclusion = concludeAttempt(observations, attempt);
+  // The port is open to the host, and must not seem so to the sender.
+  const { port, ...withoutPort } = attempt.facts;
+  const facts = conclusion.code === 'egress-denied' && port?.state === 'open' ? withoutPort : attempt.facts;
+  return { facts, conclusion, name, ...(listeners && { listeners }) };
 }
 
 /** The first that fails, with the addresses that work. */

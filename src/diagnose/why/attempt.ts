@@ -2,7 +2,7 @@
  * The conclusion about one address. The first obstacle that is known without a probe counts, and otherwise what the
  * probes have shown. Pure.
  */
-import { CAUSES, DOUBTS } from '../../api/problems/conclusions.ts';
+import { CAUSES, DOUBTS, withFurtherObstacle } from '../../api/problems/conclusions.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { networkAt as sliceAt } from '../../services/catalog/container-networks.ts';
@@ -17,11 +17,19 @@ import { fixedAddressFault, withoutRoute } from './sender-faults.ts';
 
 type WayOf<Kind> = Extract<Way, { readonly kind: Kind }>;
 
+/** The causes for which no exception to the egress rules is the way out. */
+const BEFORE_EGRESS: readonly string[] = [
+  'networks-isolated',
+  'foreign-route',
+  'container-outside-slice',
+  'network-unavailable',
+];
+
 export function concludeAttempt(vantage: Vantage, attempt: Attempt): Conclusion {
   const { host } = vantage;
   const { way, connection } = attempt;
   const obstacle = obstacleTo(vantage, attempt);
-  if (way.kind !== 'cluster') return obstacle ?? fromPassageProbes(attempt);
+  if (way.kind !== 'cluster') return consideringEgress(host, attempt, obstacle ?? fromPassageProbes(attempt));
 
   const found = obstacle ?? fromClusterProbes(host, attempt);
   const conclusion = consideringMissingList(host, connection.ip, found);
@@ -30,11 +38,23 @@ export function concludeAttempt(vantage: Vantage, attempt: Attempt): Conclusion 
   return { ...conclusion, text: `${conclusion.text} ${note}`.trim() };
 }
 
-/** The conclusion that no probe would change; null if the address has to be probed. */
-export function obstacleTo({ host, sender }: Vantage, attempt: Attempt): Conclusion | null {
+/**
+ * What the agent has to gather for an attempt. A container's probe that is known to fail would only take time, and be
+ * recorded as a denial. Before anything is opened for a TCP port, though, it matters whether a server is behind it.
+ */
+export function neededEvidence(vantage: Vantage, attempt: Attempt): 'probes' | 'listeners' | 'none' {
+  const obstacle = obstacleTo(vantage, attempt);
+  if (obstacle?.code === 'networks-isolated' || obstacle?.code === 'policy-denied') return 'listeners';
+  if (obstacle !== null) return 'none';
+  const isDenied = passageDenial(vantage.host, attempt) !== null;
+  return isDenied && attempt.connection.port === undefined ? 'none' : 'probes';
+}
+
+/** The conclusion that no probe would change; null if there is none. */
+function obstacleTo({ host, sender }: Vantage, attempt: Attempt): Conclusion | null {
   const { way, facts } = attempt;
   if (way.kind === 'unrouted') return withoutRoute(way.sender, way.reason, facts);
-  const misplaced = sender && way.route && fixedAddressFault(host.name, sender.topology, way.route, facts.ip);
+  const misplaced = sender && way.route && fixedAddressFault(host, sender.topology, way.route, facts.ip);
   if (misplaced) return misplaced;
   return way.kind === 'cluster' ? clusterObstacle(host, attempt, way) : passageObstacle(host, attempt, way);
 }
@@ -65,7 +85,7 @@ function fromClusterProbes(host: HostState, { facts, connection, isProbed, outag
 
 function passageObstacle(host: HostState, attempt: Attempt, way: WayOf<'passage'>): Conclusion | null {
   const { facts, connection } = attempt;
-  const { topology, route, passage } = way;
+  const { route, passage } = way;
   const { ip, port = null } = connection;
   const { network } = route.endpoint;
   if (passage === null) return NETWORK_DOUBTS.pastHost(ip, network.name, network.driver);
@@ -73,20 +93,33 @@ function passageObstacle(host: HostState, attempt: Attempt, way: WayOf<'passage'
   const target = route.isOnLink || gateways.includes(ip) ? undefined : sliceAt(named, ip);
   if (target !== undefined) return NETWORK_CAUSES.isolated(route.source, network.name, ip, target.name);
 
-  const fault = typeof passage === 'string' ? null : passageFault(facts, passage, port);
-  // No exception to the egress rules would open another of the runtime's networks.
-  if (fault?.code === 'networks-isolated' || fault?.code === 'foreign-route') return fault;
-  const denial = egressDenial(host, limitOn(topology, route.endpoint), connection);
-  if (denial !== null) return withOpenNetworks(denial, way);
   if (passage === 'ENETUNREACH' || passage === 'EHOSTUNREACH')
     return CAUSES.noRoute({ host: host.name, side: 'here' });
-  return typeof passage === 'string' ? DOUBTS.kernelRejects(host.name, network.device, passage) : fault;
+  if (typeof passage === 'string') return DOUBTS.kernelRejects(host.name, network.device, passage);
+  return passageFault(facts, passage, port);
 }
 
 function fromPassageProbes({ facts, way, isProbed }: Attempt): Conclusion {
   const passage = way.kind === 'passage' && typeof way.passage === 'object' ? way.passage : null;
   if (passage === null || !isProbed) return NETWORK_DOUBTS.noProbe(facts.ip, facts.network ?? '');
   return concludePassage(facts, passage);
+}
+
+/** `behind` is the conclusion without the egress rules, which the host's own probes do not meet. */
+function consideringEgress(host: HostState, attempt: Attempt, behind: Conclusion): Conclusion {
+  const { way, facts } = attempt;
+  const denial = passageDenial(host, attempt);
+  if (way.kind !== 'passage' || denial === null || BEFORE_EGRESS.includes(behind.code)) return behind;
+  if (denial.kind === 'unknown') return denial;
+  if (behind.kind === 'cause') return withFurtherObstacle(denial, behind);
+  const silence = `${host.name} itself gets no response from that port, so the entry may not be enough.`;
+  const text = facts.port?.state === 'filtered' ? `${denial.text} ${silence}` : denial.text;
+  return withOpenNetworks({ ...denial, text }, way);
+}
+
+function passageDenial(host: HostState, { way, connection }: Attempt): Conclusion | null {
+  if (way.kind !== 'passage' || way.passage === null) return null;
+  return egressDenial(host, limitOn(way.topology, way.route.endpoint), connection);
 }
 
 /** A denial must not pass for proof that the sender's whole project is confined. */

@@ -71,3 +71,15 @@ export function isSenderItself({ source, target }: Question): boolean {
   const ip = parseIp(target);
   return source !== null && (ip === undefined ? target === 'localhost' : isLoopback(ip));
 }
+
+/** The container of the target host that publishes the examined port, and its own port. */
+export function publishedOnTarget(
+  { index, targetHost, port }: Case,
+  protocol: Question['protocol'],
+): { readonly container: Container; readonly port: number } | undefined {
+  for (const container of index.containers.filter(({ node }) => node.name === targetHost)) {
+    const published = container.ports.find((each) => each.protocol === protocol && each.hostPort === port);
+    if (published !== undefined) return { container, port: published.port };
+  }
+  return undefined;
+}

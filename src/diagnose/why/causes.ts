@@ -5,7 +5,7 @@
 import type { Container } from '../../api/applications.ts';
 import { exactNameAdvice } from '../../api/bypasses.ts';
 import type { CauseCode } from '../../api/problems/cause-codes.ts';
-import { cause, unknown } from '../../api/problems/conclusions.ts';
+import { cause, unknown, withFurtherObstacle } from '../../api/problems/conclusions.ts';
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
@@ -18,9 +18,17 @@ import { isInDomain, qualifiersOf, splitName } from '../../services/catalog/name
 import { commonNetwork } from '../connections/container-index.ts';
 import { refusal } from '../connections/refusal.ts';
 import { separated, usesHostNetwork } from '../connections/separation.ts';
-import { allAddressesOf, type Case, examinedContainer, isSenderItself, isUnresolved } from './case.ts';
+import {
+  allAddressesOf,
+  type Case,
+  examinedContainer,
+  isSenderItself,
+  isUnresolved,
+  publishedOnTarget,
+} from './case.ts';
 import { loopbackConclusion, namedNetworkAt, withoutClusterAddress } from './container-causes.ts';
 import { notesOn } from './notes.ts';
+import { joining, nameForPrograms, serverFault, withBothFixedAddresses } from './opening.ts';
 
 type Cause = (facts: Case) => Conclusion | null;
 
@@ -40,14 +48,18 @@ const CAUSES: readonly Cause[] = [
   dottedHostname,
   unresolvedName,
   unlistedName,
+  cutOffSender,
   shadowedName,
   nameOfOtherProject,
   // The networks
   addressOfOtherHost,
   noCommonNetwork,
+  addressOnOtherNetwork,
   // The receiver
   containerState,
   refusedPort,
+  refusedPublishedPort,
+  deniedInVain,
   // The routes, rules and probes
   packets,
 ];
@@ -65,8 +77,9 @@ const SYMPTOMS: readonly (CauseCode | 'unknown')[] = [
 /** Null if the target is a name that nobody has. */
 export function concludeCase(facts: Case): Conclusion | null {
   for (const find of CAUSES) {
-    const conclusion = find(facts);
-    if (conclusion === null) continue;
+    const found = find(facts);
+    if (found === null) continue;
+    const conclusion = withBothFixedAddresses(found, facts);
     const text = [conclusion.text, ...notesOn(facts, conclusion)].join(' ');
     return dependsOnClient(facts) ? unknown(text, conclusion.fix) : { ...conclusion, text };
   }
@@ -93,11 +106,18 @@ function senderWithoutAddress({ index, client, meant }: Case): Conclusion | null
   return withoutClusterAddress(index, meant, client);
 }
 
-function noHostAccess({ client, entered }: Case): Conclusion | null {
+function noHostAccess(facts: Case): Conclusion | null {
+  const { index, target, client, meant, entered } = facts;
   if (client === undefined || entered === undefined) return null;
   const { name, hostAccess = [] } = entered;
   if (hostAccess === 'all' || hostAccess.includes(client.node.name)) return null;
-  return NETWORK_CAUSES.noHostAccess(client.name, client.node.name, name, hostAccess);
+  const fullName = parseIp(target) ? null : nameForPrograms(facts, name);
+  const closed = NETWORK_CAUSES.noHostAccess(client.name, client.node.name, name, hostAccess, fullName);
+  const fault = serverFault(facts);
+  if (fault !== null) return withFurtherObstacle(closed, fault);
+  if (meant === undefined) return closed;
+  const narrower = joining(separated(client, meant, index.containers), facts, meant);
+  return { ...closed, fix: `${narrower.fix} ${closed.fix}` };
 }
 
 function outsideForHost(facts: Case): Conclusion | null {
@@ -165,7 +185,8 @@ function fixedAddress(facts: Case): Conclusion | null {
 }
 
 /** A program of a host can rely only on full names, and on a named network only on that with the network. */
-function nameForHost({ index, target, client, answer }: Case): Conclusion | null {
+function nameForHost(facts: Case): Conclusion | null {
+  const { index, target, client, answer } = facts;
   if (client?.state !== 'running' || !usesHostNetwork(client)) return null;
   if (parseIp(target) || answer?.conclusion.kind !== 'works' || answer.facts.lookup) return null;
   const { ip } = answer.facts;
@@ -174,7 +195,10 @@ function nameForHost({ index, target, client, answer }: Case): Conclusion | null
   if (network === undefined)
     return isInDomain(target) ? null : NETWORK_DOUBTS.nameForHost(target, ip, `${label}.${DOMAIN}`);
   if (isInDomain(target) && qualifiersOf(target, 'network').includes(network)) return null;
-  return { ...NETWORK_CAUSES.unresolved(client.name, target, ip), fix: `Use ${label}.${network}.${DOMAIN}.` };
+  return {
+    ...NETWORK_CAUSES.unresolved(client.name, target, ip),
+    fix: `Use ${nameForPrograms(facts, network)}.`,
+  };
 }
 
 function dottedHostname(facts: Case): Conclusion | null {
@@ -196,7 +220,7 @@ function unresolvedName(facts: Case): Conclusion | null {
   const mayHaveLink = client?.networks.some(({ name }) => name === DEFAULT_BRIDGE);
   const isCertain = answer?.facts.lookup?.resolver === 'cluster' && !mayHaveLink;
   if (fault?.kind === 'unknown' && isCertain) return null;
-  return fault ? withLastingName(fault, facts, meant) : index.missingName(target, meant, client);
+  return fault ? joining(fault, facts, meant) : index.missingName(target, meant, client);
 }
 
 /** For a name that no listed container has, but another may. */
@@ -211,6 +235,14 @@ function unlistedName(facts: Case): Conclusion | null {
 
 function isNobody(facts: Case): boolean {
   return isUnresolved(facts) && facts.meant === undefined && facts.targetHost === undefined;
+}
+
+/** No other name would help a sender that has lost its network. */
+function cutOffSender(facts: Case): Conclusion | null {
+  const isMisplaced = facts.client?.networks.some(({ outsideSlice }) => outsideSlice !== undefined);
+  const isCutOff =
+    hasResult(facts, ['no-route-here']) || (isMisplaced && hasResult(facts, ['container-outside-slice']));
+  return isCutOff ? packets(facts) : null;
 }
 
 /** Opening the way to the namesake would be the wrong fix. */
@@ -235,7 +267,7 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
   const fault = index.faultOf(own, client);
   if (fault !== null && fault.code !== 'container-unhealthy') {
     const text = `${fault.text} So the name ${target} leads to ${server.name}: ${conclusion.text}`;
-    return withLastingName({ ...fault, text }, facts, own);
+    return joining({ ...fault, text }, facts, own);
   }
   const [name] = splitName(target);
   return { ...conclusion, fix: exactNameAdvice(service ? own.name : `${name}.${project}.project.${DOMAIN}`) };
@@ -265,18 +297,22 @@ function noCommonNetwork(facts: Case): Conclusion | null {
   const server = examinedContainer(facts);
   if (client === undefined || server === undefined || commonNetwork(server, client)) return null;
   if (!hasResult(facts, ['networks-isolated'])) return null;
-  return withLastingName(separated(client, server, index.containers), facts, server);
+  return joining(separated(client, server, index.containers), facts, server);
 }
 
-/** On a further network, the server has neither its address nor the aliases of its present ones. */
-function withLastingName(
-  conclusion: Conclusion,
-  { target, client }: Case,
-  { name, service }: Container,
-): Conclusion {
-  if (conclusion.code !== 'networks-isolated' || !client || [name.toLowerCase(), service].includes(target))
-    return conclusion;
-  return { ...conclusion, fix: `${conclusion.fix} Use the name ${name}.` };
+/** For the server's address on a network that the client is not on, while they share another. */
+function addressOnOtherNetwork(facts: Case): Conclusion | null {
+  const { client, answer } = facts;
+  const server = examinedContainer(facts);
+  if (client === undefined || server === undefined || answer?.conclusion.code !== 'networks-isolated')
+    return null;
+  const common = commonNetwork(server, client);
+  const asked = server.networks.filter(({ addresses }) => addresses.includes(answer.facts.ip));
+  if (common === undefined || commonNetwork({ ...server, networks: asked }, client)) return null;
+  const text = `${answer.conclusion.text} ${client.name} and ${server.name} share network ${common.name}.`;
+  // Docker resolves no names on its default bridge.
+  const isNameless = common.kind === 'local' && common.name === DEFAULT_BRIDGE;
+  return cause('networks-isolated', text, `Use ${isNameless ? common.addresses[0] : server.name}.`);
 }
 
 /** A paused container even accepts connections. A failing health check keeps nobody from connecting. */
@@ -294,6 +330,23 @@ function refusedPort(facts: Case): Conclusion | null {
   const server = examinedContainer(facts);
   if (answer === null || port === undefined || server === undefined || server.stale) return null;
   return hasResult(facts, ['port-closed']) ? refusal(server, answer.facts.ip, port, answer.listeners) : null;
+}
+
+/** Publishing it on all addresses would open it to the LAN, and an egress exception would not reach it. */
+function refusedPublishedPort(facts: Case): Conclusion | null {
+  const { client, answer } = facts;
+  const published = publishedOnTarget(facts, 'tcp');
+  if (client === undefined || published === undefined || answer?.facts.port?.state !== 'closed') return null;
+  if (usesHostNetwork(client) || !hasResult(facts, ['port-closed', 'egress-denied'])) return null;
+  const fix = `Use ${published.container.name}:${published.port}, which needs no published port, and run this command again with it.`;
+  return { ...answer.conclusion, fix };
+}
+
+function deniedInVain(facts: Case): Conclusion | null {
+  const denial = facts.answer?.conclusion;
+  if (denial?.code !== 'policy-denied') return null;
+  const fault = serverFault(facts);
+  return fault && withFurtherObstacle(denial, fault);
 }
 
 function packets(facts: Case): Conclusion | null {

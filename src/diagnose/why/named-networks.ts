@@ -1,6 +1,10 @@
 /** The conclusions of `tsflannel why` that differ for an address of a named network. Pure. */
 import { CAUSES, works } from '../../api/problems/conclusions.ts';
-import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
+import {
+  HOST_ACCESS_WARNING,
+  NETWORK_CAUSES,
+  NETWORK_DOUBTS,
+} from '../../api/problems/network-conclusions.ts';
 import type { Conclusion, WhyObservations } from '../../api/why.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
@@ -48,7 +52,7 @@ export function forHost(
   if (command !== null)
     return {
       ...conclusion,
-      text: `${conclusion.text} Programs of this host need host access to reach it: ${command}.`,
+      text: `${conclusion.text} Programs of this host need host access to reach it: ${command}. ${HOST_ACCESS_WARNING}`,
     };
   if (conclusion.kind === 'works') return conclusion;
   const isReached = port === undefined ? ping?.answered : port.state === 'open';

@@ -8,7 +8,7 @@ import { parseIp } from '../../lib/net/ip.ts';
 import { splitName } from '../../services/catalog/name-grammar.ts';
 import { commonNetwork } from '../connections/container-index.ts';
 import { usesHostNetwork } from '../connections/separation.ts';
-import { type Case, examinedContainer } from './case.ts';
+import { type Case, examinedContainer, publishedOnTarget } from './case.ts';
 import { namedNetworkAt } from './container-causes.ts';
 
 type Note = (facts: Case, conclusion: Conclusion) => string | null;
@@ -140,15 +140,13 @@ function publishedPort(facts: Case, { code }: Conclusion): string | null {
   const { index, targetHost, port, protocol, source, answer } = facts;
   if (targetHost === undefined || port === undefined) return null;
   const containers = index.containers.filter(({ node }) => node.name === targetHost);
-  const publishes = (wanted: string): string | undefined => {
-    const publisher = containers.find(({ ports }) =>
-      ports.some((each) => each.protocol === wanted && each.hostPort === port),
-    );
+  const publishes = (wanted: Case['protocol']): string | undefined => {
+    const publisher = publishedOnTarget(facts, wanted)?.container;
     return publisher && `${publisher.name} publishes port ${port} on ${targetHost}`;
   };
   const asked = publishes(protocol);
   if (answer?.facts.port?.state === 'open') return asked && source !== null ? `${asked}.` : null;
-  if (code !== 'port-closed' && code !== 'unknown') return null;
+  if (code !== 'unknown' && code !== 'port-closed' && answer?.facts.port?.state !== 'closed') return null;
   if (asked) return `${asked}; check that it is not only on 127.0.0.1.`;
   const otherProtocol = protocol === 'tcp' ? 'udp' : 'tcp';
   const other = publishes(otherProtocol);

@@ -6,7 +6,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { type MisplacedAddress, misplacedAddresses } from '../../runtime/containers/fixed-addresses.ts';
 import { LABELS } from '../../runtime/networks/network-driver.ts';
 import type { Endpoint, Route, Topology } from '../topology/topology.ts';
-import type { NoRoute, Sender } from './observations.ts';
+import type { HostState, NoRoute, Sender } from './observations.ts';
 
 export function withoutRoute(sender: Sender, reason: NoRoute, { ip, owner }: WhyObservations): Conclusion {
   const { topology, container } = sender;
@@ -27,7 +27,12 @@ export function lostNetwork({ topology, container, stack }: Sender, ip: Ip | nul
 }
 
 /** For an end of the connection whose address lies outside this host's slice; null if neither does. */
-export function fixedAddressFault(host: string, topology: Topology, route: Route, ip: Ip): Conclusion | null {
+export function fixedAddressFault(
+  host: HostState,
+  topology: Topology,
+  route: Route,
+  ip: Ip,
+): Conclusion | null {
   const { network } = route.endpoint;
   const neighbour = topology.endpointsOn(network).find(({ addresses }) => addresses.includes(ip));
   for (const end of neighbour === undefined ? [route.endpoint] : [route.endpoint, neighbour]) {
@@ -35,9 +40,11 @@ export function fixedAddressFault(host: string, topology: Topology, route: Route
     if (misplaced === undefined) continue;
     // It is the runtime's network that is outdated then, and `status` says so.
     if (network.labels[LABELS.slice] !== misplaced.slice)
-      return NETWORK_CAUSES.unavailable(host, network.name);
-    const fault = SENDER_CAUSES.outsideSlice(end.container.name, host, network.name, misplaced);
-    return neighbour === undefined ? fault : SENDER_DOUBTS.besideFixedAddress(fault);
+      return NETWORK_CAUSES.unavailable(host.name, network.name);
+    const fault = SENDER_CAUSES.outsideSlice(end.container.name, host.name, network.name, misplaced);
+    // With br_netfilter, the check of source addresses also drops the packets between neighbours.
+    const isUnchecked = neighbour !== undefined && (!host.filtersBridges || ip === route.source);
+    return isUnchecked ? SENDER_DOUBTS.besideFixedAddress(fault) : fault;
   }
   return null;
 }

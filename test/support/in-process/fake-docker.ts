@@ -30,7 +30,7 @@ export interface RunOptions {
   readonly aliases?: readonly string[];
   /** As for `-p`: `8080:80`, `53:53/udp` or `127.0.0.1:5432:5432`. */
   readonly publish?: readonly string[];
-  /** Its listening TCP sockets: a port on all addresses, or `127.0.0.1:5432`. */
+  /** Its listening TCP sockets: a port on all addresses, or `127.0.0.1:5432`, or `:::5432`. */
   readonly listens?: readonly (number | string)[];
   /** Further fields of its inspection, such as `State.Health` or `HostConfig.Dns`. */
   readonly inspection?: FakeContainer['inspection'];
@@ -274,6 +274,6 @@ function natRuleOf(published: string, address: Ip): string {
 }
 
 function socketOf(socket: number | string): BoundSocket {
-  const [address = '', port] = typeof socket === 'number' ? ['0.0.0.0', socket] : socket.split(':');
+  const [address = '', port] = typeof socket === 'number' ? ['0.0.0.0', socket] : socket.split(/:(?=\d+$)/);
   return { address: toIp(address), port: Number(port) };
 }

@@ -59,6 +59,12 @@ describe('a client with the network mode host', () => {
     const { code, fix } = await cluster([backup, db], ['c']).why('db:5432', 'backup');
     expect(code).toBe('networks-isolated');
     expect(fix).toContain('"tsflannel network update shop --host-access=c,a"');
+    expect(fix).toMatch(/all users and programs of the host\. Use the name db\.shop\.tsflannel\.internal\.$/);
+  });
+
+  test('without host access is first told to join a network, which opens less', async () => {
+    const { fix } = await cluster([backup, db], ['c']).why('db:5432', 'backup');
+    expect(fix).toMatch(/^On a, recreate backup without "--network host", .* If backup has to keep/);
   });
 
   test('needs no host access for its own host or the shared network', async () => {

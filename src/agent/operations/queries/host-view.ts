@@ -70,7 +70,7 @@ function isInNamedNetwork({ networks }: HostLeases, ip: Ip): boolean {
 }
 
 /** This host's part of the network in which the address lies. */
-function ownPart({ dataPlane }: RunningAgent, { own }: HostLeases, ip: Ip): Cidr | null {
+export function ownPart({ dataPlane }: RunningAgent, { own }: HostLeases, ip: Ip): Cidr | null {
   const named = networkAt(dataPlane.networks.list, ip);
   return named === undefined ? own && subnetOf(own, ipFamily(ip)) : named.slice;
 }

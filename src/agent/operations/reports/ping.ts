@@ -5,7 +5,7 @@
  */
 
 import type { PingAnswer } from '../../../api/answers.ts';
-import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
+import { HOST_ACCESS_WARNING, NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import { relayInUse } from '../../../api/relayed.ts';
 import type { NodeRef } from '../../../api/status.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
@@ -147,7 +147,7 @@ function isolated(ip: Ip, network: string, host: string, command: string): UserE
     'network-isolated',
     EXIT.failed,
     `${ip} is in network ${network} on host ${host}. This host has no access to it.`,
-    `Give it access with ${command}, or run "tsflannel why ${ip}" to check the path of containers.`,
+    `Run "tsflannel why ${ip}" to check the path of containers, or give this host access with ${command}. ${HOST_ACCESS_WARNING}`,
   );
 }
 

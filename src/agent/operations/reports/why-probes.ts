@@ -2,7 +2,7 @@
  * The probes of `why`, and the views of the two hosts on their packets. A host's own address may not send into a named network on
  * another host, so a container there is probed from a container's address.
  */
-import type { HostView, PeerAnswer, WhyObservations } from '../../../api/why.ts';
+import type { HostView, Listeners, PeerAnswer, WhyObservations } from '../../../api/why.ts';
 import type { Lease } from '../../../cluster/state/leases/lease.ts';
 import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
@@ -17,7 +17,8 @@ import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
 import { nextProbePort } from '../../../linux/probe-ports.ts';
 import type { System } from '../../../linux/system.ts';
 import type { RunningAgent } from '../operation.ts';
-import { type HostLeases, holderOf, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import { type HostLeases, holderOf, ownPart, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
+import { listenersAt } from './listeners.ts';
 import { leasesFor, pathsToSubnet } from './why-address.ts';
 
 const PING_MS = 1_000;
@@ -69,6 +70,29 @@ export async function probe(
   ]);
   const outage = dead && { outage: agent.outages.diagnose(dead) };
   return withResults({ ...attempt, ...outage, facts: { ...facts, path: paths } }, results);
+}
+
+/** Where the container at the address listens, according to its host. Undefined without a TCP port, or if that is not known. */
+export async function listenersOfServer(
+  agent: RunningAgent,
+  { facts, connection }: Attempt,
+  signal: AbortSignal,
+): Promise<Listeners | undefined> {
+  const { ip, port } = connection;
+  if (port === undefined) return undefined;
+  if (facts.owner.kind !== 'peer') return listenersAt(agent, ip, [port]);
+  const snapshot = leasesFor(agent, connection);
+  const peer = holderOf(snapshot, ip);
+  const own = ownPart(agent, snapshot, ip);
+  if (peer === undefined || own === null) return undefined;
+  const query = { src: firstContainerOf(own), dst: ip, port, isTunnelled: false };
+  const there = await viewOfPeer(agent, peer, query, signal);
+  return there.kind === 'view' ? there.view.listeners : undefined;
+}
+
+/** The first address that Docker gives to a container stands for any container of this host. */
+function firstContainerOf(subnet: Cidr): Ip {
+  return ipAdd(cidrBase(subnet), 2);
 }
 
 function withResults(attempt: Attempt, results: Results | null): Attempt {
@@ -162,8 +186,7 @@ async function probeFromSlice(
 /** Each host is asked about the path by which the other one sends, which may differ by direction. */
 async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObservations, 'here' | 'there'>> {
   const { agent, snapshot, own, ip, from, port, signal } = inquiry;
-  // Without --from, the first address that Docker gives to a container stands for any container of this host.
-  const packet = { src: from ?? ipAdd(cidrBase(own), 2), dst: ip, ...(port && { port }) };
+  const packet = { src: from ?? firstContainerOf(own), dst: ip, ...(port && { port }) };
   const device = tunnelOf(snapshot.config)?.device(ipFamily(ip));
   const usesTunnel = (view: HostView | null): boolean =>
     device !== undefined && view?.out.route?.iface === device;

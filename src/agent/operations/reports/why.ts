@@ -3,7 +3,7 @@ import type { WhyAnswer } from '../../../api/answers.ts';
 import type { Params } from '../../../api/protocol.ts';
 import { EXAMINED_MAX, NO_ADDRESS } from '../../../api/why.ts';
 import { answerWhy } from '../../../diagnose/why/answer.ts';
-import { obstacleTo } from '../../../diagnose/why/attempt.ts';
+import { neededEvidence } from '../../../diagnose/why/attempt.ts';
 import type {
   Attempt,
   Connection,
@@ -19,7 +19,7 @@ import { observeQuery } from './resolve-as.ts';
 import { listServices } from './services.ts';
 import { locate, survey } from './why-address.ts';
 import { observeHost } from './why-host.ts';
-import { probe } from './why-probes.ts';
+import { listenersOfServer, probe } from './why-probes.ts';
 import { observeSender } from './why-sender.ts';
 
 export async function why(
@@ -75,8 +75,12 @@ async function observeAttempt(
   signal: AbortSignal,
 ): Promise<Attempt> {
   const surveyed = await survey(agent, vantage, connection);
-  // A probe that is known to fail would only take time, and be recorded as a denial.
-  if (obstacleTo(vantage, surveyed) !== null) return surveyed;
+  const needed = neededEvidence(vantage, surveyed);
+  if (needed === 'none') return surveyed;
+  if (needed === 'listeners') {
+    const listeners = await listenersOfServer(agent, surveyed, signal);
+    return { ...surveyed, ...(listeners && { listeners }) };
+  }
   const attempt = await probe(agent, vantage.host, surveyed, signal);
   const { ip, port, there } = attempt.facts;
   if (port?.state !== 'closed') return attempt;

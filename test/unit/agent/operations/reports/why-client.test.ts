@@ -129,6 +129,14 @@ test('with br_netfilter, the queries to a resolver on the bridge reach the agent
   await whyShows(a, 'scanner:80 --from itself', Object(untested));
 });
 
+test('with br_netfilter, a client outside its slice does not reach its neighbours either', async () => {
+  a.system.settings.set(BRIDGE_FILTER, '1');
+  onTestFinished(() => void a.system.settings.set(BRIDGE_FILTER, '0'));
+  await run(a, 'client', { networks: ['mail'], address: OUTSIDE });
+  await whyShows(a, 'resolver:80 --from client', { conclusion: { code: 'container-outside-slice' } });
+  await whyShows(a, 'client:80 --from client', { conclusion: { kind: 'unknown' } });
+});
+
 test('a sidecar is examined in its own namespace, which is empty after a restart of its owner', async () => {
   await run(a, 'vpn');
   await run(a, 'torrent', { networkOf: 'vpn' });
@@ -183,6 +191,66 @@ describe("another project's database of the same name", () => {
       },
     });
   });
+});
+
+test('a client outside its slice gets that advice, even if the name leads to another project', async () => {
+  await run(a, 'shop-app', { networks: ['mail'], compose: 'shop/app', address: OUTSIDE });
+  await run(b, 'shop-queue', { networks: ['mail'], compose: 'shop/queue' });
+  await run(a, 'blog-queue', { networks: ['mail'], compose: 'blog/queue' });
+  await run(b, 'blog-queue', { networks: ['mail'], compose: 'blog/queue' });
+  await whyShows(a, 'queue:80 --from shop-app', {
+    conclusion: { fix: /^Recreate shop-app with "ipv4_address/ },
+  });
+});
+
+test('a client and a server outside their slices get one advice for both', async () => {
+  await run(a, 'wireguard', { networks: ['mail'], address: OUTSIDE });
+  await run(b, 'unbound', { networks: ['mail'], address: '10.200.77.8' });
+  const fix = /wireguard with "ipv4_address: 10.200.1.254".* unbound with "ipv4_address: 10.200.2.254"/;
+  for (const target of ['unbound', '10.200.77.8'])
+    await whyShows(a, `${target}:80 --from wireguard`, { conclusion: { fix } });
+});
+
+describe('nothing is to be opened while a further obstacle is known:', () => {
+  const withoutOpening = /^Correct the port in the client or in the server\. Then run this command again\.$/;
+
+  test.for([
+    ['policy-denied', 'a', 'web'],
+    ['policy-denied', 'b', 'web'],
+    ['networks-isolated', 'a', 'mail'],
+    ['networks-isolated', 'b', 'mail'],
+  ] as const)('%s, and a server on %s that listens on another port', async ([code, on, network]) => {
+    await run(a, 'blog-app', { networks: ['web'], compose: 'blog/app' });
+    const name = `${network}-${on}`;
+    await run(on === 'a' ? a : b, name, { networks: [network], listens: [':::80'] });
+    await whyShows(a, `${name}:81 --from blog-app`, {
+      conclusion: { code, text: /not the only obstacle\. .* It listens on 80\./, fix: withoutOpening },
+    });
+    await whyShows(a, `${name}:80 --from blog-app`, { conclusion: { code, fix: /label|network create/ } });
+  });
+
+  test('a server without an open port is none, because it may be starting', async () => {
+    await run(a, 'blog-app', { networks: ['web'], compose: 'blog/app' });
+    await run(b, 'search', { networks: ['web'] });
+    await whyShows(a, 'search:80 --from blog-app', { conclusion: { fix: /^To permit it/ } });
+  });
+});
+
+test("the server's address on another network is no reason for a further one", async () => {
+  await run(a, 'front', { networks: ['web', 'mail'], address: '10.201.1.77' });
+  await whyShows(a, '10.201.1.77:80 --from resolver', {
+    conclusion: { code: 'networks-isolated', text: /share network mail/, fix: 'Use front.' },
+  });
+});
+
+test("no internal network is advised once the server's Docker has the nftables backend", async () => {
+  const reload = (info: object): void => {
+    b.docker.info = info;
+    b.docker.emit({ Type: 'daemon', Action: 'reload', Actor: { ID: '', Attributes: {} } });
+  };
+  onTestFinished(() => reload({}));
+  reload({ FirewallBackend: { Driver: 'nftables' } });
+  await whyShows(a, 'scanner:80 --from cache', { conclusion: { fix: /create zz-scanner-cache"/ } });
 });
 
 describe("Docker's own rules are not blamed", () => {

@@ -1,5 +1,5 @@
 /** `why` on networks with a policy or with limited egress. */
-import { describe, expect, test, vi } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { problem } from '../../../../../src/api/problems/catalogue.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { containing } from '../../../../lab/expected.ts';
@@ -18,7 +18,7 @@ const at = { web: '', blog: '', db: '' };
 
 useSpiedCluster(['a', 'b'], async (hosts) => {
   ({ a, b } = hosts);
-  hosts.cluster.network.external.set(INTERNET, [443]).set(NAS, [445]).set(PRINTER, [631]);
+  hosts.cluster.network.external.set(INTERNET, [443]).set(NAS, [80, 445]).set(PRINTER, [631]);
   const egress = `--egress internet --egress-projects wiki --allow-to shop=${NAS}:445,${PRINTER}:631`;
   await a.text(`network create apps --subnet 10.200.0.0/16 --policy enforce ${egress}`);
   await a.text('network create trial --subnet 10.201.0.0/16 --policy audit --egress audit');
@@ -124,9 +124,41 @@ describe('--egress internet', () => {
     for (const target of [`${INTERNET}:443`, `${PRINTER}:631`, `${NAS}:445`])
       await whyShows(a, `${target} --from ${at.web}`, works);
     await whyShows(a, `${NAS}:80 --from ${at.web}`, {
-      conclusion: { code: 'egress-denied', fix: /:80" on a voter\.$/ },
+      facts: { port: undefined },
+      conclusion: { code: 'egress-denied', fix: /all containers of project shop, .*:80" on a voter\.$/ },
     });
     await whyShows(a, `${NAS} --from ${at.web}`, egressDenied);
+  });
+
+  test('advises no exception for a port that refuses connections', async () => {
+    await whyShows(a, `${NAS}:81 --from ${at.web}`, {
+      conclusion: {
+        code: 'egress-denied',
+        text: /lacks the entry .* but refuses/,
+        fix: /^Check that a program[^"]*$/,
+      },
+    });
+  });
+
+  test('advises no exception that a foreign rule would defeat', async () => {
+    dropOn(a, `-d ${NAS}/32`, 'FORWARD');
+    await whyShows(a, `${NAS}:80 --from ${at.web}`, {
+      conclusion: { code: 'egress-denied', text: /-j DROP/, fix: /^(?!.*--allow-to)/ },
+    });
+  });
+
+  test('says that an exception may not be enough for an address that does not respond', async () => {
+    await whyShows(a, `192.168.1.7:80 --from ${at.web}`, {
+      conclusion: { code: 'egress-denied', text: /may not be enough/, fix: /--allow-to/ },
+    });
+  });
+
+  test('advises the name of a container in place of its port on loopback', async () => {
+    onTestFinished(() => b.docker.removeContainer('admin'));
+    await b.runContainer('admin', { networks: ['apps'], publish: ['127.0.0.1:8001:80'], listens: [80] });
+    await whyShows(a, `b:8001 --from ${at.web}`, {
+      conclusion: { code: 'egress-denied', text: /admin publishes port 8001/, fix: /^Use admin:80, [^"]*$/ },
+    });
   });
 
   test("says that the sender's project has own networks which stay open", async () => {

@@ -1,0 +1,64 @@
+/**
+ * Completes the advice that opens a connection, so that it works when it is followed. Nothing is to be opened while the
+ * server is known to refuse the connection anyway. Pure.
+ */
+import type { Container } from '../../api/applications.ts';
+import { withFurtherObstacle } from '../../api/problems/conclusions.ts';
+import { fixedAddressFix } from '../../api/problems/network-advice.ts';
+import type { Conclusion } from '../../api/why.ts';
+import { DOMAIN } from '../../config/domain.ts';
+import { splitName } from '../../services/catalog/name-grammar.ts';
+import { commonNetwork } from '../connections/container-index.ts';
+import { refusal } from '../connections/refusal.ts';
+import { allAddressesOf, type Case, examinedContainer } from './case.ts';
+
+/** Completes a conclusion that has the steps to a common network with `server`, and leaves any other as it is. */
+export function joining(conclusion: Conclusion, facts: Case, server: Container): Conclusion {
+  const { target, client } = facts;
+  if (conclusion.code !== 'networks-isolated' || !client) return conclusion;
+  const fault = server === examinedContainer(facts) ? serverFault(facts) : null;
+  if (fault !== null) return withFurtherObstacle(conclusion, fault);
+  // On a further network, the server has neither its address nor the aliases of its present ones.
+  const isLasting = [server.name.toLowerCase(), server.service].includes(target);
+  return isLasting ? conclusion : { ...conclusion, fix: `${conclusion.fix} Use the name ${server.name}.` };
+}
+
+/** What is known without a probe to keep the examined container from accepting the connection. */
+export function serverFault(facts: Case): Conclusion | null {
+  const { index, answer, port } = facts;
+  const server = examinedContainer(facts);
+  if (answer === null || server === undefined) return null;
+  if (server.state === 'paused') return index.faultOf(server);
+  // A server without any open port may be starting, or waiting for the very network that it lacks.
+  if (port === undefined || !answer.listeners?.length) return null;
+  // Only a probe tells whether such a socket is IPv6-only.
+  if (answer.listeners.some((each) => each.port === port && each.address === '::')) return null;
+  return refusal(server, answer.facts.ip, port, answer.listeners);
+}
+
+/** A cause names one address outside its slice, but the connection needs those of both ends to be corrected. */
+export function withBothFixedAddresses(conclusion: Conclusion, facts: Case): Conclusion {
+  const { index, target, client, meant } = facts;
+  if (conclusion.code !== 'container-outside-slice' || client === undefined) return conclusion;
+  const server = meant ?? index.containers.find((one) => allAddressesOf(one).some((ip) => ip === target));
+  if (server === undefined || server === client) return conclusion;
+  const own = commonNetwork(client, server)?.outsideSlice;
+  const other = commonNetwork(server, client)?.outsideSlice;
+  if (own === undefined || other === undefined) return conclusion;
+  const both = [
+    { ...own, container: client.name },
+    { ...other, container: server.name },
+  ];
+  const text = `${conclusion.text} ${client.name} and ${server.name} both have such an address.`;
+  return { ...conclusion, text, fix: fixedAddressFix(both) };
+}
+
+/** The only name by which a host's programs reach the target on a named network. */
+export function nameForPrograms(facts: Case, network: string): string {
+  const { index, target, answer } = facts;
+  const [label] = splitName(target);
+  const holders = index.find(`${label}.${network}`.toLowerCase());
+  const isAmbiguous = !answer?.service && new Set(holders.map(({ project }) => project)).size > 1;
+  const name = isAmbiguous ? (examinedContainer(facts)?.name ?? label) : label;
+  return `${name}.${network}.${DOMAIN}`.toLowerCase();
+}
