@@ -1,24 +1,28 @@
 /**
  * Compares what `why` and `network inspect` say about generated applications with real connections from their
- * containers. It then plants faults and compares the causes, and follows the advice. Host a has Docker 28, b has 20.10, and
- * c has 26.
+ * containers, and the warnings of `status` with their mistakes. It then plants faults and compares the causes, and follows
+ * the advice. Host a has Docker 28, b has 20.10, and c has 26.
  */
 import { randomInt } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
 import type { WhyAnswer } from '../../src/api/answers.ts';
+import type { Problem } from '../../src/api/status.ts';
+import { groupBy } from '../../src/lib/group-by.ts';
 import { mapLimited } from '../../src/lib/map-limited.ts';
 import type { Named } from '../lab/cluster.ts';
-import { eventually } from '../lab/eventually.ts';
+import { becomes, eventually } from '../lab/eventually.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
 import { composeHosts, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
-import { follow, isFollowable } from './why/advice.ts';
+import { alternativesIn, follow, isFollowable } from './why/advice.ts';
 import { Application } from './why/application.ts';
 import { FAULTS, type Fault } from './why/faults.ts';
-import { containerOf, generateLayout, type Layout, PORT } from './why/layout.ts';
+import { containerOf, generateLayout, type Layout, type Service } from './why/layout.ts';
+import { generateHealthyLayout, justifiedWarnings } from './why/mistakes.ts';
 import {
+  CLOSED_PORT,
   generateQuestion,
   HOST_PORT,
   INTERNET,
@@ -26,6 +30,7 @@ import {
   ownerOf,
   type Question,
   type Running,
+  renewed,
 } from './why/questions.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
@@ -34,7 +39,7 @@ const LAYOUTS = Number(process.env['TSFLANNEL_TEST_LAYOUTS'] ?? (LONG ? 10 : 2))
 const SEEDS = Array.from({ length: LAYOUTS }, (_, place) => FIRST_SEED + place);
 /** For each layout: the questions, the faults, the further questions during each, and the advice for other causes. */
 const EFFORT = LONG
-  ? { questions: 40, faults: 3, duringFault: 3, advice: 3 }
+  ? { questions: 40, faults: 3, duringFault: 3, advice: 4 }
   : { questions: 10, faults: 0, duringFault: 0, advice: 0 };
 /** A connection may have several obstacles, of which `why` names one at a time. */
 const STEPS_MAX = 4;
@@ -138,54 +143,100 @@ function hasAdvice({ answer }: Outcome): boolean {
   return answer?.conclusion.kind === 'cause' && isFollowable(answer.conclusion.fix);
 }
 
-/** Follows the advice, and expects that the intended server responds then. */
-async function followAdvice(application: Application, first: Outcome): Promise<void> {
+/** Follows the advice, and expects that the intended server responds then. Returns the fixes that it has applied. */
+async function followAdvice(application: Application, first: Outcome): Promise<readonly string[]> {
   const steps = [first];
+  const fixes: string[] = [];
   let last = first;
   while (last.responder === '' && hasAdvice(last) && steps.length <= STEPS_MAX) {
-    last = await ask(
-      application,
-      await follow(application, last.question, last.answer?.conclusion.fix ?? ''),
-    );
+    const alternatives = alternativesIn(last.answer?.conclusion.fix ?? '');
+    const fix = alternatives[(FIRST_SEED + checked.advice) % alternatives.length] ?? '';
+    fixes.push(fix);
+    last = await ask(application, await follow(application, last.question, fix));
     steps.push(last);
   }
   checked.advice++;
-  const { server, target } = first.question;
+  log(`Followed ${fixes.length} steps`);
+  const story = steps.map(describe).join('\n');
+  const intended = intendedResponder(application, first.question);
+  if (intended !== null) expect.soft(last.responder, story).toMatch(intended);
+  else expect.soft(last.answer?.conclusion.text, story).toMatch(/did not listen|refuses connections/);
+  return fixes;
+}
+
+/** Null if nothing listens. `why` cannot see that of a container without an address in the cluster. */
+function intendedResponder(
+  { containers }: Application,
+  { server, target }: Question,
+): string | RegExp | null {
+  if (server === undefined) return /./;
+  const { service } = ownerOf(server, containers);
+  if (service.networks.length === 0 || target.endsWith(`:${CLOSED_PORT}`)) return null;
   // Both projects have the other names of a service.
-  const isUnique = server !== undefined && target.startsWith(`${server.service.name}:`);
-  const intended = isUnique ? containerOf(server.service) : (server?.service.name ?? /./);
-  expect.soft(last.responder, steps.map(describe).join('\n')).toMatch(intended);
+  return target.startsWith(`${server.service.name}:`) ? containerOf(service) : service.name;
 }
 
-/** Expects that the advice opens the connection, and beyond it only connections within the projects of its ends. */
+/** Expects that the advice opens the connection, and nothing that it does not mention. */
 async function checkAdvice(application: Application, question: Question): Promise<void> {
-  const outcome = await ask(application, question);
-  if (!hasAdvice(outcome)) return;
   const before = await application.openConnections(EXTERNAL);
-  await followAdvice(application, outcome);
-  const after = await application.openConnections(EXTERNAL);
-  const mayJoin = outcome.answer?.conclusion.code === 'networks-isolated';
-  const opened = [...after].filter(
-    (each) => !before.has(each) && !isAsked(application, question, each, mayJoin),
-  );
-  expect.soft(opened, describe(outcome)).toEqual([]);
+  const outcome = await ask(application, renewed(question, application.containers));
+  if (!hasAdvice(outcome)) return;
+  const advice = (await followAdvice(application, outcome)).join(' ');
+  if (question.target.endsWith(`:${CLOSED_PORT}`)) expect.soft(advice).not.toContain('To permit it');
+  const opened = await openedSince(application, before);
+  expect
+    .soft(
+      opened.filter((each) => !isAsked(application, question, advice, each)),
+      advice,
+    )
+    .toEqual([]);
 }
 
-/** A network is open in both directions, and a sidecar has the connections of its owner. */
+async function openedSince(
+  application: Application,
+  before: ReadonlySet<string>,
+): Promise<readonly string[]> {
+  return [...(await application.openConnections(EXTERNAL))].filter((each) => !before.has(each));
+}
+
 function isAsked(
   { containers }: Application,
   { client, server, target }: Question,
+  advice: string,
   connection: string,
-  mayJoin: boolean,
 ): boolean {
-  const [from, to] = connection.split(' ').map((name) => containers.find((each) => nameOf(each) === name));
-  // Without a policy, an exception to --egress is for the whole network.
-  if (from === undefined || to === undefined) return connection.endsWith(` ${target}`);
-  const serviceOf = (container: Running) => ownerOf(container, containers).service;
-  const isBetween = (one: Running, other: Running): boolean =>
-    serviceOf(one) === serviceOf(client) && other.service.name === server?.service.name;
-  if (isBetween(from, to)) return true;
-  return mayJoin && (isBetween(to, from) || from.service.project === to.service.project);
+  // A sidecar has the connections of its owner.
+  const serviceOf = (container?: Running) => container && ownerOf(container, containers).service;
+  const [sender, receiver] = connection
+    .split(' ')
+    .map((name) => containers.find((each) => nameOf(each) === name));
+  const [from, to] = [serviceOf(sender), serviceOf(receiver)];
+  if (to === undefined) {
+    const [, project = from?.project] = /for all containers of project (\w+)/.exec(advice) ?? [];
+    return connection.endsWith(` ${target}`) && from?.project === project;
+  }
+  const isClient = (service?: Service): boolean => service === serviceOf(client);
+  const isServer = (service?: Service): boolean => service?.name === serviceOf(server)?.name;
+  if (isClient(from) && isServer(to)) return true;
+
+  const [, entered] = /update (\S+) --host-access.* to all users and programs of the host/.exec(advice) ?? [];
+  if (entered !== undefined && sender?.host === client.host && from?.settings.network_mode === 'host')
+    return true;
+  if (!advice.includes('in compose.yaml on')) return false;
+  // A network is open in both directions, and one of a project has its other services.
+  const hasMoved =
+    advice.includes('{default: {name:') || [from, to].some((each) => isClient(each) || isServer(each));
+  return (isServer(from) && isClient(to)) || (from?.project === to.project && hasMoved);
+}
+
+/** Expects that `status` warns only of the mistakes that the layout has. */
+async function checkWarnings(layout: Layout, on: string): Promise<void> {
+  const justified = justifiedWarnings(layout);
+  const read = async (): Promise<readonly Problem[]> => {
+    const { problems } = await host(on).agent.status();
+    return problems.filter(({ code }) => !justified.includes(code));
+  };
+  await expect.soft(becomes(`the warnings on ${on} without a reason`, read, [])).resolves.toEqual([]);
 }
 
 /** Plants the fault into a connection that works, if there is one that suits it. Returns false otherwise. */
@@ -224,14 +275,14 @@ async function checkFault(application: Application, fault: Fault, draw: () => Qu
   return true;
 }
 
-/** Whether a server could respond at all, and the advice need not open a network to a whole host. */
-function isWorthFollowing({ services }: Layout, { client, server, target }: Question): boolean {
-  const isOnLoopback = services.some(
-    ({ publishedPort, settings }) =>
-      target.endsWith(`:${publishedPort}`) && `${settings['ports']}`.startsWith('127.'),
-  );
-  const isServed = server ? server.service.networks.length > 0 && target.endsWith(`:${PORT}`) : !isOnLoopback;
-  return isServed && client.service.settings.network_mode !== 'host';
+/** The first outcome with each kind of advice, the rarest kind first. */
+function oneOfEachKind(outcomes: readonly Outcome[]): readonly Outcome[] {
+  const kindOf = ({ answer }: Outcome): string => {
+    const { code, fix = '' } = answer?.conclusion ?? {};
+    return `${code} ${fix.split(' ', 1)} ${alternativesIn(fix).length}`;
+  };
+  const kinds = [...groupBy(outcomes.filter(hasAdvice), kindOf).values()];
+  return kinds.sort((a, b) => a.length - b.length).map(([first]) => first);
 }
 
 test.for(SEEDS)(
@@ -240,7 +291,8 @@ test.for(SEEDS)(
   async (seed, { onTestFinished }) => {
     const random = new Random(seed);
     const hosts = ['a', seed % 5 === 0 ? 'b' : 'c'];
-    const layout = generateLayout(random, hosts, EXCEPTION);
+    const generate = seed % 4 === 3 ? generateHealthyLayout : generateLayout;
+    const layout = generate(random, hosts, EXCEPTION);
     const application = new Application(host, layout, hosts);
     const isLast = seed === SEEDS.at(-1);
     if (!isLast) onTestFinished(() => application.remove());
@@ -251,16 +303,18 @@ test.for(SEEDS)(
       mapLimited(Array.from({ length: EFFORT.questions }, draw), 5, (question) => ask(application, question)),
       ...layout.networks.map(({ name }) => checkEgress(application, name)),
     ]);
+    await Promise.all(hosts.map((on) => checkWarnings(layout, on)));
 
+    const before = LONG ? await application.openConnections(EXTERNAL) : null;
     // The last layout is not removed, which leaves the regular run time for one fault.
     let faultsLeft = Math.max(EFFORT.faults, Number(isLast));
     for (const fault of LONG ? random.sample(FAULTS, FAULTS.length) : FAULTS) {
       if (faultsLeft > 0 && (await checkFault(application, fault, draw))) faultsLeft--;
     }
-    // Addresses have changed since.
-    const advised = outcomes.filter((each) => hasAdvice(each) && isWorthFollowing(layout, each.question));
-    const byName = advised.filter(({ question }) => !question.server || /^[a-z]/.test(question.target));
-    for (const { question } of byName.slice(0, EFFORT.advice)) await checkAdvice(application, question);
+    if (before === null) return;
+    expect.soft(await openedSince(application, before), 'opened by the advice for faults').toEqual([]);
+    for (const { question } of oneOfEachKind(outcomes).slice(0, EFFORT.advice))
+      await checkAdvice(application, question);
   },
 );
 

@@ -1,7 +1,8 @@
 /** Follows the advice of `why` from its text alone, as a user would: runs its commands, and edits compose.yaml. */
+import { dnsAddressOf } from '../../../src/config/domain.ts';
 import type { Application } from './application.ts';
 import { type ComposeService, containerOf } from './layout.ts';
-import { ownerOf, type Question, type Running } from './questions.ts';
+import { ownerOf, type Question, type Running, renewed } from './questions.ts';
 
 interface Reader {
   readonly application: Application;
@@ -15,16 +16,24 @@ const STEPS: readonly Step[] = [
   [/"(tsflannel network (?:create|update) (\S+?)(?: [^"]*)?)" on a voter/g, changeNetwork],
   [/For project (\w+), in compose\.yaml on (\w), (.*?)\. Then run/g, changeNetworksOfProject],
   [/recreate (\w+)\/(\w+) with the label (\S+): "(.*?)"/g, setLabel],
-  [/Recreate (\S+) with "ipv4_address: (\S+)"/g, setAddress],
+  [/(\S+) with "ipv4_address: (\S+)"/g, setAddress],
   [/Recreate it with "dns: (\S+)"/g, (reader, dns) => recreateClient(reader, { dns })],
+  [/also needs "dns:" .*? "tsflannel network inspect (\S+)"/g, setDnsOfNetwork],
   [/without the entry for \S+ in extra_hosts/g, (reader) => recreateClient(reader, { extra_hosts: [] })],
   [/without the mount or the program that replaces/g, (reader) => recreateClient(reader, {})],
   [/"(docker restart .*?)" on its host/g, runBesideClient],
-  [/Use (?:the name )?([\w.-]*\w)(?:,|\.$)/g, useName],
+  [/Use (?:the name )?([\w.-]*\w)(:\d+)?(?:,|\.$)/g, useName],
 ];
+
+/** Separates the way that opens less from host access. */
+const ALTERNATIVE = / If \S+ has to keep the network mode host, /;
 
 export function isFollowable(fix: string): boolean {
   return STEPS.some(([pattern]) => fix.search(pattern) >= 0);
+}
+
+export function alternativesIn(fix: string): readonly string[] {
+  return fix.split(ALTERNATIVE);
 }
 
 /** Returns the question with the name that the advice gives, if it gives one. */
@@ -34,7 +43,7 @@ export async function follow(application: Application, question: Question, fix: 
     for (const [, ...words] of fix.matchAll(pattern)) await step(reader, ...words);
   }
   await application.settle();
-  return { ...question, target: reader.target };
+  return renewed({ ...question, target: reader.target }, application.containers);
 }
 
 async function changeNetwork({ application }: Reader, command: string, network: string): Promise<void> {
@@ -98,10 +107,15 @@ async function recreateClient({ application, client }: Reader, changes: ComposeS
   await application.up(client.host, client.service.project);
 }
 
+async function setDnsOfNetwork(reader: Reader, network: string): Promise<void> {
+  const { subnet } = await reader.application.host('a').agent.ask('networkInspect', { network });
+  await recreateClient(reader, { dns: dnsAddressOf(subnet) });
+}
+
 async function runBesideClient({ application, client }: Reader, command: string): Promise<void> {
   await application.host(client.host).shell(command);
 }
 
-async function useName(reader: Reader, name: string): Promise<void> {
-  reader.target = reader.target.replace(/.*:/, `${name}:`);
+async function useName(reader: Reader, name: string, port?: string): Promise<void> {
+  reader.target = name + (port ?? reader.target.replace(/.*:/, ':'));
 }

@@ -2,6 +2,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
+import { allAddressesOf } from '../../../src/diagnose/why/case.ts';
 import { groupBy } from '../../../src/lib/group-by.ts';
 import type { Named } from '../../lab/cluster.ts';
 import { passes } from '../../lab/eventually.ts';
@@ -16,8 +17,6 @@ import {
 } from './layout.ts';
 import { nameOf, type Question, type Running } from './questions.ts';
 
-/** An address with this third byte is in the slice of no host. */
-export const UNASSIGNED = 250;
 const INSPECTION = '{{.Name}} {{slice .Id 0 12}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{end}}';
 
 export class Application {
@@ -79,15 +78,10 @@ export class Application {
     const { agent } = this.host('a');
     this.containers = (await Promise.all(this.#hosts.map((on) => this.#inspect(on)))).flat();
     const describe = (id: string | null, addresses: readonly string[]): string =>
-      [id, ...addresses.filter((address) => !address.includes(`.${UNASSIGNED}.`)).sort()].join(' ');
+      [id, ...addresses.toSorted()].join(' ');
     await passes('the agents know all addresses', async () => {
       const { containers } = await agent.ask('applications', { withConnections: false });
-      const known = containers.map(({ id, networks }) =>
-        describe(
-          id,
-          networks.flatMap(({ addresses }) => addresses),
-        ),
-      );
+      const known = containers.map((container) => describe(container.id, allAddressesOf(container)));
       expect(known.sort()).toEqual(
         this.containers.map(({ id, addresses }) => describe(id, addresses)).sort(),
       );

@@ -1,7 +1,7 @@
 /** The faults that are planted into a connection which works, each with the cause that `why` has to name. */
 import type { CauseCode } from '../../../src/api/problems/cause-codes.ts';
 import { ROUTER } from '../../support/compose-guide.ts';
-import { type Application, UNASSIGNED } from './application.ts';
+import type { Application } from './application.ts';
 import { type ComposeService, containerOf } from './layout.ts';
 import { INTERNET, ownerOf, type Question, type Running } from './questions.ts';
 
@@ -17,6 +17,9 @@ export interface Fault {
   /** Returns the function that takes the fault back. */
   readonly plant: (scene: Scene) => Promise<() => Promise<unknown>>;
 }
+
+/** An address with this third byte is in the slice of no host. */
+const UNASSIGNED = 250;
 
 export const FAULTS: readonly Fault[] = [
   {

@@ -16,12 +16,15 @@ export interface Question {
   readonly client: Running;
   /** `NAME:PORT` or `ADDRESS:PORT`. */
   readonly target: string;
-  /** The container whose name or address the target is. */
+  /** The container whose name, address or published port the target is. */
   readonly server?: Running;
 }
 
 /** The lab's router has this address too. */
 export const INTERNET = '198.51.100.1';
+
+/** No container listens on this port. */
+export const CLOSED_PORT = PORT + 1;
 
 /** A program of each host listens on this port. */
 export const HOST_PORT = 9_100;
@@ -37,7 +40,7 @@ export function generateQuestion(
   const relatives = containers.filter(({ service }) => service.project === client.service.project);
   const server = oneOf(random, random.chance(0.5) ? relatives : containers);
   const { service } = server;
-  const port = random.chance(0.9) ? PORT : PORT + 1;
+  const port = random.chance(0.9) ? PORT : CLOSED_PORT;
   const network = oneOf(random, layout.networks).name;
   const qualifiers = [
     network,
@@ -62,10 +65,34 @@ export function generateQuestion(
   ].filter((targets) => targets.length > 0);
   const targets = oneOf(random, kinds);
   const target = oneOf(random, targets);
-  if (!ofServer.includes(targets)) return { client, target };
+  const publisher = containers.find((each) => publishedTargets(each).includes(target));
+  if (!ofServer.includes(targets)) return { client, target, ...(publisher && { server: publisher }) };
   // The name of a service means that of the client's own project.
   const own = relatives.find((each) => target.startsWith(`${each.service.name}:`));
-  return { client, target, server: own ?? server };
+  // An address of a local network means its holder on the client's host.
+  const holder = containers.find(
+    ({ host, addresses }) => host === client.host && addresses.includes(hostIn(target)),
+  );
+  return { client, target, server: own ?? holder ?? server };
+}
+
+/** The same question about the present containers. One that was recreated may have another address on its network. */
+export function renewed({ client, target, server }: Question, containers: readonly Running[]): Question {
+  const present = (former: Running): Running =>
+    containers.find((each) => nameOf(each) === nameOf(former)) ?? former;
+  if (server === undefined) return { client: present(client), target };
+  const address = hostIn(target);
+  const network = server.addresses.includes(address) ? address.replace(/\d+\.\d+$/, '') : null;
+  const moved = present(server).addresses.find((each) => network !== null && each.startsWith(network));
+  return {
+    client: present(client),
+    target: target.replace(address, moved ?? address),
+    server: present(server),
+  };
+}
+
+function hostIn(target: string): string {
+  return target.replace(/:\d+$/, '');
 }
 
 /** What a container responds with. */
