@@ -57,6 +57,7 @@ export class Topology {
   readonly listing: readonly NamedNetwork[];
   /** Docker tries a container's networks in a fixed order. Podman may use any of them. */
   readonly isDocker: boolean;
+  readonly #input: TopologyInput;
   readonly #byContainer: ReadonlyMap<string, readonly Endpoint[]>;
   readonly #byNetwork: ReadonlyMap<EngineNetwork, readonly Endpoint[]>;
   readonly #byName: ReadonlyMap<string, readonly { readonly endpoint: Endpoint }[]>;
@@ -64,6 +65,7 @@ export class Topology {
   constructor(input: TopologyInput) {
     const networks = new Map<string, EngineNetwork>();
     for (const network of input.networks) networks.set(network.id, network).set(network.name, network);
+    this.#input = input;
     this.containers = input.containers.filter(({ state }) => state !== 'stopped');
     this.endpoints = this.containers.flatMap((container) => describeEndpoints(container, networks, input));
     this.networks = input.networks;
@@ -129,10 +131,17 @@ export class Topology {
     return this.endpointsOf(container).some(({ names }) => names.length > 0);
   }
 
-  /** False if a neighbour may have further aliases, because it was not inspected. */
-  knowsAllNames(container: EngineContainer): boolean {
+  /** Those on a container's networks that may have further aliases, because they were not inspected. */
+  uninspectedNeighbours(container: EngineContainer): readonly EngineContainer[] {
     const neighbours = this.endpointsOf(container).flatMap(({ network }) => this.endpointsOn(network));
-    return neighbours.every((neighbour) => neighbour.container.details !== null);
+    return [...new Set(neighbours.map((each) => each.container))].filter(({ details }) => details === null);
+  }
+
+  /** The topology in which these inspections replace what was known of their containers. */
+  withInspections(inspected: readonly EngineContainer[]): Topology {
+    if (inspected.length === 0) return this;
+    const containers = this.containers.map((known) => inspected.find(({ id }) => id === known.id) ?? known);
+    return new Topology({ ...this.#input, containers });
   }
 
   #holdersOn(network: EngineNetwork, name: string | null): readonly Endpoint[] {

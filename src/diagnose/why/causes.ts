@@ -220,7 +220,10 @@ function unresolvedName(facts: Case): Conclusion | null {
   const mayHaveLink = client?.networks.some(({ name }) => name === DEFAULT_BRIDGE);
   const isCertain = answer?.facts.lookup?.resolver === 'cluster' && !mayHaveLink;
   if (fault?.kind === 'unknown' && isCertain) return null;
-  return fault ? joining(fault, facts, meant) : index.missingName(target, meant, client);
+  if (fault === null) return index.missingName(target, meant, client);
+  const conclusion = joining(fault, facts, meant);
+  const mayBeAlias = fault.code === 'networks-isolated' && answer?.facts.lookup?.resolver === 'unknown';
+  return client && mayBeAlias ? NETWORK_DOUBTS.unknownAliases(conclusion, client.name) : conclusion;
 }
 
 /** For a name that no listed container has, but another may. */

@@ -121,7 +121,7 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
     server !== undefined && !asksRuntime(host, sender) && topology.hasRuntimeDns(container);
   if (skipsRuntime && (isNeighbour || obstacle !== null))
     return { lookup: NOTHING, obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server) };
-  const lookup = topology.knowsAllNames(container) ? NOTHING : UNKNOWN;
+  const lookup = topology.uninspectedNeighbours(container).length === 0 ? NOTHING : UNKNOWN;
   const unresolved = NETWORK_CAUSES.unresolved(container.name, name, null);
   return { lookup, obstacle: obstacle && { ...unresolved, text: obstacle.text, fix: obstacle.fix } };
 }

@@ -1,12 +1,14 @@
 /** Reads the container of `why --from` as it really is: its devices, routes, hosts file and resolv.conf. */
 import { join } from 'node:path';
 import type { Params } from '../../../api/protocol.ts';
+import type { Topology } from '../../../diagnose/topology/topology.ts';
 import type { Sender } from '../../../diagnose/why/observations.ts';
 import { parseResolvConf } from '../../../diagnose/why/resolv-conf.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/container-files.ts';
 import { type ClientSettings, parseClientSettings } from '../../../runtime/containers/client-settings.ts';
 import { readArchivedFile } from '../../../runtime/containers/container-archive.ts';
+import { type EngineContainer, parseInspection } from '../../../runtime/containers/containers.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
 import { readDaemonResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
 import { hostTopology } from '../../host-topology.ts';
@@ -14,6 +16,7 @@ import type { RunningAgent } from '../operation.ts';
 
 /** An inspection hangs while its container does, and so does a file on a dead network file system. */
 const READ_MS = 4_000;
+const NEIGHBOURS_MAX = 64;
 
 /** The running container of this host with the id `client`, or else the one that has the address `from`. */
 export async function observeSender(
@@ -42,12 +45,33 @@ export async function observeSender(
   const hostsFile = await read('/etc/hosts', own.hostsPath);
   const resolvConf = await read('/etc/resolv.conf', own.resolvConfPath);
   const usesDaemonServers = owner.dnsServers.length === 0 && topology.isDocker;
+  const complete = topology.withInspections(await inspectNeighbours(agent, topology, container, limit));
   return {
     ...unread,
+    topology: complete,
+    container: complete.containers.find((each) => each.id === id) ?? container,
     hostsFile,
     resolvConf: resolvConf === null ? null : parseResolvConf(resolvConf),
     dnsServers: usesDaemonServers ? readDaemonResolvers(agent.system.root) : owner.dnsServers,
   };
+}
+
+/** The agent does not keep the aliases of containers that have nothing to do with the cluster. */
+async function inspectNeighbours(
+  agent: RunningAgent,
+  topology: Topology,
+  container: EngineContainer,
+  signal: AbortSignal,
+): Promise<readonly EngineContainer[]> {
+  const inspected: EngineContainer[] = [];
+  for (const listed of topology.uninspectedNeighbours(container).slice(0, NEIGHBOURS_MAX)) {
+    const parse = (value: unknown): EngineContainer => parseInspection(listed, value);
+    const result = await askRuntime(agent, signal, (engine) =>
+      engine.get(`/containers/${listed.id}/json`, parse),
+    );
+    if (result !== undefined) inspected.push(result);
+  }
+  return inspected;
 }
 
 /** `onHost` is the file that is mounted at `path`. An agent in a container does not see it. */

@@ -7,7 +7,7 @@ import type { NetworkStack } from '../../../../../src/linux/container-routes.ts'
 import { readOnce } from '../../../../lab/eventually.ts';
 import { containing } from '../../../../lab/expected.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { useSpiedCluster } from '../spied-cluster.ts';
+import { present, useSpiedCluster } from '../spied-cluster.ts';
 import { addressOn, dropOn, whyShows } from './helpers.ts';
 
 const BRIDGE_FILTER = 'net/bridge/bridge-nf-call-iptables';
@@ -27,7 +27,12 @@ useSpiedCluster(['a'], async (hosts) => {
   a.docker.createNetwork('private', '172.22.0.0/16', { Internal: true });
   a.docker.createNetwork('lan', '172.23.0.0/16', { Driver: 'macvlan' });
   await a.runContainer('app', { networks: ['shop_default'], compose: 'shop/app' });
-  await a.runContainer('shop-db-1', { networks: ['shop_default'], compose: 'shop/db', listens: [5432] });
+  await a.runContainer('shop-db-1', {
+    networks: ['shop_default'],
+    compose: 'shop/db',
+    aliases: ['database'],
+    listens: [5432],
+  });
   await a.runContainer('other', { networks: ['blog_default'], compose: 'blog/other' });
   await a.runContainer('vault', { networks: ['private'] });
   await a.runContainer('camera', { networks: ['lan'] });
@@ -55,8 +60,19 @@ describe('a neighbour', () => {
     });
   });
 
-  test('may have an alias that the agent has not read', async () => {
-    await whyShows(a, 'database --from app', { conclusion: { kind: 'unknown', text: /may be an alias/ } });
+  test('is found by an alias that a container of the cluster has too', async () => {
+    onTestFinished(() => a.docker.removeContainer('database'));
+    await a.runContainer('database');
+    await whyShows(a, 'database:5432 --from app', { facts: { ip: DB }, conclusion: { kind: 'works' } });
+  });
+
+  test('that cannot be inspected may have any alias', async () => {
+    const client = present(a.agent.engine.client);
+    const get = client.get.bind(client);
+    const { id } = present(a.docker.running.find(({ name }) => name === 'shop-db-1'));
+    vi.spyOn(client, 'get').mockImplementation((path, ...rest) => get(path.replace(id, 'gone'), ...rest));
+    for (const name of ['database', 'shared'])
+      await whyShows(a, `${name} --from app`, { conclusion: { kind: 'unknown', text: /may be an alias/ } });
   });
 
   test('that is recreated between two reads of Docker is resolved to its new address', async () => {
