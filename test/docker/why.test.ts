@@ -211,6 +211,11 @@ function isAsked(
     .split(' ')
     .map((name) => containers.find((each) => nameOf(each) === name));
   const [from, to] = [serviceOf(sender), serviceOf(receiver)];
+  // A container that was cut off gets back what its network permits.
+  const readdressed = [from, to].some(
+    (each) => each && advice.includes(`${containerOf(each)} with "ipv4_address`),
+  );
+  if (readdressed) return true;
   if (to === undefined) {
     const [, project = from?.project] = /for all containers of project (\w+)/.exec(advice) ?? [];
     return connection.endsWith(` ${target}`) && from?.project === project;

@@ -16,6 +16,7 @@ const NAME_CLASHES = [
   'names-network-conflict',
   'names-projects-merged',
   'names-withheld',
+  'service-projects-merged',
 ];
 
 const MISTAKES: readonly Mistake[] = [
@@ -28,6 +29,7 @@ const MISTAKES: readonly Mistake[] = [
   [NAME_CLASHES, (layout) => projectsOf(layout).length > 1],
   [['egress-bypassed', 'egress-projects-unlisted'], anyOption(/^--egress=(audit|internet)/)],
   [['allow-from-bypassed'], anyService(({ settings }) => ALLOW_FROM in (settings.labels ?? {}))],
+  [['service-label-unusable'], hasServiceWithoutNetwork],
   [['allow-from-unmatched'], admitsAbsentClient],
 ];
 
@@ -63,6 +65,12 @@ function hasSplitProject({ networks, services }: Layout): boolean {
   return services.some(({ project, hosts }) =>
     hosts.some((host) => !connected.some((each) => each.project === project && each.hosts.includes(host))),
   );
+}
+
+/** Whether a replica of a service is on no named network. */
+function hasServiceWithoutNetwork({ networks, services }: Layout): boolean {
+  const replicas = services.filter(({ settings }) => 'io.tsflannel.service' in (settings.labels ?? {}));
+  return replicas.some((replica) => !networks.some(({ name }) => replica.networks.includes(name)));
 }
 
 /** Whether a network's `--allow-from` names a project that has no container on it. */
