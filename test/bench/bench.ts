@@ -52,36 +52,37 @@ progress('the machine');
 const machine = await measureMachine();
 const nodeArguments = values.profile === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${values.profile}`];
 const plan = { ...(isShort ? SHORT : WHOLE), nodeArguments };
-const besideEtcd = values.etcd === true ? { besideEtcd: await compareWithEtcd(plan, progress) } : {};
-const raft = isAsked('raft') && values.etcd !== true ? { raft: await measureRaft(plan, progress) } : {};
-const network = isAsked('dataplane') ? { network: await measureNetwork() } : {};
+const besideEtcd = values.etcd === true && { besideEtcd: await compareWithEtcd(plan, progress) };
+const raft = isAsked('raft') && values.etcd !== true && { raft: await measureRaft(plan, progress) };
+const network = isAsked('dataplane') && { network: await measureNetwork() };
 const { against } = values;
 const compared = { starts: isAsked('start'), idle: isAsked('agents') };
 const comparisons =
   against !== undefined && (compared.starts || compared.idle)
     ? await compareBuilds({ ...compared, against, short: isShort }, progress)
     : [];
-const start = isAsked('start') && against === undefined ? { start: await measureStarts(progress) } : {};
-const agents = isAsked('agents') && against === undefined ? { agents: await measureAgents(progress) } : {};
-const dataPlane = isAsked('dataplane')
-  ? { dataPlane: await measureDataPlane(isShort ? SHORT_DATA_PLANE : WHOLE_DATA_PLANE, progress) }
-  : {};
+const start = isAsked('start') && against === undefined && { start: await measureStarts(progress) };
+const agents = isAsked('agents') && against === undefined && { agents: await measureAgents(progress) };
+const dataPlane = isAsked('dataplane') && {
+  dataPlane: await measureDataPlane(isShort ? SHORT_DATA_PLANE : WHOLE_DATA_PLANE, progress),
+};
 const swarm = isAsked('swarm') ? await compareWithSwarm(values, progress) : null;
 const packets = isAsked('packets') ? await measurePackets(packetsPlan(values), progress) : [];
 const applications = isAsked('applications') ? await measureApplications(values, progress) : [];
-const names = isAsked('names') ? { names: await measureNames(progress) } : {};
-const discovery = isAsked('discovery') ? { discovery: await measureDiscovery() } : {};
-const restricted = isAsked('restricted') ? { restricted: await measureRestricted(progress) } : {};
-const ports = isAsked('ports') ? { ports: await measurePorts() } : {};
+const names = isAsked('names') && { names: await measureNames(progress) };
+const discovery = isAsked('discovery') && { discovery: await measureDiscovery() };
+const restricted = isAsked('restricted') && { restricted: await measureRestricted(progress) };
+const ports = isAsked('ports') && { ports: await measurePorts() };
 const changes = isAsked('changes') ? await measureChanges(values, progress) : [];
 const churn = isAsked('churn') ? await measureChurn(values, progress) : [];
 const fleetPlan = {
   ...(isShort ? SHORT_FLEET : WHOLE_FLEET),
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
 };
-const fleet = isAsked('fleet') ? { fleet: await measureFleet(fleetPlan, progress) } : {};
+const fleet = isAsked('fleet') && { fleet: await measureFleet(fleetPlan, progress) };
 // This part runs only when it is named, because it needs perf.
-const profiles = positionals.includes('profile') ? { profiles: await measureProfiles(progress) } : {};
+const profiles = positionals.includes('profile') && { profiles: await measureProfiles(progress) };
+// A part that did not run is `false`. With `{}` in its place, each part would double the cases of this object's type.
 const figures = {
   machine,
   ...besideEtcd,
