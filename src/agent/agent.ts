@@ -482,10 +482,13 @@ export class Agent implements RunningAgent {
     const { environment, root } = this.system;
     const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilter(root).exists();
     const docker = { networks: state.networks, containers: this.engine.containers };
+    const { services } = this;
     const wanted = {
       ...network,
       isLeaseTaken: isLeaseTaken(this, network.leases),
-      projects: this.services ? projectAdvice(this.services.catalog, this.containers.present()) : undefined,
+      projects: services
+        ? projectAdvice(services.catalog, this.containers.present(), services.lastLists)
+        : undefined,
     };
     return [
       ...engineProblems(state, wanted, isFilteredAtBoot),

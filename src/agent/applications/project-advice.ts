@@ -1,6 +1,6 @@
 /**
  * What `status` knows of the project of a local container that is on no network of the cluster: whether another host needs
- * the container, and what `why` would advise. It uses the catalog, and queries no host. Pure.
+ * the container, and what `why` would advise. It uses what the agent knows anyway, and queries no host.
  */
 import type { Container } from '../../api/applications.ts';
 import type { HostContainer } from '../../cluster/queries/reports.ts';
@@ -10,13 +10,25 @@ import { cached } from '../../lib/immutable.ts';
 import type { ProjectAdvice } from '../../runtime/networks/problems.ts';
 import type { Catalog, CatalogHost } from '../../services/catalog/catalog.ts';
 import { announcedContainers } from './container-list.ts';
+import { lastKnownContainers } from './last-list.ts';
+import type { LastListKeeper } from './last-list-keeper.ts';
 
 /** `own` are this host's containers, stopped ones too. */
-export function projectAdvice(catalog: Catalog, own: readonly HostContainer[]): ProjectAdvice {
+export function projectAdvice(
+  catalog: Catalog,
+  own: readonly HostContainer[],
+  lastLists: Pick<LastListKeeper, 'get'>,
+): ProjectAdvice {
   const byName = new Map(own.map((container) => [container.name, container]));
   const connected = new Set(
     own.filter(({ networks }) => networks.some(({ kind }) => kind !== 'local')).map(({ project }) => project),
   );
+  // The catalog lacks stopped containers, and those that are hidden from DNS.
+  const lastKnownOn = ({ nodeId, containers }: CatalogHost): readonly HostContainer[] => {
+    const announced = announcedContainers(containers, catalog.settings.networks.named);
+    const known = lastKnownContainers(lastLists.get(nodeId)?.containers ?? [], announced);
+    return known.filter(({ removed }) => !removed);
+  };
   return {
     splitOf(name) {
       const { project = null, service = null } = byName.get(name) ?? {};
@@ -26,12 +38,7 @@ export function projectAdvice(catalog: Catalog, own: readonly HostContainer[]): 
       return host === undefined ? null : { project, host: host.memberName };
     },
     stepsFor(name) {
-      const all = catalog.hosts.flatMap((host) =>
-        onHost(
-          host,
-          host.isOwn ? own : announcedContainers(host.containers, catalog.settings.networks.named),
-        ),
-      );
+      const all = catalog.hosts.flatMap((host) => onHost(host, host.isOwn ? own : lastKnownOn(host)));
       const ownId = catalog.hosts.find(({ isOwn }) => isOwn)?.nodeId;
       const container = all.find((each) => each.node.id === ownId && each.name === name);
       return container === undefined ? null : outsideCluster(container, [], all).fix;

@@ -20,24 +20,20 @@ async function up(host: TestHost, compose: string, ...networks: readonly string[
 
 const hasNoWarning = (): Promise<unknown> => becomes('the problems of b', () => b.problems(), []);
 
-/** Awaits the only warning of b, and returns its advice, which must include that of `why`. */
-async function adviceFor(container: string): Promise<string> {
+/** Awaits the only warning of b. Its advice must match, and include that of `why`. */
+async function advises(container: string, fix: RegExp): Promise<void> {
   const [warning] = await becomes('the problems of b', () => b.problems(), [
-    { code: 'containers-outside-lease', text: new RegExp(`: ${container}\\.$`) },
+    { code: 'containers-outside-lease', text: new RegExp(`: ${container}\\.$`), fix },
   ]);
   const { conclusion } = await a.json(`why ${container}`);
-  expect(conclusion).toMatchObject({
-    code: 'networks-isolated',
-    fix: expect.stringContaining('compose.yaml'),
-  });
+  expect(conclusion.fix).toContain('compose.yaml');
   expect(warning?.fix).toContain(conclusion.fix);
-  return warning?.fix ?? '';
 }
 
 test('a host with no container on a network of the cluster is warned', async () => {
   b.docker.createProjectNetwork('notes', '172.18.0.0/16');
   await up(b, 'notes/app', 'notes_default');
-  expect(await adviceFor('notes-app-1')).toMatch(/^No container of this host .*network create notes"/);
+  await advises('notes-app-1', /^No container of this host .*network create notes"/);
 });
 
 test('a project on one host gets no warning beside one that uses the cluster', async () => {
@@ -54,12 +50,14 @@ test('a project of which another host reaches no container here is told to join 
   b.docker.createProjectNetwork('shop', '172.19.0.0/16');
   await up(b, 'shop/db', 'shop_default');
   await up(a, 'shop/web', 'proxy', 'shop');
-  expect(await adviceFor('shop-db-1')).toMatch(/^Project shop also runs on a\. .*\{name: shop,/);
+  await advises('shop-db-1', /^Project shop also runs on a\. .*\{name: shop,/);
 });
 
-test('a network that has another project is not advised, although the project is on it', async () => {
-  await up(a, 'wiki/app', 'shop');
-  expect(await adviceFor('shop-db-1')).toContain('network create shop-2');
+test('its network is not advised while another project is on it, even hidden from DNS', async () => {
+  const labels = { 'io.tsflannel.dns': 'false' };
+  await a.docker.run('wiki-app-1', { compose: 'wiki/app', networks: ['shop'], labels });
+  await becomes('the containers', () => b.text('ps'), /wiki-app-1/);
+  await advises('shop-db-1', /network create shop-2/);
 });
 
 test('a private container beside a reachable one of its project gets no warning, even while that is stopped', async () => {
