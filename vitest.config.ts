@@ -74,9 +74,13 @@ const SHARED_TRANSFORMS: Options = {
 
 /** One layer of tests, by default those in the folder of its name. Its files share processes, which load the source once. */
 function project(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
+  return { ...sourceProject(name, timeoutMs, options), plugins: IS_BUILT ? [builtModules()] : [] };
+}
+
+/** A layer that never imports the build, whose modules `vi.mock` cannot replace. */
+function sourceProject(name: string, timeoutMs: number, options: Options): TestProjectInlineConfiguration {
   const include = [`test/${name}/**/*.test.ts`];
   return {
-    plugins: IS_BUILT && options.include !== MOCKING ? [builtModules()] : [],
     test: {
       name,
       include,
@@ -114,7 +118,7 @@ export default defineConfig({
         isolate: true,
       }),
       project('integration', UNIT_TIMEOUT_MS, { ...FIRST, include: INTEGRATION }),
-      project('unit-mocking', UNIT_TIMEOUT_MS, {
+      sourceProject('unit-mocking', UNIT_TIMEOUT_MS, {
         ...FIRST,
         include: MOCKING,
         isolate: true,

@@ -11,6 +11,8 @@ import { repository } from './repository.ts';
 const DIST = join(repository, 'dist');
 const IN_DIST = new RegExp(`^${DIST.replaceAll(/\W/g, '\\$&')}/`);
 const RELATIVE_SOURCE = /^\..*\.ts$/;
+/** The folders that tsconfig.json excludes. */
+const NOT_COMPILED = /^(src\/ui\/page|test\/ui)\//;
 
 /** Resolves relative imports to their compiled form. The build must be current. */
 export function builtModules(): Plugin {
@@ -21,9 +23,9 @@ export function builtModules(): Plugin {
     resolveId(path, importer) {
       if (importer === undefined || !RELATIVE_SOURCE.test(path)) return null;
       const source = relative(repository, resolve(dirname(importer), path));
-      const built = join(DIST, source.replace(/\.ts$/, '.js'));
-      // The web UI and the helpers of its tests are not compiled.
-      return existsSync(built) ? built : null;
+      // tsc leaves the output of a deleted file in place.
+      if (NOT_COMPILED.test(source) || !existsSync(join(repository, source))) return null;
+      return join(DIST, source.replace(/\.ts$/, '.js'));
     },
   };
 }
