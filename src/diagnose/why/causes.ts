@@ -45,6 +45,7 @@ const CAUSES: readonly Cause[] = [
   pinnedName,
   nameForHost,
   fixedAddress,
+  hostBeyondInternal,
   dottedHostname,
   unresolvedName,
   unlistedName,
@@ -199,6 +200,15 @@ function nameForHost(facts: Case): Conclusion | null {
     ...NETWORK_CAUSES.unresolved(client.name, target, ip),
     fix: `Use ${nameForPrograms(facts, network)}.`,
   };
+}
+
+/** A DNS server would give the client an address to which it has no route. */
+function hostBeyondInternal(facts: Case): Conclusion | null {
+  const { target, targetHost, client } = facts;
+  const network = client?.networks[0];
+  if (targetHost === undefined || client === undefined || network === undefined) return null;
+  if (!isUnresolved(facts) || !client.networks.every(({ internal }) => internal)) return null;
+  return NETWORK_CAUSES.internal(client.name, network.name, target);
 }
 
 function dottedHostname(facts: Case): Conclusion | null {

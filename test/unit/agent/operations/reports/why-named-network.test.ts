@@ -268,3 +268,10 @@ describe('a service', () => {
     });
   });
 });
+
+test('a client on an internal network is not told to set a DNS server for a host that it cannot reach', async () => {
+  await whyShows(a, 'b:9100 --from wordpress', {
+    facts: { lookup: { addresses: [] } },
+    conclusion: { code: 'network-internal', fix: /^Also connect the container/ },
+  });
+});
