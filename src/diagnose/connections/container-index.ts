@@ -200,7 +200,7 @@ export class ContainerIndex {
   faultOf(server: Container, client?: Container): Conclusion | null {
     const { name, node } = server;
     const owner = this.networkOwnerOf(server);
-    if (owner !== server) return namelessSidecar(server, owner);
+    if (owner !== server) return namelessSidecar(server, owner, this.containers);
     // What a client in its host's network reaches depends on host access, and not on a common network.
     const needsCommonNetwork = client !== undefined && client.networks.length > 0 && !usesHostNetwork(client);
     if (needsCommonNetwork && server.networks.length > 0 && !commonNetwork(server, client))

@@ -77,11 +77,16 @@ export function missingName(
   );
 }
 
-export function namelessSidecar(sidecar: Container, owner: Container): Conclusion {
+/** The name of the owner's service may lead to another project among `all`. */
+export function namelessSidecar(sidecar: Container, owner: Container, all: readonly Container[]): Conclusion {
+  const isAmbiguous = all.some(
+    ({ project, service }) => service === owner.service && project !== owner.project,
+  );
+  const name = isAmbiguous ? owner.name : (owner.service ?? owner.name);
   return cause(
     'name-unresolved',
     `${sidecar.name} uses the network of ${owner.name} (network_mode), and has no name or address of its own.`,
-    `Use the name ${owner.service ?? owner.name}.`,
+    `Use the name ${name}.`,
   );
 }
 

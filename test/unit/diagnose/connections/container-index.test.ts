@@ -185,3 +185,13 @@ test('a refusal at a port that is published only for UDP says so', () => {
   const server = db({ ports: [{ protocol: 'udp', port: 53, hostPort: 53 }] });
   expect(refusal(server, toIp('10.6.2.2'), 53, [])?.text).toContain('only for UDP');
 });
+
+test("the advice for a sidecar's name never leads to another project's service", () => {
+  const owner = db({ name: 'shop-db-1', project: 'shop', service: 'db' });
+  const sidecar = db({ name: 'exporter', networks: [], networkOwner: owner.name });
+  const namesake = db({ name: 'blog-db-1', project: 'blog', service: 'db' });
+  const fixAmong = (...containers: Container[]) =>
+    new ContainerIndex({ hosts: [], containers }).faultOf(sidecar)?.fix;
+  expect(fixAmong(owner, sidecar)).toBe('Use the name db.');
+  expect(fixAmong(owner, sidecar, namesake)).toBe('Use the name shop-db-1.');
+});
