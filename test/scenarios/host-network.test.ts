@@ -74,12 +74,15 @@ test("adding a second address, or re-adding the host's own, changes nothing", as
 test('the host sends from its announced address, and keeps its routes if that goes while no agent runs', async () => {
   const { address } = box('a');
   const route = (): Promise<string> => host.ip(`route get ${address}`);
+  // An agent that saw the moment without an address would leave the direct path for a minute.
+  b.program.kill('SIGSTOP');
   // The address that was added first in the peer's subnet is the kernel's choice.
   await host.configure([
     `address delete ${OWN}/24 dev eth0`,
     'address add 10.99.1.112/24 dev eth0',
     `address add ${OWN}/24 dev eth0`,
   ]);
+  b.program.kill('SIGCONT');
   await becomes('the route', route, expect.stringContaining(`dev eth0 src ${OWN} `));
   await reaches(host, address);
   await b.stop();
