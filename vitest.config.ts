@@ -29,12 +29,7 @@ const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
 const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
 const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
-const FIRST: Options = {
-  maxWorkers: CORES + 1,
-  sequence: { groupOrder: 0 },
-  // With inlining V8 spends more time on optimising these short tests than it saves.
-  execArgv: ['--no-turbo-inlining'],
-};
+const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
 /** All other tests run together. Most wait for agents or engines much of the time, which leaves room for those that compute. */
 const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrder: 1 } };
 
@@ -85,6 +80,8 @@ function sourceProject(name: string, timeoutMs: number, options: Options): TestP
       name,
       include,
       isolate: false,
+      // With inlining V8 spends more time on optimising these short tests than it saves.
+      execArgv: ['--no-turbo-inlining'],
       env: OFFLINE,
       runner: 'test/support/runner.ts',
       setupFiles: 'test/support/property-seed.ts',

@@ -18,6 +18,8 @@ function builtFrom(path: string): string {
 
 /** Loads the compiled form of a source file, given by its path in the repository. Pass `typeof import(…)` as `Module`. */
 export function compiled<Module>(path: string): Module {
+  // vitest.config.ts turns inlining off altogether, which is slower for these tests.
+  setFlagsFromString('--turbo-inlining');
   setFlagsFromString(LESS_INLINING);
   return createRequire(import.meta.url)(builtFrom(path));
 }
