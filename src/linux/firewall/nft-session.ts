@@ -19,10 +19,9 @@ const END_COMPLAINT = /Error: .*\n(?:(?!.*Error: ).*\n)*end-of-answer\n *\^+\n$/
 const PROMPT = 'nft> ';
 const LIST_TABLES = 'list tables';
 const TIMEOUT_MS = 5_000;
-/** The number of characters after which the process is replaced, because nft keeps every line in its history. */
-const CHARACTERS_MAX: number = 4 << 20;
-/** The same for commands, because nft leaks tens of kilobytes with each, however short it is. */
-const COMMANDS_MAX = 100;
+const REPLY_CHARACTERS_MAX: number = 4 << 20;
+/** The input after which the process is replaced, because nft keeps every line in its history, at several bytes a character. */
+const HISTORY_CHARACTERS_MAX: number = 256 << 10;
 
 export class NftSession {
   readonly #fallback: Exec;
@@ -31,9 +30,8 @@ export class NftSession {
   /** True from the moment that the interactive mode proved unusable until that is reported. */
   #owesReport = false;
   #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
-  /** The number of characters that the current process has read and printed. */
+  /** The number of characters that the current process has read. */
   #characters = 0;
-  #commands = 0;
   /** False after `close`, and if this nft has no interactive mode or prints prompts into a pipe. */
   #isUsable = true;
   readonly #enqueue = serial();
@@ -69,7 +67,7 @@ export class NftSession {
   }
 
   async #run(line: string): Promise<string | null> {
-    if (this.#characters > CHARACTERS_MAX || this.#commands >= COMMANDS_MAX) this.#stop();
+    if (this.#characters > HISTORY_CHARACTERS_MAX) this.#stop();
     if (this.#child === null && this.#isUsable) {
       this.#start();
       const isWorking = (await this.#send('')) === '';
@@ -77,7 +75,6 @@ export class NftSession {
       if (!isWorking) this.close();
     }
     if (!this.#isUsable) return null;
-    this.#commands++;
     const reply = await this.#send(`${line}\n`);
     if (reply === null && this.#isUsable)
       this.#onFailure('the interactive nft process exited, hung or printed too much');
@@ -100,7 +97,6 @@ export class NftSession {
     child.stdout.setEncoding('utf8');
     this.#child = child;
     this.#characters = 0;
-    this.#commands = 0;
   }
 
   #stop(): void {
@@ -121,13 +117,13 @@ export class NftSession {
         text += chunk;
         const end = text.endsWith('^\n') ? text.search(END_COMPLAINT) : -1;
         if (end >= 0) return text.slice(0, end);
-        if (text.length > CHARACTERS_MAX || text.startsWith(PROMPT)) break;
+        if (text.length > REPLY_CHARACTERS_MAX || text.startsWith(PROMPT)) break;
       }
     } catch {
       // The pipe was closed.
     } finally {
       clearTimeout(timer);
-      this.#characters += lines.length + text.length;
+      this.#characters += lines.length;
     }
     this.#stop();
     return null;

@@ -90,12 +90,14 @@ test('an nft that is killed loses no command, and is replaced', async () => {
   expect(processes).toEqual(['nft -f -']);
 });
 
-test('the process is replaced after a hundred commands, because nft leaks memory with each', async () => {
-  await session.exec(WRITE, script('10.5.1.0/24'));
+test('the process is replaced when its history has grown long', async () => {
+  const longScript = script(`10.5.1.0/24${' '.repeat(100_000)}`);
+  await session.exec(WRITE, longScript);
   const first = await onlyProcess();
-  for (let done = 1; done < 100; done++) await session.exec(LIST);
+  await session.exec(WRITE, longScript);
   expect(await onlyProcess()).toBe(first);
-  for (const _ of [1, 2]) expect((await session.exec(LIST)).stdout).toContain('10.5.1.0/24');
+  await session.exec(WRITE, longScript);
+  expect((await session.exec(LIST)).stdout).toContain('10.5.1.0/24');
   expect(await onlyProcess()).not.toBe(first);
   expect([processes, failures]).toEqual([[], []]);
 });
