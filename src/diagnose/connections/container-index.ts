@@ -203,7 +203,8 @@ export class ContainerIndex {
     if (owner !== server) return namelessSidecar(server, owner, this.containers);
     // What a client in its host's network reaches depends on host access, and not on a common network.
     const needsCommonNetwork = client !== undefined && client.networks.length > 0 && !usesHostNetwork(client);
-    if (needsCommonNetwork && server.networks.length > 0 && !commonNetwork(server, client))
+    const hasNetworks = server.networks.length > 0 && !server.removed;
+    if (needsCommonNetwork && hasNetworks && !commonNetwork(server, client))
       return separated(client, server, this.containers);
     const host = this.#unreachable.get(node.id);
     if (host !== undefined)

@@ -116,7 +116,7 @@ function noHostAccess(facts: Case): Conclusion | null {
   const closed = NETWORK_CAUSES.noHostAccess(client.name, client.node.name, name, hostAccess, fullName);
   const fault = serverFault(facts);
   if (fault !== null) return withFurtherObstacle(closed, fault);
-  if (meant === undefined) return closed;
+  if (meant === undefined || meant.removed) return closed;
   const narrower = joining(separated(client, meant, index.containers), facts, meant);
   return { ...closed, fix: `${narrower.fix} ${closed.fix}` };
 }
@@ -232,7 +232,8 @@ function unresolvedName(facts: Case): Conclusion | null {
   if (fault?.kind === 'unknown' && isCertain) return null;
   if (fault === null) return index.missingName(target, meant, client);
   const conclusion = joining(fault, facts, meant);
-  const mayBeAlias = fault.code === 'networks-isolated' && answer?.facts.lookup?.resolver === 'unknown';
+  const isNoNeighbour = fault.code === 'networks-isolated' || meant.removed;
+  const mayBeAlias = isNoNeighbour && answer?.facts.lookup?.resolver === 'unknown';
   return client && mayBeAlias ? NETWORK_DOUBTS.unknownAliases(conclusion, client.name) : conclusion;
 }
 
@@ -309,7 +310,7 @@ function noCommonNetwork(facts: Case): Conclusion | null {
   const { index, client } = facts;
   const server = examinedContainer(facts);
   if (client === undefined || server === undefined || commonNetwork(server, client)) return null;
-  if (!hasResult(facts, ['networks-isolated'])) return null;
+  if (server.removed || !hasResult(facts, ['networks-isolated'])) return null;
   return joining(separated(client, server, index.containers), facts, server);
 }
 

@@ -195,3 +195,11 @@ test("the advice for a sidecar's name never leads to another project's service",
   expect(fixAmong(owner, sidecar)).toBe('Use the name db.');
   expect(fixAmong(owner, sidecar, namesake)).toBe('Use the name shop-db-1.');
 });
+
+test('nobody is advised to join the network of a removed container', () => {
+  const client = db({ name: 'web-1', networks: [on('blog', '10.7.2.2')] });
+  const causeOf = (server: Container) =>
+    new ContainerIndex({ hosts: [], containers: [client, server] }).faultOf(server, client)?.code;
+  expect(causeOf(stopped)).toBe('networks-isolated');
+  expect(causeOf({ ...stopped, removed: true })).toBe('container-removed');
+});
