@@ -131,7 +131,9 @@ test('the rules of Docker and of the administrator count for local networks, the
   await says('why one:80 --from one', /^works/);
   const rule = '-i br-+ ! -d 172.16.0.0/12 -p tcp -j DROP';
   await shell(`iptables -I INPUT ${rule} && iptables -I DOCKER-USER ${rule}`);
-  for (const target of ['two', agent.host.address, ROUTER]) {
+  expect(await responder('a', 'one', 'two')).toBe('');
+  await says('why two:80 --from one', /^cause: Network mute has enable_icc=false/);
+  for (const target of [agent.host.address, ROUTER]) {
     expect(await responder('a', 'one', target)).toBe('');
     await says(`why ${target}:80 --from one`, /^cause: A firewall rule on a/);
   }
