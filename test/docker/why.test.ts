@@ -26,6 +26,7 @@ import {
   generateQuestion,
   HOST_PORT,
   INTERNET,
+  isAmbiguous,
   nameOf,
   ownerOf,
   type Question,
@@ -244,11 +245,12 @@ async function checkWarnings(layout: Layout, on: string): Promise<void> {
   await expect.soft(becomes(`the warnings on ${on} without a reason`, read, [])).resolves.toEqual([]);
 }
 
-/** Plants the fault into a connection that works, if there is one that suits it. Returns false otherwise. */
+/** Plants the fault into a connection that always works, if there is one that suits it. Returns false otherwise. */
 async function checkFault(application: Application, fault: Fault, draw: () => Question): Promise<boolean> {
   const drawn = Array.from({ length: CANDIDATES.drawn }, draw);
   const suitable = drawn
     .filter((question) => fault.suits({ application, question }))
+    .filter((question) => !isAmbiguous(question, application.containers))
     .slice(0, CANDIDATES.tried);
   const responders = await Promise.all(suitable.map((question) => application.connect(question)));
   const question = suitable.find(({ server }, at) =>

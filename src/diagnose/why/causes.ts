@@ -159,12 +159,17 @@ function outdatedName({ index, target, answer }: Case): Conclusion | null {
 }
 
 /** For an entry of the client's hosts file that hides the container of that name. */
-function pinnedName({ target, client, meant, answer }: Case): Conclusion | null {
+function pinnedName({ index, target, client, meant, answer }: Case): Conclusion | null {
   if (!answer?.facts.lookup?.isFromHostsFile || client === undefined || meant === undefined) return null;
   const { facts, conclusion } = answer;
   if (conclusion.kind === 'works' || allAddressesOf(meant).includes(facts.ip)) return null;
   const text = `${conclusion.text} That is not the address of ${meant.name}.`;
-  const fix = `Recreate ${client.name} without the entry for ${target} in extra_hosts (--add-host).`;
+  const removal = `Recreate ${client.name} without the entry for ${target} in extra_hosts (--add-host).`;
+  // Without the entry, the name could lead to another project.
+  const hasNamesake = index
+    .find(target, client)
+    .some((one) => one.project !== meant.project && !one.removed && commonNetwork(one, client));
+  const fix = hasNamesake ? `${removal} ${exactNameAdvice(meant.name)}` : removal;
   return conclusion.kind === 'cause' ? cause('name-outdated', text, fix) : unknown(text, fix);
 }
 

@@ -29,6 +29,9 @@ export const CLOSED_PORT = PORT + 1;
 /** A program of each host listens on this port. */
 export const HOST_PORT = 9_100;
 
+/** Each project has its own networks of these names. */
+const PROJECT_NETWORKS = ['default', 'back'];
+
 /** `external` are targets outside the cluster. */
 export function generateQuestion(
   random: Random,
@@ -89,6 +92,21 @@ export function renewed({ client, target, server }: Question, containers: readon
     target: target.replace(address, moved ?? address),
     server: present(server),
   };
+}
+
+/** Whether the target may also lead to another project's service of the same name, so that a success is only luck. */
+export function isAmbiguous({ client, target, server }: Question, containers: readonly Running[]): boolean {
+  if (server === undefined) return false;
+  const { name, project } = server.service;
+  if (!target.startsWith(name) || target.includes(project)) return false;
+  const { networks } = ownerOf(client, containers).service;
+  const shared = networks.filter((network) => !PROJECT_NETWORKS.includes(network));
+  return containers.some(
+    ({ service }) =>
+      service.name === name &&
+      service.project !== project &&
+      service.networks.some((network) => shared.includes(network)),
+  );
 }
 
 function hostIn(target: string): string {

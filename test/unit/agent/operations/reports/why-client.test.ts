@@ -294,6 +294,15 @@ describe('a UDP port', () => {
   });
 });
 
+test('an outdated entry in extra_hosts is not simply removed if two projects have its name', async () => {
+  await run(a, 'mail-store-1', { compose: 'mail/store' });
+  await run(a, 'blog-store-1', { networks: ['mail'], compose: 'blog/store' });
+  await run(a, 'mail-app-1', { networks: ['mail'], compose: 'mail/app', hosts: `${UNUSED} store\n` });
+  await whyShows(a, 'store --from mail-app-1', {
+    conclusion: { code: 'name-outdated', fix: /extra_hosts.* Use mail-store-1, or give/ },
+  });
+});
+
 test('the name of a container selects it beside a Compose service of that name', async () => {
   await run(a, 'shop-web-1', { compose: 'shop/web' });
   await run(a, 'web');
