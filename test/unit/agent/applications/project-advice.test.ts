@@ -1,6 +1,6 @@
 /** When `status` warns of a container on a local network, and that its advice is that of `why`. */
 import { expect, test } from 'vitest';
-import { becomes } from '../../../lab/eventually.ts';
+import { becomes, until } from '../../../lab/eventually.ts';
 import { useCluster } from '../../../support/in-process/test-cluster.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 import { testsAreSteps } from '../../../support/steps.ts';
@@ -25,9 +25,13 @@ async function advises(container: string, fix: RegExp): Promise<void> {
   const [warning] = await becomes('the problems of b', () => b.problems(), [
     { code: 'containers-outside-lease', text: new RegExp(`: ${container}\\.$`), fix },
   ]);
-  const { conclusion } = await a.json(`why ${container}`);
-  expect(conclusion.fix).toContain('compose.yaml');
-  expect(warning?.fix).toContain(conclusion.fix);
+  // The list of containers that `why` uses may be a fifth of a second old.
+  await until('why advises the same', async () => {
+    const { conclusion } = await a.json(`why ${container}`);
+    expect(conclusion.fix).toContain('compose.yaml');
+    expect(warning?.fix).toContain(conclusion.fix);
+    return true;
+  });
 }
 
 test('a host with no container on a network of the cluster is warned', async () => {
