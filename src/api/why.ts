@@ -197,7 +197,7 @@ export const LOOKUP_ADDRESSES_MAX = 64;
 
 /** What the sending container gets for a name. */
 const lookup = looseObject({
-  /** Who responds. `unknown`: the runtime may, for a neighbour whose aliases the agent has not read. */
+  /** Who is responsible for the name. `unknown`: the runtime may be, for a neighbour whose aliases the agent has not read. */
   resolver: oneOf('runtime', 'cluster', 'unknown'),
   addresses: list(ip, LOOKUP_ADDRESSES_MAX),
   /** Set if the addresses are from the sender's /etc/hosts. */

@@ -40,6 +40,7 @@ const CAUSES: readonly Cause[] = [
   outsideForHost,
   unknownRoute,
   // The name
+  unresolvedNeighbour,
   noReplica,
   outdatedName,
   pinnedName,
@@ -139,6 +140,12 @@ function unknownRoute(facts: Case): Conclusion | null {
   const isHost = targetHost !== undefined && hasResult(facts, ['networks-isolated']);
   const isUntested = isNeighbour || mayLeaveElsewhere || isHost || hasResult(facts, ['outside']);
   return isUntested ? NETWORK_DOUBTS.unknownRoute(client.name, client.node.name) : null;
+}
+
+/** Only the sender's host knows the aliases on its local networks, so the list of containers would mislead. */
+function unresolvedNeighbour(facts: Case): Conclusion | null {
+  const { answer } = facts;
+  return answer?.facts.lookup?.resolver === 'runtime' && isUnresolved(facts) ? answer.conclusion : null;
 }
 
 function noReplica(facts: Case): Conclusion | null {

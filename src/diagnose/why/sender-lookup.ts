@@ -31,6 +31,8 @@ const DEFAULT_SERVER: Ip = toIp('127.0.0.1');
 /** Only ASCII white space separates the words of a hosts file. */
 const WORD: RegExp = /[^ \t\r\v\f]+/g;
 const NOTHING: Lookup = { resolver: 'cluster', addresses: [] };
+/** The runtime knows the name, but does not get the query. */
+const NOT_ASKED: Lookup = { resolver: 'runtime', addresses: [] };
 const UNKNOWN: Lookup = { resolver: 'unknown', addresses: [] };
 
 export function resolve(host: Host, sender: Sender, query: Query, family: Family): Resolution {
@@ -120,7 +122,10 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
   const skipsRuntime =
     server !== undefined && !asksRuntime(host, sender) && topology.hasRuntimeDns(container);
   if (skipsRuntime && (isNeighbour || obstacle !== null))
-    return { lookup: NOTHING, obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server) };
+    return {
+      lookup: isNeighbour ? NOT_ASKED : NOTHING,
+      obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server),
+    };
   const lookup = topology.uninspectedNeighbours(container).length === 0 ? NOTHING : UNKNOWN;
   const unresolved = NETWORK_CAUSES.unresolved(container.name, name, null);
   return { lookup, obstacle: obstacle && { ...unresolved, text: obstacle.text, fix: obstacle.fix } };

@@ -73,6 +73,18 @@ const CASES: readonly Case[] = [
       conclusion: { code: 'name-unresolved', text: /^The \/etc\/resolv.conf of client has 9.9.9.9 in place/ },
     },
   ],
+  [
+    'a rewritten resolv.conf, and an alias that only its host knows',
+    { networks: ['mail_default'], aliases: ['itself'], resolvConf: 'nameserver 9.9.9.9\n' },
+    'itself',
+    { conclusion: { code: 'name-unresolved', text: /^The \/etc\/resolv.conf of client/ } },
+  ],
+  [
+    'a rewritten resolv.conf, and an alias that a container of another network has as its name',
+    { networks: ['mail_default'], aliases: ['wiki-db'], resolvConf: 'nameserver 9.9.9.9\n' },
+    'wiki-db',
+    { conclusion: { code: 'name-unresolved', text: /^The \/etc\/resolv.conf of client/ } },
+  ],
   ['extra_hosts', { hosts: `${INTERNET}\tother SCANNER # comment\r\n` }, 'scanner', reaches(INTERNET)],
   ['extra_hosts', { hosts: `${INTERNET} host.docker.internal\n` }, 'host.docker.internal', reaches(INTERNET)],
   ['a comment in its hosts file', { hosts: `${INTERNET} other # scanner\n` }, 'scanner', reaches(SCANNER)],
