@@ -16,6 +16,8 @@ import { type DebianEngine, ENGINES, type Engine, startEngine } from './docker-e
 import { repository } from './repository.ts';
 
 export const ROUTER = '10.99.1.1';
+/** One line may start forty containers or import an image. Shorter than a test's limit, so that the error names the line. */
+const LINE_TIMEOUT_MS = 170_000;
 
 export interface GuideHost {
   readonly agent: Agent;
@@ -109,5 +111,7 @@ async function withEngine(agent: Agent, which: DebianEngine | undefined, cwd: st
   writeFileSync(join(bin, 'docker'), `#!/bin/sh\n${client}\n`, { mode: 0o755 });
   symlinkSync(executable(), join(bin, 'tsflannel'));
   const env = { ...agent.env, DOCKER_HOST: engine.socket, PATH: `${bin}:${pathIn(netns)}` };
-  return { agent, engine, shell: (line) => agent.host.run(['sh', '-c', line], { env, cwd }) };
+  const shell = (line: string): Promise<string> =>
+    agent.host.run(['sh', '-c', line], { env, cwd, timeoutMs: LINE_TIMEOUT_MS });
+  return { agent, engine, shell };
 }
