@@ -228,10 +228,9 @@ function dottedHostname(facts: Case): Conclusion | null {
   const holder = index.containers.find(({ hostname }) => hostname === target);
   if (holder === undefined || meant !== undefined || !isUnresolved(facts)) return null;
   const network = (client && commonNetwork(holder, client)) ?? holder.networks[0];
-  return (
-    withoutClusterAddress(index, holder, client) ??
-    NETWORK_CAUSES.dottedHostname(target, holder.name, holder.node.name, network?.name ?? 'NETWORK')
-  );
+  const fault = withoutClusterAddress(index, holder, client);
+  if (fault !== null) return joining(fault, facts, holder);
+  return NETWORK_CAUSES.dottedHostname(target, holder.name, holder.node.name, network?.name ?? 'NETWORK');
 }
 
 function unresolvedName(facts: Case): Conclusion | null {

@@ -177,6 +177,13 @@ test('a server outside its slice is named by why and status, with the same free 
     await whyShows(a, words, { conclusion: { code: 'container-outside-slice', fix } });
 });
 
+test('the advice to join a network replaces a hostname with a dot, which other hosts do not resolve', async () => {
+  await run(b, 'rabbit', { networks: ['web'], inspection: { Config: { Hostname: 'one.rabbit.test' } } });
+  await whyShows(a, 'one.rabbit.test:80 --from resolver', {
+    conclusion: { code: 'networks-isolated', fix: /Use the name rabbit\.$/ },
+  });
+});
+
 describe("another project's database of the same name", () => {
   const app = { networks: ['web'], compose: 'blog/app' };
   const db = { networks: ['web'], compose: 'blog/db', listens: [80] };
