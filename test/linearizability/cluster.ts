@@ -242,7 +242,8 @@ export class Cluster implements AsyncDisposable {
 
   async #operate(id: number, op: KeyValueOp): Promise<Answer> {
     const { process } = this.#member(id);
-    if (process === null) return { kind: 'refused', leader: null };
+    // Clients pause after a refusal. They would repeat a lost operation at once, and never let the event loop run.
+    if (process === null || process.isGone) return { kind: 'refused', leader: null };
     const answer = await process.ask<Answer>({ kind: 'operate', op }, ANSWER_MS_MAX);
     if (answer?.kind === 'done') this.#lastServed = id;
     return answer ?? { kind: 'lost' };

@@ -38,6 +38,10 @@ export class MemberProcess {
     });
   }
 
+  get isGone(): boolean {
+    return this.#isGone;
+  }
+
   /** The last lines on stderr if the process ended without being killed; otherwise null. */
   get failure(): string | null {
     return this.#isGone && !this.#isKilled ? this.#stderr.join('\n') || 'it ended without a word' : null;
