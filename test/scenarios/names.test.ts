@@ -333,7 +333,7 @@ describe('container DNS', () => {
 
   if (LONG)
     test('leaves out the replicas of a host whose agent stays away, until it is back', async () => {
-      const [here, there] = [addressOn(0, 201), addressOn(1, 201)];
+      const [here, there] = [addressOn(0, 92), addressOn(1, 92)];
       begin(0, { name: 'worker-1', address: here }, 'worker');
       begin(1, { name: 'worker-2', address: there }, 'worker');
       const resolvesTo = (wanted: readonly string[]) =>
