@@ -20,10 +20,19 @@ import type { Container, Host } from '../lab/lab.ts';
 import { KernelWatch, orderedPairs, ping, RunningPing, reaches, startTraffic } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
 
-/** The host's ruleset without the tables for DNS, which exist only while an agent runs. */
-async function rulesOf(host: Host): Promise<string> {
+const DNS_TABLE = /^table ip6? tsflannel-names \{$.*?^\}$\n?/gms;
+const FAST_PATH_TABLE = /^table ip6? tsflannel-fast6? \{$.*?^\}$\n?/gms;
+
+/**
+ * The host's ruleset without the tables for DNS, which exist only while an agent runs. Each agent creates those of the
+ * fast path anew, which changes their place in the listing.
+ */
+async function rulesOf(host: Host) {
   const rules = await host.run(['nft', '--stateless', 'list', 'ruleset']);
-  return rules.replace(/^table ip6? tsflannel-names \{$.*?^\}$\n?/gms, '');
+  return {
+    lasting: rules.replace(DNS_TABLE, '').replace(FAST_PATH_TABLE, ''),
+    fastPath: rules.match(FAST_PATH_TABLE) ?? [],
+  };
 }
 
 describe('agent failure', () => {
@@ -62,7 +71,7 @@ describe('agent failure', () => {
       const { sent, received } = await pings.stop();
       expect(received).toBe(sent);
     }
-    expect(await rulesOf(victim.host)).toBe(rules);
+    expect(await rulesOf(victim.host)).toEqual(rules);
     expect(await watch.stop()).toEqual([]);
   });
 
@@ -76,13 +85,15 @@ describe('agent failure', () => {
     await victim.agent();
   });
 
-  test('SIGTERM ends it within 5 s with exit code 0 and leaves everything in place', async () => {
+  test('SIGTERM ends it within 5 s with exit code 0 and leaves everything but the fast path in place', async () => {
     const victim = agent('b');
-    const before = [await victim.host.ip('route show'), await rulesOf(victim.host)];
+    const routes = await victim.host.ip('route show');
+    const { lasting } = await rulesOf(victim.host);
     const started = performance.now();
     expect(await victim.stop()).toBe(0);
     expect(performance.now() - started).toBeLessThan(5_000);
-    expect([await victim.host.ip('route show'), await rulesOf(victim.host)]).toEqual(before);
+    expect(await victim.host.ip('route show')).toBe(routes);
+    expect(await rulesOf(victim.host)).toEqual({ lasting, fastPath: [] });
     expect(await ping(box('a'), box('b').address)).toMatchObject({ received: 1 });
     await victim.agent();
   });
