@@ -111,7 +111,7 @@ test('collects the JSON output of read-only commands', async () => {
   );
   await asks('a', 'leases', 'leases --history SUBNET', 'leases --at 1s', 'why IP', 'ping b --count 1');
   await asks('a', 'config get', 'config history', 'token list', 'log-level', 'docker-opts');
-  await asks('a', 'names', 'names b');
+  await asks('a', 'names', 'names b', 'docker-opts --format cni');
 });
 
 test('collects the documents that programs read without the CLI', async () => {
@@ -217,6 +217,7 @@ test('collects the JSON output of commands for networks, services and containers
     'names backend',
   );
   await asks('a', 'ps', 'connections', 'connections --suggest', 'status --all', 'config get Backend.Type');
+  await asks('a', 'why backend:8000 --from blog-app-a');
   await does('a', 'member drain b');
   await does('a', 'member resume b');
 
@@ -227,7 +228,7 @@ test('collects the JSON output of commands for networks, services and containers
 });
 
 test('collects the JSON output of commands for forwarded ports and egress', async () => {
-  await asks('a', 'port add 2222:22 --on a --to b', 'port ls');
+  await asks('a', 'port add 2222:22 --on a --to b', 'port ls', 'why a:2222');
   await does('a', 'port rm 2222');
   await does('a', 'network create apps --if-needed --egress audit --egress-projects shop');
   await asks('a', 'network inspect apps');
