@@ -302,12 +302,12 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
 function addressOfOtherHost(facts: Case): Conclusion | null {
   const { index, client, answer } = facts;
   if (client === undefined || answer?.facts.owner.kind !== 'outside') return null;
-  const { ip, ping } = answer.facts;
-  const isSilent =
-    ping?.answered === false
-      ? hasResult(facts, ['unknown', 'nobody-here'])
-      : hasResult(facts, ['foreign-route']);
-  if (!isSilent || examinedContainer(facts) !== undefined) return null;
+  const { ip, ping, port } = answer.facts;
+  // For a sender under egress rules, only the port is probed.
+  const isSilent = ping === null ? port?.state === 'filtered' : !ping.answered;
+  const isUnanswered = isSilent && hasResult(facts, ['unknown', 'nobody-here', 'egress-denied']);
+  const isHidden = ping?.answered !== false && hasResult(facts, ['foreign-route']);
+  if (!(isUnanswered || isHidden) || examinedContainer(facts) !== undefined) return null;
   const holders = index.containers.filter((one) => allAddressesOf(one).includes(ip));
   if (holders.length === 0) return null;
   return cause(

@@ -17,9 +17,11 @@ const [RESOLVER, SCANNER, UNUSED, OUTSIDE] = ['10.200.1.2', '10.200.2.2', '10.20
 
 let a: TestHost;
 let b: TestHost;
+let unresponsive: Set<string>;
 
 useSpiedCluster(['a', 'b'], async (hosts) => {
   ({ a, b } = hosts);
+  ({ unresponsive } = hosts.cluster.network);
   hosts.cluster.network.external.set(INTERNET, [80]);
   await a.text('network create mail --subnet 10.200.0.0/16');
   await a.text('network create web --subnet 10.201.0.0/16 --policy enforce');
@@ -182,6 +184,19 @@ test('the advice to join a network replaces a hostname with a dot, which other h
   await whyShows(a, 'one.rabbit.test:80 --from resolver', {
     conclusion: { code: 'networks-isolated', fix: /Use the name rabbit\.$/ },
   });
+});
+
+test("no egress exception is advised for an address in another host's local network", async () => {
+  await a.text('network create confined --subnet 10.202.0.0/16 --egress internet');
+  await run(b, 'client', { networks: ['confined'] });
+  // The simulated network connects all machines' addresses.
+  unresponsive.add('172.20.0.2');
+  onTestFinished(() => void unresponsive.delete('172.20.0.2'));
+  const cause = { code: 'outside', text: containing('address of cache on a in a local network') } as const;
+  await whyShows(a, '172.20.0.2:80 --from client', { conclusion: cause });
+  await a.text('network update confined --allow-to 172.20.0.2:80');
+  await whyShows(a, '172.20.0.2:80 --from client', { conclusion: cause });
+  await whyShows(a, '192.168.7.7:80 --from client', { conclusion: { code: 'egress-denied' } });
 });
 
 describe("another project's database of the same name", () => {
