@@ -197,11 +197,13 @@ export const LOOKUP_ADDRESSES_MAX = 64;
 
 /** What the sending container gets for a name. */
 const lookup = looseObject({
-  /** Who is responsible for the name. `unknown`: the runtime may be, for a neighbour whose aliases the agent has not read. */
+  /** Who responds. `unknown`: the runtime may, for a neighbour whose aliases the agent has not read. */
   resolver: oneOf('runtime', 'cluster', 'unknown'),
   addresses: list(ip, LOOKUP_ADDRESSES_MAX),
   /** Set if the addresses are from the sender's /etc/hosts. */
   isFromHostsFile: optional(boolean),
+  /** Set if the runtime knows the name, but the sender's resolv.conf leads the query past it. */
+  skipsRuntime: optional(boolean),
   /** A container of the sender's project that has the name too, on a network that the runtime tries later. */
   shadowed: optional(looseObject({ container: name, network: name })),
 });

@@ -143,9 +143,8 @@ function unknownRoute(facts: Case): Conclusion | null {
 }
 
 /** Only the sender's host knows the aliases on its local networks, so the list of containers would mislead. */
-function unresolvedNeighbour(facts: Case): Conclusion | null {
-  const { answer } = facts;
-  return answer?.facts.lookup?.resolver === 'runtime' && isUnresolved(facts) ? answer.conclusion : null;
+function unresolvedNeighbour({ answer }: Case): Conclusion | null {
+  return answer?.facts.lookup?.skipsRuntime ? answer.conclusion : null;
 }
 
 function noReplica(facts: Case): Conclusion | null {
@@ -302,12 +301,12 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
 function addressOfOtherHost(facts: Case): Conclusion | null {
   const { index, client, answer } = facts;
   if (client === undefined || answer?.facts.owner.kind !== 'outside') return null;
-  const { ip, ping, port } = answer.facts;
-  // For a sender under egress rules, only the port is probed.
-  const isSilent = ping === null ? port?.state === 'filtered' : !ping.answered;
-  const isUnanswered = isSilent && hasResult(facts, ['unknown', 'nobody-here', 'egress-denied']);
-  const isHidden = ping?.answered !== false && hasResult(facts, ['foreign-route']);
-  if (!(isUnanswered || isHidden) || examinedContainer(facts) !== undefined) return null;
+  const { ip, ping } = answer.facts;
+  const isSilent =
+    ping?.answered === false
+      ? hasResult(facts, ['unknown', 'nobody-here']) || isDeniedAndFiltered(facts)
+      : hasResult(facts, ['foreign-route']);
+  if (!isSilent || examinedContainer(facts) !== undefined) return null;
   const holders = index.containers.filter((one) => allAddressesOf(one).includes(ip));
   if (holders.length === 0) return null;
   return cause(
@@ -315,6 +314,10 @@ function addressOfOtherHost(facts: Case): Conclusion | null {
     `${ip} is the address of ${list(holders.map(({ name, node }) => `${name} on ${node.name}`))} in a local network, which other hosts cannot reach.`,
     "Use the container's name, and run this command again with it.",
   );
+}
+
+function isDeniedAndFiltered(facts: Case): boolean {
+  return hasResult(facts, ['egress-denied']) && facts.answer?.facts.port?.state === 'filtered';
 }
 
 function noCommonNetwork(facts: Case): Conclusion | null {

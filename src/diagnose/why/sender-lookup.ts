@@ -31,8 +31,6 @@ const DEFAULT_SERVER: Ip = toIp('127.0.0.1');
 /** Only ASCII white space separates the words of a hosts file. */
 const WORD: RegExp = /[^ \t\r\v\f]+/g;
 const NOTHING: Lookup = { resolver: 'cluster', addresses: [] };
-/** The runtime knows the name, but does not get the query. */
-const NOT_ASKED: Lookup = { resolver: 'runtime', addresses: [] };
 const UNKNOWN: Lookup = { resolver: 'unknown', addresses: [] };
 
 export function resolve(host: Host, sender: Sender, query: Query, family: Family): Resolution {
@@ -123,7 +121,7 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
     server !== undefined && !asksRuntime(host, sender) && topology.hasRuntimeDns(container);
   if (skipsRuntime && (isNeighbour || obstacle !== null))
     return {
-      lookup: isNeighbour ? NOT_ASKED : NOTHING,
+      lookup: isNeighbour ? { ...NOTHING, skipsRuntime } : NOTHING,
       obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server),
     };
   const lookup = topology.uninspectedNeighbours(container).length === 0 ? NOTHING : UNKNOWN;

@@ -113,7 +113,8 @@ async function probePassage(
   const results = await probeAsHost(system, gateway.ip, target);
   // The rules may permit only the port, so a reply to the host's ping says nothing about the sender's.
   const isConfined = limitOn(topology, route.endpoint)?.network.egress === 'internet';
-  const needsPing = results.port === undefined || (!isConfined && results.port.state !== 'open');
+  const isMisleading = isConfined && results.ping?.answered === true;
+  const needsPing = results.port === undefined || (!isMisleading && results.port.state !== 'open');
   return needsPing ? results : { ...results, ping: null };
 }
 

@@ -194,6 +194,10 @@ test("no egress exception is advised for an address in another host's local netw
   onTestFinished(() => void unresponsive.delete('172.20.0.2'));
   const cause = { code: 'outside', text: containing('address of cache on a in a local network') } as const;
   await whyShows(a, '172.20.0.2:80 --from client', { conclusion: cause });
+  // Another machine with that address replies to pings, and drops only the port.
+  const ping = vi.spyOn(b.system, 'pingOnce').mockResolvedValue({ kind: 'answered', rttMs: 1 });
+  await whyShows(a, '172.20.0.2:80 --from client', { conclusion: { code: 'egress-denied' } });
+  ping.mockRestore();
   await a.text('network update confined --allow-to 172.20.0.2:80');
   await whyShows(a, '172.20.0.2:80 --from client', { conclusion: cause });
   await whyShows(a, '192.168.7.7:80 --from client', { conclusion: { code: 'egress-denied' } });
