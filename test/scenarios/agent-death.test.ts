@@ -25,7 +25,7 @@ const FAST_PATH_TABLE = /^table ip6? tsflannel-fast6? \{$.*?^\}$\n?/gms;
 
 /**
  * The host's ruleset without the tables for DNS, which exist only while an agent runs. Each agent creates those of the
- * fast path anew, which changes their place in the listing.
+ * fast path again, which changes their place in the listing.
  */
 async function rulesOf(host: Host) {
   const rules = await host.run(['nft', '--stateless', 'list', 'ruleset']);
