@@ -114,6 +114,13 @@ describe('the fast path', () => {
   const isCut = (echo: Echo): Promise<void> =>
     until('the connection is cut', async () => !(await echo.echoes()) && !(await echo.echoes()));
   const fastPackets = async (): Promise<number> => (await a.status()).fastPath?.fastPackets ?? 0;
+  /** Counted by the firewall and by `status`, with no packet between the two reads, such as a delayed acknowledgement. */
+  const ordinaryPackets = (): Promise<{ readonly filtered: number; readonly shown: number }> =>
+    eventually('no packet passes the firewall while the status is read', async () => {
+      const filtered = await filteredSoFar(hosts.a);
+      const shown = (await a.status()).fastPath?.ordinaryPackets ?? 0;
+      return (await filteredSoFar(hosts.a)) === filtered ? { filtered, shown } : undefined;
+    });
   /** Repeats `send` until the fast path carries some of its packets. */
   async function sendUntilFast(send: () => Promise<void>): Promise<void> {
     const before = await readOnce(fastPackets());
@@ -160,18 +167,17 @@ describe('the fast path', () => {
   ] as const)(
     'learns and counts packets that arrive in batches from address %i on %s',
     async (family, peer) => {
-      const ordinaryPackets = async (): Promise<number> => (await a.status()).fastPath?.ordinaryPackets ?? 0;
       await using _ = await receiveInBatches(hosts.a, hosts.near);
       const to = { ip: box(peer).addresses[family] ?? '', port: 7200 };
       const count = 100;
       using connections = new BusyConnections(box('a'), box(peer), to, count);
-      const filteredBefore = await filteredSoFar(hosts.a);
-      const shownBefore = await readOnce(ordinaryPackets());
+      const before = await ordinaryPackets();
       const startMs = performance.now();
       connections.exchange(40);
       const renewals = Math.floor((performance.now() - startMs) / VERDICT_MS);
-      const ordinary = (await filteredSoFar(hosts.a)) - filteredBefore;
-      const shown = (await readOnce(ordinaryPackets())) - shownBefore;
+      const after = await ordinaryPackets();
+      const ordinary = after.filtered - before.filtered;
+      const shown = after.shown - before.shown;
       expect(ordinary / count, 'of 80 packets on each connection').toBeLessThan(20 + 4 * renewals);
       expect(shown / ordinary).toBeCloseTo(1, 1);
     },
