@@ -7,6 +7,7 @@ import { type IncomingMessage, request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { afterAll, expect, test } from 'vitest';
+import type { WhyAnswer } from '../../src/api/answers.ts';
 import type { Applications } from '../../src/api/applications.ts';
 import { LEASE_CACHE_FILE, readLeaseCache } from '../../src/cluster/state/leases/lease-cache.ts';
 import { byName, type Named } from '../lab/cluster.ts';
@@ -217,7 +218,11 @@ test('collects the JSON output of commands for networks, services and containers
     'names backend',
   );
   await asks('a', 'ps', 'connections', 'connections --suggest', 'status --all', 'config get Backend.Type');
-  await asks('a', 'why backend:8000 --from blog-app-a');
+  // The agent cannot read the routes of these containers, so it would not say that a connection works.
+  await passes('why finds the closed port', async () => {
+    const { conclusion } = await does<WhyAnswer>('a', 'why backend:8001 --from blog-app-a');
+    expect(conclusion.code, conclusion.text).toBe('port-closed');
+  });
   await does('a', 'member drain b');
   await does('a', 'member resume b');
 
