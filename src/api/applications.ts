@@ -58,6 +58,8 @@ const containerNetwork = openObject({
   internal: optional(boolean),
   /** Set if `--egress internet` confines it. */
   limited: optional(boolean),
+  /** Set if it has `--host-access` for any host. */
+  openToHosts: optional(boolean),
   /** None while the container is stopped. */
   addresses: list(ip, ADDRESSES_PER_NETWORK_MAX),
   /** A fixed address outside its host's slice, which `addresses` lacks, and a free one in the slice. */

@@ -7,7 +7,7 @@ import {
 import { addressesOf } from '../../api/connections.ts';
 import { type HostContainer, REMOVED_MAX } from '../../cluster/queries/reports.ts';
 import { isShortId, type NamedContainer } from '../../cluster/state/containers/names.ts';
-import { bridgeOf, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
+import { bridgeOf, isOpenToHosts, type NamedNetwork } from '../../cluster/state/networks/named-network.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../config/limits.ts';
 import { hasPolicy } from '../../config/restrictions.ts';
 import { groupBy } from '../../lib/group-by.ts';
@@ -24,6 +24,8 @@ import { composeOf, isOneOff } from '../../services/catalog/local/compose.ts';
 import { localContainers } from '../../services/catalog/local/local-containers.ts';
 import { serviceInName } from '../../services/catalog/name-grammar.ts';
 import { asProjectBridge } from '../../services/policy/egress/project-bridges.ts';
+
+type NetworkSettings = Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress' | 'hostAccess'>;
 
 export interface HostRuntime {
   readonly containers: readonly EngineContainer[];
@@ -170,7 +172,7 @@ export function forLearners(containers: readonly HostContainer[]): readonly Host
 /** The containers that ran when their host last announced its DNS names. Only a generated name tells the Compose service. */
 export function announcedContainers(
   announced: readonly NamedContainer[],
-  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress'>[],
+  named: readonly NetworkSettings[],
 ): readonly HostContainer[] {
   return [...groupBy(announced, ({ names }) => names[0] ?? '')].map(([name, records]) => {
     const [{ names, project = null, healthy }] = records;
@@ -198,8 +200,8 @@ export function announcedContainers(
 
 function networkOf(
   id: string | undefined,
-  named: readonly Pick<NamedNetwork, 'id' | 'name' | 'internal' | 'egress'>[],
-): Pick<ContainerNetwork, 'name' | 'kind' | 'internal' | 'limited'> {
+  named: readonly NetworkSettings[],
+): Pick<ContainerNetwork, 'name' | 'kind' | 'internal' | 'limited' | 'openToHosts'> {
   if (id === undefined) return { name: NETWORK_NAME, kind: 'shared' };
   const network = named.find((each) => each.id === id);
   return {
@@ -207,5 +209,6 @@ function networkOf(
     kind: 'named',
     ...(network?.internal && { internal: true }),
     ...(network?.egress === 'internet' && { limited: true }),
+    ...(network && isOpenToHosts(network) && { openToHosts: true }),
   };
 }

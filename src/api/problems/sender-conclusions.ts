@@ -1,4 +1,5 @@
 /** The conclusions of `tsflannel why` about a container that differs from what its runtime has set up. */
+import type { Family } from '../../lib/net/ip.ts';
 import type { Conclusion } from '../why.ts';
 import { cause, unknown } from './conclusions.ts';
 import { commandWord } from './definition.ts';
@@ -34,6 +35,11 @@ export const SENDER_CAUSES = {
 
 export const SENDER_DOUBTS = {
   noAddress: unknown('There is no address to examine.', 'Give an address.'),
+  otherFamily: (name: string, tested: Family): Conclusion =>
+    unknown(
+      `${name} has no IPv${tested} address, and a name is tested with only one family.`,
+      'Give its address.',
+    ),
   /** Without `server`, the queries may take a VPN. */
   ownResolver: (client: string, name: string, server: string | undefined): Conclusion =>
     unknown(

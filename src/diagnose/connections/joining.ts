@@ -6,7 +6,7 @@ import type { Container, ContainerNetwork } from '../../api/applications.ts';
 import { NETWORK_NAME_PATTERN } from '../../cluster/state/networks/named-network.ts';
 import { DEFAULT_BRIDGE, NETWORK_NAME } from '../../runtime/names.ts';
 
-export type Network = Pick<ContainerNetwork, 'name' | 'kind' | 'internal' | 'limited'>;
+export type Network = Pick<ContainerNetwork, 'name' | 'kind' | 'internal' | 'limited' | 'openToHosts'>;
 
 export interface Plan {
   readonly network: Network;
@@ -112,13 +112,14 @@ function spansInternal(containers: readonly Container[]): boolean {
   return !containers.some(({ usesNftablesBackend }) => usesNftablesBackend);
 }
 
-/** Whether the network has nobody but the partner, its replicas, and the container's own project. */
+/** Whether the network has nobody but the partner, its replicas, and the container's own project. Hosts with access count too. */
 function isPrivate(
   container: Container,
   partner: Container,
   network: Network,
   all: readonly Container[],
 ): boolean {
+  if (network.openToHosts) return false;
   const isMember = ({ node, networks }: Container): boolean =>
     (network.kind !== 'local' || node.id === partner.node.id) &&
     networks.some(({ name, kind }) => name === network.name && kind === network.kind);

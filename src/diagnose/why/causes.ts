@@ -9,10 +9,10 @@ import { cause, unknown, withFurtherObstacle } from '../../api/problems/conclusi
 import { containerFault } from '../../api/problems/container-conclusions.ts';
 import { list } from '../../api/problems/definition.ts';
 import { NETWORK_CAUSES, NETWORK_DOUBTS } from '../../api/problems/network-conclusions.ts';
-import { SENDER_CAUSES } from '../../api/problems/sender-conclusions.ts';
+import { SENDER_CAUSES, SENDER_DOUBTS } from '../../api/problems/sender-conclusions.ts';
 import type { Conclusion } from '../../api/why.ts';
 import { DOMAIN } from '../../config/domain.ts';
-import { parseIp } from '../../lib/net/ip.ts';
+import { ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { DEFAULT_BRIDGE } from '../../runtime/names.ts';
 import { isInDomain, qualifiersOf, splitName } from '../../services/catalog/name-grammar.ts';
 import { commonNetwork } from '../connections/container-index.ts';
@@ -143,8 +143,12 @@ function unknownRoute(facts: Case): Conclusion | null {
 }
 
 /** Only the sender's host knows the aliases on its local networks, so the list of containers would mislead. */
-function unresolvedNeighbour({ answer }: Case): Conclusion | null {
-  return answer?.facts.lookup?.skipsRuntime ? answer.conclusion : null;
+function unresolvedNeighbour({ target, answer }: Case): Conclusion | null {
+  if (answer === null) return null;
+  const { ip, lookup } = answer.facts;
+  if (lookup?.resolver === 'runtime' && lookup.addresses.length === 0)
+    return SENDER_DOUBTS.otherFamily(target, ipFamily(ip));
+  return lookup?.skipsRuntime ? answer.conclusion : null;
 }
 
 function noReplica(facts: Case): Conclusion | null {
@@ -285,6 +289,8 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
   if (!project || !server || server.project === project || !answer?.facts.lookup) return null;
   const { conclusion, service } = answer;
   if (conclusion.kind !== 'cause' || (service && server.sharesService)) return null;
+  // The names of a project mean nothing to a host's programs.
+  if (usesHostNetwork(client) && !answer.facts.lookup.isFromHostsFile) return null;
   const relatives = index.find(target, client).filter((one) => one.project === project);
   const own = relatives.find(({ removed }) => !removed) ?? relatives[0];
   if (own === undefined) return null;
@@ -301,7 +307,8 @@ function nameOfOtherProject(facts: Case): Conclusion | null {
 function addressOfOtherHost(facts: Case): Conclusion | null {
   const { index, client, answer } = facts;
   if (client === undefined || answer?.facts.owner.kind !== 'outside') return null;
-  const { ip, ping } = answer.facts;
+  const { ip, ping, port } = answer.facts;
+  if (port?.state === 'closed') return null;
   const isSilent =
     ping?.answered === false
       ? hasResult(facts, ['unknown', 'nobody-here']) || isDeniedAndFiltered(facts)

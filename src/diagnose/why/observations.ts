@@ -74,6 +74,8 @@ export interface Sender {
 /** What the cluster's DNS would do if the sender's query reached it. */
 export interface Query {
   readonly name: string;
+  /** Whether the sender has the network mode host, and so asks as a program of the host. */
+  readonly isFromHost: boolean;
   readonly addresses: readonly Ip[];
   /** What in the sender's set-up keeps it from getting any. */
   readonly obstacle: Pick<Problem, 'text' | 'fix'> | null;

@@ -77,6 +77,8 @@ function fromHostsFile(
 }
 
 function fromServers(host: Host, sender: Sender, query: Query, family: Family): Resolution {
+  if (query.isFromHost)
+    return { lookup: { resolver: 'cluster', addresses: usable(query.addresses, family) }, obstacle: null };
   const { topology, container } = sender;
   const neighbours = topology.resolve(container, query.name).flatMap(({ addresses }) => addresses);
   if (neighbours.length === 0 || !asksRuntime(host, sender))

@@ -17,10 +17,11 @@ import type { Ip } from '../../lib/net/ip.ts';
 
 /** A named network of which this host has a slice. */
 export interface NetworkWithSlice
-  extends Pick<NamedNetwork, 'id' | 'name' | 'range' | 'internal'>,
+  extends Pick<NamedNetwork, 'id' | 'name' | 'range' | 'internal' | 'hostAccess'>,
     Restrictions {
   readonly slice: Cidr;
   readonly gateway: Ip;
+  /** Whether `hostAccess` includes this host. */
   readonly hasHostAccess?: boolean;
 }
 
@@ -36,8 +37,9 @@ export function containerNetworks(snapshot: LeaseSnapshot<NetworkConfig> | null)
   const { config, own = null, networks } = snapshot ?? {};
   const slot = networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot;
   const named = (networks?.list ?? []).flatMap((network) => {
-    const { id, name, range, internal } = network;
-    const access = own && hasHostAccess(network, own.nodeId) && { hasHostAccess: true };
+    const { id, name, range, internal, hostAccess } = network;
+    const isOwnAccess = own !== null && hasHostAccess(network, own.nodeId);
+    const access = { ...(hostAccess && { hostAccess }), ...(isOwnAccess && { hasHostAccess: true }) };
     const slice = slot === undefined ? null : sliceOf(range, slot);
     if (slice === null) return [];
     const gateway = gatewayOf(slice);

@@ -151,6 +151,16 @@ export class FakeDocker extends FakeEngine {
     return container;
   }
 
+  /** `docker run --network host`. */
+  runOnHostNetwork(name: string): void {
+    const pid = ++this.#lastPid;
+    const Id = idOf(`${this.socket} ${pid}`);
+    const inspection = { ...this.#writeFiles(Id, {}) };
+    const network = { networks: ['host'], NetworkMode: 'host' };
+    this.containers = [...this.containers, { Id, Names: [`/${name}`], pid, ...network, inspection }];
+    this.emit({ Type: 'container', Action: 'start', Actor: { ID: Id, Attributes: { name } } });
+  }
+
   /** `docker stop`. The container stays listed. */
   stopContainer(name: string): void {
     const container = this.#running.get(name);

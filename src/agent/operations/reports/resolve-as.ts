@@ -4,14 +4,17 @@ import { nameClashes } from '../../../diagnose/topology/name-clashes.ts';
 import type { Topology } from '../../../diagnose/topology/topology.ts';
 import type { HostState, Query, Sender } from '../../../diagnose/why/observations.ts';
 import { upstreamServers } from '../../../diagnose/why/sender-lookup.ts';
-import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import { type Family, type Ip, ipFamily, toIp } from '../../../lib/net/ip.ts';
 import type { EngineContainer } from '../../../runtime/containers/containers.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import type { LocalContainer } from '../../../services/catalog/local/local-container.ts';
-import { decide } from '../../../services/dns/resolve/decide.ts';
+import { isInDomain } from '../../../services/catalog/name-grammar.ts';
+import { decide, type Facts, type Route } from '../../../services/dns/resolve/decide.ts';
 import { TYPE } from '../../../services/dns/resolve/message.ts';
 import { hostTopology } from '../../host-topology.ts';
 import type { RunningAgent } from '../operation.ts';
+
+const LOOPBACK: Ip = toIp('127.0.0.1');
 
 /** The IPv4 addresses from the runtime or the cluster; none if the name would go to the upstream resolver. */
 export function resolveAs(
@@ -38,7 +41,21 @@ export function observeQuery(agent: RunningAgent, host: HostState, sender: Sende
   const obstacle = (client && agent.names?.obstacleFor(client, name)) ?? null;
   const addresses = client && obstacle === null ? clusterAddresses(agent, client, name) : [];
   const harmlessDomains = agent.names?.harmlessDomainsFor(name) ?? [];
-  return { name, addresses, obstacle, harmlessDomains, clash: clashOf(host, topology, owner, name) };
+  const clash = clashOf(host, topology, owner, name);
+  return { name, isFromHost: false, addresses, obstacle, harmlessDomains, clash };
+}
+
+/** Null unless it is a full name of containers or a service. What other names mean to a host depends on its resolver. */
+export function observeQueryOfHost(agent: RunningAgent, name: string, family: Family): Query | null {
+  const { names } = agent;
+  if (names === null || !isInDomain(name)) return null;
+  const route = { origin: 'host-local', from: LOOPBACK, to: LOOPBACK } as const;
+  const addresses = answerTo(agent, route, { kind: 'host', isUnsure: false }, name).filter(
+    (ip) => ipFamily(ip) === family && names.scope.directory.targetAt(ip)?.kind !== 'host',
+  );
+  if (addresses.length === 0) return null;
+  const harmlessDomains = names.harmlessDomainsFor(name);
+  return { name, isFromHost: true, addresses, obstacle: null, harmlessDomains, clash: null };
 }
 
 function clashOf(
@@ -66,22 +83,29 @@ function clientOf(
   return client && { ...client, isInternal };
 }
 
-function clusterAddresses(
+function clusterAddresses(agent: RunningAgent, client: LocalContainer, name: string): readonly Ip[] {
+  const [from] = client.addresses;
+  if (agent.names === null || from === undefined) return [];
+  const sender = { kind: 'container', clients: [agent.names.asClient(client)] } as const;
+  return answerTo(agent, { origin: 'container', from, to: from }, sender, name);
+}
+
+function answerTo(
   { names, dataPlane }: RunningAgent,
-  client: LocalContainer,
+  route: Route,
+  sender: Facts['sender'],
   name: string,
 ): readonly Ip[] {
-  const [from] = client.addresses;
-  if (names === null || from === undefined) return [];
+  if (names === null) return [];
   const { scope, containers } = names;
   const outcome = decide(
-    { origin: 'container', from, to: from },
+    route,
     { name, type: TYPE.a, end: 0, ednsBytes: null },
     {
       scope,
       containers,
       networks: containerNetworks(dataPlane.snapshot),
-      sender: { kind: 'container', clients: [names.asClient(client)] },
+      sender,
       isDockerStuck: false,
       isForwarded: false,
       isUnknownUpstream: false,

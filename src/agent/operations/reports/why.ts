@@ -9,13 +9,14 @@ import type {
   Connection,
   Destination,
   Observations,
+  Query,
   Vantage,
 } from '../../../diagnose/why/observations.ts';
 import { hostsFileAddresses, resolve } from '../../../diagnose/why/sender-lookup.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import type { RunningAgent } from '../operation.ts';
 import { listenersAt } from './listeners.ts';
-import { observeQuery } from './resolve-as.ts';
+import { observeQuery, observeQueryOfHost } from './resolve-as.ts';
 import { listServices } from './services.ts';
 import { locate, survey } from './why-address.ts';
 import { observeHost } from './why-host.ts';
@@ -35,23 +36,32 @@ async function observe(
   request: Params<'why'>,
   signal: AbortSignal,
 ): Promise<Observations> {
-  const { ip, from, name } = request;
+  const { ip, from } = request;
   const [host, sender] = await Promise.all([observeHost(agent), observeSender(agent, request, signal)]);
-  // A container in the host's network has no address, and of its lookups only those in its hosts file are known.
-  const isResolved = sender && name && (from !== null || hostsFileAddresses(sender, name).length > 0);
-  const query = isResolved ? observeQuery(agent, host, sender, name) : null;
+  const vantage = { host, sender };
+  const query = queryOf(agent, vantage, request);
   const resolution = sender && query && resolve(host, sender, query, ipFamily(ip));
   const resolved = resolution?.lookup.addresses.slice(0, EXAMINED_MAX) ?? [];
   const hasNothingToExamine =
     resolution?.obstacle || (query !== null && resolved.length === 0 && ip === NO_ADDRESS);
 
-  const vantage = { host, sender };
   const examine = (address: Ip): Promise<Destination> =>
     observeDestination(agent, vantage, { ...request, ip: address }, signal);
   const addresses = resolved.length > 0 ? resolved : [ip];
   const destinations = hasNothingToExamine ? [] : await Promise.all(addresses.map(examine));
   const shown = resolved[0] ?? (resolution?.obstacle?.kind === 'unknown' ? NO_ADDRESS : ip);
   return { ...vantage, request, query, destinations, untested: locate(agent, { ip: shown, from }) };
+}
+
+function queryOf(
+  agent: RunningAgent,
+  { host, sender }: Vantage,
+  { ip, from, name }: Params<'why'>,
+): Query | null {
+  if (sender === null || !name) return null;
+  // A container in the host's network has no address. Beyond its hosts file, it resolves names as the host's programs do.
+  const asksAsHost = from === null && hostsFileAddresses(sender, name).length === 0;
+  return asksAsHost ? observeQueryOfHost(agent, name, ipFamily(ip)) : observeQuery(agent, host, sender, name);
 }
 
 /** For a service, examines the replicas that get connections. */

@@ -114,6 +114,10 @@ export function hasHostAccess({ hostAccess }: NamedNetworkOptions, host: NodeId)
   return hostAccess === 'all' || hostAccess?.includes(host) === true;
 }
 
+export function isOpenToHosts({ hostAccess = [] }: NamedNetworkOptions): boolean {
+  return hostAccess === 'all' || hostAccess.length > 0;
+}
+
 export function sharesLabels(network: NamedNetwork): boolean {
   return !isRemoved(network) && (network.shareLabels ?? []).length > 0;
 }

@@ -53,7 +53,7 @@ export interface Facts {
   readonly random: () => number;
 }
 
-type Route = Pick<Query, 'origin' | 'from' | 'to'>;
+export type Route = Pick<Query, 'origin' | 'from' | 'to'>;
 
 /** `question` is null for a query that the agent cannot read. */
 export function decide(route: Route, question: Question | null, facts: Facts): Outcome {

@@ -43,7 +43,7 @@ function client(networkName: 'shop' | 'bridge', resolvConf: string, runtime: Run
 /** The address, or why there is none. Of the host's search domains, only lan is harmless. */
 function lookUp(sender: Sender, name: keyof typeof ADDRESSES): string | undefined {
   const addresses = [toIp(ADDRESSES[name])];
-  const query = { name, addresses, obstacle: null, harmlessDomains: ['lan'], clash: null };
+  const query = { name, addresses, obstacle: null, isFromHost: false, harmlessDomains: ['lan'], clash: null };
   const { lookup, obstacle } = resolve(HOST, sender, query, 4);
   return obstacle === null ? lookup.addresses[0] : `${obstacle.kind}: ${obstacle.text}`;
 }
@@ -69,7 +69,14 @@ describe('a nameserver line', () => {
 
   test("means Podman's DNS server only with the host's address on the client's network", () => {
     const withServer = (server: string): Sender => client('shop', `nameserver ${server}\n`, 'Podman');
-    const query = { name: 'db', addresses: [], obstacle: null, harmlessDomains: [], clash: null };
+    const query = {
+      name: 'db',
+      addresses: [],
+      obstacle: null,
+      isFromHost: false,
+      harmlessDomains: [],
+      clash: null,
+    };
     const found = ['10.5.1.1', LAN_ADDRESS].map(
       (ip) => resolve(HOST, withServer(ip), query, 4).lookup.addresses,
     );

@@ -203,6 +203,47 @@ test("no egress exception is advised for an address in another host's local netw
   await whyShows(a, '192.168.7.7:80 --from client', { conclusion: { code: 'egress-denied' } });
 });
 
+test('a client with the network mode host is tested against every address of a name, the nearest first', async () => {
+  await a.text('network create site --subnet 10.203.0.0/16 --host-access');
+  const replica = { networks: ['site'], aliases: ['front'] };
+  await run(a, 'front-1', { ...replica, listens: [80, 81] });
+  await run(b, 'front-2', { ...replica, listens: [80] });
+  b.docker.runOnHostNetwork('backup');
+  onTestFinished(() => b.docker.removeContainer('backup'));
+  vi.spyOn(b.system, 'readNetworkStack').mockReturnValue({ devices: [], addresses: [], routes: [] });
+  const [far, near] = ['10.203.1.2', '10.203.2.2'];
+  await whyShows(a, 'front.site.tsflannel.internal:80 --from backup', {
+    facts: { ip: near, lookup: { addresses: [near, far] } },
+    conclusion: { kind: 'works' },
+  });
+  await whyShows(a, 'front.site.tsflannel.internal:81 --from backup', {
+    facts: { ip: near, working: [far] },
+    conclusion: { kind: 'unknown', text: /Only some connections are affected/ },
+  });
+});
+
+test.for(['six', 'store'])(
+  "%s, a neighbour with only IPv6, is not said to be unresolved or nobody's name",
+  async (name) => {
+    a.docker.createNetwork('ipv6', 'fd00:6::/64', { EnableIPv6: true });
+    onTestFinished(() => a.docker.removeNetwork('ipv6'));
+    await run(a, 'six', { networks: ['ipv6'], aliases: ['store'], listens: [':::80'] });
+    await run(a, 'client', { networks: ['mail', 'ipv6'] });
+    await whyShows(a, `${name}:80 --from client`, {
+      conclusion: { kind: 'unknown', text: /has no IPv4 address/ },
+    });
+  },
+);
+
+test('a network with host access is not advised, because it opens a container to the programs of other hosts', async () => {
+  await a.text('network create jobs --subnet 10.204.0.0/16');
+  await run(a, 'queue', { networks: ['jobs'], listens: [80] });
+  const advises = (fix: RegExp) => whyShows(a, 'queue:80 --from scanner', { conclusion: { fix } });
+  await advises(/^On b, run "docker network connect jobs scanner"/);
+  await a.text('network update jobs --host-access=b');
+  await advises(/^A new network opens them to no other application/);
+});
+
 describe("another project's database of the same name", () => {
   const app = { networks: ['web'], compose: 'blog/app' };
   const db = { networks: ['web'], compose: 'blog/db', listens: [80] };
