@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import type { PeerStatus } from '../../src/api/status.ts';
-import { becomes, passes } from '../lab/eventually.ts';
+import { becomes, eventually, passes } from '../lab/eventually.ts';
 import { repository } from '../support/repository.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
@@ -27,6 +27,18 @@ const clearText = (packets: string[]) =>
 async function configure(keys: object) {
   await shell(`echo '${JSON.stringify({ ...NETWORK, ...keys })}' >network.json`);
   return await json('a', 'config set network.json');
+}
+
+/** Repeats a change while it is refused because an agent did not respond within its few seconds, as emulated ones may not. */
+async function onceAllRespond(change: () => ReturnType<typeof json>) {
+  const isAnswered = ({ error }: { error?: { code: string } }) => error?.code !== 'hosts-would-miss-change';
+  const document = await eventually(
+    'all agents respond',
+    async () => [await change()].find(isAnswered),
+    SLOW_MS,
+  );
+  expect(document.error).toBeUndefined();
+  return document;
 }
 
 /** Repeats a read-only command on host a until its JSON document matches. */
@@ -152,7 +164,9 @@ test('a device that has the port is named with a free one; if that is blocked, c
   const { error } = await json('a', 'config set WireGuard.ListenPort=51900');
   expect(error.text).toContain('in use on b, by the WireGuard device wg0');
   const printed = await shell(`on a ${/"(tsflannel config set .*?)"/.exec(error.fix)?.[1]}`);
-  expect(printed).toMatch(/between .*b and c[\s\S]*Open UDP port 51821/);
+  // The command waits 20 s, in which emulated hosts may not find the cause. It then refers to `why`.
+  expect(printed).toMatch(/between .*b and c[\s\S]*(Open UDP port 51821|Run "tsflannel why c")/);
+  await prints('why 10.5.3.2', { conclusion: { code: 'network-drops', fix: /Open UDP port 51821/ } });
   await shell(`
     on a ${/"(tsflannel config rollback .*?)"/.exec(printed)?.[1]}
     all_talk
@@ -195,7 +209,7 @@ test.each([
 
 test("rekey replaces a host's key without breaking an open connection", async () => {
   const before = (await shell('on c wg show flannel-wg public-key')).trim();
-  const { publicKey } = await json('c', 'rekey');
+  const { publicKey } = await onceAllRespond(() => json('c', 'rekey'));
   await shell(`await on a sh -c 'wg show flannel-wg peers | grep -F ${publicKey}'`);
   await connectionLives('rekeyed');
   expect(await shell('on c wg show flannel-wg public-key')).toBe(`${publicKey}\n`);
@@ -215,7 +229,8 @@ test('a host without its agent stays connected and encrypted, and blocks a chang
 
 test('with "sites" only packets that leave the L2 are encrypted, here over IPv6 and with a preshared key', async () => {
   const WireGuard = { Mode: 'ipv6', ListenPort: 51821, PSK, PersistentKeepaliveInterval: 25 };
-  expect(JSON.stringify(await configure({ Encryption: 'sites', WireGuard }))).not.toContain(PSK);
+  const changed = await onceAllRespond(() => configure({ Encryption: 'sites', WireGuard }));
+  expect(JSON.stringify(changed)).not.toContain(PSK);
   const tunnel = { path: 'wireguard', mtu: 1420, wireguard: { endpoint: '[2001:db8:2::3]:51821' } };
   await prints('status', { peers: [{ path: 'direct' }, tunnel] });
   await connectionLives('sites');
@@ -227,7 +242,7 @@ test('with "sites" only packets that leave the L2 are encrypted, here over IPv6 
 });
 
 test('encryption can be turned off without breaking an open connection', async () => {
-  await configure({});
+  await onceAllRespond(() => configure({}));
   await pathsAre('direct', 'vxlan');
   await connectionLives('clear');
   await shell('all_talk');
@@ -235,9 +250,15 @@ test('encryption can be turned off without breaking an open connection', async (
 });
 
 test('a host with plain wg and the settings of "paths --json" is reached like any other', async () => {
-  await configure(ENCRYPTED);
+  await onceAllRespond(() => configure(ENCRYPTED));
   await pathsAre('wireguard', 'wireguard');
-  const peers: PeerStatus[] = await json('c', 'paths');
+  const tunnel = { path: 'wireguard', wireguard: { endpoint: /:51820$/ } };
+  const peers: PeerStatus[] = await becomes(
+    'the paths of c',
+    () => json('c', 'paths'),
+    [tunnel, tunnel],
+    SLOW_MS,
+  );
   const settings = peers.map(
     ({ wireguard: peer }) =>
       `peer ${peer?.publicKey} endpoint ${peer?.endpoint} allowed-ips ${peer?.allowedIps}`,
