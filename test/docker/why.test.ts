@@ -228,6 +228,8 @@ function isAsked(
   const [, entered] = /update (\S+) --host-access.* to all users and programs of the host/.exec(advice) ?? [];
   if (entered !== undefined && sender?.host === client.host && from?.settings.network_mode === 'host')
     return true;
+  const isOpenedToHosts = advice.includes(`then reach ${containerOf(to)} too`);
+  if (isOpenedToHosts && from?.settings.network_mode === 'host') return true;
   if (!advice.includes('in compose.yaml on')) return false;
   // A network is open in both directions, and one of a project has its other services.
   const hasMoved =

@@ -97,6 +97,12 @@ export const NETWORK_CAUSES = {
       `${client} ${reachable === null ? '' : `can reach ${reachable}, but `}cannot resolve the name ${name}.`,
       `Use the full name that "tsflannel names ${name} --json" shows, or check "tsflannel status".`,
     ),
+  dnsOff: (host: string): Conclusion =>
+    cause(
+      'name-unresolved',
+      `DNS is turned off on ${host}, so its containers resolve no names on other hosts.`,
+      'Run "tsflannel config set Names=true", and start the agent without --names=false.',
+    ),
   noDnsServer: (client: string, address: string): Conclusion =>
     cause(
       'name-unresolved',

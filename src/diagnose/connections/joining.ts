@@ -112,14 +112,13 @@ function spansInternal(containers: readonly Container[]): boolean {
   return !containers.some(({ usesNftablesBackend }) => usesNftablesBackend);
 }
 
-/** Whether the network has nobody but the partner, its replicas, and the container's own project. Hosts with access count too. */
+/** Whether the network has nobody but the partner, its replicas, and the container's own project. */
 function isPrivate(
   container: Container,
   partner: Container,
   network: Network,
   all: readonly Container[],
 ): boolean {
-  if (network.openToHosts) return false;
   const isMember = ({ node, networks }: Container): boolean =>
     (network.kind !== 'local' || node.id === partner.node.id) &&
     networks.some(({ name, kind }) => name === network.name && kind === network.kind);

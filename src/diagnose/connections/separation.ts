@@ -98,6 +98,10 @@ function stepsOf(plan: Plan, all: readonly Container[]): string {
   if (network.kind === 'shared' && lacksShared !== undefined)
     steps.unshift(`Run "tsflannel docker-opts --apply" on ${lacksShared.node.name}.`);
   if (isNew) steps.unshift(creationAdvice(plan));
+  if (network.openToHosts) {
+    const opened = list(joining.map(({ name }) => name));
+    steps.push(`The hosts with host access to ${network.name} then reach ${opened} too.`);
+  }
   return [...new Set(steps)].join(' ');
 }
 

@@ -103,8 +103,10 @@ function loopback(facts: Case): Conclusion | null {
 }
 
 /** The probes came from the host, so they do not show what separates the two containers. */
-function senderWithoutAddress({ index, client, meant }: Case): Conclusion | null {
+function senderWithoutAddress({ index, client, meant, answer }: Case): Conclusion | null {
   if (client === undefined || meant === undefined || allAddressesOf(client).length > 0) return null;
+  // DNS may have given a host's program another holder of the name.
+  if (usesHostNetwork(client) && answer?.facts.lookup?.addresses.length) return null;
   return withoutClusterAddress(index, meant, client);
 }
 

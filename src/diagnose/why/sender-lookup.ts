@@ -77,8 +77,10 @@ function fromHostsFile(
 }
 
 function fromServers(host: Host, sender: Sender, query: Query, family: Family): Resolution {
-  if (query.isFromHost)
-    return { lookup: { resolver: 'cluster', addresses: usable(query.addresses, family) }, obstacle: null };
+  if (query.isFromHost) {
+    const addresses = usable(query.addresses, family);
+    return { lookup: { resolver: 'cluster', addresses }, obstacle: obstacleOf(sender, query) };
+  }
   const { topology, container } = sender;
   const neighbours = topology.resolve(container, query.name).flatMap(({ addresses }) => addresses);
   if (neighbours.length === 0 || !asksRuntime(host, sender))
@@ -127,8 +129,12 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
       obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server),
     };
   const lookup = topology.uninspectedNeighbours(container).length === 0 ? NOTHING : UNKNOWN;
+  return { lookup, obstacle: obstacleOf(sender, query) };
+}
+
+function obstacleOf({ container }: Sender, { name, obstacle }: Query): Conclusion | null {
   const unresolved = NETWORK_CAUSES.unresolved(container.name, name, null);
-  return { lookup, obstacle: obstacle && { ...unresolved, text: obstacle.text, fix: obstacle.fix } };
+  return obstacle && { ...unresolved, text: obstacle.text, fix: obstacle.fix };
 }
 
 function asksRuntime(host: Host, sender: Sender): boolean {

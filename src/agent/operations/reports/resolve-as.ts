@@ -1,5 +1,6 @@
 /** Finds out what the runtime and the cluster's DNS would give a container of this host for a name, without sending a query. */
 import type { ClashOnNetwork } from '../../../api/bypasses.ts';
+import { NETWORK_CAUSES } from '../../../api/problems/network-conclusions.ts';
 import { nameClashes } from '../../../diagnose/topology/name-clashes.ts';
 import type { Topology } from '../../../diagnose/topology/topology.ts';
 import type { HostState, Query, Sender } from '../../../diagnose/why/observations.ts';
@@ -38,7 +39,7 @@ export function observeQuery(agent: RunningAgent, host: HostState, sender: Sende
   const owner = topology.endpointsOf(container)[0]?.container ?? container;
   const described = clientOf(agent, topology, owner);
   const client = described && { ...described, dnsServers: upstreamServers(host, sender) };
-  const obstacle = (client && agent.names?.obstacleFor(client, name)) ?? null;
+  const obstacle = dnsOff(agent) ?? (client && agent.names?.obstacleFor(client, name)) ?? null;
   const addresses = client && obstacle === null ? clusterAddresses(agent, client, name) : [];
   const harmlessDomains = agent.names?.harmlessDomainsFor(name) ?? [];
   const clash = clashOf(host, topology, owner, name);
@@ -54,8 +55,20 @@ export function observeQueryOfHost(agent: RunningAgent, name: string, family: Fa
     (ip) => ipFamily(ip) === family && names.scope.directory.targetAt(ip)?.kind !== 'host',
   );
   if (addresses.length === 0) return null;
+  const obstacle = dnsOff(agent);
   const harmlessDomains = names.harmlessDomainsFor(name);
-  return { name, isFromHost: true, addresses, obstacle: null, harmlessDomains, clash: null };
+  return {
+    name,
+    isFromHost: true,
+    addresses: obstacle ? [] : addresses,
+    obstacle,
+    harmlessDomains,
+    clash: null,
+  };
+}
+
+function dnsOff({ services, options }: RunningAgent): Query['obstacle'] {
+  return services?.catalog.settings.hasDns === false ? NETWORK_CAUSES.dnsOff(options.name) : null;
 }
 
 function clashOf(

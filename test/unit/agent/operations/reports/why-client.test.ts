@@ -42,6 +42,12 @@ async function run(host: TestHost, name: string, options: RunOptions = {}): Prom
   await host.docker.run(name, { networks: ['mail', 'mail_default'], ...options });
 }
 
+function runOnHostNetwork(host: TestHost, name: string): void {
+  onTestFinished(() => host.docker.removeContainer(name));
+  host.docker.runOnHostNetwork(name);
+  vi.spyOn(host.system, 'readNetworkStack').mockReturnValue({ devices: [], addresses: [], routes: [] });
+}
+
 function reported(host: TestHost, code: string): Promise<Problem> {
   return eventually(code, async () => (await host.problems()).find((problem) => problem.code === code));
 }
@@ -208,9 +214,7 @@ test('a client with the network mode host is tested against every address of a n
   const replica = { networks: ['site'], aliases: ['front'] };
   await run(a, 'front-1', { ...replica, listens: [80, 81] });
   await run(b, 'front-2', { ...replica, listens: [80] });
-  b.docker.runOnHostNetwork('backup');
-  onTestFinished(() => b.docker.removeContainer('backup'));
-  vi.spyOn(b.system, 'readNetworkStack').mockReturnValue({ devices: [], addresses: [], routes: [] });
+  runOnHostNetwork(b, 'backup');
   const [far, near] = ['10.203.1.2', '10.203.2.2'];
   await whyShows(a, 'front.site.tsflannel.internal:80 --from backup', {
     facts: { ip: near, lookup: { addresses: [near, far] } },
@@ -220,6 +224,35 @@ test('a client with the network mode host is tested against every address of a n
     facts: { ip: near, working: [far] },
     conclusion: { kind: 'unknown', text: /Only some connections are affected/ },
   });
+});
+
+test('a paused holder of a name is not the cause if DNS gives a client with the network mode host another', async () => {
+  await a.text('network create shop --subnet 10.205.0.0/16 --host-access');
+  const replica = { networks: ['shop'], aliases: ['till'], listens: [80] };
+  await run(a, 'till-1', replica);
+  await run(b, 'till-2', replica);
+  runOnHostNetwork(b, 'backup');
+  for (const [host, name] of [
+    [a, 'till-1'],
+    [b, 'till-2'],
+  ] as const) {
+    const before = host.docker.containers;
+    const paused = { State: 'paused', inspection: { State: { Status: 'paused' } } };
+    const change = (containers: typeof before, Action: string): void => {
+      host.docker.containers = containers;
+      const ID = before.find(({ Names }) => Names.includes(`/${name}`))?.Id ?? '';
+      host.docker.emit({ Type: 'container', Action, Actor: { ID } });
+    };
+    change(
+      before.map((each) => (each.Names.includes(`/${name}`) ? { ...each, ...paused } : each)),
+      'pause',
+    );
+    await whyShows(a, 'till.shop.tsflannel.internal:80 --from backup', {
+      facts: { lookup: { addresses: [host === a ? '10.205.2.2' : '10.205.1.2'] } },
+      conclusion: { kind: 'works' },
+    });
+    change(before, 'unpause');
+  }
 });
 
 test.for(['six', 'store'])(
@@ -235,13 +268,13 @@ test.for(['six', 'store'])(
   },
 );
 
-test('a network with host access is not advised, because it opens a container to the programs of other hosts', async () => {
+test('the advice to join a network says that its host access opens the container to those hosts', async () => {
   await a.text('network create jobs --subnet 10.204.0.0/16');
   await run(a, 'queue', { networks: ['jobs'], listens: [80] });
   const advises = (fix: RegExp) => whyShows(a, 'queue:80 --from scanner', { conclusion: { fix } });
-  await advises(/^On b, run "docker network connect jobs scanner"/);
+  await advises(/^On b, run "docker network connect jobs scanner"\.$/);
   await a.text('network update jobs --host-access=b');
-  await advises(/^A new network opens them to no other application/);
+  await advises(/connect jobs scanner"\. The hosts with host access to jobs then reach scanner too\.$/);
 });
 
 describe("another project's database of the same name", () => {
@@ -393,4 +426,14 @@ test("queries about a host's own containers do not count against the rate limit"
   const request = { node: 'a', ip: toIp(RESOLVER), from: null };
   const answers = await readOnce(Promise.all(Array.from({ length: 12 }, () => a.ask('hostWhy', request))));
   expect(answers.map(({ conclusion }) => conclusion.kind)).toEqual(Array(12).fill('works'));
+});
+
+test('no name of another host is said to work for the containers of a host whose DNS is off', async () => {
+  await a.text('network update mail --host-access');
+  await b.stop();
+  await b.start({ names: ['false'] });
+  const expected = { conclusion: { code: 'name-unresolved', fix: /without --names=false/ } } as const;
+  await whyShows(a, 'resolver:80 --from scanner', expected);
+  runOnHostNetwork(b, 'backup');
+  await whyShows(a, 'resolver.mail.tsflannel.internal:80 --from backup', expected);
 });
