@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, expect, onTestFailed, test } from 'vitest';
 import type { PeerStatus } from '../../src/api/status.ts';
-import { becomes, eventually, passes } from '../lab/eventually.ts';
+import { becomes, passes } from '../lab/eventually.ts';
 import { repository } from '../support/repository.ts';
 import { testsAreSteps } from '../support/steps.ts';
 import { Machine } from './machine.ts';
@@ -31,12 +31,10 @@ async function configure(keys: object) {
 
 /** Repeats a change while it is refused because an agent did not respond within its few seconds, as emulated ones may not. */
 async function onceAllRespond(change: () => ReturnType<typeof json>) {
-  const isAnswered = ({ error }: { error?: { code: string } }) => error?.code !== 'hosts-would-miss-change';
-  const document = await eventually(
-    'all agents respond',
-    async () => [await change()].find(isAnswered),
-    SLOW_MS,
-  );
+  const endMs = performance.now() + SLOW_MS;
+  let document = await change();
+  while (document.error?.code === 'hosts-would-miss-change' && performance.now() < endMs)
+    document = await change();
   expect(document.error).toBeUndefined();
   return document;
 }
