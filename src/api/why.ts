@@ -204,6 +204,8 @@ const lookup = looseObject({
   isFromHostsFile: optional(boolean),
   /** Set if the runtime knows the name, but the sender's resolv.conf leads the query past it. */
   skipsRuntime: optional(boolean),
+  /** Set if the name is left to the cluster's DNS, which is off on the sender's host. */
+  isDnsOff: optional(boolean),
   /** A container of the sender's project that has the name too, on a network that the runtime tries later. */
   shadowed: optional(looseObject({ container: name, network: name })),
 });

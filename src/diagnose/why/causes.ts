@@ -246,7 +246,8 @@ function unresolvedName(facts: Case): Conclusion | null {
   const mayHaveLink = client?.networks.some(({ name }) => name === DEFAULT_BRIDGE);
   const isCertain = answer?.facts.lookup?.resolver === 'cluster' && !mayHaveLink;
   if (fault?.kind === 'unknown' && isCertain) return null;
-  if (fault === null) return index.missingName(target, meant, client);
+  if (fault === null)
+    return answer?.facts.lookup?.isDnsOff ? answer.conclusion : index.missingName(target, meant, client);
   const conclusion = joining(fault, facts, meant);
   const isNoNeighbour = fault.code === 'networks-isolated' || meant.removed;
   const mayBeAlias = isNoNeighbour && answer?.facts.lookup?.resolver === 'unknown';

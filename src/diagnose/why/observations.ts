@@ -5,7 +5,7 @@ import type { ClashOnNetwork } from '../../api/bypasses.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import type { Params } from '../../api/protocol.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Listeners, WhyObservations } from '../../api/why.ts';
+import type { Conclusion, Listeners, WhyObservations } from '../../api/why.ts';
 import type { Surroundings } from '../../dataplane/firewall/rules/config.ts';
 import type { StrictForwarding } from '../../dataplane/firewall/strict-forwarding.ts';
 import type { NetworkOnHost } from '../../dataplane/networks/host-networks.ts';
@@ -77,6 +77,8 @@ export interface Query {
   /** Whether the sender has the network mode host, and so asks as a program of the host. */
   readonly isFromHost: boolean;
   readonly addresses: readonly Ip[];
+  /** Set if the sender's host serves no DNS, so that no change to the sender would help. */
+  readonly dnsOff: Conclusion | null;
   /** What in the sender's set-up keeps it from getting any. */
   readonly obstacle: Pick<Problem, 'text' | 'fix'> | null;
   /** The host's search domains, without those in which the name is known to have an address. */

@@ -78,8 +78,8 @@ function fromHostsFile(
 
 function fromServers(host: Host, sender: Sender, query: Query, family: Family): Resolution {
   if (query.isFromHost) {
-    const addresses = usable(query.addresses, family);
-    return { lookup: { resolver: 'cluster', addresses }, obstacle: obstacleOf(sender, query) };
+    if (query.dnsOff !== null) return { lookup: { ...NOTHING, isDnsOff: true }, obstacle: query.dnsOff };
+    return { lookup: { resolver: 'cluster', addresses: usable(query.addresses, family) }, obstacle: null };
   }
   const { topology, container } = sender;
   const neighbours = topology.resolve(container, query.name).flatMap(({ addresses }) => addresses);
@@ -108,7 +108,7 @@ function resolvConfDoubt(host: Host, sender: Sender, query: Query): Conclusion |
 
 function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
   const { topology, container, resolvConf } = sender;
-  const { name, addresses, obstacle } = query;
+  const { name, addresses, dnsOff, obstacle } = query;
   const [server] = upstreamServers(host, sender);
   const isNeighbour = topology.resolve(container, name).length > 0;
   // musl queries all servers at once, and takes the first response.
@@ -121,6 +121,9 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
   }
   if (addresses.length > 0) return { lookup: { resolver: 'cluster', addresses }, obstacle: null };
 
+  const lookup = topology.uninspectedNeighbours(container).length === 0 ? NOTHING : UNKNOWN;
+  if (dnsOff !== null && !isNeighbour) return { lookup: { ...lookup, isDnsOff: true }, obstacle: dnsOff };
+
   const skipsRuntime =
     server !== undefined && !asksRuntime(host, sender) && topology.hasRuntimeDns(container);
   if (skipsRuntime && (isNeighbour || obstacle !== null))
@@ -128,7 +131,6 @@ function beyondRuntime(host: Host, sender: Sender, query: Query): Resolution {
       lookup: isNeighbour ? { ...NOTHING, skipsRuntime } : NOTHING,
       obstacle: SENDER_CAUSES.rewrittenResolvConf(container.name, name, server),
     };
-  const lookup = topology.uninspectedNeighbours(container).length === 0 ? NOTHING : UNKNOWN;
   return { lookup, obstacle: obstacleOf(sender, query) };
 }
 

@@ -39,11 +39,13 @@ export function observeQuery(agent: RunningAgent, host: HostState, sender: Sende
   const owner = topology.endpointsOf(container)[0]?.container ?? container;
   const described = clientOf(agent, topology, owner);
   const client = described && { ...described, dnsServers: upstreamServers(host, sender) };
-  const obstacle = dnsOff(agent) ?? (client && agent.names?.obstacleFor(client, name)) ?? null;
-  const addresses = client && obstacle === null ? clusterAddresses(agent, client, name) : [];
+  const dnsOff = dnsOffCause(agent);
+  const obstacle = (client && agent.names?.obstacleFor(client, name)) ?? null;
+  const addresses =
+    client && obstacle === null && dnsOff === null ? clusterAddresses(agent, client, name) : [];
   const harmlessDomains = agent.names?.harmlessDomainsFor(name) ?? [];
   const clash = clashOf(host, topology, owner, name);
-  return { name, isFromHost: false, addresses, obstacle, harmlessDomains, clash };
+  return { name, isFromHost: false, addresses, dnsOff, obstacle, harmlessDomains, clash };
 }
 
 /** Null unless it is a full name of containers or a service. What other names mean to a host depends on its resolver. */
@@ -54,20 +56,21 @@ export function observeQueryOfHost(agent: RunningAgent, name: string, family: Fa
   const addresses = answerTo(agent, route, { kind: 'host', isUnsure: false }, name).filter(
     (ip) => ipFamily(ip) === family && names.scope.directory.targetAt(ip)?.kind !== 'host',
   );
-  if (addresses.length === 0) return null;
-  const obstacle = dnsOff(agent);
+  const dnsOff = dnsOffCause(agent);
+  if (addresses.length === 0 && dnsOff === null) return null;
   const harmlessDomains = names.harmlessDomainsFor(name);
   return {
     name,
     isFromHost: true,
-    addresses: obstacle ? [] : addresses,
-    obstacle,
+    addresses: dnsOff ? [] : addresses,
+    dnsOff,
+    obstacle: null,
     harmlessDomains,
     clash: null,
   };
 }
 
-function dnsOff({ services, options }: RunningAgent): Query['obstacle'] {
+function dnsOffCause({ services, options }: RunningAgent): Query['dnsOff'] {
   return services?.catalog.settings.hasDns === false ? NETWORK_CAUSES.dnsOff(options.name) : null;
 }
 

@@ -43,7 +43,15 @@ function client(networkName: 'shop' | 'bridge', resolvConf: string, runtime: Run
 /** The address, or why there is none. Of the host's search domains, only lan is harmless. */
 function lookUp(sender: Sender, name: keyof typeof ADDRESSES): string | undefined {
   const addresses = [toIp(ADDRESSES[name])];
-  const query = { name, addresses, obstacle: null, isFromHost: false, harmlessDomains: ['lan'], clash: null };
+  const query = {
+    name,
+    addresses,
+    dnsOff: null,
+    obstacle: null,
+    isFromHost: false,
+    harmlessDomains: ['lan'],
+    clash: null,
+  };
   const { lookup, obstacle } = resolve(HOST, sender, query, 4);
   return obstacle === null ? lookup.addresses[0] : `${obstacle.kind}: ${obstacle.text}`;
 }
@@ -74,6 +82,7 @@ describe('a nameserver line', () => {
       addresses: [],
       obstacle: null,
       isFromHost: false,
+      dnsOff: null,
       harmlessDomains: [],
       clash: null,
     };

@@ -1,5 +1,5 @@
 /** `why --from` for containers that differ from what Docker has set up, and the layouts on which it was once wrong. */
-import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { WhyAnswer } from '../../../../../src/api/answers.ts';
 import type { Problem } from '../../../../../src/api/status.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
@@ -428,12 +428,33 @@ test("queries about a host's own containers do not count against the rate limit"
   expect(answers.map(({ conclusion }) => conclusion.kind)).toEqual(Array(12).fill('works'));
 });
 
-test('no name of another host is said to work for the containers of a host whose DNS is off', async () => {
-  await a.text('network update mail --host-access');
-  await b.stop();
-  await b.start({ names: ['false'] });
-  const expected = { conclusion: { code: 'name-unresolved', fix: /without --names=false/ } } as const;
-  await whyShows(a, 'resolver:80 --from scanner', expected);
-  runOnHostNetwork(b, 'backup');
-  await whyShows(a, 'resolver.mail.tsflannel.internal:80 --from backup', expected);
+describe("with DNS off on the client's host, that is the cause", () => {
+  const expected = { conclusion: { code: 'name-unresolved', text: /^DNS is turned off on b/ } } as const;
+
+  beforeAll(async () => {
+    await a.text('network update mail --host-access');
+    await b.stop();
+    await b.start({ names: ['false'] });
+  });
+
+  test('for a name on another host', async () => {
+    await whyShows(a, 'resolver:80 --from scanner', expected);
+  });
+
+  test("for a container in the host's network, wherever the holder of the name is", async () => {
+    runOnHostNetwork(b, 'backup');
+    await whyShows(a, 'resolver.mail.tsflannel.internal:80 --from backup', expected);
+    await whyShows(a, 'scanner.mail.tsflannel.internal:80 --from backup', expected);
+  });
+
+  test('for a container with a rewritten resolv.conf', async () => {
+    await run(b, 'client', { networks: ['mail'], resolvConf: 'nameserver 9.9.9.9\n' });
+    await whyShows(a, 'resolver:80 --from client', expected);
+  });
+
+  test("if DNS is off on the server's host too", async () => {
+    await a.text('config set Names=false');
+    await eventually('no name of resolver', async () => !(await a.text('names')).includes('resolver'));
+    await whyShows(a, 'resolver:80 --from scanner', expected);
+  });
 });
