@@ -135,14 +135,15 @@ describe('docs/guides/flannel.md', { timeout: 300_000 }, () => {
   });
 
   test('its advice leads back to docker0', async () => {
-    const [restart] =
-      /systemctl daemon-reload[^"\\]+/.exec(JSON.stringify(await dockerCheck('host-b'))) ?? [];
+    const advice = JSON.stringify(await dockerCheck('host-b'));
+    expect(advice).toMatch(/put --bip back.*docker network rm tsflannel/);
+    const [restart] = /systemctl daemon-reload[^"\\]+/.exec(advice) ?? [];
     await type(
       'host-b',
       `sed -i 's/ --bip=[^ ]*//' ${OWN_DROP_IN}
       ${restart}
-      docker network rm tsflannel
       cp /srv/own.conf ${OWN_DROP_IN}
+      docker network rm tsflannel
       ${RESTART}`,
     );
     await follow('docker run', (line) => line.includes('--name box-b'));
