@@ -103,6 +103,12 @@ export const NETWORK_CAUSES = {
       `DNS is turned off on ${host}, so its containers resolve no names on other hosts.`,
       'Run "tsflannel config set Names=true", and start the agent without --names=false.',
     ),
+  allocWithoutDns: (): Conclusion =>
+    cause(
+      'name-unresolved',
+      'With the backend alloc, tsflannel serves no DNS, so containers resolve no names on other hosts.',
+      'Use an address, or your own DNS server.',
+    ),
   noDnsServer: (client: string, address: string): Conclusion =>
     cause(
       'name-unresolved',

@@ -70,8 +70,10 @@ export function observeQueryOfHost(agent: RunningAgent, name: string, family: Fa
   };
 }
 
-function dnsOffCause({ services, options }: RunningAgent): Query['dnsOff'] {
-  return services?.catalog.settings.hasDns === false ? NETWORK_CAUSES.dnsOff(options.name) : null;
+function dnsOffCause({ services, options, dataPlane }: RunningAgent): Query['dnsOff'] {
+  if (services?.catalog.settings.hasDns !== false) return null;
+  const isAlloc = dataPlane.snapshot?.config.Backend.Type === 'alloc';
+  return isAlloc ? NETWORK_CAUSES.allocWithoutDns() : NETWORK_CAUSES.dnsOff(options.name);
 }
 
 function clashOf(

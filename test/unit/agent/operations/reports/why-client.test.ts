@@ -7,7 +7,7 @@ import { eventually, readOnce } from '../../../../lab/eventually.ts';
 import { containing, type Expected } from '../../../../lab/expected.ts';
 import type { RunOptions } from '../../../../support/in-process/fake-docker.ts';
 import type { TestHost } from '../../../../support/in-process/test-host.ts';
-import { useSpiedCluster } from '../spied-cluster.ts';
+import { plantSnapshot, snapshotOf, useSpiedCluster } from '../spied-cluster.ts';
 import { dropOn, whyShows } from './helpers.ts';
 
 const BRIDGE_FILTER = 'net/bridge/bridge-nf-call-iptables';
@@ -426,6 +426,16 @@ test("queries about a host's own containers do not count against the rate limit"
   const request = { node: 'a', ip: toIp(RESOLVER), from: null };
   const answers = await readOnce(Promise.all(Array.from({ length: 12 }, () => a.ask('hostWhy', request))));
   expect(answers.map(({ conclusion }) => conclusion.kind)).toEqual(Array(12).fill('works'));
+});
+
+test('with the backend alloc, which has no DNS, turning DNS on is not advised', async () => {
+  await a.text('network update mail --host-access');
+  plantSnapshot(b, { config: { ...snapshotOf(b).config, Backend: { Type: 'alloc' } } });
+  b.agent.services?.refresh();
+  runOnHostNetwork(b, 'backup');
+  await whyShows(a, 'resolver.mail.tsflannel.internal:80 --from backup', {
+    conclusion: { code: 'name-unresolved', text: /backend alloc/, fix: /^Use an address/ },
+  });
 });
 
 describe("with DNS off on the client's host, that is the cause", () => {
