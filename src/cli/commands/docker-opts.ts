@@ -76,7 +76,7 @@ async function apply(
   await requireFreeOptions(unit);
   await requireFreeSubnet(context, options, format === undefined ? 'network' : 'docker0');
   const { text, ...document } = await (format === undefined
-    ? applyNetwork(options, unit, environment)
+    ? applyNetwork(options, unit, environment, context.timeoutMs())
     : applyDropIn(places, unit, environment));
   await rememberNetwork(document, places.dataDir);
   context.output.report({ document, text });

@@ -9,10 +9,16 @@ import { inTermsOf } from '../../api/problems/catalogue.ts';
 import { checkApi } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { deadline } from '../../lib/deadline.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { cidrsOverlap, parseCidr } from '../../lib/net/cidr.ts';
 import { type EngineNetwork, readEngineInfo, readNetworks } from '../../runtime/engine/engine.ts';
-import { EngineClient, EngineError, isAbsent } from '../../runtime/engine/engine-client.ts';
+import {
+  COMMAND_TIMEOUT_MS,
+  EngineClient,
+  EngineError,
+  isAbsent,
+} from '../../runtime/engine/engine-client.ts';
 import { DEFAULT_SOCKET, engineSocket, isEngineRunning } from '../../runtime/engine/engine-socket.ts';
 import { NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
 import { type NetworkPlan, type NetworkSpec, planNetwork } from '../../runtime/networks/managed-network.ts';
@@ -57,16 +63,18 @@ export async function requireFreeOptions(unit: DockerUnit): Promise<void> {
   );
 }
 
+/** `timeoutMs` can only extend the time for Docker, because a short `--timeout` is meant for the agent. */
 export async function applyNetwork(
   options: DockerOptions,
   unit: DockerUnit,
   environment: Environment,
+  timeoutMs = 0,
 ): Promise<Applied> {
   const found = engineSocket(environment);
   const socket = found.path;
   let runtime = runtimeOf(found);
   try {
-    using client = await EngineClient.connect(socket);
+    using client = await EngineClient.connect(socket, deadline(Math.max(timeoutMs, COMMAND_TIMEOUT_MS)));
     runtime = runtimeOf({ ...found, runtime: client.runtime });
     const plan = planNetwork(
       await requireReachable(client, runtime),

@@ -73,7 +73,12 @@ export async function setUpDocker(context: Context): Promise<Applied> {
   try {
     const options = dockerOptionsOf(await readLastSubnetEnv(context));
     await requireFreeSubnet(context, options, 'network');
-    const applied = await applyNetwork(options, new DockerUnit(), context.terminal.environment);
+    const applied = await applyNetwork(
+      options,
+      new DockerUnit(),
+      context.terminal.environment,
+      context.timeoutMs(),
+    );
     await rememberNetwork(applied, context.directories.dataDir);
     if (applied.applied !== 'network') return applied;
     return {

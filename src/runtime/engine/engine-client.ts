@@ -31,7 +31,7 @@ export function isAbsent({ cause }: EngineError): boolean {
 /** The newest API version 1.n that we request. 1.49 added `FirewallBackend`, the newest field that we read. */
 const API_MINOR_MAX = 49;
 /** The time that an engine has to answer all queries of one command. */
-const COMMAND_TIMEOUT_MS = 30_000;
+export const COMMAND_TIMEOUT_MS = 30_000;
 /** The time that an engine has for a change, such as the creation of a network. */
 const CHANGE_TIMEOUT_MS = 30_000;
 /** The size limit of one object, such as a container with its labels. A typical container takes 2 kB. */

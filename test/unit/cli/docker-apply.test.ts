@@ -1,6 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
+import type { ServerResponse } from 'node:http';
 import { dirname, join } from 'node:path';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import {
   applyDropIn,
   applyNetwork,
@@ -57,6 +58,23 @@ describe('the managed Docker network', () => {
       'DELETE /v1.41/networks/id-of-tsflannel',
       'POST /v1.41/networks/create',
     ]);
+  });
+
+  test.each([
+    { timeoutMs: 1_000, slowMs: 20_000, expected: { applied: 'network' } },
+    { timeoutMs: 1_000, slowMs: 45_000, expected: { refusal: { code: 'docker-engine' } } },
+    { timeoutMs: 60_000, slowMs: 45_000, expected: { applied: 'network' } },
+  ])('waits 30 s for a slow Docker, or a longer --timeout: %j', async ({ timeoutMs, slowMs, expected }) => {
+    const { fake, environment } = await engine();
+    const asked = new Promise<ServerResponse>((resolve) => fake.answers.set('/info', resolve));
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+    onTestFinished(() => void vi.useRealTimers());
+    const result = applyNetwork(OPTIONS, unitOf(), environment, timeoutMs).catch((error) => error);
+    const response = await asked;
+    fake.answers.delete('/info');
+    vi.advanceTimersByTime(slowMs);
+    response.end('{}');
+    expect(await result).toMatchObject(expected);
   });
 
   test('is kept while a stopped or never-started container refers to it', async () => {
