@@ -90,8 +90,10 @@ async function post(document: object): Promise<unknown> {
 test('collects the JSON output of creating a cluster', async () => {
   const { token } = await does<{ token: string }>('a', 'init --detach --healthz-port 9473');
   words['TOKEN'] = token;
-  for (const host of ['b', 'c', 'd']) await does(host, 'join TOKEN 10.99.1.11 --detach');
+  for (const host of ['b', 'c']) await does(host, 'join TOKEN 10.99.1.11 --detach');
+  // Host d must be the learner. If it joined earlier, it could become a voter in place of a slow host.
   await until('three voters', async () => (await machine('a').status()).raft.voters === 3);
+  await does('d', 'join TOKEN 10.99.1.11 --detach');
   for (const host of ['a', 'b', 'c', 'd']) await machine(host).ask('wait', { target: 'direct' });
 });
 
