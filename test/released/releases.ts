@@ -12,6 +12,7 @@ const RECORDED_COMMITS = {
   '0.3.0': '77e1247', // released as 754c115
   '0.4.0': 'f979119', // released as 0c77887
   '0.5.0': 'b645ce8', // released as 93e6d85
+  '0.6.0': '03bbdbd',
 };
 
 type Release = keyof typeof RECORDED_COMMITS;
