@@ -225,8 +225,9 @@ function damageOf(entries: readonly string[]): string {
 /** Runs a command while this process cannot read events, behind more of them than its socket holds. */
 function runUnnoticed(command: string): void {
   const name = 'x'.repeat(250);
-  const ports = Array.from({ length: 20_000 }, (_, port) => port).join();
-  const flood = `table ip ${name} { set ${name} { type inet_service; elements = { ${ports} }; }; }`;
+  // Uses marks because the kernel stores a set of ports as a bitmap, which takes quadratic time to fill.
+  const marks = Array.from({ length: 20_000 }, (_, mark) => mark).join();
+  const flood = `table ip ${name} { set ${name} { type mark; elements = { ${marks} }; }; }`;
   for (const script of [flood, `delete table ip ${name}; ${command}`])
     execFileSync(join(host.tools, 'nft'), [script]);
 }
