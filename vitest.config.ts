@@ -30,8 +30,13 @@ const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
 const CORES = availableParallelism();
 /** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
 const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
-/** All other tests run together. Most wait for agents or engines much of the time, which leaves room for those that compute. */
-const THEN: Options = { maxWorkers: Math.ceil(2.5 * CORES), sequence: { groupOrder: 1 } };
+/**
+ * How many test files run at once per core. The long run's files mostly wait. In the regular suite, 1.5 already keep the
+ * cores busy; more would make each file take longer, and its agents use CPU time even while idle.
+ */
+const FILES_PER_CORE = IS_LONG ? 2.5 : 1.5;
+/** All other tests run together. Those that wait for agents or engines leave room for those that compute. */
+const THEN: Options = { maxWorkers: Math.ceil(FILES_PER_CORE * CORES), sequence: { groupOrder: 1 } };
 
 /** Tests of modules with real processes, sockets or timers. They take seconds each, so `npm run unit` leaves them out. */
 const INTEGRATION = [
