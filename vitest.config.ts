@@ -28,7 +28,7 @@ const IS_GUEST = process.env['TSFLANNEL_TEST_GUEST'] === '1';
  */
 const UNIT_TIMEOUT_MS = IS_LONG ? 600_000 : 90_000;
 const CORES = availableParallelism();
-/** The unit tests run first and by themselves, so that a plain mistake shows within a minute. Some wait for timers. */
+/** The unit tests run first and by themselves, so that a plain mistake shows early. Some wait for timers. */
 const FIRST: Options = { maxWorkers: CORES + 1, sequence: { groupOrder: 0 } };
 /**
  * How many test files run at once per core. The long run's files mostly wait. In the regular suite, 1.5 already keep the
