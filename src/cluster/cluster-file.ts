@@ -56,7 +56,7 @@ const levelRecord = openObject({ replicaId, level: integer(0), seenAt: integer(0
 export type LevelRecord = Parsed<typeof levelRecord>;
 export const levelRecords = list(levelRecord, KNOWN_MEMBERS_MAX);
 
-/** The MACs from which a host's bonds send (src/agent/bonds). */
+/** The MACs from which a host's bonds send (src/agent/cluster/bonds). */
 export const bondMacs = list(canonical('MAC address', parseMac), BOND_MACS_MAX);
 const bondRecord = openObject({ nodeId, macs: bondMacs });
 export type BondRecord = Parsed<typeof bondRecord>;

@@ -50,7 +50,11 @@ export const PIECES: readonly Piece[] = [
     description: 'the Docker tests that no other piece has, with all versions instead of a selection',
     files: ['docker/'],
     longOnly: {
-      'docker/drain': ['docker/services', 'unit/services/draining', 'unit/agent/applications/last-list'],
+      'docker/drain': [
+        'docker/services',
+        'unit/services/draining',
+        'unit/agent/extras/applications/last-list',
+      ],
       'docker/flush': ['docker/real-engine', 'docker/service'],
       'docker/further-networks': ['docker/why', 'unit/diagnose/topology/'],
       'docker/managed-network': ['docker/as-found', 'docker/service', 'packages/getting-started'],

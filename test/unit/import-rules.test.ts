@@ -129,7 +129,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
   ],
   'the agent and its features reach their host only through System': [
     ['src/services/ports/entry-watch.ts', 'const ports = listeningPorts();'],
-    ['src/agent/host-checks.ts', 'const value = procSysctls.read(key);'],
+    ['src/agent/network/host-checks.ts', 'const value = procSysctls.read(key);'],
   ],
   'only src/cli prints': [
     ['src/agent/agent.ts', 'console.log(1);'],

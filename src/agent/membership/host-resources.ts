@@ -32,9 +32,9 @@ import type { HostKernel, System } from '../../linux/system.ts';
 import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
 import { SERVICES_TABLE } from '../../services/addresses/balancing-table.ts';
 import { POLICY_TABLE } from '../../services/policy/attempt-record.ts';
-import { ContainerResolvers } from '../container-resolvers.ts';
+import type { DiskFault } from '../cluster/disk-fault.ts';
 import type { StartOptions } from '../control/local-api.ts';
-import type { DiskFault } from '../disk-fault.ts';
+import { ContainerResolvers } from '../extras/container-resolvers.ts';
 import { dataFiles, foundFile, lockDirectory, requireOwnDirectory } from './data-directory.ts';
 import { type PreviousSubnets, readPreviousSubnets } from './previous-subnets.ts';
 

@@ -22,7 +22,7 @@ import {
 import { EXIT, TsflannelError } from '../../lib/errors.ts';
 import { type Ip, ipFamily, parseIp } from '../../lib/net/ip.ts';
 import { ANY_IPV4 } from '../../linux/listen-address.ts';
-import { type DiskFault, diskFault } from '../disk-fault.ts';
+import { type DiskFault, diskFault } from '../cluster/disk-fault.ts';
 import { loadClock } from './clock-file.ts';
 import { mayBeCopy } from './copy-check.ts';
 import { requireOriginal } from './copy-marker.ts';

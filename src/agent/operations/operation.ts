@@ -34,10 +34,10 @@ import type { EgressKeeper } from '../../services/policy/egress/egress-keeper.ts
 import type { Enforcer } from '../../services/policy/enforcer.ts';
 import type { Forwarder } from '../../services/ports/forwarder.ts';
 import type { NatWatch } from '../../services/ports/nat-watch.ts';
-import type { LastList, ReportedList } from '../applications/last-list.ts';
-import type { ContainerResolvers } from '../container-resolvers.ts';
-import type { DockerNetworks } from '../docker-networks.ts';
-import type { FirewalldWatch } from '../firewalld-watch.ts';
+import type { LastList, ReportedList } from '../extras/applications/last-list.ts';
+import type { ContainerResolvers } from '../extras/container-resolvers.ts';
+import type { DockerNetworks } from '../extras/docker-networks.ts';
+import type { FirewalldWatch } from '../extras/firewalld-watch.ts';
 import { explainLevel } from './cluster/feature-level.ts';
 
 /** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
@@ -80,7 +80,7 @@ export interface RunningAgent {
     examine(dead: DeadSubnet, signal: AbortSignal): Promise<void>;
     diagnose(dead: DeadSubnet): PeerFault;
   };
-  /** These two exchange the MACs of bonds with peers; see src/agent/bonds. */
+  /** These two exchange the MACs of bonds with peers; see src/agent/cluster/bonds. */
   readonly bondAnnouncer: { readonly macs: readonly Mac[] };
   readonly bondRecords: { fetch(host: NodeId): Promise<void> };
   readonly engine: EngineWatcher;

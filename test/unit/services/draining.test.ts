@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { announcedContainers } from '../../../src/agent/applications/container-list.ts';
+import { announcedContainers } from '../../../src/agent/extras/applications/container-list.ts';
 import type { Container } from '../../../src/api/applications.ts';
 import { levelError } from '../../../src/cluster/level-error.ts';
 import type { NamedContainer } from '../../../src/cluster/state/containers/names.ts';

@@ -12,7 +12,7 @@ import type { LocalContainer } from '../../../services/catalog/local/local-conta
 import { isInDomain } from '../../../services/catalog/name-grammar.ts';
 import { decide, type Facts, type Route } from '../../../services/dns/resolve/decide.ts';
 import { TYPE } from '../../../services/dns/resolve/message.ts';
-import { hostTopology } from '../../host-topology.ts';
+import { hostTopology } from '../../extras/host-topology.ts';
 import type { RunningAgent } from '../operation.ts';
 
 const LOOPBACK: Ip = toIp('127.0.0.1');

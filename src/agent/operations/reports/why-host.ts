@@ -5,7 +5,7 @@ import { NOT_STRICT } from '../../../dataplane/firewall/strict-forwarding.ts';
 import type { Enforcement, HostState } from '../../../diagnose/why/observations.ts';
 import { BRIDGE_FILTER } from '../../../diagnose/why/trace-passage.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
-import { hostSurroundings } from '../../host-egress.ts';
+import { hostSurroundings } from '../../extras/host-egress.ts';
 import type { RunningAgent } from '../operation.ts';
 
 export async function observeHost(agent: RunningAgent): Promise<HostState> {

@@ -11,7 +11,7 @@ import { readArchivedFile } from '../../../runtime/containers/container-archive.
 import { type EngineContainer, parseInspection } from '../../../runtime/containers/containers.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
 import { readDaemonResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
-import { hostTopology } from '../../host-topology.ts';
+import { hostTopology } from '../../extras/host-topology.ts';
 import type { RunningAgent } from '../operation.ts';
 
 /** An inspection hangs while its container does, and so does a file on a dead network file system. */

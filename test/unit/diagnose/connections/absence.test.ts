@@ -11,7 +11,7 @@ import { addressesOf } from '../../../../src/api/connections.ts';
 import { denialCause, suggestLabels } from '../../../../src/api/denials.ts';
 import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { reported } from '../../agent/applications/samples.ts';
+import { reported } from '../../agent/extras/applications/samples.ts';
 
 const OLD = toIp('10.6.2.2');
 const node = { id: 'b', name: 'host-b' };

@@ -1,7 +1,7 @@
 /** What is said about a container that is not running, in the cases that a lab cannot reach cheaply. */
 
 import { expect, test } from 'vitest';
-import { forLearners, withHistory } from '../../../../src/agent/applications/container-list.ts';
+import { forLearners, withHistory } from '../../../../src/agent/extras/applications/container-list.ts';
 import type { ApplicationHost, Container } from '../../../../src/api/applications.ts';
 import { containerFault } from '../../../../src/api/problems/container-conclusions.ts';
 import { REMOVED_MAX } from '../../../../src/cluster/queries/reports.ts';

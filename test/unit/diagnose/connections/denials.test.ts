@@ -4,7 +4,7 @@ import type { Connection, ConnectionEnd, Denial, EgressDenial } from '../../../.
 import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
 import { withoutEnded } from '../../../../src/diagnose/connections/denials.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
-import { reported } from '../../agent/applications/samples.ts';
+import { reported } from '../../agent/extras/applications/samples.ts';
 
 const node = { id: 'a', name: 'host-a' };
 const [WEB, DB, NAS] = [toIp('10.6.1.2'), toIp('10.6.1.3'), toIp('192.168.1.5')];

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { type TeardownFacts, teardownEffects } from '../../../../src/diagnose/drain/teardown-effects.ts';
-import { reported } from '../../agent/applications/samples.ts';
+import { reported } from '../../agent/extras/applications/samples.ts';
 import { SHOP, shopCluster } from '../../services/shop.ts';
 
 const sharing = shopCluster().log.state.networks;

@@ -1,0 +1,110 @@
+/**
+ * Tells each peer to fetch the MACs of this host's balancing bonds, until it has them: at the start, when they change, and when
+ * the peer is new. A host that has never had such a bond sends nothing. bond-records.ts is the receiving side.
+ */
+import type { ReplicaId } from '../../../../raft/index.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
+import { BOND_MACS_MAX } from '../../../config/limits.ts';
+import { backoffMs } from '../../../lib/backoff.ts';
+import { reportTo } from '../../../lib/log.ts';
+import { mapLimited } from '../../../lib/map-limited.ts';
+import type { Mac } from '../../../lib/net/mac.ts';
+import { Worker } from '../../../lib/worker.ts';
+import type { RunningAgent } from '../../operations/operation.ts';
+import { queryHost } from '../../operations/queries/query-host.ts';
+import type { BondRecords } from './bond-records.ts';
+
+/** The pauses before a peer that is off, or runs an older version, is told again. */
+const RETRY_MS_MIN = 500;
+const RETRY_MS_MAX = 15_000;
+/** A peer that has the MACs is told again after this time, because a downgrade makes it forget them. */
+const REPEAT_MS = 600_000;
+const TOLD_AT_ONCE = 8;
+
+interface Delivery {
+  readonly dueAtMs: number;
+  readonly failures: number;
+}
+
+export class BondAnnouncer implements AsyncDisposable {
+  readonly #agent: RunningAgent;
+  readonly #records: BondRecords;
+  readonly #worker: Worker;
+  /** The MACs to which `#deliveries` applies. */
+  #announced: readonly Mac[] = [];
+  /** By replica, because a host that joins again has lost its records. */
+  #deliveries = new Map<ReplicaId, Delivery>();
+
+  constructor(agent: RunningAgent, records: BondRecords) {
+    this.#agent = agent;
+    this.#records = records;
+    this.#worker = new Worker({
+      run: (signal) => this.#announce(signal),
+      retryMs: RETRY_MS_MAX,
+      onError: reportTo(agent.log, 'bond-not-announced', 'Cannot announce the MAC addresses of the bond.'),
+    });
+  }
+
+  /** The MACs that this host announces. While its interface is missing they stay as they were. */
+  get macs(): readonly Mac[] {
+    const { watcher, nodeId } = this.#agent;
+    const macs = watcher.selection === null ? this.#records.get(nodeId) : watcher.selection.host.bondMacs;
+    return macs?.slice(0, BOND_MACS_MAX) ?? [];
+  }
+
+  /** To be called when the interface or the members may have changed. */
+  wake(): void {
+    // A host that had such a bond once must withdraw its MACs from the peers that were off then.
+    if (this.macs.length > 0 || this.#records.get(this.#agent.nodeId) !== undefined) this.#worker.wake();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#worker.close();
+  }
+
+  async #announce(signal: AbortSignal): Promise<void> {
+    const { macs } = this;
+    if (macs.join() !== this.#announced.join()) this.#startOver(macs);
+    const peers = this.#peers();
+    const before = this.#deliveries;
+    const nowMs = performance.now();
+    const isNew: Delivery = { dueAtMs: nowMs, failures: 0 };
+    this.#deliveries = new Map(peers.map(({ replicaId }) => [replicaId, before.get(replicaId) ?? isNew]));
+    const due = peers.filter(({ replicaId }) => (before.get(replicaId) ?? isNew).dueAtMs <= nowMs);
+    await mapLimited(due, TOLD_AT_ONCE, (peer) => this.#tell(peer, signal));
+    const nextMs = Math.min(...[...this.#deliveries.values()].map(({ dueAtMs }) => dueAtMs));
+    this.#worker.wake(nextMs - performance.now());
+    // Last, so that a full disk holds up no announcement.
+    await this.#records.set(this.#agent.nodeId, macs);
+  }
+
+  #startOver(macs: readonly Mac[]): void {
+    const { watcher, log } = this.#agent;
+    this.#announced = macs;
+    this.#deliveries.clear();
+    const count = watcher.selection?.host.bondMacs?.length ?? 0;
+    if (count <= BOND_MACS_MAX) return;
+    const text = `The bonds of this host have ${count} MAC addresses, but peers accept only ${BOND_MACS_MAX}.`;
+    log.warn('bond-too-large', text, { fix: 'Use fewer cards, or the mode 802.3ad.' });
+  }
+
+  /** The other members that have a lease. */
+  #peers(): readonly Member[] {
+    const { connectedReplica, dataPlane } = this.#agent;
+    const holders = new Set(dataPlane.snapshot?.peers.map(({ nodeId }) => nodeId));
+    return [...(connectedReplica?.state?.members.values() ?? [])].filter(({ nodeId }) => holders.has(nodeId));
+  }
+
+  async #tell({ nodeId, replicaId }: Member, signal: AbortSignal): Promise<void> {
+    const agent = this.#agent;
+    const { failure } = await queryHost(
+      agent,
+      nodeId,
+      { method: 'bond-changed', host: agent.nodeId },
+      signal,
+    );
+    const failures = failure === null ? 0 : (this.#deliveries.get(replicaId)?.failures ?? 0) + 1;
+    const pauseMs = failure === null ? REPEAT_MS : backoffMs(failures, RETRY_MS_MIN, RETRY_MS_MAX);
+    this.#deliveries.set(replicaId, { dueAtMs: performance.now() + pauseMs, failures });
+  }
+}

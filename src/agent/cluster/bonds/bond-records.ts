@@ -1,0 +1,83 @@
+/**
+ * Keeps the MACs that each host has announced for its balancing bonds, in cluster.json, so that they are known after a reboot
+ * and without the other agent. They are not in the log, because older members could not read them there.
+ *
+ * An announcement holds no MACs. A voter may have forwarded it, so its sender is unknown, and the MACs are fetched from the host
+ * that it names. No member can therefore speak for another.
+ */
+import { type BondRecord, changeMembership } from '../../../cluster/cluster-file.ts';
+import { notResponding } from '../../../cluster/forwarding.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import { EXIT, systemReason, TsflannelError } from '../../../lib/errors.ts';
+import type { Mac } from '../../../lib/net/mac.ts';
+import type { RunningAgent } from '../../operations/operation.ts';
+import { queryHost } from '../../operations/queries/query-host.ts';
+import { rateLimit } from '../../operations/queries/rate-limit.ts';
+
+/** The limit for each peer's announcements, each of which may cost a write to the disk and to the firewall. */
+const RATE = { burst: 5, intervalMs: 1_000 };
+
+export class BondRecords {
+  readonly #agent: RunningAgent;
+  readonly #dataDir: string;
+  readonly #records: Map<NodeId, readonly Mac[]>;
+  readonly #limits = new Map<NodeId, () => void>();
+  #saved: Promise<void> | null = Promise.resolve();
+
+  /** Gives the data plane the stored records, which its first firewall rules need. */
+  constructor(agent: RunningAgent, dataDir: string) {
+    this.#agent = agent;
+    this.#dataDir = dataDir;
+    this.#records = new Map(agent.membership.bonds?.map(({ nodeId, macs }) => [nodeId, macs]));
+    if (this.#records.size > 0) agent.dataPlane.setBondMacs(new Map(this.#records));
+  }
+
+  /** Undefined for a host that has never had a balancing bond. */
+  get(host: NodeId): readonly Mac[] | undefined {
+    return this.#records.get(host);
+  }
+
+  /** Resolves when the record is on the disk. Throws TsflannelError. */
+  async set(host: NodeId, macs: readonly Mac[]): Promise<void> {
+    if (macs.join() !== (this.#records.get(host) ?? []).join()) {
+      this.#records.set(host, macs);
+      this.#forgetFormerPeers();
+      this.#agent.dataPlane.setBondMacs(new Map(this.#records));
+      this.#saved = null;
+    }
+    this.#saved ??= this.#save();
+    await this.#saved;
+  }
+
+  /** Responds to an announcement. Throws TsflannelError, after which the peer repeats it. */
+  async fetch(host: NodeId): Promise<void> {
+    if (!this.#peers().has(host)) throw new TsflannelError(notResponding());
+    const admit = this.#limits.get(host) ?? rateLimit(RATE);
+    this.#limits.set(host, admit);
+    admit();
+    const { response } = await queryHost(this.#agent, host, { method: 'bond-macs' });
+    if (response === undefined) throw new TsflannelError(notResponding());
+    await this.set(host, response.macs);
+  }
+
+  #peers(): ReadonlySet<NodeId> {
+    return new Set(this.#agent.dataPlane.snapshot?.peers.map(({ nodeId }) => nodeId));
+  }
+
+  #forgetFormerPeers(): void {
+    const kept = new Set([this.#agent.nodeId, ...this.#peers()]);
+    for (const byHost of [this.#records, this.#limits])
+      for (const host of byHost.keys()) if (!kept.has(host)) byHost.delete(host);
+  }
+
+  async #save(): Promise<void> {
+    const bonds: readonly BondRecord[] = [...this.#records].map(([nodeId, macs]) => ({ nodeId, macs }));
+    try {
+      await changeMembership(this.#dataDir, (membership) => ({ ...membership, bonds }));
+    } catch (cause) {
+      this.#saved = null;
+      const text = `Cannot save the MAC addresses of bonds in ${this.#dataDir}: ${systemReason(cause)}.`;
+      throw TsflannelError.of('bonds-not-saved', EXIT.failed, text, 'Check the disk.', { cause });
+    }
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * Finds the interface by which the other hosts reach this one, when the chosen interface is missing or does not lead to
+ * them. Routes cannot tell: the default route also matches the addresses of a VPN that is down. A working session can, so
+ * the connected members are asked at which address they see this host. Not used where an option selects the interface.
+ */
+import type { ReplicaId } from '../../../raft/index.ts';
+import type { Replica } from '../../cluster/replica.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { memberByReplica, ownLease } from '../../cluster/state/state.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
+import type { DetailedPath } from '../../dataplane/paths/peer-paths.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { Worker } from '../../lib/worker.ts';
+
+const INTERVAL_MS = 1_000;
+const ASK_MS = 2_000;
+/** How long no path to a connected member may work before the interface is doubted. A starting peer needs less. */
+const PATIENCE_MS = 5_000;
+const ASKED_MAX = 5;
+
+interface Parts {
+  readonly replica: Replica;
+  readonly watcher: InterfaceWatcher;
+  readonly dataPlane: Pick<DataPlane, 'paths'>;
+  readonly log: Log;
+}
+
+/** Starts the worker. It asks nobody while the interface is there and all paths work. */
+export function startInterfaceRecovery({ replica, watcher, dataPlane, log }: Parts): Worker {
+  let doubtedSinceMs: number | null = null;
+  const run = async (signal: AbortSignal): Promise<void> => {
+    const connected = replica.peers().flatMap((peer) => (peer.connected ? [peer.replica] : []));
+    const cutOff = withoutPath(replica, dataPlane, connected);
+    doubtedSinceMs = cutOff.length === 0 ? null : (doubtedSinceMs ?? performance.now());
+    const isDoubted = doubtedSinceMs !== null && performance.now() - doubtedSinceMs >= PATIENCE_MS;
+    if (watcher.selection !== null && !isDoubted) return;
+    doubtedSinceMs = null;
+    const asked = [...new Set([...cutOff, ...connected])].slice(0, ASKED_MAX);
+    const seen = await Promise.all(
+      asked.map((member) => addressSeenBy({ replica, watcher }, member, signal)),
+    );
+    // Members that disagree reach this host by different interfaces, and a change would help some at the cost of others.
+    const [address, ...others] = new Set(seen.filter((ip) => ip !== undefined));
+    if (address !== undefined && others.length === 0) watcher.useAddress(address);
+  };
+  return new Worker({
+    intervalMs: INTERVAL_MS,
+    run,
+    onError: reportTo(
+      log,
+      'interface-recovery-failed',
+      'Cannot query the other hosts for the address of this host.',
+    ),
+  });
+}
+
+/** Those of `members` to whose subnets no path works. */
+function withoutPath(
+  replica: Replica,
+  { paths }: Parts['dataPlane'],
+  members: readonly ReplicaId[],
+): readonly ReplicaId[] {
+  const { state } = replica;
+  // `detailed` costs time for each peer, so it is read only if some path is not up.
+  const isSuspect = [...paths.current.values()].some(
+    (path) => path.state === 'down' || path.state === 'unproven',
+  );
+  if (state === null || !isSuspect) return [];
+  const { detailed } = paths;
+  return members.filter((id) => {
+    const member = memberByReplica(state, id);
+    const lease = member && ownLease(state, member.nodeId);
+    return lease !== undefined && subnetsOf(lease).every((subnet) => isDead(detailed.get(subnet)));
+  });
+}
+
+function isDead(path: DetailedPath | undefined): boolean {
+  const states = Object.values(path?.byKind ?? {}).map(({ state }) => state);
+  return states.includes('dead') && !states.includes('proven');
+}
+
+/** The address of this host at which a member sees it. Behind NAT that is on no interface, and the session's own address counts. */
+async function addressSeenBy(
+  { replica, watcher }: Pick<Parts, 'replica' | 'watcher'>,
+  member: ReplicaId,
+  signal: AbortSignal,
+): Promise<Ip | undefined> {
+  const request = { method: 'whereabouts', replicas: [replica.id] } as const;
+  const response = await replica.ask(member, request, deadline(ASK_MS, signal));
+  const seen = response?.kind === 'whereabouts' ? parseIp(response.known[0]?.endpoint.host ?? '') : undefined;
+  if (seen === undefined || watcher.addresses.has(seen)) return seen;
+  return parseIp(replica.sessions.with(member)?.localAddress ?? '');
+}

@@ -1,0 +1,92 @@
+/** Reports this host's containers from what the agent knows of the runtime anyway, without a request to it. */
+import { createHash } from 'node:crypto';
+import {
+  CONTAINER_BYTES_MAX,
+  CONTAINERS_MAX,
+  type ContainerReport,
+  type HostContainer,
+  withinBytes,
+} from '../../../cluster/queries/reports.ts';
+import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { containerNetworks } from '../../../services/catalog/container-networks.ts';
+import type { RunningAgent } from '../../operations/operation.ts';
+import { describeContainers, forLearners, withHistory } from './container-list.ts';
+
+/** A member that this host has not heard from for this long is reported as lost. */
+const LOST_MS = 1_000;
+
+interface Listing {
+  readonly version: string;
+  readonly containers: readonly HostContainer[];
+  readonly truncated: boolean;
+}
+
+export class ContainerReader {
+  readonly #agent: RunningAgent;
+  /** The values that the listings were made from. Each is replaced when it changes. */
+  #inputs: readonly unknown[] = [];
+  #all: readonly HostContainer[] = [];
+  #listings: Partial<Record<'voter' | 'learner', Listing>> = {};
+
+  constructor(agent: RunningAgent) {
+    this.#agent = agent;
+  }
+
+  /** The report for a member in this role, who already has the version `known`. */
+  report(role: 'voter' | 'learner', known: string | null): ContainerReport {
+    const { engine, connectedReplica: replica } = this.#agent;
+    this.update();
+    this.#listings[role] ??= listing(role === 'voter' ? this.#all : forLearners(this.#all));
+    const { version, containers, truncated } = this.#listings[role];
+    const lost = (replica?.peers() ?? []).flatMap(({ replica: peer, lastHeardMs }) =>
+      lastHeardMs !== null && lastHeardMs > LOST_MS ? { replica: peer, agoMs: Math.round(lastHeardMs) } : [],
+    );
+    // The runtime's error may name any container or network.
+    const reason = role === 'voter' ? `: ${engine.failure}` : '';
+    return {
+      version,
+      containers: version === known ? null : containers.filter(({ removed }) => !removed),
+      removed: version === known ? [] : containers.filter(({ removed }) => removed),
+      isKnown: engine.state !== null,
+      truncated,
+      warnings: engine.failure === null ? [] : [`Cannot read ${engine.runtime.name}${reason}.`],
+      lost,
+    };
+  }
+
+  /** This host's containers, running or stopped. */
+  present(): readonly HostContainer[] {
+    this.update();
+    return this.#all.filter(({ removed }) => !removed);
+  }
+
+  /** To be called at every change of the containers, so that their history is complete. */
+  update(): void {
+    const { engine, dataPlane, services } = this.#agent;
+    const { snapshot } = dataPlane;
+    const hasDns = services?.catalog.settings.hasDns === true;
+    const inputs = [engine.containers, engine.state, snapshot, hasDns];
+    if (inputs.every((input, at) => input === this.#inputs[at])) return;
+    this.#inputs = inputs;
+    const all = describeContainers({
+      containers: engine.containers,
+      networks: engine.state?.networks ?? [],
+      subnets: [snapshot?.own ?? [], snapshot?.draining ?? []].flat().flatMap(subnetsOf),
+      named: containerNetworks(snapshot).named,
+      hasDns,
+      firewallBackend: engine.state?.firewallBackend,
+    });
+    this.#all = withHistory(all, this.#all);
+    this.#listings = {};
+  }
+}
+
+function listing(all: readonly HostContainer[]): Listing {
+  const containers = withinBytes(all.slice(0, CONTAINERS_MAX), CONTAINER_BYTES_MAX);
+  const version = createHash('sha256').update(JSON.stringify(containers)).digest('base64url').slice(0, 22);
+  return {
+    version,
+    containers,
+    truncated: all[containers.length]?.removed !== true && containers.length < all.length,
+  };
+}

@@ -1,0 +1,220 @@
+/**
+ * Reads this host's flows from the kernel when somebody asks. Callers share a read, and reads pause for as long as they take,
+ * so a large table costs at most half a core however many viewers there are.
+ */
+
+import { FAILURE_SECONDS } from '../../../api/applications.ts';
+import { type Flow, mostImportant } from '../../../api/flow.ts';
+import { FLOWS_MAX, type FlowReport, REFUSING_MAX, withinBytes } from '../../../cluster/queries/reports.ts';
+import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
+import { readDrops, readRefusals, readUnserved } from '../../../dataplane/firewall/drivers/read-drops.ts';
+import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
+import { AddressBook } from '../../../diagnose/connections/address-book.ts';
+import { FlowTable, type HostAddresses } from '../../../diagnose/connections/flow-table.ts';
+import { deadline, untilAborted } from '../../../lib/deadline.ts';
+import { groupBy } from '../../../lib/group-by.ts';
+import { KernelError } from '../../../linux/kernel.ts';
+import type { System } from '../../../linux/system.ts';
+import { entriesAtLevel } from '../../../services/catalog/port-ranges.ts';
+import type { RunningAgent } from '../../operations/operation.ts';
+import { listenersAt } from '../../operations/reports/listeners.ts';
+import { resolveAs } from '../../operations/reports/resolve-as.ts';
+
+/** The most conntrack entries in one read, and the most deleted ones between two reads. */
+export const ENTRIES_MAX = 500_000;
+const DELETED_MAX = 4_096;
+const DENIAL_BYTES_MAX: number = 512 << 10;
+const PAUSE_MS_MIN = 200;
+/** How long a caller waits for a read before it gets the last result instead. */
+const WAIT_MS = { first: 1_500, later: 400 } as const;
+/** An older result is not worth returning while a read is under way. */
+const RESULT_AGE_MS_MAX = 5_000;
+
+const STILL_READING: FlowReport = {
+  flows: [],
+  truncated: true,
+  warnings: ['The conntrack table is large, and is still being read.'],
+  hidesBridgeTraffic: false,
+};
+
+export class FlowReader implements Disposable {
+  readonly #agent: RunningAgent;
+  readonly #closing = new AbortController();
+  #deleted: ReturnType<System['watchUnrepliedEnds']> | null = null;
+  /** The refused connections that are still shown. Their ages count from the start of the last read. */
+  #refused: readonly Flow[] = [];
+  #agedAtMs = performance.now();
+  #last: { readonly report: FlowReport; readonly atMs: number; readonly tookMs: number } | null = null;
+  #reading: Promise<FlowReport> | null = null;
+
+  constructor(agent: RunningAgent) {
+    this.#agent = agent;
+  }
+
+  /** A report with at most `flowsMax` flows. */
+  async report(flowsMax: number): Promise<FlowReport> {
+    const { flows, denials = [], egressDenials = [], truncated, ...notes } = await this.#newest();
+    const lookups = (this.#agent.names?.pollFailedLookups() ?? [])
+      .filter(({ client, name }) => resolveAs(this.#agent, client, name).length === 0)
+      .map(({ client, name, count, lastMs }) => {
+        const ageSeconds = Math.floor((performance.now() - lastMs) / 1_000);
+        return { container: client.name, name, count, ageSeconds };
+      });
+    const latestDenials = withinBytes(denials.slice(0, flowsMax), DENIAL_BYTES_MAX);
+    const latestEgress = withinBytes(
+      egressDenials.slice(0, flowsMax),
+      DENIAL_BYTES_MAX - JSON.stringify(latestDenials).length,
+    );
+    const lacksDenials = latestDenials.length < denials.length || latestEgress.length < egressDenials.length;
+    return {
+      ...notes,
+      ...(denials.length > 0 && { denials: latestDenials }),
+      ...(egressDenials.length > 0 && { egressDenials: latestEgress }),
+      lookups,
+      flows: mostImportant(flows, flowsMax),
+      truncated: truncated || flows.length > flowsMax || lacksDenials,
+    };
+  }
+
+  [Symbol.dispose](): void {
+    this.#closing.abort();
+    this.#deleted?.[Symbol.dispose]();
+  }
+
+  async #newest(): Promise<FlowReport> {
+    const last = this.#last;
+    const ageMs = performance.now() - (last?.atMs ?? Number.NEGATIVE_INFINITY);
+    if (last !== null && ageMs < Math.max(PAUSE_MS_MIN, last.tookMs)) return last.report;
+    this.#reading ??= this.#timedRead().finally(() => {
+      this.#reading = null;
+    });
+    const isRecent = last !== null && ageMs < RESULT_AGE_MS_MAX;
+    const report = await untilAborted(this.#reading, deadline(isRecent ? WAIT_MS.later : WAIT_MS.first));
+    return report ?? last?.report ?? STILL_READING;
+  }
+
+  async #timedRead(): Promise<FlowReport> {
+    const startMs = performance.now();
+    const report = await this.#read();
+    this.#last = { report, atMs: performance.now(), tookMs: performance.now() - startMs };
+    return report;
+  }
+
+  async #read(): Promise<FlowReport> {
+    const { signal } = this.#closing;
+    const { system } = this.#agent;
+    let table: FlowTable | null = null;
+    try {
+      const flows = new FlowTable(await hostAddresses(this.#agent));
+      table = flows;
+      const { drops, isComplete } = readDrops(system);
+      for (const drop of drops) flows.addDrop(drop);
+      const hasAllRefusals = signal.aborted || this.#addRefused(flows);
+      for (const attempt of readUnserved(system)) flows.addDrop(attempt, 'refused');
+      const hasAllEntries = await system.scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
+      const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
+      const denied = this.#agent.services?.enforcer.denials.report() ?? { denials: [], isComplete: true };
+      const egress = this.#agent.egress.report();
+      const level = this.#agent.connectedReplica?.state?.featureLevel ?? 0;
+      return {
+        ...report,
+        refusing: refusingContainers(this.#agent, report.flows),
+        denials: denied.denials.map((each) => ({ ...each, entries: entriesAtLevel(each.entries, level) })),
+        egressDenials: egress.denials,
+        truncated: report.truncated || !denied.isComplete || !egress.isComplete,
+        hidesBridgeTraffic: await hidesBridgeTraffic(this.#agent),
+      };
+    } catch (error) {
+      if (!(error instanceof KernelError)) throw error;
+      const advice = 'Check that the kernel has the module nf_conntrack_netlink.';
+      return reportOf(table, true, [`Cannot read connections (${error.message}). ${advice}`]);
+    }
+  }
+
+  /**
+   * Adds the refused connections: up to the first read from the firewall's record, and then from conntrack's
+   * events, which cover more than named networks. Returns false if some are missing.
+   */
+  #addRefused(table: FlowTable): boolean {
+    const seconds = Math.floor((performance.now() - this.#agedAtMs) / 1_000);
+    this.#agedAtMs += seconds * 1_000;
+    for (const flow of this.#refused) {
+      const ageSeconds = (flow.ageSeconds ?? 0) + seconds;
+      if (ageSeconds < FAILURE_SECONDS) table.addFlow({ ...flow, ageSeconds });
+    }
+    const { system } = this.#agent;
+    const earlier = this.#deleted === null ? readRefusals(system) : [];
+    for (const attempt of earlier) table.addDrop(attempt, 'refused');
+    this.#deleted ??= system.watchUnrepliedEnds();
+    const isComplete = this.#deleted.take((entry) => table.addDeleted(entry), DELETED_MAX);
+    this.#refused = table.flows.filter(({ outcome }) => outcome === 'refused');
+    return isComplete;
+  }
+}
+
+function refusingContainers(
+  agent: RunningAgent,
+  flows: readonly Flow[],
+): NonNullable<FlowReport['refusing']> {
+  const refused = flows.filter(
+    ({ outcome, localServer }) => outcome === 'refused' && localServer === 'container',
+  );
+  return [...groupBy(refused, ({ server }) => server)]
+    .slice(0, REFUSING_MAX)
+    .flatMap(([address, attempts]) => {
+      const ports = attempts.flatMap(({ port }) => port ?? []);
+      const listeners = address && listenersAt(agent, address, ports);
+      return address && listeners ? { address, listeners } : [];
+    });
+}
+
+function reportOf(table: FlowTable | null, isComplete: boolean, warnings: readonly string[]): FlowReport {
+  const flows = table?.flows ?? [];
+  const truncated = !isComplete || table?.isComplete === false || flows.length > FLOWS_MAX;
+  return { flows: mostImportant(flows, FLOWS_MAX), truncated, warnings, hidesBridgeTraffic: false };
+}
+
+/** Whether this host has containers that share a bridge, and conntrack does not see the traffic between them. */
+async function hidesBridgeTraffic({ system, engine, dataPlane }: RunningAgent): Promise<boolean> {
+  const routed = dataPlane.networks.list.flatMap(({ network, bridge }) =>
+    network.policy === 'enforce' ? bridge : [],
+  );
+  const isShared = engine.state?.networks.some(
+    ({ device, containers }) => device !== null && !routed.includes(device) && containers.length > 1,
+  );
+  return isShared === true && (await system.sysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
+}
+
+async function hostAddresses({
+  system,
+  dataPlane,
+  engine,
+  kernel,
+  connectedReplica: replica,
+}: RunningAgent): Promise<HostAddresses> {
+  const { snapshot } = dataPlane;
+  const leases = [snapshot?.own ?? [], snapshot?.draining ?? []].flat();
+  const slices = dataPlane.networks.list.flatMap(({ slice }) => slice ?? []);
+  // Docker's subnet of a named network is the whole range, most of which is on other hosts.
+  const bridged = (engine.state?.networks ?? [])
+    .filter(
+      ({ device }) => device !== null && !dataPlane.networks.list.some(({ bridge }) => bridge === device),
+    )
+    .flatMap(({ subnets }) => subnets);
+  const tunnelPort = snapshot && tunnelOf(snapshot.config)?.port;
+  const agentPorts = [...(replica?.state?.members.values() ?? [])].map(({ port }) => port);
+  const timeout = async (name: string, byDefault: number): Promise<number> =>
+    Number((await system.sysctls.read(`net/netfilter/nf_conntrack_${name}`)) ?? byDefault);
+  return {
+    book: new AddressBook(snapshot),
+    own: (await kernel.interfaces()).addresses.map(({ ip }) => ip),
+    subnets: [...leases.flatMap(subnetsOf), ...slices, ...bridged],
+    clusterPorts: new Set([...agentPorts, ...(tunnelPort ? [tunnelPort] : [])]),
+    timeouts: {
+      tcp: await timeout('tcp_timeout_syn_sent', 120),
+      udp: await timeout('udp_timeout', 30),
+      sctp: await timeout('sctp_timeout_cookie_wait', 3),
+      icmp: await timeout('icmp_timeout', 30),
+    },
+  };
+}

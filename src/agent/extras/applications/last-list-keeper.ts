@@ -1,0 +1,173 @@
+/**
+ * Fetches a host's containers after they have changed, so that reports still know them once the host is off.
+ * A shutdown stops the containers first, which leaves nothing of them in the catalog.
+ *
+ * The lists are only shown, and no packet depends on them. They stay out of the log, which would need a quorum
+ * and a feature level, and would show learners what only voters may see.
+ */
+import { TokenBuckets } from '../../../../raft/token-bucket.ts';
+import type { Problem } from '../../../api/status.ts';
+import type { QueryOf } from '../../../cluster/queries/registry.ts';
+import { CONTAINER_BYTES_MAX, type ContainerReport, withinBytes } from '../../../cluster/queries/reports.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import { MEMBERS_MAX } from '../../../config/limits.ts';
+import { NONE } from '../../../lib/immutable.ts';
+import { Worker } from '../../../lib/worker.ts';
+import type { Catalog, CatalogHost, Feature } from '../../../services/catalog/catalog.ts';
+import { forLearners } from './container-list.ts';
+import { type LastList, nextList, type ReportedList } from './last-list.ts';
+import { LastListStore } from './last-list-store.ts';
+
+export interface LastListOptions {
+  readonly nodeId: NodeId;
+  readonly directory: string;
+  /** Undefined while this host has no replica. */
+  readonly isVoter: () => boolean | undefined;
+  /** Resolves with undefined if the host gives no report. */
+  readonly query: (
+    host: NodeId,
+    query: QueryOf<'containers' | 'all-containers'>,
+    signal: AbortSignal,
+  ) => Promise<ContainerReport | undefined>;
+  readonly onError: (error: unknown) => void;
+}
+
+/** In a larger cluster a learner keeps only its own list, because voters have to forward its queries. */
+const HOSTS_FOR_LEARNERS_MAX = 16;
+/** How long changes gather. With FETCHES_MAX, this bounds the rate of queries. */
+const GATHER_MS = 300;
+const FETCHES_MAX = 4;
+/** A deployment is followed at once, and a crash loop is not. */
+const HOST_RATE = { burst: 40, intervalMs: 10_000 };
+/** The size of all lists as JSON. A list that exceeds its host's share is not kept. */
+const LISTS_BYTES_MAX: number = 32 << 20;
+/** One host after the other is queried at this interval, for the changes that the catalog does not show. */
+const TURN_MS = 15_000;
+
+export class LastListKeeper implements Feature {
+  readonly problems: readonly Problem[] = NONE;
+  readonly #options: LastListOptions;
+  readonly #store: LastListStore;
+  readonly #fetcher: Worker;
+  readonly #turns: Worker;
+  readonly #due = new Set<NodeId>();
+  readonly #underWay = new Set<NodeId>();
+  readonly #rates = new TokenBuckets({ ...HOST_RATE, keysMax: MEMBERS_MAX });
+  /** The hosts whose drain this agent has witnessed, until their next list. A later one may be from after a reboot. */
+  readonly #justDrained = new Set<NodeId>();
+  /** The hosts whose lists are kept; none until the catalog is complete. */
+  #hosts: ReadonlyMap<NodeId, CatalogHost> = new Map();
+  #turn = 0;
+
+  constructor(options: LastListOptions) {
+    const { directory, onError } = options;
+    this.#options = options;
+    this.#store = new LastListStore(directory, onError);
+    this.#fetcher = new Worker({ run: (signal) => this.#fetchDue(signal), onError });
+    this.#turns = new Worker({ run: async () => this.#takeTurn(), intervalMs: TURN_MS, onError });
+  }
+
+  /** A learner does not get what it has stored as a voter. */
+  get(host: NodeId): LastList | undefined {
+    const list = this.#store.lists.get(host);
+    if (list === undefined || this.#seesAllOf(host)) return list;
+    return { ...list, containers: forLearners(list.containers), ranAtDrain: null };
+  }
+
+  /** Takes a list that a host has just reported. */
+  remember(host: NodeId, reported: ReportedList): void {
+    const before = this.#store.lists.get(host);
+    if (before === undefined && !this.#hosts.has(host)) return;
+    if (reported.version !== before?.version && !this.#hasRoomFor(reported)) {
+      this.#store.delete(host);
+      return;
+    }
+    const isJustDrained = this.#justDrained.delete(host);
+    this.#store.set(host, nextList(before, reported, isJustDrained, Date.now()));
+    if (isJustDrained) this.#store.saveNow();
+  }
+
+  update({ knowsCluster, isCaughtUp, hosts }: Catalog): void {
+    const isVoter = this.#options.isVoter();
+    if (!knowsCluster || !isCaughtUp || isVoter === undefined) return;
+    const keepsAll = isVoter || hosts.length <= HOSTS_FOR_LEARNERS_MAX;
+    const kept = keepsAll ? hosts : hosts.filter(({ isOwn }) => isOwn);
+    for (const host of kept) this.#follow(this.#hosts.get(host.nodeId), host);
+    this.#hosts = new Map(kept.map((host) => [host.nodeId, host]));
+    for (const host of this.#store.lists.keys()) if (!this.#hosts.has(host)) this.#store.delete(host);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([this.#turns.close(), this.#fetcher.close()]);
+    await this.#store[Symbol.asyncDispose]();
+  }
+
+  #follow(before: CatalogHost | undefined, host: CatalogHost): void {
+    if (host === before) return;
+    const { nodeId, isDrained, containers, ownedNames } = host;
+    const list = this.#store.lists.get(nodeId);
+    const isLost = host.liveness === 'lost';
+    if (list?.ranAtDrain && !isDrained) this.#store.set(nodeId, { ...list, ranAtDrain: null });
+    if (isDrained && before?.isDrained === false) this.#justDrained.add(nodeId);
+    if (!isDrained || isLost) this.#justDrained.delete(nodeId);
+    if (isLost) this.#store.saveNow();
+
+    const hasContainers = containers.length > 0 || ownedNames.length > 0 || Boolean(list?.containers.length);
+    // Maintenance may begin as soon as `drain` has returned.
+    if (this.#justDrained.has(nodeId)) this.#request(host, 0);
+    else if (hasContainers) this.#request(host, GATHER_MS);
+  }
+
+  #hasRoomFor({ containers }: ReportedList): boolean {
+    return JSON.stringify(containers).length <= LISTS_BYTES_MAX / this.#hosts.size;
+  }
+
+  #takeTurn(): void {
+    const hosts = [...this.#hosts.values()];
+    this.#turn += 1;
+    const host = hosts[this.#turn % hosts.length];
+    if (host !== undefined) this.#request(host, 0);
+  }
+
+  #request({ nodeId, liveness }: CatalogHost, delayMs: number): void {
+    if (liveness === 'lost' || liveness === 'agent-gone') return;
+    this.#due.add(nodeId);
+    this.#fetcher.wake(delayMs);
+  }
+
+  /** Does not wait for the responses, so that a host which has just gone delays no other. */
+  async #fetchDue(signal: AbortSignal): Promise<void> {
+    await this.#store.loaded;
+    const nowMs = performance.now();
+    const mayFetch = (host: NodeId): boolean =>
+      !this.#underWay.has(host) && (this.#justDrained.has(host) || this.#rates.waitMs(host, nowMs) === 0);
+    for (const host of [...this.#due].filter(mayFetch).slice(0, FETCHES_MAX)) {
+      this.#rates.tryTake(host, nowMs);
+      this.#due.delete(host);
+      this.#underWay.add(host);
+      void this.#fetch(host, signal)
+        .catch(this.#options.onError)
+        .finally(() => this.#underWay.delete(host));
+    }
+    if (this.#due.size > 0) this.#fetcher.wake(GATHER_MS);
+  }
+
+  async #fetch(host: NodeId, signal: AbortSignal): Promise<void> {
+    const before = this.#store.lists.get(host);
+    const method = this.#seesAllOf(host) ? 'all-containers' : 'containers';
+    const response = await this.#options.query(host, { method, known: before?.version ?? null }, signal);
+    if (!response?.isKnown) return;
+    const { version, containers, removed = [] } = response;
+    if (containers !== null)
+      this.remember(host, {
+        version,
+        containers: withinBytes([...containers, ...removed], CONTAINER_BYTES_MAX),
+      });
+    else if (before !== undefined && before.version === this.#store.lists.get(host)?.version)
+      this.remember(host, before);
+  }
+
+  #seesAllOf(host: NodeId): boolean {
+    return host === this.#options.nodeId || this.#options.isVoter() === true;
+  }
+}

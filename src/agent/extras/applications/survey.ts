@@ -1,0 +1,202 @@
+/** Asks all hosts for their containers and flows, and remembers their reports between the polls of viewers. */
+import type { ApplicationHost, Applications } from '../../../api/applications.ts';
+import {
+  CONTAINER_BYTES_MAX,
+  type ContainerReport,
+  FLOWS_MAX,
+  type FlowReport,
+  type HostContainer,
+  withinBytes,
+} from '../../../cluster/queries/reports.ts';
+import type { Replica } from '../../../cluster/replica.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import { AddressBook } from '../../../diagnose/connections/address-book.ts';
+import { localState, nodeRef, type RunningAgent } from '../../operations/operation.ts';
+import { queryAll, queryHost } from '../../operations/queries/query-host.ts';
+import { listServices } from '../../operations/reports/services.ts';
+import { announcedContainers } from './container-list.ts';
+import { applicationsDocument, type SurveyedHost } from './document.ts';
+import { HostPoll } from './host-poll.ts';
+import { lastKnownContainers, namesWithoutContainer } from './last-list.ts';
+
+/** The flows that all hosts together may report, which bounds the time to merge them. */
+const CLUSTER_FLOWS_MAX = 25_000;
+/** How long a host keeps its containers while its runtime is stopped. The runtime may have been uninstalled. */
+const WITHOUT_RUNTIME_MS = 24 * 3_600_000;
+
+/** What is known of one host. */
+class Host {
+  readonly containers = new HostPoll<ContainerReport>();
+  readonly flows = new HostPoll<FlowReport>();
+  /** The last list from the host's runtime; null if there was none yet. */
+  list: readonly HostContainer[] | null = null;
+  /** Whether the host has sent a longer list than it may. */
+  isCut = false;
+  /** Unix time in ms. */
+  lastSeenMs: number | null = null;
+}
+
+export class ApplicationSurvey implements Disposable {
+  readonly #agent: RunningAgent;
+  readonly #hosts = new Map<NodeId, Host>();
+  /** The surveys under way, by whether they include connections. */
+  readonly #running = new Map<boolean, Promise<Applications>>();
+  #wasVoter = false;
+
+  constructor(agent: RunningAgent) {
+    this.#agent = agent;
+  }
+
+  /** Throws TsflannelError before this host has received the log. */
+  applications(replica: Replica, withConnections: boolean): Promise<Applications> {
+    const running =
+      this.#running.get(withConnections) ??
+      this.#survey(replica, withConnections).finally(() => this.#running.delete(withConnections));
+    this.#running.set(withConnections, running);
+    return running;
+  }
+
+  [Symbol.dispose](): void {
+    this.#hosts.clear();
+  }
+
+  async #survey(replica: Replica, withConnections: boolean): Promise<Applications> {
+    const state = localState(replica);
+    const members = [...state.members.values()];
+    const isVoter = replica.isVoter();
+    // A learner must not show the lists that it got as a voter.
+    if (this.#wasVoter && !isVoter) this.#hosts.clear();
+    this.#wasVoter = isVoter;
+    for (const nodeId of this.#hosts.keys()) if (!state.members.has(nodeId)) this.#hosts.delete(nodeId);
+    const flowsMax = Math.min(FLOWS_MAX, Math.ceil(CLUSTER_FLOWS_MAX / (isVoter ? members.length : 1)));
+    const isTrusted = ({ replicaId }: Member): boolean => isVoter || replicaId === replica.id;
+    await queryAll(this.#agent, members, (member) =>
+      Promise.all([
+        this.#pollContainers(member, isTrusted(member) ? 'all-containers' : 'containers'),
+        withConnections && isTrusted(member) && this.#pollFlows(member, flowsMax),
+      ]),
+    );
+    return applicationsDocument({
+      hosts: members.map((member) => this.#surveyed(replica, member, withConnections && isTrusted(member))),
+      restricted: !isVoter,
+      networks: state.networks,
+      directory: {
+        book: new AddressBook(this.#agent.dataPlane.snapshot),
+        nodeOf: (nodeId) => nodeRef(replica, nodeId),
+        services: new Map(listServices(this.#agent).map((service) => [service.address, service])),
+      },
+    });
+  }
+
+  #host(nodeId: NodeId): Host {
+    const host = this.#hosts.get(nodeId) ?? new Host();
+    this.#hosts.set(nodeId, host);
+    return host;
+  }
+
+  #pollContainers(member: Member, method: 'containers' | 'all-containers'): Promise<void> {
+    const host = this.#host(member.nodeId);
+    return host.containers.refresh(async () => {
+      const known = host.list === null ? null : (host.containers.report?.version ?? null);
+      const { failure, response: report } = await queryHost(this.#agent, member.nodeId, { method, known });
+      // The error may be a forwarding voter's, so it does not tell when the host was seen.
+      if (failure === 'old' || failure === 'busy') host.lastSeenMs = null;
+      if (failure !== null) return failure === 'refused' ? 'unreachable' : failure;
+      host.lastSeenMs = Date.now();
+      if (!report.isKnown) return { ...report, containers: null, version: '' };
+      if (report.containers !== null) {
+        host.list = withinBytes([...report.containers, ...(report.removed ?? [])], CONTAINER_BYTES_MAX);
+        host.isCut = host.list.length < report.containers.length;
+      }
+      if (host.list !== null)
+        this.#agent.services?.lastLists.remember(member.nodeId, {
+          version: report.version,
+          containers: host.list,
+        });
+      return { ...report, containers: null, truncated: report.truncated || host.isCut };
+    });
+  }
+
+  #pollFlows(member: Member, max: number): Promise<void> {
+    return this.#host(member.nodeId).flows.refresh(async () => {
+      const { failure, response } = await queryHost(this.#agent, member.nodeId, { method: 'flows', max });
+      return failure ?? { ...response, flows: response.flows.slice(0, max) };
+    });
+  }
+
+  #surveyed(replica: Replica, member: Member, withFlows: boolean): SurveyedHost {
+    const { nodeId, name } = member;
+    const host = this.#host(nodeId);
+    const { failure, report } = host.containers;
+    const state = failure === 'unreachable' || failure === 'old' ? failure : 'ok';
+    const current = state === 'ok' ? report : null;
+    const networks = this.#agent.dataPlane.snapshot?.networks?.list ?? [];
+    const stale = current?.isKnown !== true;
+    const inCatalog = this.#agent.services?.catalog.hosts.find((each) => each.nodeId === nodeId);
+    const announced = inCatalog?.containers ?? replica.state?.names.get(nodeId) ?? [];
+    const listed = this.#listOf(nodeId, state);
+    const containers = stale ? lastKnownContainers(listed, announcedContainers(announced, networks)) : listed;
+    const lastNames =
+      state === 'unreachable' ? namesWithoutContainer(inCatalog?.ownedNames ?? [], containers, networks) : [];
+    if (state === 'unreachable') host.lastSeenMs ??= this.#lastHeard(replica, member);
+    const asksFlows = withFlows && state === 'ok';
+    const flows = asksFlows && host.flows.failure === null ? host.flows.report : null;
+    return {
+      nodeId,
+      host: {
+        id: nodeId,
+        name,
+        state,
+        ...(state === 'unreachable' && inCatalog?.liveness === 'lost' && { offline: true }),
+        ...(lastNames.length > 0 && { lastNames }),
+        ...(member.drained && { drained: true }),
+        lastSeen:
+          state === 'unreachable' && host.lastSeenMs !== null
+            ? new Date(host.lastSeenMs).toISOString()
+            : null,
+        truncated: current?.truncated === true || flows?.truncated === true,
+        warnings: [
+          ...(current?.warnings ?? []),
+          ...(current?.warnings.length === 0 && stale && containers.length > 0 ? [NO_RUNTIME] : []),
+          ...(state === 'ok' && report === null ? [NO_CONTAINERS] : []),
+          ...(flows?.warnings ?? (asksFlows ? [NO_FLOWS] : [])),
+        ],
+        hidesBridgeTraffic: flows?.hidesBridgeTraffic === true,
+      },
+      containers,
+      stale,
+      denials: flows?.denials ?? [],
+      egressDenials: flows?.egressDenials,
+      flows: flows?.flows ?? [],
+      lookups: flows?.lookups ?? [],
+      refusing: flows?.refusing,
+    };
+  }
+
+  /** The last list from a host's runtime. The one that is kept also has former addresses, and outlasts this survey. */
+  #listOf(nodeId: NodeId, state: ApplicationHost['state']): readonly HostContainer[] {
+    const kept = this.#agent.services?.lastLists.get(nodeId);
+    const isUsable =
+      kept !== undefined && (state === 'unreachable' || Date.now() - kept.seenMs < WITHOUT_RUNTIME_MS);
+    return isUsable ? kept.containers : (this.#host(nodeId).list ?? []);
+  }
+
+  /** When this host or a voter last heard from this member, as Unix time in ms. A learner could make the time up. */
+  #lastHeard(replica: Replica, { replicaId }: Member): number | null {
+    const ownAgoMs = replica.peers().find((peer) => peer.replica === replicaId)?.lastHeardMs ?? null;
+    const times = ownAgoMs === null ? [] : [Date.now() - ownAgoMs];
+    for (const member of localState(replica).members.values()) {
+      if (!replica.isVoter(member.replicaId)) continue;
+      const { containers, lastSeenMs: reportedAtMs } = this.#host(member.nodeId);
+      const lost = containers.report?.lost.find((each) => each.replica === replicaId);
+      if (lost !== undefined && containers.failure === null && reportedAtMs !== null)
+        times.push(reportedAtMs - lost.agoMs);
+    }
+    return times.length === 0 ? null : Math.round(Math.max(...times));
+  }
+}
+
+const NO_RUNTIME = 'The container runtime is not running.';
+const NO_CONTAINERS = 'The host is too busy to report its containers. Try again.';
+const NO_FLOWS = 'The host did not report its connections in time.';

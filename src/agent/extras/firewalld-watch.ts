@@ -1,0 +1,93 @@
+/** Follows firewalld's `StrictForwardPorts`. It starts no program on a host without firewalld, or without services and forwarded ports. */
+import { isDeepStrictEqual } from 'node:util';
+import type { Problem } from '../../api/status.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import {
+  FIREWALLD_TABLE,
+  NOT_STRICT,
+  type StrictForwarding,
+  strictForwarding,
+} from '../../dataplane/firewall/strict-forwarding.ts';
+import { strictProblems, usesNat } from '../../diagnose/host/strict-firewalld.ts';
+import { Worker } from '../../lib/worker.ts';
+import type { Exec } from '../../linux/firewall/exec.ts';
+import { parseNftListing } from '../../linux/firewall/nft-chains.ts';
+import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
+import type { Catalog, Feature } from '../../services/catalog/catalog.ts';
+
+/** How long changes gather. A reload of firewalld makes many, and so does the start of a container. */
+const SETTLE_MS = 1_000;
+
+export interface FirewalldWatchOptions {
+  readonly nodeId: NodeId;
+  readonly exec: Exec;
+  readonly rules: Pick<RuleChanges, 'onChange' | 'hostState' | 'tables'>;
+  readonly onChange: () => void;
+  readonly onError: (error: unknown) => void;
+}
+
+export class FirewalldWatch implements Feature {
+  /** Keeps its identity until it changes. */
+  current: StrictForwarding = NOT_STRICT;
+  readonly #options: FirewalldWatchOptions;
+  readonly #reader: Worker;
+  readonly #unsubscribe: () => void;
+  /** Null while nothing on this host depends on the setting. */
+  #catalog: Catalog | null = null;
+  /** The fingerprint of the rules from which `current` was read. */
+  #readState: string | null = null;
+
+  constructor(options: FirewalldWatchOptions) {
+    this.#options = options;
+    this.#reader = new Worker({ run: () => this.#read(), onError: options.onError });
+    this.#unsubscribe = options.rules.onChange(() => {
+      if (this.#catalog !== null) this.#reader.wake(SETTLE_MS);
+    });
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#catalog === null ? [] : strictProblems(this.current, this.#catalog, this.#options.nodeId);
+  }
+
+  update(catalog: Catalog): void {
+    const wasIdle = this.#catalog === null;
+    this.#catalog = usesNat(catalog, this.#options.nodeId) ? catalog : null;
+    if (wasIdle && this.#catalog !== null) this.#reader.wake();
+  }
+
+  /** Resolves when `current` has all changes up to this call. */
+  async catchUp(): Promise<void> {
+    if (this.#catalog !== null) await this.#reader.finish();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#unsubscribe();
+    await this.#reader.close();
+  }
+
+  async #read(): Promise<void> {
+    const { rules, onChange } = this.#options;
+    const state = rules.hostState();
+    if (state === this.#readState) return;
+    const found = rules.tables().some(({ name }) => name === FIREWALLD_TABLE)
+      ? await this.#list()
+      : NOT_STRICT;
+    this.#readState = state;
+    if (isDeepStrictEqual(found, this.current)) return;
+    this.current = found;
+    onChange();
+  }
+
+  /** The table may have gone meanwhile. The firewall reports rules that cannot be read. */
+  async #list(): Promise<StrictForwarding> {
+    const { code, stdout } = await this.#options.exec([
+      'nft',
+      '--terse',
+      'list',
+      'table',
+      'inet',
+      FIREWALLD_TABLE,
+    ]);
+    return code === 0 ? strictForwarding(parseNftListing(stdout).chains) : NOT_STRICT;
+  }
+}

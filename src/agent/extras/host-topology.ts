@@ -1,0 +1,40 @@
+/** Builds the topology of this host's containers when a report needs it. */
+import type { Problem } from '../../api/status.ts';
+import { subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { topologyProblems } from '../../diagnose/topology/problems.ts';
+import { Topology } from '../../diagnose/topology/topology.ts';
+import { cached } from '../../lib/immutable.ts';
+import type { Catalog } from '../../services/catalog/catalog.ts';
+import { containerNetworks } from '../../services/catalog/container-networks.ts';
+import type { RunningAgent } from '../operations/operation.ts';
+
+const latest = new WeakMap<
+  RunningAgent,
+  { readonly inputs: readonly unknown[]; readonly topology: Topology }
+>();
+
+/** The same object until the containers or networks change. Null while the runtime cannot be read. */
+export function hostTopology(agent: RunningAgent): Topology | null {
+  const { runtime, state, containers } = agent.engine;
+  const { snapshot } = agent.dataPlane;
+  if (state === null || !snapshot?.own) return null;
+  const inputs = [state, containers, snapshot];
+  const known = latest.get(agent);
+  if (known?.inputs.every((input, at) => input === inputs[at])) return known.topology;
+
+  const subnets = [snapshot.own, ...(snapshot.draining ?? [])].flatMap(subnetsOf);
+  const { named } = containerNetworks(snapshot);
+  const listing = snapshot.networks?.list ?? [];
+  const topology = new Topology({ runtime, containers, networks: state.networks, named, listing, subnets });
+  latest.set(agent, { inputs, topology });
+  return topology;
+}
+
+export function hostTopologyProblems(agent: RunningAgent, catalog: Catalog): readonly Problem[] {
+  const topology = catalog.settings.networks.named.length > 0 ? hostTopology(agent) : null;
+  return topology === null ? [] : problemsOf(topology)(catalog);
+}
+
+const problemsOf = cached((topology: Topology) =>
+  cached(({ settings, hosts }: Catalog) => topologyProblems(topology, settings.networks.named, hosts)),
+);

@@ -1,0 +1,106 @@
+/**
+ * Finds what harms the network on this host: exhausted limits, other programs that undo the agent's changes, and
+ * a NIC that corrupts the checksums of tunnelled packets. The last two are checked once the data plane is ready.
+ */
+
+import type { Problem } from '../../api/status.ts';
+import { subnetOf } from '../../cluster/state/leases/lease.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { answersSyn, ChecksumWatch, type TunnelPath } from '../../dataplane/tunnels/checksum-offload.ts';
+import { type HostNeeds, hostNeeds } from '../../diagnose/host/host-settings.ts';
+import { LimitsWatch } from '../../diagnose/host/limits-watch.ts';
+import { HostSettingsWatch } from '../../diagnose/host/settings-watch.ts';
+import type { Log } from '../../lib/log.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { ipFamily } from '../../lib/net/ip.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
+import type { System } from '../../linux/system.ts';
+
+export interface HostChecksOptions {
+  readonly system: System;
+  readonly dataPlane: DataPlane;
+  /** The port on which the agents talk to each other. */
+  readonly port: number;
+  readonly log: Log;
+}
+
+/**
+ * The minimum time between two updates of the list of tunnels whose checksums are checked. `check` is called after
+ * every data plane pass, far more often than the tunnels change.
+ */
+const SPACING_MS = 1_000;
+
+export class HostChecks {
+  readonly #options: HostChecksOptions;
+  readonly #hostSettings: HostSettingsWatch;
+  readonly #limits: LimitsWatch;
+  readonly #ethtool: Disposable;
+  readonly #checksums: ChecksumWatch;
+  #checkedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: HostChecksOptions) {
+    const { system, log } = options;
+    const ethtool = system.openEthtool();
+    this.#options = options;
+    this.#ethtool = ethtool;
+    this.#hostSettings = new HostSettingsWatch({
+      needs: () => this.#needs(),
+      files: new HostFiles(system.root),
+      log,
+    });
+    this.#limits = new LimitsWatch(system, log);
+    this.#checksums = new ChecksumWatch({
+      offload: ethtool,
+      answersSyn: (from, to, signal) => answersSyn(system, from, to, signal),
+      log,
+    });
+  }
+
+  get problems(): readonly Problem[] {
+    return [...this.#limits.problems, ...this.#hostSettings.problems, ...this.#checksums.problems];
+  }
+
+  /** Checks the host's settings again. To be called after each pass of a data plane that is ready. */
+  check(): void {
+    this.#hostSettings.start();
+    const nowMs = performance.now();
+    if (nowMs - this.#checkedAtMs < SPACING_MS) return;
+    this.#checkedAtMs = nowMs;
+    this.#checksums.setTunnels(this.#tunnels());
+  }
+
+  async close(): Promise<void> {
+    await this.#limits.close();
+    await this.#hostSettings.close();
+    await this.#checksums.close();
+    this.#ethtool[Symbol.dispose]();
+  }
+
+  #needs(): HostNeeds | null {
+    const { dataPlane, port } = this.#options;
+    const { host, snapshot, devices } = dataPlane;
+    if (host === null || snapshot === null || snapshot.own === null) return null;
+    const needed = devices.map(({ name, mac, local }) => ({ name, mac, family: ipFamily(local) }));
+    const needs = hostNeeds(snapshot, host, needed, port);
+    const isContested = dataPlane.problems.some(({ code }) => code === 'contested');
+    return needs === null ? null : { ...needs, isContested };
+  }
+
+  /**
+   * The VXLAN tunnels that are in use and answer probes. Each is tested with the base address of the peer's subnet,
+   * because packets to that address take the same path as packets to the peer's containers.
+   */
+  #tunnels(): readonly TunnelPath[] {
+    const { snapshot, paths, devices } = this.#options.dataPlane;
+    if (snapshot === null || snapshot.own === null) return [];
+    const { own, peers } = snapshot;
+    return devices.flatMap(({ name: device, local }) => {
+      const from = subnetOf(own, ipFamily(local));
+      if (from === null) return [];
+      const subnets = peers.flatMap((peer) => subnetOf(peer, ipFamily(local)) ?? []);
+      return subnets
+        .filter((subnet) => paths.current.get(subnet)?.state === 'vxlan')
+        .map((subnet) => ({ device, from: cidrBase(from), to: cidrBase(subnet) }));
+    });
+  }
+}

@@ -1,0 +1,113 @@
+/**
+ * Checks whether the cluster's ranges hide anything that this host needs, and keeps the warnings for `status`. A range was
+ * free on the hosts that responded when it was chosen, but hosts, VPNs and DNS servers come later. It changes nothing.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { ProblemLog } from '../../api/problems/problem-log.ts';
+import type { Problem } from '../../api/status.ts';
+import type { DataPlane } from '../../dataplane/data-plane.ts';
+import { occupiedRanges } from '../../dataplane/networks/placement.ts';
+import {
+  type ClusterRange,
+  clusterRanges,
+  isHidden,
+  rangeOverlaps,
+} from '../../diagnose/host/range-overlaps.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
+import { type Cidr, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
+import { commonPrefix } from '../../lib/net/cidr-set.ts';
+import { FAMILIES, type Ip } from '../../lib/net/ip.ts';
+import { Worker } from '../../lib/worker.ts';
+import { peersOf } from '../../linux/connection-peers.ts';
+import type { ActualRoute } from '../../linux/kernel.ts';
+import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
+import { readAllResolvers } from '../../services/dns/upstream/resolver-settings.ts';
+
+/** The kernel sends no events for a VPN's own routing table, and none exist for DNS servers. */
+const INTERVAL_MS = 30_000;
+const SETTLE_MS = 1_000;
+/** A pause is at least this many times as long as listing the routes took, because a router may have a million. */
+const PAUSE_FACTOR = 200;
+
+export class RangeWatch {
+  readonly #system: System;
+  readonly #kernel: HostKernel;
+  readonly #dataPlane: DataPlane;
+  readonly #log: ProblemLog;
+  readonly #worker: Worker;
+  readonly #unsubscribes: readonly (() => void)[];
+  #problems: readonly Problem[] = [];
+  #pauseMs = 0;
+  #lastTookMs = 0;
+  /** The ranges in which no connection was found. A range prevents new ones, so they need no second search. */
+  #searched: readonly Cidr[] = [];
+
+  constructor(system: System, kernel: HostKernel, dataPlane: DataPlane, log: Log) {
+    this.#system = system;
+    this.#kernel = kernel;
+    this.#dataPlane = dataPlane;
+    this.#log = new ProblemLog(log);
+    const onError = reportTo(log, 'range-check-failed', "Cannot check the cluster's ranges for conflicts.");
+    this.#worker = new Worker({ run: () => this.#check(), retryMs: INTERVAL_MS, onError });
+    const wake = (): void => this.#worker.wake(Math.max(SETTLE_MS, this.#pauseMs));
+    this.#unsubscribes = [
+      dataPlane.networks.onChange(wake),
+      kernel.onEvent((event) => {
+        if (event.kind === 'route' && event.protocol !== ROUTE_PROTOCOL) wake();
+        if (event.kind === 'address' && !event.iface?.startsWith('veth')) wake();
+      }),
+    ];
+    wake();
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#problems;
+  }
+
+  async close(): Promise<void> {
+    for (const unsubscribe of this.#unsubscribes) unsubscribe();
+    await this.#worker.close();
+  }
+
+  async #check(): Promise<void> {
+    const { snapshot, networks } = this.#dataPlane;
+    const ranges = snapshot === null ? [] : clusterRanges(snapshot, networks.list);
+    const startMs = performance.now();
+    const foreign = await this.#foreignRoutes(ranges.map(({ range }) => range));
+    const tookMs = performance.now() - startMs;
+    // One slow listing may be due to a busy moment.
+    this.#pauseMs = Math.min(tookMs, this.#lastTookMs) * PAUSE_FACTOR;
+    this.#lastTookMs = tookMs;
+    const { addresses } = await this.#kernel.interfaces();
+    this.#problems = rangeOverlaps(ranges, {
+      occupied: occupiedRanges({ addresses, foreign }),
+      resolvers: readAllResolvers(this.#system.root),
+      peers: await this.#hiddenPeers(ranges, new Set(addresses.map(({ ip }) => ip))),
+    });
+    this.#log.update(this.#problems);
+    this.#worker.wake(Math.max(INTERVAL_MS, this.#pauseMs));
+  }
+
+  async #foreignRoutes(ranges: readonly Cidr[]): Promise<readonly ActualRoute[]> {
+    const routes: (readonly ActualRoute[])[] = [];
+    for (const family of FAMILIES) {
+      const all = commonPrefix(ranges.filter((range) => cidrFamily(range) === family));
+      if (all !== undefined)
+        routes.push(await this.#kernel.foreignRoutes(all), await this.#kernel.policyRoutes(all));
+    }
+    // Nothing is reached by a blackhole route, such as one that keeps private addresses from leaving the host.
+    return routes.flat().filter(({ type }) => type === 'unicast');
+  }
+
+  async #hiddenPeers(ranges: readonly ClusterRange[], own: ReadonlySet<Ip>): Promise<readonly Ip[]> {
+    const all = ranges.map(({ range }) => range);
+    if (isDeepStrictEqual(all, this.#searched)) return [];
+    // Containers of other hosts can connect to this host's address within their range.
+    const hidden = await this.#system.openConnections(own, ({ local, peer }) =>
+      ranges.some((one) => isHidden(one, peer) && !cidrContains(one.range, local)),
+    );
+    this.#searched = hidden.length === 0 ? all : [];
+    return peersOf(hidden);
+  }
+}
