@@ -5,17 +5,17 @@
 
 import { inTermsOf, problem, problemFromError } from '../api/problems/catalogue.ts';
 import type { Problem } from '../api/status.ts';
-import { startCaRotation } from '../cluster/certificates/ca-rotation.ts';
-import { startCertificateRenewal } from '../cluster/certificates/certificate-renewal.ts';
 import type { WireguardKeys } from '../cluster/certificates/wireguard-keys.ts';
 import { type Membership, removeOtherEpochs } from '../cluster/cluster-file.ts';
-import { EpochWatch } from '../cluster/epoch-watch.ts';
-import { restoreFormerMembers } from '../cluster/former-members.ts';
-import { startLeaderDuties } from '../cluster/leader.ts';
+import { startLeaderDuties } from '../cluster/leader/leader.ts';
 import { LeaseHolder } from '../cluster/lease-holder.ts';
 import { ListExchange } from '../cluster/lists/list-exchange.ts';
-import { keepVoterAddresses } from '../cluster/member-addresses.ts';
-import { Replica } from '../cluster/replica.ts';
+import { keepVoterAddresses } from '../cluster/peers/member-addresses.ts';
+import { EpochWatch } from '../cluster/recovery/epoch-watch.ts';
+import { restoreFormerMembers } from '../cluster/recovery/former-members.ts';
+import { startCaRotation } from '../cluster/renewal/ca-rotation.ts';
+import { startCertificateRenewal } from '../cluster/renewal/certificate-renewal.ts';
+import { Replica } from '../cluster/replica/replica.ts';
 import type { LeaseSnapshot } from '../cluster/state/leases/lease.ts';
 import type { NodeId } from '../cluster/state/members/node-id.ts';
 import { sharesLabels } from '../cluster/state/networks/named-network.ts';

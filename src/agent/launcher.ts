@@ -5,7 +5,7 @@
 
 import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
-import { resolveEndpoints } from '../cluster/dns-names.ts';
+import { resolveEndpoints } from '../cluster/peers/dns-names.ts';
 import { subnetsOf } from '../cluster/state/leases/lease.ts';
 import { shownAddress } from '../cluster/state/members/address-claims.ts';
 import { endpointOf } from '../config/user-input.ts';

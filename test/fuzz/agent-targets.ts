@@ -6,7 +6,7 @@ import { toReplicaId, toTerm } from '../../raft/core/types.ts';
 import { isMethodName, isRequest, METHODS } from '../../src/api/protocol.ts';
 import { formatToken, parseToken } from '../../src/cluster/admission/token.ts';
 import { parseClusterFile } from '../../src/cluster/cluster-file.ts';
-import { parseRpcAnswer, parseRpcRequest } from '../../src/cluster/rpc.ts';
+import { parseRpcAnswer, parseRpcRequest } from '../../src/cluster/rpc/rpc.ts';
 import {
   decodeCommand,
   decodeResult,

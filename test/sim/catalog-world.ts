@@ -5,15 +5,15 @@
 import { type ReplicaId, toReplicaId } from '../../raft/index.ts';
 import type { Random } from '../../raft/sim/random.ts';
 import { ListExchange } from '../../src/cluster/lists/list-exchange.ts';
-import type { Replica } from '../../src/cluster/replica.ts';
+import type { Replica } from '../../src/cluster/replica/replica.ts';
+import type { ListServer } from '../../src/cluster/replica/rpc-server.ts';
 import {
   encodeRpc,
   parseRpcAnswer,
   parseRpcRequest,
   type RpcAnswer,
   type RpcRequest,
-} from '../../src/cluster/rpc.ts';
-import type { ListServer } from '../../src/cluster/rpc-server.ts';
+} from '../../src/cluster/rpc/rpc.ts';
 import type { Proposal } from '../../src/cluster/state/command.ts';
 import { leaseKey } from '../../src/cluster/state/leases/lease.ts';
 import { type ClusterState, view } from '../../src/cluster/state/state.ts';

@@ -1,7 +1,7 @@
 /** Under random faults, names, service addresses and discovery lead to the application that is meant. */
 import { afterEach, assert, beforeEach, expect, test, vi } from 'vitest';
 import { Random } from '../../raft/sim/random.ts';
-import { listDigest, loggedList } from '../../src/cluster/lists/host-list.ts';
+import { listDigest, loggedList } from '../../src/cluster/state/containers/host-list.ts';
 import { toIp } from '../../src/lib/net/ip.ts';
 import { destinationsOf } from '../../src/services/addresses/destinations.ts';
 import type { Catalog } from '../../src/services/catalog/catalog.ts';

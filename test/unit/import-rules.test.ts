@@ -68,7 +68,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['raft/index.ts', "export { x } from '../src/errors.ts';"],
   ],
   'src uses raft by its public interface, its ids, its token bucket and its ticks': [
-    ['src/cluster/replica.ts', "import { x } from '../../raft/core/log.ts';"],
+    ['src/cluster/replica/replica.ts', "import { x } from '../../raft/core/log.ts';"],
   ],
   ...Object.fromEntries(
     LAYERS.map((layer, level) => [
@@ -92,8 +92,8 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
   ],
   'the data plane reads the replicated state, but knows nothing of consensus': [
     ['src/dataplane/render.ts', "import { x } from '../../raft/index.ts';"],
-    ['src/dataplane/kernel/delta.ts', "import '../../cluster/replica.ts';"],
-    ['src/dataplane/render.ts', "const m = await import('../cluster/leader.ts');"],
+    ['src/dataplane/kernel/delta.ts', "import '../../cluster/replica/replica.ts';"],
+    ['src/dataplane/render.ts', "const m = await import('../cluster/leader/leader.ts');"],
   ],
   'the reconciler uses netlink only through the interface Kernel': [
     ['src/dataplane/kernel/reconciler.ts', "import { x } from '../../linux/netlink/handle.ts';"],

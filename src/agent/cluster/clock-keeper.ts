@@ -2,7 +2,7 @@
  * Sets this host's cluster clock by each new leader, and writes checkpoints of it: after it was set, every ten minutes,
  * and when the agent stops. None of this adds to the log, unless the leader runs an older version.
  */
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';

@@ -6,8 +6,8 @@
 import { statfs } from 'node:fs/promises';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Replica } from '../../cluster/replica.ts';
-import { STALL_SECONDS, STALLED } from '../../cluster/stall-watch.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
+import { STALL_SECONDS, STALLED } from '../../cluster/replica/stall-watch.ts';
 import { reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { loadLife } from '../membership/data-directory.ts';

@@ -4,7 +4,7 @@
  * the connected members are asked at which address they see this host. Not used where an option selects the interface.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { memberByReplica, ownLease } from '../../cluster/state/state.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';

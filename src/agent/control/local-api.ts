@@ -7,7 +7,7 @@
 import type { MemberRole } from '../../api/answers.ts';
 import type { LeaseStatus, NodeRef, NodeStatus, Problem } from '../../api/status.ts';
 import type { InitCredentials } from '../../cluster/admission/init-credentials.ts';
-import type { EpochEffects } from '../../cluster/epoch-effects.ts';
+import type { EpochEffects } from '../../cluster/recovery/epoch-effects.ts';
 import type { FlannelHost } from '../../cluster/state/leases/flannel-host.ts';
 import type { LeaseOverview, MemberOverview } from '../../cluster/state/overview.ts';
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';

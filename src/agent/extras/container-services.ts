@@ -6,9 +6,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { isEmpty } from '../../cluster/lists/host-list.ts';
 import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
-import type { ListVersion } from '../../cluster/lists/protocol.ts';
+import type { ListVersion } from '../../cluster/rpc/list-protocol.ts';
+import { isEmpty } from '../../cluster/state/containers/host-list.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { PortRange } from '../../config/ports.ts';
 import { allRejectedPorts } from '../../dataplane/firewall/strict-forwarding.ts';

@@ -10,7 +10,7 @@ import { existsSync } from 'node:fs';
 import type { LocalNetworkState, NetworkContainer } from '../../api/networks.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { isRemoved } from '../../cluster/state/networks/named-network.ts';
 import type { DataPlane } from '../../dataplane/data-plane.ts';

@@ -6,6 +6,8 @@
 import { readdir, readFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
 import { join } from 'node:path';
+import { type ClusterTime, clusterTime } from '../../cluster/state/leases/lease.ts';
+import { decodeSnapshotFile, SNAPSHOT_FILE_BYTES_MAX } from '../../cluster/state/snapshot-file.ts';
 import {
   type Checkpoint,
   type ClockReading,
@@ -14,9 +16,7 @@ import {
   type HostClocks,
   NO_READING,
   readingSince,
-} from '../../cluster/downtime.ts';
-import { type ClusterTime, clusterTime } from '../../cluster/state/leases/lease.ts';
-import { decodeSnapshotFile, SNAPSHOT_FILE_BYTES_MAX } from '../../cluster/state/snapshot-file.ts';
+} from '../../cluster/time/downtime.ts';
 import { readFileBounded } from '../../lib/atomic-file.ts';
 import { StateFile } from '../../lib/state-file.ts';
 import { oneOf, openObject, type Parsed, string } from '../../lib/strict-json.ts';

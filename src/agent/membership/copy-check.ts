@@ -1,7 +1,7 @@
 /**
  * Tells a host that has moved to another address from a copy of a host, such as a cloned virtual machine. Both have the
  * member's key, so only the original's presence can tell. A host without the address of its lease therefore holds its
- * replica back and asks the old address and the voters (src/cluster/presence.ts). A copy then ends its agent; a host that
+ * replica back and asks the old address and the voters (src/cluster/peers/presence.ts). A copy then ends its agent; a host that
  * has moved connects, and announces its address.
  *
  * The responses also show which member is at which address, so voters that have swapped addresses find each other.
@@ -13,10 +13,10 @@ import type { Endpoint } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import type { KnownMember } from '../../cluster/cluster-file.ts';
-import { hasAddress, namedEndpoints, resolveEndpoints } from '../../cluster/dns-names.ts';
-import { knownEndpoints } from '../../cluster/member-endpoints.ts';
-import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/presence.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import { hasAddress, namedEndpoints, resolveEndpoints } from '../../cluster/peers/dns-names.ts';
+import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
+import { askPresence, type PresenceQuery, type PresenceReport } from '../../cluster/peers/presence.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { type Lease, type LeaseSnapshot, subnetsOf } from '../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';

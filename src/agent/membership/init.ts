@@ -19,7 +19,7 @@ import {
   saveIdentity,
 } from '../../cluster/certificates/identity.ts';
 import { FIRST_EPOCH, type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { levelFor } from '../../cluster/state/command.ts';
 import { leasesOf } from '../../cluster/state/leases/flannel-host.ts';
 import { toClusterTime } from '../../cluster/state/leases/lease.ts';

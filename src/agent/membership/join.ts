@@ -24,10 +24,10 @@ import {
   saveIdentity,
 } from '../../cluster/certificates/identity.ts';
 import { type Membership, saveCaKey, saveClusterFile } from '../../cluster/cluster-file.ts';
-import { hasAddress } from '../../cluster/dns-names.ts';
-import { isEpochAt } from '../../cluster/probe.ts';
-import type { Replica } from '../../cluster/replica.ts';
-import type { JoinAnswer } from '../../cluster/rpc.ts';
+import { hasAddress } from '../../cluster/peers/dns-names.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
+import { isEpochAt } from '../../cluster/rpc/probe.ts';
+import type { JoinAnswer } from '../../cluster/rpc/rpc.ts';
 import { endpointOf } from '../../config/user-input.ts';
 import { ownAddress } from '../../dataplane/interface/interface-selection.ts';
 import { writeFileAtomic } from '../../lib/atomic-file.ts';

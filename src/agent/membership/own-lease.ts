@@ -7,7 +7,7 @@ import {
   type LeaseHolderOptions,
   type LeaseRequest,
 } from '../../cluster/lease-holder.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { withRestoringHost } from '../../cluster/state/leases/former-place.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import { type ClusterState, notAMember, ownLease } from '../../cluster/state/state.ts';

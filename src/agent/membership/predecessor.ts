@@ -1,7 +1,8 @@
 /** Gives a new machine that restores a snapshot the forwarded ports of the host that had its name, unless it uses them itself. */
+
+import { predecessorOf, succeed, type Takeover } from '../../cluster/recovery/succession.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { predecessorOf, succeed, type Takeover } from '../../cluster/succession.ts';
 import { ForeignTables } from '../../dataplane/firewall/drivers/foreign-tables.ts';
 import { readHostNat } from '../../services/ports/nat-watch.ts';
 import { clashesWith, clusterPorts, portUses, usesText } from '../../services/ports/port-uses.ts';

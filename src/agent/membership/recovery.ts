@@ -26,15 +26,15 @@ import {
   saveCaKey,
   saveClusterFile,
 } from '../../cluster/cluster-file.ts';
-import { afterDowntime, type Checkpoint, checkpointOf } from '../../cluster/downtime.ts';
-import { type EpochEffects, epochEffects } from '../../cluster/epoch-effects.ts';
-import { formerMembersOf } from '../../cluster/former-members.ts';
+import { type EpochEffects, epochEffects } from '../../cluster/recovery/epoch-effects.ts';
+import { formerMembersOf } from '../../cluster/recovery/former-members.ts';
 import { locationOf, type Member, type MemberProfile } from '../../cluster/state/members/member.ts';
 import { newEpoch } from '../../cluster/state/members/member-commands.ts';
 import { leaseOverview, memberOverview } from '../../cluster/state/overview.ts';
 import type { SnapshotFile } from '../../cluster/state/snapshot-file.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { ClusterStateMachine } from '../../cluster/state/state-machine.ts';
+import { afterDowntime, type Checkpoint, checkpointOf } from '../../cluster/time/downtime.ts';
 import { networkFamilies } from '../../config/network-config.ts';
 import { controlAddress } from '../../dataplane/interface/interface-selection.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';

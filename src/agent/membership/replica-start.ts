@@ -13,7 +13,7 @@ import {
   StorageDamagedError,
 } from '../../../raft/index.ts';
 import { loadCaKey, type Membership } from '../../cluster/cluster-file.ts';
-import { Replica, type ReplicaOptions } from '../../cluster/replica.ts';
+import { Replica, type ReplicaOptions } from '../../cluster/replica/replica.ts';
 import {
   controlAddress,
   type HostInterface,

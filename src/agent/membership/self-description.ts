@@ -10,7 +10,7 @@ import {
   isNeededAtLocalAddress,
   natAddress,
   type Sighting,
-} from '../../cluster/public-address.ts';
+} from '../../cluster/peers/public-address.ts';
 import type { Lease, LeaseAttributes, WireguardData } from '../../cluster/state/leases/lease.ts';
 import { leftAt } from '../../cluster/state/leases/lease-commands.ts';
 import { type Location, locationOf } from '../../cluster/state/members/member.ts';

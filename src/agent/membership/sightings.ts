@@ -8,8 +8,8 @@
 import type { ReplicaId } from '../../../raft/index.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import type { Sighting } from '../../cluster/public-address.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Sighting } from '../../cluster/peers/public-address.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { memberByReplica } from '../../cluster/state/state.ts';
 import { deadline } from '../../lib/deadline.ts';

@@ -6,7 +6,7 @@
 
 import type { LocalRead, SavedState } from '../../api/answers.ts';
 import type { AgentApi, Answer, Call } from '../../api/protocol.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import { type ClusterState, encodeState } from '../../cluster/state/state.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';

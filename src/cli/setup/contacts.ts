@@ -3,8 +3,8 @@
  * wait or fail a command, but never makes this host trust anybody. No secret is sent.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { resolveEndpoints } from '../../cluster/dns-names.ts';
-import { probe } from '../../cluster/probe.ts';
+import { resolveEndpoints } from '../../cluster/peers/dns-names.ts';
+import { probe } from '../../cluster/rpc/probe.ts';
 import { type Contact, endpointOf, formatAddress } from '../../config/user-input.ts';
 import { EXIT, TsflannelError, userError } from '../../lib/errors.ts';
 import type { Output } from '../text/output.ts';

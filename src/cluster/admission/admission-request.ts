@@ -21,7 +21,8 @@ import { pause } from '../../lib/poll.ts';
 import { isOfCluster, keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import type { Membership } from '../cluster-file.ts';
-import { knownEndpoints } from '../member-endpoints.ts';
+import { knownEndpoints } from '../peers/member-endpoints.ts';
+import { proveIdentity, provesLeadership } from '../rpc/join-proofs.ts';
 import {
   type AnswerOf,
   encodeRpc,
@@ -31,13 +32,12 @@ import {
   type RpcAnswer,
   type RpcRequest,
   type SignedRequest,
-} from '../rpc.ts';
+} from '../rpc/rpc.ts';
 import { FEATURE_LEVEL } from '../state/command.ts';
 import { type Location, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { hashSecret, isBinding } from '../state/members/token.ts';
 import { announcePublicAddress } from './join-address.ts';
-import { proveIdentity, provesLeadership } from './join-proofs.ts';
 import { certificateDigest, type JoinToken } from './token.ts';
 
 /** The address that this host connects from, and the one that it announces. They differ behind NAT. */

@@ -8,9 +8,10 @@ import type { Caller, ReplicaId } from '../../../raft/index.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Credentials } from '../certificates/credentials.ts';
 import type { KnownMember } from '../cluster-file.ts';
-import type { Leadership } from '../leader.ts';
-import type { MemberLevels } from '../member-levels.ts';
-import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from '../rpc.ts';
+import type { Leadership } from '../leader/leader.ts';
+import type { MemberLevels } from '../leader/member-levels.ts';
+import { provesIdentity } from '../rpc/join-proofs.ts';
+import { type RequestOf, type RpcAnswer, refused, type SignedRequest } from '../rpc/rpc.ts';
 import type { Proposal } from '../state/command.ts';
 import { leaseKey, subnetsOf } from '../state/leases/lease.ts';
 import { type Member, nodeIdOf } from '../state/members/member.ts';
@@ -18,7 +19,6 @@ import type { NodeId } from '../state/members/node-id.ts';
 import { checkToken, isBinding, secretMatches } from '../state/members/token.ts';
 import { type ClusterState, leasesHeldBy } from '../state/state.ts';
 import { addressError, joinLocation, natNeedsUpgrade } from './join-address.ts';
-import { provesIdentity } from './join-proofs.ts';
 
 /** The part of the leader's replica that admission uses. */
 export interface AdmittingReplica {

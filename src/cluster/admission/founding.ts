@@ -7,8 +7,8 @@ import { setTimeout as delay } from 'node:timers/promises';
 import type { Endpoint } from '../../../raft/index.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { compareIp, type Ip } from '../../lib/net/ip.ts';
-import { probe } from '../probe.ts';
-import type { AnswerOf } from '../rpc.ts';
+import { probe } from '../rpc/probe.ts';
+import type { AnswerOf } from '../rpc/rpc.ts';
 import { formatEndpoint } from './admission-request.ts';
 
 /** The stage of `init`, which probes the hosts in `--peers` twice: first as `initialising`, then as `founding`. */

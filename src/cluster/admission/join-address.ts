@@ -3,8 +3,8 @@ import { ENCRYPT } from '../../api/problems/peer-fault.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
-import { isNeededAtLocalAddress } from '../public-address.ts';
-import type { RequestOf } from '../rpc.ts';
+import { isNeededAtLocalAddress } from '../peers/public-address.ts';
+import type { RequestOf } from '../rpc/rpc.ts';
 import { type Location, locationOf, type Member } from '../state/members/member.ts';
 import { type ClusterState, ownLease } from '../state/state.ts';
 

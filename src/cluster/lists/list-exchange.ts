@@ -9,18 +9,18 @@
 import { randomUUID } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { Replica } from '../replica.ts';
-import type { RpcAnswer } from '../rpc.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { ListsRequest, ListVersion, Offer, Update } from '../rpc/list-protocol.ts';
+import type { RpcAnswer } from '../rpc/rpc.ts';
+import { type HostList, isEmpty, isWithinLimits, loggedList } from '../state/containers/host-list.ts';
 import type { ContainerIdentity } from '../state/containers/identities.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 import { Confirmations, type Contact, type Unconfirmed } from './confirmations.ts';
-import { type HostList, isEmpty, isWithinLimits, loggedList } from './host-list.ts';
 import { ListFeed } from './list-feed.ts';
 import { ListPoll } from './list-poll.ts';
 import { DirectSources, FEW_LEARNERS_MAX, peersToPoll } from './list-sources.ts';
 import { OwnList } from './own-list.ts';
-import type { ListsRequest, ListVersion, Offer, Update } from './protocol.ts';
 import { Receipts } from './receipts.ts';
 import { ReceivedLists } from './received-lists.ts';
 

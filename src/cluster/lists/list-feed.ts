@@ -4,10 +4,10 @@
  */
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import { cached } from '../../lib/immutable.ts';
+import type { ListsPage, ListsRequest, Offer, SentOffer, Update } from '../rpc/list-protocol.ts';
 import { sizeOf } from '../state/containers/digest.ts';
+import { changesBetween, EMPTY_LIST, type HostList, listDigest } from '../state/containers/host-list.ts';
 import type { NodeId } from '../state/members/node-id.ts';
-import { changesBetween, EMPTY_LIST, type HostList, listDigest } from './host-list.ts';
-import type { ListsPage, ListsRequest, Offer, SentOffer, Update } from './protocol.ts';
 
 /** A reader that is further behind fetches the whole list, unless its log has it. */
 const VERSIONS_KEPT = 8;

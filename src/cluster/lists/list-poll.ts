@@ -1,9 +1,9 @@
 /** Follows the feed of one other agent. Each request waits there until the feed has changed. */
 import type { ReplicaId } from '../../../raft/index.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { Replica } from '../replica.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { ListVersion, Update } from '../rpc/list-protocol.ts';
 import type { NodeId } from '../state/members/node-id.ts';
-import type { ListVersion, Update } from './protocol.ts';
 
 /** The pause between two requests, in which changes gather. */
 const PAUSE_MS = 25;

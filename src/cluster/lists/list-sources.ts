@@ -1,6 +1,6 @@
 /** Decides from which agents this one fetches lists. Reads no clock, and does no I/O. */
 import type { Configuration, ReplicaId } from '../../../raft/index.ts';
-import type { Replica } from '../replica.ts';
+import type { Replica } from '../replica/replica.ts';
 
 /** Up to this many learners each poll all voters, so that the silent loss of one voter delays nothing. */
 export const FEW_LEARNERS_MAX = 32;

@@ -4,10 +4,10 @@
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
-import type { Replica } from '../replica.ts';
+import type { Replica } from '../replica/replica.ts';
+import type { ListVersion, Offer } from '../rpc/list-protocol.ts';
+import { areSameLists, type HostList, loggedList } from '../state/containers/host-list.ts';
 import type { NodeId } from '../state/members/node-id.ts';
-import { areSameLists, type HostList, loggedList } from './host-list.ts';
-import type { ListVersion, Offer } from './protocol.ts';
 
 /** The pause before a list is settled, so that a burst of changes is settled once. */
 const SETTLE_MS = 1_000;

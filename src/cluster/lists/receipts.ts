@@ -3,8 +3,8 @@
  * nothing, because its datagrams may pass while lists are stuck. No I/O.
  */
 import type { Configuration, ReplicaId } from '../../../raft/index.ts';
+import type { ListVersion } from '../rpc/list-protocol.ts';
 import { relaysNeeded } from './list-sources.ts';
-import type { ListVersion } from './protocol.ts';
 
 /** What an agent's last request for lists has shown. */
 interface Acknowledgement {

@@ -5,8 +5,7 @@
 
 import type { ReplicaId } from '../../../raft/index.ts';
 import { IDENTITIES_BYTES_MAX, LABELS_BYTES_MAX, MEMBERS_MAX, NAMES_BYTES_MAX } from '../../config/limits.ts';
-import type { NodeId } from '../state/members/node-id.ts';
-import { type ClusterState, memberByReplica } from '../state/state.ts';
+import type { Offer, SentOffer } from '../rpc/list-protocol.ts';
 import {
   allowedPart,
   applyChanges,
@@ -17,8 +16,9 @@ import {
   listDigest,
   loggedList,
   partDigests,
-} from './host-list.ts';
-import type { Offer, SentOffer } from './protocol.ts';
+} from '../state/containers/host-list.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { type ClusterState, memberByReplica } from '../state/state.ts';
 
 /** How many earlier versions of a list are recognised when they arrive through the log. */
 const OUTDATED_KEPT = 16;

@@ -5,8 +5,8 @@
 import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { keyOf } from '../certificates/credentials.ts';
-import { probe } from '../probe.ts';
-import type { AnswerOf, RpcAnswer, RpcRequest } from '../rpc.ts';
+import { probe } from '../rpc/probe.ts';
+import type { AnswerOf, RpcAnswer, RpcRequest } from '../rpc/rpc.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 import type { Attempt } from './connectivity.ts';
 

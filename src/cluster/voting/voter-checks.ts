@@ -6,7 +6,7 @@
  * instance serves one term: like PeerHealth, a leader trusts only what it has seen itself.
  */
 import type { ReplicaId } from '../../../raft/index.ts';
-import { CONNECT_TARGETS_MAX } from '../rpc.ts';
+import { CONNECT_TARGETS_MAX } from '../rpc/rpc.ts';
 import {
   type Attempt,
   acceptingNobody,

@@ -6,8 +6,8 @@
 import { connect } from 'node:net';
 import type { Member } from '../../api/answers.ts';
 import type { KnownMember } from '../../cluster/cluster-file.ts';
-import { knownEndpoints } from '../../cluster/member-endpoints.ts';
-import { probe } from '../../cluster/probe.ts';
+import { knownEndpoints } from '../../cluster/peers/member-endpoints.ts';
+import { probe } from '../../cluster/rpc/probe.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';
 import { nodeIdOf } from '../../cluster/state/members/member.ts';
 import { deadline } from '../../lib/deadline.ts';

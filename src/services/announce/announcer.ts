@@ -6,7 +6,7 @@
  * leader raise the level as soon as all hosts support it.
  */
 import type { Problem } from '../../api/status.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';

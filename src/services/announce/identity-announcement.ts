@@ -1,8 +1,8 @@
 /** Announces the identities of this host's containers. A policy implies their feature level, except for port ranges. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { loggedList } from '../../cluster/lists/host-list.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
+import { loggedList } from '../../cluster/state/containers/host-list.ts';
 import {
   allowedIdentities,
   type ContainerIdentity,

@@ -1,9 +1,9 @@
 /** Announces what proxies may know of this host's containers. Pure. */
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { loggedList } from '../../cluster/lists/host-list.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
 import { sizeOf } from '../../cluster/state/containers/digest.ts';
+import { loggedList } from '../../cluster/state/containers/host-list.ts';
 import { hasLabelChanges, labelChanges } from '../../cluster/state/containers/label-changes.ts';
 import { allowedGroups, type LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';

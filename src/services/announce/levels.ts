@@ -1,5 +1,5 @@
 /** The part of this host's list that hosts of a feature level understand. Pure. */
-import { EMPTY_LIST, type HostList, type HostNames } from '../../cluster/lists/host-list.ts';
+import { EMPTY_LIST, type HostList, type HostNames } from '../../cluster/state/containers/host-list.ts';
 import { withContainers } from '../../cluster/state/containers/label-changes.ts';
 import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';

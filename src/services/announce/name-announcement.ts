@@ -2,8 +2,8 @@
 
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
-import { type HostNames, loggedList, nameChanges } from '../../cluster/lists/host-list.ts';
 import type { Proposal } from '../../cluster/state/command.ts';
+import { type HostNames, loggedList, nameChanges } from '../../cluster/state/containers/host-list.ts';
 import { LEVEL_6_NAMES_MAX, type NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import {

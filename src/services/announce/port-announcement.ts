@@ -1,7 +1,7 @@
 /** Announces which forwarded ports this host's containers publish. Such a port implies the feature level. Pure. */
 import { isDeepStrictEqual } from 'node:util';
 import { problem } from '../../api/problems/catalogue.ts';
-import { loggedList } from '../../cluster/lists/host-list.ts';
+import { loggedList } from '../../cluster/state/containers/host-list.ts';
 import { allowedPublications } from '../../cluster/state/ports/port-commands.ts';
 import { messageOf } from '../../lib/errors.ts';
 import type { Announcement } from './announcer.ts';

@@ -1,6 +1,6 @@
 /** Builds the catalog from what is known. An input that is missing holds up nothing else. Pure. */
 
-import { EMPTY_LIST, type HostList, loggedList } from '../../cluster/lists/host-list.ts';
+import { EMPTY_LIST, type HostList, loggedList } from '../../cluster/state/containers/host-list.ts';
 import { identityRoom } from '../../cluster/state/containers/identities.ts';
 import { roomFor } from '../../cluster/state/containers/shared-labels.ts';
 import type { Member } from '../../cluster/state/members/member.ts';

@@ -3,9 +3,14 @@
  * at once, because Docker may give a lost address to another container within milliseconds.
  */
 import type { Problem } from '../../api/status.ts';
-import { type HostList, hasContainers, isEmpty, loggedList } from '../../cluster/lists/host-list.ts';
 import type { ListExchange } from '../../cluster/lists/list-exchange.ts';
-import type { Replica } from '../../cluster/replica.ts';
+import type { Replica } from '../../cluster/replica/replica.ts';
+import {
+  type HostList,
+  hasContainers,
+  isEmpty,
+  loggedList,
+} from '../../cluster/state/containers/host-list.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { PortRange } from '../../config/ports.ts';

@@ -4,7 +4,7 @@
  */
 import type { Problem } from '../../api/status.ts';
 import type { Unconfirmed } from '../../cluster/lists/confirmations.ts';
-import type { HostList } from '../../cluster/lists/host-list.ts';
+import type { HostList } from '../../cluster/state/containers/host-list.ts';
 import type { NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { NamedNetwork } from '../../cluster/state/networks/named-network.ts';

@@ -1,5 +1,5 @@
 /** The names and addresses of hosts, and the parts of a host's list. Pure. */
-import type { HostNames } from '../../cluster/lists/host-list.ts';
+import type { HostNames } from '../../cluster/state/containers/host-list.ts';
 import { networkOfKey } from '../../cluster/state/containers/names.ts';
 import { subnetsOf } from '../../cluster/state/leases/lease.ts';
 import { isPlaceholder } from '../../cluster/state/members/address-claims.ts';

@@ -2,7 +2,7 @@
 
 import { NETWORK_CAUSES } from '../../api/problems/network-conclusions.ts';
 import type { Problem } from '../../api/status.ts';
-import { LOOKUPS_MAX } from '../../cluster/queries/reports.ts';
+import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
 import { LABEL, type NamedContainer } from '../../cluster/state/containers/names.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { NONE } from '../../lib/immutable.ts';

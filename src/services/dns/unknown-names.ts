@@ -4,7 +4,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import { FAILURE_SECONDS } from '../../api/applications.ts';
-import { LOOKUPS_MAX } from '../../cluster/queries/reports.ts';
+import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
 import { ExpiringMap } from '../../lib/expiring-map.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { hasRecords, writeQuery } from './resolve/message.ts';

@@ -1,7 +1,7 @@
 /** What recent queries have shown about the cluster's names. The kernel's table and `status` follow from it. */
 
 import { FAILURE_SECONDS } from '../../api/applications.ts';
-import { LOOKUPS_MAX } from '../../cluster/queries/reports.ts';
+import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
 import { ExpiringMap } from '../../lib/expiring-map.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { isInDomain, splitName } from '../catalog/name-grammar.ts';

@@ -1,7 +1,7 @@
 /** Reaches into the agents of a test cluster, for states that are slow or impossible to bring about from outside. */
 import type { Operation, RunningAgent } from '../../../src/agent/operations/operation.ts';
-import type { HostQuery } from '../../../src/cluster/queries/registry.ts';
-import type { Replica } from '../../../src/cluster/replica.ts';
+import type { Replica } from '../../../src/cluster/replica/replica.ts';
+import type { HostQuery } from '../../../src/cluster/rpc/queries/registry.ts';
 import { EXIT, TsflannelError } from '../../../src/lib/errors.ts';
 import type { TestHost } from './test-host.ts';
 

@@ -4,7 +4,7 @@ import { toReplicaId } from '../../../raft/core/types.ts';
 import { type Authority, issue } from '../../../src/cluster/certificates/certificate-authority.ts';
 import type { Identity } from '../../../src/cluster/certificates/identity.ts';
 import type { KnownMember, Membership } from '../../../src/cluster/cluster-file.ts';
-import type { AnswerOf } from '../../../src/cluster/rpc.ts';
+import type { AnswerOf } from '../../../src/cluster/rpc/rpc.ts';
 import { type Ip, toIp } from '../../../src/lib/net/ip.ts';
 import { node } from './state/samples.ts';
 

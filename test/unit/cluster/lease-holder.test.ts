@@ -1,7 +1,7 @@
 /** The holder proposes one command at a time, and the next one as soon as the local state shows the last one. */
 import { expect, it, onTestFinished, vi } from 'vitest';
 import { LeaseHolder } from '../../../src/cluster/lease-holder.ts';
-import type { AnswerOf } from '../../../src/cluster/rpc.ts';
+import type { AnswerOf } from '../../../src/cluster/rpc/rpc.ts';
 import type { Proposal } from '../../../src/cluster/state/command.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
 import { EXIT, TsflannelError, userError } from '../../../src/lib/errors.ts';

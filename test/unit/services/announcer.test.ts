@@ -1,9 +1,9 @@
 /** The announcer against the real state machine, behind a leader that raises the feature level only up to `supported`. */
 
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { checkedBytes } from '../../../src/cluster/leader.ts';
-import type { HostNames } from '../../../src/cluster/lists/host-list.ts';
+import { checkedBytes } from '../../../src/cluster/leader/leader.ts';
 import { commandVersion, type Proposal } from '../../../src/cluster/state/command.ts';
+import type { HostNames } from '../../../src/cluster/state/containers/host-list.ts';
 import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import type { ServiceId } from '../../../src/cluster/state/networks/service-addresses.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { announcedContainers } from '../../../src/agent/extras/applications/container-list.ts';
 import type { Container } from '../../../src/api/applications.ts';
-import { levelError } from '../../../src/cluster/level-error.ts';
+import { levelError } from '../../../src/cluster/leader/level-error.ts';
 import type { NamedContainer } from '../../../src/cluster/state/containers/names.ts';
 import type { LabelGroup } from '../../../src/cluster/state/containers/shared-labels.ts';
 import { authorize } from '../../../src/cluster/state/permissions.ts';

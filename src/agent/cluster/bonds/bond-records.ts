@@ -6,7 +6,7 @@
  * that it names. No member can therefore speak for another.
  */
 import { type BondRecord, changeMembership } from '../../../cluster/cluster-file.ts';
-import { notResponding } from '../../../cluster/forwarding.ts';
+import { notResponding } from '../../../cluster/rpc/forwarding.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { EXIT, systemReason, TsflannelError } from '../../../lib/errors.ts';
 import type { Mac } from '../../../lib/net/mac.ts';

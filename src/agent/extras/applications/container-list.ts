@@ -5,7 +5,7 @@ import {
   NETWORKS_PER_CONTAINER_MAX,
 } from '../../../api/applications.ts';
 import { addressesOf } from '../../../api/connections.ts';
-import { type HostContainer, REMOVED_MAX } from '../../../cluster/queries/reports.ts';
+import { type HostContainer, REMOVED_MAX } from '../../../cluster/rpc/queries/reports.ts';
 import { isShortId, type NamedContainer } from '../../../cluster/state/containers/names.ts';
 import { bridgeOf, isOpenToHosts, type NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { NAMES_PER_CONTAINER_MAX } from '../../../config/limits.ts';

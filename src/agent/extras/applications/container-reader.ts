@@ -6,7 +6,7 @@ import {
   type ContainerReport,
   type HostContainer,
   withinBytes,
-} from '../../../cluster/queries/reports.ts';
+} from '../../../cluster/rpc/queries/reports.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import type { RunningAgent } from '../../operations/operation.ts';

@@ -9,7 +9,7 @@ import type {
 } from '../../../api/applications.ts';
 import { addressesOf, isFailing } from '../../../api/connections.ts';
 import { type Flow, mostImportant } from '../../../api/flow.ts';
-import { type FlowReport, type HostContainer, withinBytes } from '../../../cluster/queries/reports.ts';
+import { type FlowReport, type HostContainer, withinBytes } from '../../../cluster/rpc/queries/reports.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { withAbsentHost } from '../../../diagnose/connections/absent-hosts.ts';

@@ -5,7 +5,12 @@
 
 import { FAILURE_SECONDS } from '../../../api/applications.ts';
 import { type Flow, mostImportant } from '../../../api/flow.ts';
-import { FLOWS_MAX, type FlowReport, REFUSING_MAX, withinBytes } from '../../../cluster/queries/reports.ts';
+import {
+  FLOWS_MAX,
+  type FlowReport,
+  REFUSING_MAX,
+  withinBytes,
+} from '../../../cluster/rpc/queries/reports.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { readDrops, readRefusals, readUnserved } from '../../../dataplane/firewall/drivers/read-drops.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';

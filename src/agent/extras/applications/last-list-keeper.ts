@@ -7,8 +7,12 @@
  */
 import { TokenBuckets } from '../../../../raft/token-bucket.ts';
 import type { Problem } from '../../../api/status.ts';
-import type { QueryOf } from '../../../cluster/queries/registry.ts';
-import { CONTAINER_BYTES_MAX, type ContainerReport, withinBytes } from '../../../cluster/queries/reports.ts';
+import type { QueryOf } from '../../../cluster/rpc/queries/registry.ts';
+import {
+  CONTAINER_BYTES_MAX,
+  type ContainerReport,
+  withinBytes,
+} from '../../../cluster/rpc/queries/reports.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { MEMBERS_MAX } from '../../../config/limits.ts';
 import { NONE } from '../../../lib/immutable.ts';

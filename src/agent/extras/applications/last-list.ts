@@ -7,7 +7,7 @@ import {
   reportedName,
 } from '../../../api/applications.ts';
 import { addressesOf } from '../../../api/connections.ts';
-import { CONTAINERS_MAX, type HostContainer, REMOVED_MAX } from '../../../cluster/queries/reports.ts';
+import { CONTAINERS_MAX, type HostContainer, REMOVED_MAX } from '../../../cluster/rpc/queries/reports.ts';
 import { nameOfKey, networkOfKey, type OwnedNameKey } from '../../../cluster/state/containers/names.ts';
 import type { NamedNetwork } from '../../../cluster/state/networks/named-network.ts';
 import { integer, list, nullable, openObject, type Parsed } from '../../../lib/strict-json.ts';

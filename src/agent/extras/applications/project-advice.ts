@@ -3,7 +3,7 @@
  * the container, and what `why` would advise. It uses what the agent knows anyway, and queries no host.
  */
 import type { Container } from '../../../api/applications.ts';
-import type { HostContainer } from '../../../cluster/queries/reports.ts';
+import type { HostContainer } from '../../../cluster/rpc/queries/reports.ts';
 import { outsideCluster } from '../../../diagnose/connections/separation.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { cached } from '../../../lib/immutable.ts';

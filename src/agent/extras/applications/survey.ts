@@ -1,5 +1,6 @@
 /** Asks all hosts for their containers and flows, and remembers their reports between the polls of viewers. */
 import type { ApplicationHost, Applications } from '../../../api/applications.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import {
   CONTAINER_BYTES_MAX,
   type ContainerReport,
@@ -7,8 +8,7 @@ import {
   type FlowReport,
   type HostContainer,
   withinBytes,
-} from '../../../cluster/queries/reports.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+} from '../../../cluster/rpc/queries/reports.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';

@@ -5,7 +5,7 @@
 
 import type { ChangedConfig, ConfigHistoryEntry } from '../../../api/answers.ts';
 import type { Params } from '../../../api/protocol.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import {
   configChanged,
   configConflict,

@@ -2,8 +2,8 @@
  * Names the hosts that keep a command from using a new feature. The leader enforces the feature level by itself, but an
  * older leader names no hosts, or cannot even read the request.
  */
-import { levelError, requestedFeature } from '../../../cluster/level-error.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import { levelError, requestedFeature } from '../../../cluster/leader/level-error.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { commandVersion, FEATURE_LEVEL, type Proposal } from '../../../cluster/state/command.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 

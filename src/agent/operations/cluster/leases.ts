@@ -5,7 +5,7 @@
 
 import type { LeaseEntry, LeasePeriodEntry, ReleasedLease, ReservedLease } from '../../../api/answers.ts';
 import type { Changed } from '../../../api/changed.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { periodsAt, periodsOver } from '../../../cluster/state/history.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';

@@ -14,7 +14,7 @@ import type {
 } from '../../../api/answers.ts';
 import type { Changed } from '../../../api/changed.ts';
 import type { NodeRef } from '../../../api/status.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { leaseKey } from '../../../cluster/state/leases/lease.ts';
 import { shownAddress } from '../../../cluster/state/members/address-claims.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';

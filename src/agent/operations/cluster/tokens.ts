@@ -4,7 +4,7 @@ import type { CreatedToken, TokenEntry } from '../../../api/answers.ts';
 import type { Changed } from '../../../api/changed.ts';
 import type { TokenCreateParams } from '../../../api/protocol.ts';
 import { joinLine, newToken } from '../../../cluster/admission/token.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { BINDING_LEVEL, checkToken, isBinding, type Token } from '../../../cluster/state/members/token.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { controlAddress } from '../../../dataplane/interface/interface-selection.ts';

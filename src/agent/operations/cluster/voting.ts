@@ -4,8 +4,8 @@
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ReplicaId } from '../../../../raft/index.ts';
-import type { Replica } from '../../../cluster/replica.ts';
-import { CONNECT_TARGETS_MAX } from '../../../cluster/rpc.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
+import { CONNECT_TARGETS_MAX } from '../../../cluster/rpc/rpc.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
 import { attemptConnections } from '../../../cluster/voting/connect-attempts.ts';

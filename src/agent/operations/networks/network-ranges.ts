@@ -1,6 +1,6 @@
 /** Finds the addresses that this host uses or reaches, and that a new named network must therefore leave alone. */
 
-import { RANGES_MAX } from '../../../cluster/queries/reports.ts';
+import { RANGES_MAX } from '../../../cluster/rpc/queries/reports.ts';
 import { POOL_RANGE_LENGTH } from '../../../config/network-pool.ts';
 import { occupiedRanges } from '../../../dataplane/networks/placement.ts';
 import {

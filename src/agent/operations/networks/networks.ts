@@ -13,7 +13,7 @@ import {
   type NetworkHost,
 } from '../../../api/networks.ts';
 import type { Params } from '../../../api/protocol.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { memberToChange } from '../../../cluster/state/members/member-match.ts';
 import { type NodeId, toNodeId } from '../../../cluster/state/members/node-id.ts';
 import {

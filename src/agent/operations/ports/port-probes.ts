@@ -1,7 +1,7 @@
 /** The test connections that an entry host makes for `why HOST:PORT`. */
 
 import type { TargetConnection } from '../../../api/ports.ts';
-import type { ResponseTo } from '../../../cluster/queries/registry.ts';
+import type { ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
 import { rangesOverlap, singlePort } from '../../../config/ports.ts';
 import { rejectedPorts } from '../../../dataplane/firewall/strict-forwarding.ts';
 import { transitLayout } from '../../../dataplane/transit/layout.ts';

@@ -1,5 +1,5 @@
 /** This host's responses to the queries about forwarded ports. */
-import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
 import { isEntry, isTarget } from '../../../cluster/state/ports/forwarded-ports.ts';
 import { isSameRange } from '../../../config/ports.ts';
 import { TRANSIT_RANGE, transitVxlan } from '../../../dataplane/transit/addressing.ts';

@@ -1,7 +1,7 @@
 /** `port ls` and `why HOST:PORT`. Each entry host gives its own verdict, because only it knows which target hosts it reaches. */
 import type { LastRole, PortDetails, PortExamination, PortVerdict } from '../../../api/ports.ts';
 import type { Params } from '../../../api/protocol.ts';
-import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { memberToChange } from '../../../cluster/state/members/member-match.ts';
 import { type ForwardedPort, isEntry, isTarget } from '../../../cluster/state/ports/forwarded-ports.ts';

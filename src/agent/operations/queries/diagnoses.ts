@@ -2,8 +2,8 @@
 import type { WhyAnswer } from '../../../api/answers.ts';
 import type { ReportedCheck } from '../../../api/checks.ts';
 import type { Params } from '../../../api/protocol.ts';
-import { notResponding } from '../../../cluster/forwarding.ts';
-import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
+import { notResponding } from '../../../cluster/rpc/forwarding.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { matchMember } from '../../../cluster/state/members/member-match.ts';
 import type { HostRecord } from '../../../diagnose/doctor/host-record.ts';

@@ -4,7 +4,7 @@
  */
 
 import type { HostView, PacketQuery, PeerAnswer } from '../../../api/why.ts';
-import { HOST_QUERIES, type QueryOf } from '../../../cluster/queries/registry.ts';
+import { HOST_QUERIES, type QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import {
   type Lease,
   type LeaseSnapshot,

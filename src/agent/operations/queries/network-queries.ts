@@ -1,8 +1,8 @@
 /** The host queries about named networks: which addresses the hosts use, and the state of a network on each. */
 
 import { FINDINGS_MAX, type NetworkHost, type NetworkStatus } from '../../../api/networks.ts';
-import type { QueryOf, ResponseTo } from '../../../cluster/queries/registry.ts';
-import { NETWORK_CONTAINERS_MAX } from '../../../cluster/queries/reports.ts';
+import type { QueryOf, ResponseTo } from '../../../cluster/rpc/queries/registry.ts';
+import { NETWORK_CONTAINERS_MAX } from '../../../cluster/rpc/queries/reports.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import {
   gatewayOf,

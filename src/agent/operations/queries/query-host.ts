@@ -1,10 +1,10 @@
-/** Sends a host query to one host or to many, and says why a host gave no response. See src/cluster/queries/registry.ts. */
+/** Sends a host query to one host or to many, and says why a host gave no response. See src/cluster/rpc/queries/registry.ts. */
 import {
   HOST_QUERIES,
   type HostQuery,
   type QueryDefinition,
   type ResponseTo,
-} from '../../../cluster/queries/registry.ts';
+} from '../../../cluster/rpc/queries/registry.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import type { UserError } from '../../../lib/errors.ts';

@@ -4,10 +4,10 @@
  */
 
 import type { ReplicaId } from '../../../../raft/index.ts';
-import { notResponding } from '../../../cluster/forwarding.ts';
-import { HOST_QUERIES, type HostQuery, type QueryOf } from '../../../cluster/queries/registry.ts';
-import type { Replica } from '../../../cluster/replica.ts';
-import type { RpcAnswer } from '../../../cluster/rpc.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
+import { notResponding } from '../../../cluster/rpc/forwarding.ts';
+import { HOST_QUERIES, type HostQuery, type QueryOf } from '../../../cluster/rpc/queries/registry.ts';
+import type { RpcAnswer } from '../../../cluster/rpc/rpc.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { TsflannelError } from '../../../lib/errors.ts';
 

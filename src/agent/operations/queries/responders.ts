@@ -1,5 +1,5 @@
 /** The function that responds to each host query. The RPC server has checked before that the sender may make it. */
-import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/queries/registry.ts';
+import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/rpc/queries/registry.ts';
 import type { Directories } from '../../control/local-api.ts';
 import { checkWireguard } from '../../membership/host-conflicts.ts';
 import { confirmCatalog } from '../cluster/drain.ts';

@@ -4,7 +4,7 @@
  * for it.
  */
 import { readdir } from 'node:fs/promises';
-import type { Replica } from '../../../cluster/replica.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { subnetOf } from '../../../cluster/state/leases/lease.ts';
 import { type ClusterState, memberByReplica } from '../../../cluster/state/state.ts';
 import { subnetRange } from '../../../config/network-config.ts';

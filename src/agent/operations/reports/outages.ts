@@ -7,8 +7,8 @@
 import type { RelayCandidate } from '../../../api/problems/nat-fault.ts';
 import type { PeerFault } from '../../../api/problems/peer-fault.ts';
 import { isPathUp, tunnelStatus } from '../../../api/status.ts';
-import type { Replica } from '../../../cluster/replica.ts';
-import { agentsIn } from '../../../cluster/rpc.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
+import { agentsIn } from '../../../cluster/rpc/rpc.ts';
 import { type Lease, leaseKey, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { tunnelOf } from '../../../dataplane/tunnels/tunnel-of.ts';
 import { diagnoseOutage, type PathEnd, type PeerEvidence } from '../../../diagnose/peers/diagnosis.ts';

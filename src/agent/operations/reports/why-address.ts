@@ -1,6 +1,6 @@
 /** The observations of `why` that need no probe: who holds an address, and which way the sender's packets take to it. */
 import type { Owner, PathsToPeer } from '../../../api/why.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { awaitedAddress } from '../../../cluster/state/leases/flannel-host.ts';
 import { type Lease, subnetOf, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { shownAddress } from '../../../cluster/state/members/address-claims.ts';

@@ -6,8 +6,8 @@
 
 import type { Left } from '../../../api/answers.ts';
 import { returnLeases } from '../../../cluster/admission/admission-request.ts';
-import { knownEndpoints } from '../../../cluster/member-endpoints.ts';
-import type { Replica } from '../../../cluster/replica.ts';
+import { knownEndpoints } from '../../../cluster/peers/member-endpoints.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import { leaseKey, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { bridgeOf } from '../../../cluster/state/networks/named-network.ts';

@@ -33,7 +33,7 @@ import type { PortsView } from '../ports/forwarded-ports.ts';
 
 /**
  * The cluster's own time in milliseconds. It advances with the leader's monotonic clock, and the leader stamps it into
- * every command. Wall clocks serve only to estimate how long all voters were switched off (src/cluster/downtime.ts).
+ * every command. Wall clocks serve only to estimate how long all voters were switched off (src/cluster/time/downtime.ts).
  */
 export type ClusterTime = Brand<number, 'ClusterTime'>;
 

@@ -3,8 +3,8 @@
  * announcing it.
  */
 
-import type { Replica } from '../../../cluster/replica.ts';
-import { ADDRESS_LOOKUPS_MAX, agentsIn } from '../../../cluster/rpc.ts';
+import type { Replica } from '../../../cluster/replica/replica.ts';
+import { ADDRESS_LOOKUPS_MAX, agentsIn } from '../../../cluster/rpc/rpc.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { Worker } from '../../../lib/worker.ts';

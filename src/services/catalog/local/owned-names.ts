@@ -3,7 +3,7 @@
  * another one while its own container is stopped, removed or on a lost host. Reads no clock and does no I/O.
  */
 
-import type { HostNames } from '../../../cluster/lists/host-list.ts';
+import type { HostNames } from '../../../cluster/state/containers/host-list.ts';
 import {
   isShortId,
   nameOfKey,

@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 import { toTerm } from '../../../../raft/core/types.ts';
 import { loadClock, saveClock } from '../../../../src/agent/membership/clock-file.ts';
-import { NO_READING } from '../../../../src/cluster/downtime.ts';
 import { toClusterTime } from '../../../../src/cluster/state/leases/lease.ts';
 import { encodeSnapshotFile } from '../../../../src/cluster/state/snapshot-file.ts';
+import { NO_READING } from '../../../../src/cluster/time/downtime.ts';
 import { cluster, DAY_MS, HOUR_MS, node } from '../../cluster/state/samples.ts';
 
 let dataDir: string;

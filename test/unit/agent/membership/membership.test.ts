@@ -21,9 +21,9 @@ import { newToken, parseToken } from '../../../../src/cluster/admission/token.ts
 import { issue, makeCa } from '../../../../src/cluster/certificates/certificate-authority.ts';
 import { createIdentity, type Identity } from '../../../../src/cluster/certificates/identity.ts';
 import { type Membership, saveClusterFile } from '../../../../src/cluster/cluster-file.ts';
-import { startLeaderDuties } from '../../../../src/cluster/leader.ts';
+import { startLeaderDuties } from '../../../../src/cluster/leader/leader.ts';
 import { acquireFirstLease } from '../../../../src/cluster/lease-holder.ts';
-import { Replica, type ReplicaOptions } from '../../../../src/cluster/replica.ts';
+import { Replica, type ReplicaOptions } from '../../../../src/cluster/replica/replica.ts';
 import { createLog } from '../../../../src/lib/log.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
 import type { Worker } from '../../../../src/lib/worker.ts';

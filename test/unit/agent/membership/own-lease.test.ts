@@ -4,7 +4,7 @@ import { requireNoConflicts } from '../../../../src/agent/membership/host-confli
 import type { HostResources } from '../../../../src/agent/membership/host-resources.ts';
 import { takeFirstLease } from '../../../../src/agent/membership/own-lease.ts';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
-import { Replica } from '../../../../src/cluster/replica.ts';
+import { Replica } from '../../../../src/cluster/replica/replica.ts';
 import type { ClusterState } from '../../../../src/cluster/state/state.ts';
 import { changeEvents } from '../../cluster/fixtures.ts';
 import { cluster, joinCommand, node, profile } from '../../cluster/state/samples.ts';

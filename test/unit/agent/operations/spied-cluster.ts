@@ -5,8 +5,8 @@
 
 import { afterEach, beforeAll, beforeEach, vi } from 'vitest';
 import { TokenBucket } from '../../../../raft/token-bucket.ts';
-import type { RpcAnswer, RpcRequest } from '../../../../src/cluster/rpc.ts';
-import { refused } from '../../../../src/cluster/rpc.ts';
+import type { RpcAnswer, RpcRequest } from '../../../../src/cluster/rpc/rpc.ts';
+import { refused } from '../../../../src/cluster/rpc/rpc.ts';
 import type { Lease, LeaseSnapshot } from '../../../../src/cluster/state/leases/lease.ts';
 import type { NetworkConfig } from '../../../../src/config/network-config.ts';
 import type { PeerEndpoint } from '../../../../src/dataplane/endpoints/endpoint-table.ts';

@@ -1,7 +1,7 @@
 /** Lists of a cluster's containers with planted gaps. */
 import type { RunningAgent } from '../../../../src/agent/operations/operation.ts';
 import type { ApplicationHost, Applications } from '../../../../src/api/applications.ts';
-import type { Replica } from '../../../../src/cluster/replica.ts';
+import type { Replica } from '../../../../src/cluster/replica/replica.ts';
 import { operationOn, overriding } from '../../../support/in-process/agents.ts';
 import type { TestHost } from '../../../support/in-process/test-host.ts';
 

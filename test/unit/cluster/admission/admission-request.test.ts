@@ -3,7 +3,6 @@ import { X509Certificate } from 'node:crypto';
 import { expect, it, onTestFinished } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
 import { joinCluster } from '../../../../src/cluster/admission/admission-request.ts';
-import { proveLeadership } from '../../../../src/cluster/admission/join-proofs.ts';
 import { certificateDigest } from '../../../../src/cluster/admission/token.ts';
 import {
   type Authority,
@@ -11,7 +10,8 @@ import {
   succeedCa,
 } from '../../../../src/cluster/certificates/certificate-authority.ts';
 import { createIdentity, tlsIdentity } from '../../../../src/cluster/certificates/identity.ts';
-import { encodeRpc, parseRpcRequest, refused } from '../../../../src/cluster/rpc.ts';
+import { proveLeadership } from '../../../../src/cluster/rpc/join-proofs.ts';
+import { encodeRpc, parseRpcRequest, refused } from '../../../../src/cluster/rpc/rpc.ts';
 import { EXIT, TsflannelError, userError } from '../../../../src/lib/errors.ts';
 import { Cluster } from '../../raft/transport/members.ts';
 import { certificateOf, clusterId, LOOPBACK, probeAnswer } from '../fixtures.ts';

@@ -3,12 +3,12 @@ import fc from 'fast-check';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { CONNECTIONS_PER_ADDRESS } from '../../../../raft/limits.ts';
 import { askNamedPeers } from '../../../../src/cluster/admission/founding.ts';
-import { probe } from '../../../../src/cluster/probe.ts';
-import type { AnswerOf } from '../../../../src/cluster/rpc.ts';
+import { probe } from '../../../../src/cluster/rpc/probe.ts';
+import type { AnswerOf } from '../../../../src/cluster/rpc/rpc.ts';
 import { type Ip, toIp } from '../../../../src/lib/net/ip.ts';
 import { probeAnswer } from '../fixtures.ts';
 
-vi.mock('../../../../src/cluster/probe.ts');
+vi.mock('../../../../src/cluster/rpc/probe.ts');
 vi.mock('node:timers/promises', () => ({ setTimeout: (ms: number) => pass(ms) }));
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

@@ -2,7 +2,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { foundingError } from '../../../../src/cluster/admission/founding.ts';
-import type { AnswerOf } from '../../../../src/cluster/rpc.ts';
+import type { AnswerOf } from '../../../../src/cluster/rpc/rpc.ts';
 import { type Ip, ipFromBigInt, toIp } from '../../../../src/lib/net/ip.ts';
 import { probeAnswer } from '../fixtures.ts';
 

@@ -2,7 +2,7 @@ import { createPrivateKey } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { createIdentity } from '../../../../src/cluster/certificates/identity.ts';
 import { publicKeyOf, WireguardKeys } from '../../../../src/cluster/certificates/wireguard-keys.ts';
-import { checkedBytes } from '../../../../src/cluster/leader.ts';
+import { checkedBytes } from '../../../../src/cluster/leader/leader.ts';
 import { acquireCommand, attributes, cluster } from '../state/samples.ts';
 
 const identity = createIdentity();

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { EMPTY_LIST } from '../../../../src/cluster/lists/host-list.ts';
 import { OwnList } from '../../../../src/cluster/lists/own-list.ts';
+import { EMPTY_LIST } from '../../../../src/cluster/state/containers/host-list.ts';
 import { named } from '../../services/samples.ts';
 import { SHOP, shopCluster } from '../../services/shop.ts';
 import { node } from '../state/samples.ts';

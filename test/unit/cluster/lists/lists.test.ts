@@ -1,12 +1,12 @@
 /** The parts of the exchange of container lists. test/sim/catalog.test.ts runs them together under faults. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../raft/index.ts';
-import { EMPTY_LIST, type HostList } from '../../../../src/cluster/lists/host-list.ts';
 import { ListExchange } from '../../../../src/cluster/lists/list-exchange.ts';
 import { ListFeed } from '../../../../src/cluster/lists/list-feed.ts';
 import { OwnList } from '../../../../src/cluster/lists/own-list.ts';
-import type { Offer, SentOffer } from '../../../../src/cluster/lists/protocol.ts';
 import { ReceivedLists } from '../../../../src/cluster/lists/received-lists.ts';
+import type { Offer, SentOffer } from '../../../../src/cluster/rpc/list-protocol.ts';
+import { EMPTY_LIST, type HostList } from '../../../../src/cluster/state/containers/host-list.ts';
 import { untilAborted } from '../../../../src/lib/deadline.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { named } from '../../services/samples.ts';

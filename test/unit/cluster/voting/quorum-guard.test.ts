@@ -1,7 +1,7 @@
 /** Which hosts the cluster can do without. */
 import { expect, test } from 'vitest';
 import { toReplicaId } from '../../../../raft/core/types.ts';
-import type { Replica } from '../../../../src/cluster/replica.ts';
+import type { Replica } from '../../../../src/cluster/replica/replica.ts';
 import type { Member } from '../../../../src/cluster/state/members/member.ts';
 import { quorumError } from '../../../../src/cluster/voting/quorum-guard.ts';
 

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { forLearners, withHistory } from '../../../../src/agent/extras/applications/container-list.ts';
 import type { ApplicationHost, Container } from '../../../../src/api/applications.ts';
 import { containerFault } from '../../../../src/api/problems/container-conclusions.ts';
-import { REMOVED_MAX } from '../../../../src/cluster/queries/reports.ts';
+import { REMOVED_MAX } from '../../../../src/cluster/rpc/queries/reports.ts';
 import { ContainerIndex } from '../../../../src/diagnose/connections/container-index.ts';
 import { refusal } from '../../../../src/diagnose/connections/refusal.ts';
 import { separated } from '../../../../src/diagnose/connections/separation.ts';

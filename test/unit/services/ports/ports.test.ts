@@ -1,12 +1,12 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { commandVersion } from '../../../../src/cluster/state/command.ts';
 import {
   applyChanges,
   changesBetween,
   EMPTY_LIST,
   partDigests,
-} from '../../../../src/cluster/lists/host-list.ts';
-import { commandVersion } from '../../../../src/cluster/state/command.ts';
+} from '../../../../src/cluster/state/containers/host-list.ts';
 import { authorize } from '../../../../src/cluster/state/permissions.ts';
 import { decodeState, encodeState, view } from '../../../../src/cluster/state/state.ts';
 import {

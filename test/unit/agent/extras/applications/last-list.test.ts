@@ -9,7 +9,7 @@ import {
   nextList,
 } from '../../../../../src/agent/extras/applications/last-list.ts';
 import { LastListKeeper } from '../../../../../src/agent/extras/applications/last-list-keeper.ts';
-import type { HostContainer } from '../../../../../src/cluster/queries/reports.ts';
+import type { HostContainer } from '../../../../../src/cluster/rpc/queries/reports.ts';
 import { temporaryDirectory } from '../../../../support/temporary-directory.ts';
 import { node } from '../../../cluster/state/samples.ts';
 import { named } from '../../../services/samples.ts';

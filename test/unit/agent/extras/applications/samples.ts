@@ -1,5 +1,5 @@
 /** Containers as their host reports them. */
-import type { HostContainer } from '../../../../../src/cluster/queries/reports.ts';
+import type { HostContainer } from '../../../../../src/cluster/rpc/queries/reports.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 
 /** A container on the network `shop`. Without an address it is stopped. */

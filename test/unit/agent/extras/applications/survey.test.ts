@@ -5,10 +5,10 @@ import { ContainerReader } from '../../../../../src/agent/extras/applications/co
 import { ApplicationSurvey } from '../../../../../src/agent/extras/applications/survey.ts';
 import type { RunningAgent } from '../../../../../src/agent/operations/operation.ts';
 import type { Applications } from '../../../../../src/api/applications.ts';
-import type { HostQuery } from '../../../../../src/cluster/queries/registry.ts';
-import type { ContainerReport, HostContainer } from '../../../../../src/cluster/queries/reports.ts';
-import type { Replica } from '../../../../../src/cluster/replica.ts';
-import { type RpcAnswer, refused } from '../../../../../src/cluster/rpc.ts';
+import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
+import type { HostQuery } from '../../../../../src/cluster/rpc/queries/registry.ts';
+import type { ContainerReport, HostContainer } from '../../../../../src/cluster/rpc/queries/reports.ts';
+import { type RpcAnswer, refused } from '../../../../../src/cluster/rpc/rpc.ts';
 import { replicaId } from '../../../../../src/cluster/state/members/member.ts';
 import { EXIT, userError } from '../../../../../src/lib/errors.ts';
 import { OnDemand } from '../../../../../src/lib/on-demand.ts';

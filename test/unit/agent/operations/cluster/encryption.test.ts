@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest';
 import { checkEncryptionChange, rekey } from '../../../../../src/agent/operations/cluster/encryption.ts';
 import { localState } from '../../../../../src/agent/operations/operation.ts';
-import type { Replica } from '../../../../../src/cluster/replica.ts';
+import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import type { NetworkConfig } from '../../../../../src/config/network-config.ts';
 import { singlePort } from '../../../../../src/config/ports.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';

@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest';
 import { createNetwork, inspectNetwork } from '../../../../../src/agent/operations/networks/networks.ts';
 import { localState } from '../../../../../src/agent/operations/operation.ts';
-import type { Replica } from '../../../../../src/cluster/replica.ts';
+import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { HOST_ACCESS_HOSTS_MAX } from '../../../../../src/config/limits.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { operationOn, respondWith } from '../../../../support/in-process/agents.ts';

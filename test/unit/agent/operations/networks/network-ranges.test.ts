@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest';
 import { rangesInUseHere } from '../../../../../src/agent/operations/networks/network-ranges.ts';
-import { RANGES_MAX } from '../../../../../src/cluster/queries/reports.ts';
+import { RANGES_MAX } from '../../../../../src/cluster/rpc/queries/reports.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';

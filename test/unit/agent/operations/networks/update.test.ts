@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest';
 import { updateNetwork } from '../../../../../src/agent/operations/networks/networks.ts';
 import type { Params } from '../../../../../src/api/protocol.ts';
-import type { Replica } from '../../../../../src/cluster/replica.ts';
+import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import type { Overrides } from '../../../../support/in-process/agents.ts';
 import { operationOn, respondWith, unreachable } from '../../../../support/in-process/agents.ts';

@@ -4,7 +4,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { checksResponder } from '../../../../../src/agent/operations/queries/diagnoses.ts';
 import { queryAll, queryHost } from '../../../../../src/agent/operations/queries/query-host.ts';
 import { queryResponder } from '../../../../../src/agent/operations/queries/responders.ts';
-import type { HostQuery, QueryOf } from '../../../../../src/cluster/queries/registry.ts';
+import type { HostQuery, QueryOf } from '../../../../../src/cluster/rpc/queries/registry.ts';
 import { examine } from '../../../../../src/diagnose/doctor/checks.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { becomes } from '../../../../lab/eventually.ts';

@@ -3,9 +3,13 @@
 import { expect, test } from 'vitest';
 import { type ReplicaId, toReplicaId } from '../../../../../raft/index.ts';
 import { askMember } from '../../../../../src/agent/operations/queries/query-route.ts';
-import { FORWARDS_MAX, FORWARDS_PER_SENDER_MAX, Forwarder } from '../../../../../src/cluster/forwarding.ts';
-import type { HostQuery } from '../../../../../src/cluster/queries/registry.ts';
-import { type RpcAnswer, type RpcRequest, refused } from '../../../../../src/cluster/rpc.ts';
+import {
+  FORWARDS_MAX,
+  FORWARDS_PER_SENDER_MAX,
+  Forwarder,
+} from '../../../../../src/cluster/rpc/forwarding.ts';
+import type { HostQuery } from '../../../../../src/cluster/rpc/queries/registry.ts';
+import { type RpcAnswer, type RpcRequest, refused } from '../../../../../src/cluster/rpc/rpc.ts';
 import { userError } from '../../../../../src/lib/errors.ts';
 
 const signal = new AbortController().signal;

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { leaveCluster } from '../../../../../src/agent/operations/teardown/leave.ts';
-import type { Replica } from '../../../../../src/cluster/replica.ts';
+import type { Replica } from '../../../../../src/cluster/replica/replica.ts';
 import { EXIT, TsflannelError, userError } from '../../../../../src/lib/errors.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import { operationOn, overriding } from '../../../../support/in-process/agents.ts';

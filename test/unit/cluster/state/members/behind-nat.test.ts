@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest';
 import { addressError } from '../../../../../src/cluster/admission/join-address.ts';
-import type { RequestOf } from '../../../../../src/cluster/rpc.ts';
+import type { RequestOf } from '../../../../../src/cluster/rpc/rpc.ts';
 import { claimsOf } from '../../../../../src/cluster/state/members/address-claims.ts';
 import { matchMember } from '../../../../../src/cluster/state/members/member-match.ts';
 import { view } from '../../../../../src/cluster/state/state.ts';

@@ -1,0 +1,73 @@
+/**
+ * The leader's decision on an address that one host announces while another member has it on record, as after DHCP has
+ * given it away. A host is its key, so the address belongs to the host whose key responds there. The claimant's word is
+ * not enough, or a learner could cut off any member.
+ */
+import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import type { Log } from '../../lib/log.ts';
+import { keyOf } from '../certificates/credentials.ts';
+import { probe } from '../rpc/probe.ts';
+import type { Proposal } from '../state/command.ts';
+import { type Claim, claimsOf, withdrawal } from '../state/members/address-claims.ts';
+import { nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import type { ClusterState } from '../state/state.ts';
+
+const CONNECT_MS = 1_000;
+
+export interface HandoverOptions {
+  readonly state: () => ClusterState | null;
+  /** The leader's own replica. */
+  readonly self: ReplicaId;
+  readonly append: (command: Proposal) => Promise<unknown>;
+  readonly log: Log;
+  /** Finds out who responds at an endpoint. By default it connects there. */
+  readonly hostAt?: (endpoint: Endpoint) => Promise<NodeId | null>;
+}
+
+/**
+ * Withdraws the addresses in `command` from the members that no longer have them. An address that is not withdrawn makes
+ * the state machine refuse the command.
+ */
+export async function handOverAddresses(command: Proposal, options: HandoverOptions): Promise<void> {
+  const { state, append, log } = options;
+  const before = state();
+  for (const claim of before === null ? [] : claimsOf(before, command)) {
+    if (!(await isJustified(claim, command, options))) continue;
+    const now = state();
+    const commands = now === null ? [] : withdrawal(now, claim);
+    if (commands.length === 0) continue;
+    const { address, holder, claimant } = claim;
+    log.info('address-withdrawn', `Host ${holder.name} no longer has the address ${address}.`, {
+      to: claimant.nodeId,
+    });
+    for (const one of commands) await append(one);
+  }
+}
+
+async function isJustified(
+  { address, claimant, holder }: Claim,
+  command: Proposal,
+  { state, self, hostAt = connectTo }: HandoverOptions,
+): Promise<boolean> {
+  // A joining host does not listen yet; admission has checked that it connects from the address. The leader may not reach
+  // its own address behind NAT.
+  const isProven = command.kind === 'join' || state()?.members.get(claimant.nodeId)?.replicaId === self;
+  const [atHolderPort, atClaimantPort] = await Promise.all([
+    hostAt({ host: address, port: holder.port }),
+    isProven ? claimant.nodeId : hostAt({ host: address, port: claimant.port }),
+  ]);
+  return atHolderPort !== holder.nodeId && atClaimantPort === claimant.nodeId;
+}
+
+/** The node id of the key that the TLS handshake at an endpoint proves; null if there is no agent. */
+async function connectTo(endpoint: Endpoint): Promise<NodeId | null> {
+  let nodeId: NodeId | null = null;
+  const note: Parameters<typeof probe>[1] = (leaf) => {
+    nodeId = nodeIdOf(keyOf(leaf));
+    return false; // the key is all that is needed
+  };
+  await probe(endpoint, note, deadline(CONNECT_MS));
+  return nodeId;
+}

@@ -1,0 +1,198 @@
+/**
+ * Finds the leader for a host that has none, because the voters or their addresses have changed. They cannot dial it if it
+ * is behind NAT or a firewall. So it tries its contacts and the DNS names of the voters, and asks the members that it knows
+ * where the leader is. All of these are only hints: the host at that address has to prove that it is a member.
+ */
+import { X509Certificate } from 'node:crypto';
+import type { Endpoint, RaftStatus, ReplicaId } from '../../../raft/index.ts';
+import { backoffMs } from '../../lib/backoff.ts';
+import { deadline } from '../../lib/deadline.ts';
+import { type Log, reportTo } from '../../lib/log.ts';
+import { cidrBase } from '../../lib/net/cidr.ts';
+import { Worker } from '../../lib/worker.ts';
+import { certificateNames } from '../certificates/certificate-authority.ts';
+import type { Credentials } from '../certificates/credentials.ts';
+import type { KnownMember } from '../cluster-file.ts';
+import { isProvenLeader, probe } from '../rpc/probe.ts';
+import { leaseKey } from '../state/leases/lease.ts';
+import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
+import { hasAddress, namedEndpoints, resolveEndpoints } from './dns-names.ts';
+import { endpointsFrom } from './member-endpoints.ts';
+
+/** The pause before the first attempt, which is longer than an election. It doubles each time all hosts were asked. */
+const PAUSE_MS_MIN = 3_000;
+const PAUSE_MS_MAX = 10_000;
+/** The pause between two attempts at the contacts and DNS names. */
+const CONTACT_MS = 5_000;
+const ASKED_AT_ONCE = 8;
+const PROBE_MS = 2_000;
+
+export interface LeaderlessReplica {
+  readonly id: ReplicaId;
+  readonly raft: Pick<RaftStatus, 'leader'>;
+  readonly state: ClusterState | null;
+  readonly credentials: Pick<Credentials, 'isReplica' | 'caCert'>;
+  knownVoters(): readonly KnownMember[];
+}
+
+export interface LeaderSearchOptions {
+  readonly contacts: readonly Endpoint[];
+  /** Called with a member that has proved its identity at an endpoint. */
+  readonly onFound: (member: ReplicaId, endpoint: Endpoint) => void;
+  readonly log: Log;
+}
+
+export class LeaderSearch implements AsyncDisposable {
+  readonly #replica: LeaderlessReplica;
+  readonly #options: LeaderSearchOptions;
+  readonly #worker: Worker;
+  readonly #contactWorker: Worker;
+  #contacts: readonly Endpoint[];
+  #found: ReplicaId | null = null;
+  /** How many hosts have been asked since the leader was lost. */
+  #asked = 0;
+
+  constructor(replica: LeaderlessReplica, options: LeaderSearchOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.#contacts = options.contacts;
+    const onError = reportTo(options.log, 'leader-search-failed', 'Cannot ask other members for the leader.');
+    this.#worker = new Worker({ run: (signal) => this.#search(signal), retryMs: PAUSE_MS_MAX, onError });
+    this.#contactWorker = new Worker({ run: (signal) => this.#tryContacts(signal), onError });
+  }
+
+  /** The leader that was found. This host must connect to it, although its log may not list it as a voter yet. */
+  get found(): readonly ReplicaId[] {
+    return this.#found === null ? [] : [this.#found];
+  }
+
+  /** To be called when the leader may have changed. */
+  update(): void {
+    const { leader } = this.#replica.raft;
+    if (leader === null) {
+      if (this.#asked === 0) this.#worker.wake(PAUSE_MS_MIN);
+      this.#contactWorker.wake(PAUSE_MS_MIN);
+      return;
+    }
+    this.#asked = 0;
+    if (leader !== this.#found) this.#found = null;
+  }
+
+  /** Tries an address or name now. If a member responds, resolves with it, and keeps the contact until the agent stops. */
+  async addContact(contact: Endpoint, signal: AbortSignal): Promise<ReplicaId | null> {
+    const member = await this.#tryContact(contact, signal);
+    if (member !== null) this.#contacts = [...this.#options.contacts, contact];
+    return member;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([this.#worker.close(), this.#contactWorker.close()]);
+  }
+
+  async #tryContacts(signal: AbortSignal): Promise<void> {
+    const replica = this.#replica;
+    if (replica.raft.leader !== null) return;
+    this.#contactWorker.wake(CONTACT_MS);
+    const voters = replica.knownVoters().filter(({ replicaId }) => replicaId !== replica.id);
+    const all = new Map(
+      [...this.#contacts, ...namedEndpoints(voters)].map((one) => [`${one.host} ${one.port}`, one]),
+    );
+    await Promise.all([...all.values()].map((contact) => this.#tryContact(contact, signal)));
+  }
+
+  async #tryContact(contact: Endpoint, signal: AbortSignal): Promise<ReplicaId | null> {
+    for (const endpoint of await resolveEndpoints([contact], signal)) {
+      const member = await this.#identify(endpoint, signal);
+      if (member === null || member.id === this.#replica.id) continue;
+      if (!member.isLeader) this.#options.onFound(member.id, endpoint);
+      await this.#follow(member.isLeader ? endpoint : member.leader, signal);
+      return member.id;
+    }
+    return null;
+  }
+
+  async #search(signal: AbortSignal): Promise<void> {
+    const endpoints = this.#replica.raft.leader === null ? this.#endpoints() : [];
+    if (endpoints.length === 0) return;
+    const start = this.#asked % endpoints.length;
+    const batch = endpoints.slice(start, start + ASKED_AT_ONCE);
+    const rounds = Math.floor(this.#asked / endpoints.length);
+    this.#asked += batch.length;
+    const asked = batch.map(async ({ isInNetwork, ...endpoint }) => {
+      const member = await this.#identify(endpoint, signal);
+      // A session must not run through the container network, which depends on it.
+      if (member !== null)
+        await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, signal);
+    });
+    await Promise.all(asked);
+    this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX));
+  }
+
+  /**
+   * Whom to ask. Hosts behind NAT come last, because they are the least likely to accept a connection. They
+   * are also asked through the container network, whose tunnels between them outlast the leader.
+   */
+  #endpoints(): readonly (Endpoint & { readonly isInNetwork?: true })[] {
+    const { id, state } = this.#replica;
+    const members = [...(state?.members.values() ?? [])]
+      .filter(({ replicaId }) => replicaId !== id)
+      .toSorted((a, b) => Number(a.localAddress !== undefined) - Number(b.localAddress !== undefined));
+    const own = memberByReplica(state, id);
+    return members.flatMap((member) => {
+      const lease = member.localAddress && state ? ownLease(state, member.nodeId) : undefined;
+      const inNetwork = lease && {
+        host: cidrBase(leaseKey(lease)),
+        port: member.port,
+        isInNetwork: true as const,
+      };
+      return [...endpointsFrom(own, member), ...(inNetwork ? [inNetwork] : [])];
+    });
+  }
+
+  /** Checks that the leader is at the endpoint which its own or another member's response has led to. */
+  async #follow(hint: Endpoint | null, signal: AbortSignal): Promise<void> {
+    // An address only, so that a response cannot make this host look up a name.
+    if (hint === null || !hasAddress(hint)) return;
+    const leader = await this.#identify(hint, signal);
+    if (leader?.isLeader !== true) return;
+    const isKnownVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === leader.id);
+    if (!isKnownVoter && !(await this.#hasCaKey(leader.id, hint, signal))) return;
+    if (this.#replica.raft.leader !== null) return;
+    this.#found = leader.id;
+    this.#options.onFound(leader.id, hint);
+  }
+
+  /** A learner could claim to lead, but has no key of the CA that this host knows, or of a successor. */
+  #hasCaKey(leader: ReplicaId, endpoint: Endpoint, signal: AbortSignal): Promise<boolean> {
+    const { credentials, state } = this.#replica;
+    const known = new X509Certificate(credentials.caCert(state)).publicKey;
+    const trustedCa = (
+      leaf: X509Certificate,
+      issuers: readonly X509Certificate[],
+    ): X509Certificate | undefined => {
+      const isCertified = [leaf, ...issuers].some((certificate) => certificate.verify(known));
+      return isCertified && credentials.isReplica(leaf, leader, state) ? issuers[0] : undefined;
+    };
+    return isProvenLeader(endpoint, trustedCa, deadline(PROBE_MS, signal));
+  }
+
+  /** Asks the host at an endpoint for the leader; null unless it is a member of this cluster. */
+  async #identify(endpoint: Endpoint, signal: AbortSignal): Promise<Identified | null> {
+    const { credentials, state } = this.#replica;
+    let id: ReplicaId | undefined;
+    const isMember = (certificate: X509Certificate): boolean => {
+      id = certificateNames(certificate)?.replicaId;
+      return id !== undefined && credentials.isReplica(certificate, id, state);
+    };
+    const response = await probe(endpoint, isMember, deadline(PROBE_MS, signal));
+    return response === null || id === undefined
+      ? null
+      : { id, isLeader: response.isLeader, leader: response.leader };
+  }
+}
+
+interface Identified {
+  readonly id: ReplicaId;
+  readonly isLeader: boolean;
+  readonly leader: Endpoint | null;
+}

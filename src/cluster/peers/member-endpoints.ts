@@ -1,0 +1,48 @@
+/**
+ * The addresses at which to call another agent: its public one, and its local one where that may lead to it. Pure. A wrong
+ * guess costs only time, because certificates decide who has responded.
+ */
+import type { Endpoint } from '../../../raft/index.ts';
+import { cidrContains, cidrOf, toCidr } from '../../lib/net/cidr.ts';
+import { type Ip, ipFamily } from '../../lib/net/ip.ts';
+import { inSamePrivateRange } from '../../lib/net/private-ranges.ts';
+import { isPlaceholder } from '../state/members/address-claims.ts';
+import type { Location } from '../state/members/member.ts';
+
+/** Nearly every home uses this range, so similar addresses in it say nothing. */
+const HOME_RANGE = toCidr('192.168.0.0/16');
+/** The usual prefix length of a cloud network. */
+const SITE_LENGTH = { 4: 16, 6: 48 } as const;
+
+/** The endpoints of `peer`, the most promising first, for a host at `own`. */
+export function endpointsFrom(own: Location | undefined, peer: Location): readonly Endpoint[] {
+  const { address, localAddress, port } = peer;
+  const outer = isPlaceholder(address) ? [] : [{ host: address, port }];
+  if (own === undefined || localAddress === undefined) return outer;
+  const inner = { host: localAddress, port };
+  const ownLocal = own.localAddress ?? own.address;
+  // Two homes behind one carrier-grade NAT may have both addresses in common.
+  if (own.address === address && ownLocal !== localAddress) return [inner, ...outer];
+  if (!mayBeNeighbours(ownLocal, localAddress)) return outer;
+  const site = cidrOf(ownLocal, SITE_LENGTH[ipFamily(ownLocal)]);
+  const isLikely = cidrContains(site, localAddress) && !cidrContains(HOME_RANGE, localAddress);
+  return isLikely ? [inner, ...outer] : [...outer, inner];
+}
+
+/** The endpoints of voters for a host that has no records to go by, only its own addresses: the public ones first. */
+export function knownEndpoints(
+  voters: readonly { readonly endpoint: Endpoint; readonly localAddress?: Ip | undefined }[],
+  ownAddresses: readonly (Ip | null | undefined)[],
+): readonly Endpoint[] {
+  const inner = voters.flatMap(({ endpoint: { port }, localAddress }) =>
+    localAddress !== undefined &&
+    ownAddresses.some((own) => own != null && mayBeNeighbours(own, localAddress))
+      ? [{ host: localAddress, port }]
+      : [],
+  );
+  return [...voters.map(({ endpoint }) => endpoint), ...inner];
+}
+
+function mayBeNeighbours(a: Ip, b: Ip): boolean {
+  return a !== b && inSamePrivateRange(a, b);
+}

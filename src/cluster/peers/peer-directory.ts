@@ -1,0 +1,117 @@
+/** Decides which members this host connects to, at which addresses, and whose Raft messages it accepts. */
+import type { Endpoint, RaftSummary, ReplicaId } from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import type { Log } from '../../lib/log.ts';
+import type { KnownMember } from '../cluster-file.ts';
+import type { Location } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { memberByReplica } from '../state/state.ts';
+import { hasAddress } from './dns-names.ts';
+import { votersOf } from './known-members.ts';
+import { type LeaderlessReplica, LeaderSearch } from './leader-search.ts';
+import { learnerEndpoints, mayBothVote } from './learner-peers.ts';
+import { AddressSearch, type SearchingReplica } from './member-addresses.ts';
+import { endpointsFrom } from './member-endpoints.ts';
+
+/** The timeout of a request that is sent only to make the transport dial. */
+const DIAL_MS = 500;
+
+interface DirectoryReplica extends LeaderlessReplica, SearchingReplica {
+  readonly raft: RaftSummary;
+}
+
+export interface PeerDirectoryOptions {
+  /** The voters in cluster.json. */
+  readonly known: readonly KnownMember[];
+  readonly contacts: readonly Endpoint[];
+  /** Called when a search has found a member, which `wanted` may now include. */
+  readonly onFound: () => void;
+  readonly log: Log;
+}
+
+export class PeerDirectory implements AsyncDisposable {
+  readonly leaderSearch: LeaderSearch;
+  /** The learners whose lists this host fetches directly. */
+  learnerPeers: readonly ReplicaId[] = [];
+  readonly #replica: DirectoryReplica;
+  readonly #options: PeerDirectoryOptions;
+  readonly #addressSearch: AddressSearch;
+
+  constructor(replica: DirectoryReplica, options: PeerDirectoryOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.#addressSearch = new AddressSearch(replica, options.log);
+    this.leaderSearch = new LeaderSearch(replica, {
+      contacts: options.contacts,
+      onFound: (member, endpoint) => {
+        this.#addressSearch.prefer(member, endpoint);
+        options.onFound();
+        // A request dials at once, whatever the backoff.
+        void replica.ask(member, { method: 'probe' }, deadline(DIAL_MS));
+      },
+      log: options.log,
+    });
+  }
+
+  /**
+   * The peers to connect to. A voter connects to all members, so that it can take over as leader at once; a learner
+   * connects to the voters, and to other learners only for their lists.
+   */
+  wanted(): readonly ReplicaId[] {
+    const { role, configuration } = this.#replica.raft;
+    const all = new Set([
+      ...votersOf(configuration, this.#options.known),
+      ...this.leaderSearch.found,
+      ...(role === 'learner' ? this.learnerPeers : configuration.learners),
+    ]);
+    all.delete(this.#replica.id);
+    return [...all];
+  }
+
+  /** Whether this replica and the peer are both learners, as far as this one knows. */
+  isFellowLearner(peer: ReplicaId): boolean {
+    const { role, leader, configuration } = this.#replica.raft;
+    if (role !== 'learner' || peer === leader || this.leaderSearch.found.includes(peer)) return false;
+    // A new host that replays the log passes through configurations in which today's voters are learners.
+    return configuration.learners.includes(this.#replica.id) && configuration.learners.includes(peer);
+  }
+
+  /** A learner acts only for itself. One that has become the leader meanwhile proves that to `leaderSearch`. */
+  heeds(peer: ReplicaId, what: 'messages' | 'refusals'): boolean {
+    if (!this.isFellowLearner(peer)) return true;
+    return what === 'messages' && mayBothVote(this.#replica.state, this.#replica.id, peer);
+  }
+
+  /** Records that a member has responded at an endpoint, which may not be the one in its record. */
+  foundAt(nodeId: NodeId, endpoint: Endpoint): void {
+    const member =
+      this.#replica.state?.members.get(nodeId) ?? this.#options.known.find((one) => one.nodeId === nodeId);
+    if (member !== undefined) this.#addressSearch.add(member.replicaId, endpoint);
+  }
+
+  /** The addresses at which this host may reach a replica, those from its member record first. */
+  endpointsOf(replica: ReplicaId): readonly Endpoint[] {
+    if (this.#addressSearch.isPreferred(replica)) return this.#addressSearch.of(replica);
+    if (this.learnerPeers.includes(replica) && this.isFellowLearner(replica))
+      return learnerEndpoints(this.#replica.state, this.#replica.id, replica);
+    return this.#endpointsFrom(memberByReplica(this.#replica.state, this.#replica.id), replica);
+  }
+
+  /** The address at which hosts outside a replica's site may reach it. */
+  publicEndpointOf(replica: ReplicaId): Endpoint | undefined {
+    return this.#endpointsFrom(undefined, replica)[0];
+  }
+
+  #endpointsFrom(own: Location | undefined, replica: ReplicaId): readonly Endpoint[] {
+    const { known, contacts } = this.#options;
+    const member = memberByReplica(this.#replica.state, replica);
+    const stored = known.filter((one) => one.replicaId === replica).map(({ endpoint }) => endpoint);
+    const recorded = member === undefined ? stored : endpointsFrom(own, member);
+    return [...recorded, ...this.#addressSearch.of(replica), ...contacts.filter(hasAddress)];
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.leaderSearch[Symbol.asyncDispose]();
+    await this.#addressSearch[Symbol.asyncDispose]();
+  }
+}

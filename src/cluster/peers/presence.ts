@@ -1,0 +1,183 @@
+/**
+ * The `presence` request, by which a host at a new address asks whether it is still running elsewhere, and the responses
+ * to it. If it is, the sender is a copy (src/agent/membership/copy-check.ts). The request is signed and sent anonymously: a
+ * session as a member would already replace that of the original.
+ */
+
+import { randomUUID } from 'node:crypto';
+import {
+  type Caller,
+  connectAnonymous,
+  type Endpoint,
+  type ReplicaId,
+  TransportError,
+} from '../../../raft/index.ts';
+import { problem } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import { deadline } from '../../lib/deadline.ts';
+import type { Log } from '../../lib/log.ts';
+import { cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
+import type { pingOnce } from '../../linux/icmp/ping.ts';
+import { keyOf } from '../certificates/credentials.ts';
+import type { Identity } from '../certificates/identity.ts';
+import { proveIdentity, provesIdentity } from '../rpc/join-proofs.ts';
+import {
+  type AnswerOf,
+  encodeRpc,
+  parseRpcAnswer,
+  type RequestOf,
+  type RpcAnswer,
+  type RpcRequest,
+} from '../rpc/rpc.ts';
+import { leaseKey, subnetOf } from '../state/leases/lease.ts';
+import { type Member, nodeIdOf } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import { type ClusterState, ownLease } from '../state/state.ts';
+
+/** How long the original has to respond. Every host that has really moved waits this long. */
+const RESPONSE_MS = 500;
+/** How long `status` shows that a copy was started. */
+const SHOWN_MS = 3_600_000;
+
+export type Presence = AnswerOf<'presence'>['found'];
+
+/** What the host at `endpoint` knows of the sender's original. */
+export interface PresenceReport {
+  readonly nodeId: NodeId;
+  readonly endpoint: Endpoint;
+  readonly found: Presence;
+}
+
+export interface PresenceQuery {
+  readonly identity: Identity;
+  readonly pingsSubnet: boolean;
+  /** True for the hosts whose responses count. */
+  readonly isKnown: (nodeId: NodeId) => boolean;
+}
+
+/** Sends the request. Resolves with null if no known host responds at the endpoint. */
+export async function askPresence(
+  endpoint: Endpoint,
+  { identity, pingsSubnet, isKnown }: PresenceQuery,
+  signal: AbortSignal,
+): Promise<PresenceReport | null> {
+  let nodeId = identity.nodeId;
+  try {
+    using session = await connectAnonymous(endpoint, {
+      verify: (leaf) => {
+        nodeId = nodeIdOf(keyOf(leaf));
+        return nodeId === identity.nodeId || isKnown(nodeId);
+      },
+      signal,
+    });
+    const requestId = randomUUID();
+    const signed = { requestId, ...proveIdentity('presence', identity, requestId, session) };
+    const request = encodeRpc({ method: 'presence', ...signed, pingsSubnet });
+    const response = parseRpcAnswer(await session.request(request, { signal }));
+    if (response?.kind === 'presence') return { nodeId, endpoint, found: response.found };
+    // An older agent does not know the request. If it has this host's key, it can only be the original.
+    return { nodeId, endpoint, found: nodeId === identity.nodeId ? 'agent' : 'nothing' };
+  } catch (error) {
+    if (error instanceof TransportError) return null;
+    throw error;
+  }
+}
+
+/** The part of the replica that is needed to respond. */
+interface Responder {
+  readonly identity: Identity;
+  readonly state: ClusterState | null;
+  readonly sessions: { readonly isHeld: boolean };
+  reachesAgent(replica: ReplicaId): boolean;
+  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
+}
+
+interface Copy {
+  readonly address: string;
+  /** True if the original had the same address, as it has behind one NAT router. */
+  readonly isShared: boolean;
+  readonly atMs: number;
+}
+
+/** Responds to `presence` requests, and remembers the copies that they have revealed. */
+export class PresenceServer {
+  readonly #replica: Responder;
+  readonly #ping: typeof pingOnce;
+  readonly #log: Log;
+  /** The last copy of each member. */
+  readonly #copies = new Map<NodeId, Copy>();
+
+  constructor(replica: Responder, ping: typeof pingOnce, log: Log) {
+    this.#replica = replica;
+    this.#ping = ping;
+    this.#log = log;
+  }
+
+  /** A warning for each recent copy, unless the member has moved to the copy's address since. */
+  get problems(): readonly Problem[] {
+    return [...this.#copies].flatMap(([nodeId, { address, isShared, atMs }]) => {
+      const member = this.#replica.state?.members.get(nodeId);
+      const isCurrent = performance.now() - atMs < SHOWN_MS && (isShared || member?.address !== address);
+      return member !== undefined && isCurrent ? [copyRefused(member, address)] : [];
+    });
+  }
+
+  async respond(request: RequestOf<'presence'>, caller: Caller): Promise<AnswerOf<'presence'>> {
+    const nodeId = nodeIdOf(request.publicKey);
+    const found = provesIdentity(request, caller) ? await this.#find(nodeId, request.pingsSubnet) : 'nothing';
+    if (found !== 'nothing') this.#record(nodeId, caller.remoteAddress);
+    return { kind: 'presence', found };
+  }
+
+  async #find(nodeId: NodeId, pingsSubnet: boolean): Promise<Presence> {
+    const replica = this.#replica;
+    // A host that is itself waiting at a new address has received its own request, by NAT, or is no more the original
+    // than the sender is.
+    if (nodeId === replica.identity.nodeId) return replica.sessions.isHeld ? 'nothing' : 'agent';
+    const { state } = replica;
+    const member = state?.members.get(nodeId);
+    if (state === null || member === undefined) return 'nothing';
+    // The sender has closed its own sessions, so a session that still works leads to another machine.
+    const [response, isUp] = await Promise.all([
+      replica.reachesAgent(member.replicaId)
+        ? replica.ask(member.replicaId, { method: 'probe' }, deadline(RESPONSE_MS))
+        : undefined,
+      pingsSubnet && isSubnetUp(this.#ping, state, replica.identity.nodeId, nodeId),
+    ]);
+    if (response !== undefined) return 'agent';
+    return isUp ? 'subnet' : 'nothing';
+  }
+
+  #record(nodeId: NodeId, address: string): void {
+    const member = this.#replica.state?.members.get(nodeId);
+    const isNew = this.#copies.get(nodeId)?.address !== address;
+    this.#copies.set(nodeId, { address, isShared: member?.address === address, atMs: performance.now() });
+    if (isNew && member !== undefined) this.#log.warn('copy-refused', copyRefused(member, address).text);
+  }
+}
+
+/** True if the kernel of host `to` responds at the base address of its subnet, which it does without its agent too. */
+async function isSubnetUp(
+  ping: typeof pingOnce,
+  state: ClusterState,
+  from: NodeId,
+  to: NodeId,
+): Promise<boolean> {
+  const [own, other] = [ownLease(state, from), ownLease(state, to)];
+  if (own === undefined || other === undefined || state.config.Backend.Type === 'alloc') return false;
+  const subnet = leaseKey(other);
+  const source = subnetOf(own, cidrFamily(subnet));
+  if (source === null) return false;
+  const timing = { waitMs: RESPONSE_MS, signal: deadline(RESPONSE_MS) };
+  const { kind } = await ping({
+    source: cidrBase(source),
+    to: cidrBase(subnet),
+    length: null,
+    ...timing,
+  });
+  return kind === 'answered';
+}
+
+function copyRefused({ name }: Member, address: string): Problem {
+  return problem('copy-refused', { name, address });
+}

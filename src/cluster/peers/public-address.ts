@@ -1,0 +1,74 @@
+/**
+ * Decides whether a host is behind NAT, and at which public address, from where other members see it. Pure.
+ *
+ * Members disagree: a neighbour sees the local address, a remote voter the router's, and any of them may be disconnected.
+ * So the record changes only on evidence against it, never for lack of evidence.
+ */
+import { groupBy } from '../../lib/group-by.ts';
+import { compareIp, type Ip } from '../../lib/net/ip.ts';
+import { inSamePrivateRange, isPrivate } from '../../lib/net/private-ranges.ts';
+import type { Location } from '../state/members/member.ts';
+import type { NodeId } from '../state/members/node-id.ts';
+import type { ClusterState } from '../state/state.ts';
+
+/** The address at which a connected member sees this host. */
+export interface Sighting {
+  readonly witness: Location;
+  readonly address: Ip;
+  /** False if the address is on one of this host's interfaces. */
+  readonly isTranslated: boolean;
+}
+
+export interface Evidence {
+  readonly recorded: Location;
+  /** The address on the host's interface now. */
+  readonly local: Ip;
+  readonly sightings: readonly Sighting[];
+  readonly isEncrypted: boolean;
+  /** See `isNeededAtLocalAddress`. */
+  readonly isNeededLocally: boolean;
+}
+
+/** The public address of the host; null if it is not behind NAT. */
+export function natAddress(evidence: Evidence): Ip | null {
+  const { recorded, local, sightings, isEncrypted, isNeededLocally } = evidence;
+  const known = recorded.behindNat ? recorded.address : null;
+  const isMoved = hasNewLocalAddress(recorded, local);
+  const translated = sightings.filter((one) => one.isTranslated).map(({ address }) => address);
+  const direct = sightings.filter((one) => !one.isTranslated).map(({ witness }) => witness);
+  // The most often seen address comes first, so that one member cannot overrule several.
+  const seen = groupBy(translated, (ip) => ip);
+  const count = (ip: Ip | undefined): number => (ip === undefined ? 0 : (seen.get(ip)?.length ?? 0));
+  const ranked = [...seen.keys()].sort((a, b) => count(b) - count(a) || compareIp(a, b));
+  const outer = ranked.find((ip) => !isPrivate(ip));
+  if (known !== null && count(known) >= Math.max(1, count(outer))) return known;
+  // Without encryption peers use only the public address, which neighbours may be unable to reach.
+  if (known === null && !isEncrypted && (direct.length > 0 || (isNeededLocally && !isMoved))) return null;
+
+  if (outer !== undefined && (isPrivate(local) || direct.length === 0)) return outer;
+  // A private address may just be that of a router doing hairpin NAT, or of a proxy in front of the witness.
+  const inner = ranked.find(isPrivate);
+  const hasBetter =
+    direct.length > 0 || !isPrivate(local) || (known !== null && !isPrivate(known) && !isMoved);
+  if (inner !== undefined && !hasBetter) return inner;
+
+  // A witness inside the same NAT sees no translation either, so it proves nothing.
+  const isOutside = ({ address, localAddress }: Location): boolean =>
+    localAddress === undefined && (isMoved || !isPrivate(address));
+  return direct.some(isOutside) || (isMoved && !isPrivate(local)) ? null : known;
+}
+
+/** True if the record was not made for this local address. */
+export function hasNewLocalAddress({ address, localAddress, behindNat }: Location, local: Ip): boolean {
+  return (behindNat ? localAddress : address) !== local;
+}
+
+/** True if other members may depend on the host's private address: they have similar ones, and VXLAN knows no alternatives. */
+export function isNeededAtLocalAddress(
+  { config, members }: ClusterState,
+  nodeId: NodeId,
+  local: Ip,
+): boolean {
+  if (config.Encryption !== undefined) return false;
+  return [...members.values()].some((one) => one.nodeId !== nodeId && inSamePrivateRange(one.address, local));
+}

@@ -1,0 +1,40 @@
+/** The errors of a replica that cannot listen or has no quorum. Pure. */
+import type { Endpoint } from '../../../raft/index.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+
+export function haltedVoterError(name: string, diskFault: string): UserError {
+  return noQuorumError(
+    `on ${name}, ${diskFault}`,
+    'Free or repair that disk; "tsflannel status" shows whether more voters are missing.',
+  );
+}
+
+export function missingVotersError(names: readonly string[]): UserError {
+  return noQuorumError(
+    names.length === 0 ? 'no leader is known' : `unreachable: ${names.join(', ')}`,
+    'Start the unreachable hosts, or see "tsflannel recover --help" if they are permanently lost.',
+  );
+}
+
+function noQuorumError(cause: string, advice: string): UserError {
+  return userError(
+    'no-quorum',
+    EXIT.noQuorum,
+    `Cannot make changes because the cluster has no quorum (${cause}).`,
+    `${advice} Containers are not affected.`,
+  );
+}
+
+/** The error for a port that this host cannot listen on. */
+export function portError(bind: Endpoint, cause: unknown): TsflannelError {
+  const errno = cause instanceof Error ? cause.cause : undefined;
+  const code = errno instanceof Error && 'code' in errno ? String(errno.code) : String(cause);
+  const reason = code === 'EADDRINUSE' ? 'address already in use' : code;
+  return TsflannelError.of(
+    'port-unavailable',
+    EXIT.failed,
+    `Cannot listen on port ${bind.port} (UDP and TCP): ${reason}.`,
+    'Stop the other program, or choose another --port.',
+    { cause },
+  );
+}

@@ -1,0 +1,442 @@
+/**
+ * This host's replica of the cluster: the Raft node, its transport and the state machine, bound together. Reads are
+ * local and need no quorum; writes go through `propose`.
+ */
+
+import {
+  type Endpoint,
+  type NodeCounters,
+  type PeerStatus,
+  PeerTransport,
+  RaftNode,
+  type RaftStatus,
+  type RaftStorage,
+  type RaftSummary,
+  type ReplicaId,
+  TransportError,
+} from '../../../raft/index.ts';
+import type { NodeRef } from '../../api/status.ts';
+import { untilAborted } from '../../lib/deadline.ts';
+import { TsflannelError, type UserError } from '../../lib/errors.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import { pingOnce } from '../../linux/icmp/ping.ts';
+import { Credentials, type ShownCertificates } from '../certificates/credentials.ts';
+import type { Identity } from '../certificates/identity.ts';
+import type { KnownMember } from '../cluster-file.ts';
+import { askLeader, Leadership } from '../leader/leader.ts';
+import { MemberLevels } from '../leader/member-levels.ts';
+import { refOf, toKnownMember, votersOf } from '../peers/known-members.ts';
+import { PeerDirectory } from '../peers/peer-directory.ts';
+import { PresenceServer } from '../peers/presence.ts';
+import { Sessions } from '../peers/sessions.ts';
+import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
+import type { CommandResult, Proposal } from '../state/command.ts';
+import type { ClusterTime } from '../state/leases/lease.ts';
+import { type ClusterState, isRetired } from '../state/state.ts';
+import { ClusterStateMachine } from '../state/state-machine.ts';
+import { ClusterClock } from '../time/cluster-clock.ts';
+import { type ClockReading, NO_READING } from '../time/downtime.ts';
+import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
+import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
+import { STALLED, watchForStalls } from './stall-watch.ts';
+
+export interface ReplicaOptions extends RpcServerOptions {
+  readonly identity: Identity;
+  readonly caKey: string | null;
+  readonly storage: RaftStorage;
+  readonly bind: Endpoint;
+  /** The address from which to connect to an endpoint; undefined leaves the choice to the kernel. */
+  readonly sourceFor?: (endpoint: Endpoint) => Ip | undefined;
+  /** Returns the cluster time according to this host's disk. Without it the clock starts from the log. */
+  readonly loadClock?: () => Promise<ClockReading>;
+  /** More addresses and DNS names to try for every peer, because recorded ones may have changed. */
+  readonly contacts?: readonly Endpoint[];
+  /** True starts the replica as after `Sessions.hold`. */
+  readonly isHeld?: boolean;
+  /** Starts the replica as after `halt` with this reason. */
+  readonly diskFault?: string;
+  /** A halted replica that has the port. It is closed as late as possible, and only if the storage loads. */
+  readonly predecessor?: Replica | null;
+  /** Tests whether the subnet of a host that may be a copy is still up. */
+  readonly pingOnce?: typeof pingOnce;
+  /** Called when the replica has stopped permanently, and no longer votes or acknowledges log entries. */
+  readonly onFatal: (error: Error) => void;
+}
+
+/**
+ * Raft's options for hundreds of hosts, nearly all of them learners. The log is kept short: applying a command takes time in
+ * proportion to the number of hosts, so a host that starts reads a snapshot much faster than it replays the joins.
+ */
+const MANY_HOSTS = {
+  snapshots: { entries: 100, logRatio: 0.1 },
+  options: { trailingEntries: 100, batchesForLearners: true, learnerTimeoutMs: 5_000 },
+} as const;
+
+export class Replica implements AsyncDisposable {
+  readonly id: ReplicaId;
+  readonly identity: Identity;
+  readonly credentials: Credentials;
+  readonly clock: ClusterClock;
+  /** Serves requests while this replica leads. */
+  readonly leadership: Leadership;
+  readonly levels: MemberLevels;
+  readonly presence: PresenceServer;
+  readonly directory: PeerDirectory;
+  readonly sessions: Sessions;
+  readonly #options: ReplicaOptions;
+  readonly #machine: ClusterStateMachine;
+  readonly #transport: PeerTransport;
+  readonly #node: RaftNode<CommandResult>;
+  readonly #server: RpcServer;
+  readonly #listeners = new Set<() => void>();
+  /** The last member that rejected a session with this replica because the member has no record of this replica. */
+  #disownedBy: ReplicaId | null = null;
+  /** When this replica last knew a leader. */
+  #leaderSeenAtMs: number = performance.now();
+  /** Set once Raft and the storage are being closed. */
+  #stoppingRaft: Promise<void> | null = null;
+  #closing: Promise<void> | null = null;
+
+  /**
+   * Starts the replica. Rejects with StorageDamagedError for a damaged database, TsflannelError if the port is taken.
+   */
+  static async start({ predecessor, ...options }: ReplicaOptions): Promise<Replica> {
+    const machine = new ClusterStateMachine();
+    const credentials = new Credentials(options.identity, options.membership, options.caKey);
+    // Assigned later: the transport's callbacks need the replica, which is constructed after the transport and the
+    // node.
+    let replica: Replica | undefined;
+    const transport = new PeerTransport({
+      self: options.membership.replicaId,
+      context: Buffer.from(`${options.membership.clusterId}/${options.membership.epoch}`),
+      bind: options.bind,
+      sourceFor: options.sourceFor,
+      tls: credentials.tls,
+      endpointsOf: (peer) => replica?.directory.endpointsOf(peer) ?? [],
+      connectsByItself: (peer) =>
+        replica?.raft.configuration.learners.includes(peer) === true &&
+        !replica.directory.isFellowLearner(peer),
+      heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),
+      onDisowned: (by) => {
+        if (replica !== undefined) replica.#disowned(by);
+      },
+      onSession: (peer) => replica?.sessions.notify(peer),
+      onSessionEnd: (peer) => replica?.sessions.notify(peer),
+      authenticate: (certificate, claimed) => credentials.isReplica(certificate, claimed, machine.state),
+      mayConnect: (_, address) => replica?.sessions.mayConnect(address) ?? false,
+      onRequest: async (caller, payload) => {
+        if (replica === undefined) throw new Error('not started yet');
+        return await replica.#server.answer(caller, payload);
+      },
+      log: (event, fields) => options.log.debug(event, 'Transport.', fields),
+    });
+    const node = await RaftNode.start<CommandResult>({
+      id: options.membership.replicaId,
+      storage: watchForStalls(options.storage, (isStalled) => {
+        if (replica !== undefined) replica.#stalled(isStalled);
+      }),
+      transport,
+      stateMachine: machine,
+      ...MANY_HOSTS,
+      onFatal: options.diskFault === undefined ? options.onFatal : () => undefined,
+    });
+    const reading = (await options.loadClock?.()) ?? NO_READING;
+    replica = new Replica(options, credentials, machine, transport, node, reading);
+    try {
+      await predecessor?.close();
+      if (options.diskFault !== undefined) await replica.halt(options.diskFault);
+      await transport.listen();
+    } catch (error) {
+      await replica.close();
+      throw portError(options.bind, error);
+    }
+    const changed = replica.#changed.bind(replica);
+    node.onTransition(changed);
+    node.onApplied(changed);
+    changed();
+    return replica;
+  }
+
+  private constructor(
+    options: ReplicaOptions,
+    credentials: Credentials,
+    machine: ClusterStateMachine,
+    transport: PeerTransport,
+    node: RaftNode<CommandResult>,
+    reading: ClockReading,
+  ) {
+    this.id = options.membership.replicaId;
+    this.identity = options.identity;
+    this.#options = options;
+    this.credentials = credentials;
+    this.#machine = machine;
+    this.#transport = transport;
+    this.#node = node;
+    const { known } = options.membership;
+    const { contacts = [], isHeld = false, log } = options;
+    this.directory = new PeerDirectory(this, { known, contacts, onFound: () => this.#changed(), log });
+    this.sessions = new Sessions(this, { transport, directory: this.directory, known, isHeld });
+    this.clock = new ClusterClock(this, reading, log);
+    this.levels = new MemberLevels(this, options.membership.levels);
+    this.leadership = new Leadership(node, this, log);
+    this.presence = new PresenceServer(this, options.pingOnce ?? pingOnce, log);
+    this.#server = new RpcServer(this, options);
+    this.sessions.onChange((peer) => void this.levels.probe(peer));
+  }
+
+  /** The replicated state; null until the bootstrap entry or a snapshot has arrived. */
+  get state(): ClusterState | null {
+    return this.#machine.state;
+  }
+
+  get clusterTime(): ClusterTime {
+    return this.clock.reading.time;
+  }
+
+  /** While its disk has a fault, a replica neither leads nor knows a leader. */
+  get raft(): RaftSummary {
+    const summary = this.#node.summary();
+    if (this.diskFault === null) return summary;
+    return { ...summary, role: summary.role === 'learner' ? 'learner' : 'follower', leader: null };
+  }
+
+  /** How far each peer has followed the log; empty unless this replica leads. */
+  progress(): RaftStatus['progress'] {
+    return this.diskFault === null ? this.#node.status().progress : new Map();
+  }
+
+  /** True if the configuration lists a replica, by default this one, as a voter. It may be unable to vote. */
+  isVoter(replica: ReplicaId = this.id): boolean {
+    return this.raft.configuration.voters.includes(replica);
+  }
+
+  /** Why this replica takes no part in Raft, after `halt` or while a write hangs; otherwise null. */
+  get diskFault(): string | null {
+    return this.#transport.haltOf(this.id) ?? null;
+  }
+
+  /** Stops Raft permanently and closes the storage. Sessions and the last state stay until `close`. */
+  async halt(diskFault: string): Promise<void> {
+    this.#setDiskFault(diskFault);
+    // On a failed disk even closing may fail, which must not prevent the recovery.
+    this.#stoppingRaft ??= this.#stopRaft().catch(() => undefined);
+    await this.#stoppingRaft;
+  }
+
+  /** The counters of the Raft node since the replica started. */
+  get counters(): NodeCounters {
+    return this.#node.counters;
+  }
+
+  get traffic(): PeerTransport['traffic'] {
+    return this.#transport.traffic;
+  }
+
+  /**
+   * Calls `listener` whenever the state, the role, the leader, the configuration, `diskFault` or `removedBy`
+   * may have changed. Returns a function that removes the listener.
+   */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  /**
+   * Calls `find` now and after each change, and resolves with its first defined value; undefined if the signal aborts
+   * first.
+   */
+  async until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined> {
+    let stopListening: () => void = () => undefined;
+    const found = new Promise<T>((resolve) => {
+      const tryNow = (): void => {
+        const value = find();
+        if (value !== undefined) resolve(value);
+      };
+      stopListening = this.onChange(tryNow);
+      tryNow();
+    });
+    const value = await untilAborted(found, signal);
+    stopListening();
+    return value;
+  }
+
+  /** The peers of this replica, connected or not, and when the last message from each arrived. */
+  peers(): readonly PeerStatus[] {
+    return this.#transport.peers().filter(({ replica }) => !this.directory.isFellowLearner(replica));
+  }
+
+  /** True if the member has a session with this host, whether or not its disk works. */
+  reachesAgent(replica: ReplicaId): boolean {
+    return this.sessions.with(replica) !== null;
+  }
+
+  /**
+   * Gets a command into the log, from any replica. Resolves with the state machine's result, which may be a refusal.
+   * Throws TsflannelError when the leader refuses to propose the command, or the signal aborts (exit 4).
+   */
+  async propose(proposal: Proposal, signal: AbortSignal): Promise<AnswerOf<'applied'>> {
+    return await askLeader(this, { method: 'propose', command: proposal }, 'applied', signal);
+  }
+
+  /** Resolves when the local state shows every write that was acknowledged, anywhere, before the call. */
+  async readBarrier(signal: AbortSignal): Promise<void> {
+    const { index } = await askLeader(this, { method: 'read-index' }, 'read-index', signal);
+    const applied = await this.until(() => (this.raft.applied >= index ? index : undefined), signal);
+    if (applied === undefined) throw new TsflannelError(this.noQuorum());
+  }
+
+  /**
+   * Transfers leadership to `target` or, if that is null, to the most up-to-date voter. Resolves with the new leader.
+   */
+  async transferLeadership(target: ReplicaId | null, signal: AbortSignal): Promise<ReplicaId> {
+    const request = { method: 'transfer-leadership', target } as const;
+    return (await askLeader(this, request, 'transferred', signal)).leader;
+  }
+
+  /** Sends a request to another member and returns its answer; undefined when the member cannot be asked now. */
+  async ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined> {
+    if (!this.reachesAgent(to) && this.directory.isFellowLearner(to)) return undefined;
+    try {
+      return parseRpcAnswer(await this.#transport.request(to, encodeRpc(request), { signal }));
+    } catch (error) {
+      if (!(error instanceof TransportError)) throw error;
+      return undefined;
+    }
+  }
+
+  /**
+   * Records that `init` has probed the hosts in `--peers` once and continues. From now on this host answers probes with
+   * the state `founding`.
+   */
+  decideFounding(): void {
+    this.#server.foundingRound = 'founding';
+  }
+
+  /** Sets the function that answers members' queries about this host. */
+  set hostViewer(viewer: HostViewer) {
+    this.#server.hostViewer = viewer;
+  }
+
+  set listServer(server: ListServer) {
+    this.#server.listServer = server;
+  }
+
+  /** Presents these certificates on new connections. Open sessions are not affected. */
+  show(certificates: ShownCertificates): void {
+    this.credentials.shown = certificates;
+    this.#transport.setTls(this.credentials.tls);
+  }
+
+  /**
+   * Names the source that says this host was removed: "the log", or another member. Null while this host is a member.
+   */
+  get removedBy(): string | null {
+    const { state } = this;
+    if (state !== null && isRetired(state, this.id)) return 'the log';
+    // If the member that rejected this replica is connected again, it had only been missing this replica's record.
+    if (this.#disownedBy === null || this.reachesAgent(this.#disownedBy)) return null;
+    return this.nameOf(this.#disownedBy);
+  }
+
+  /** Ids and addresses of the voters, for joiners and for the next start of this host. */
+  knownVoters(): readonly KnownMember[] {
+    const { state } = this;
+    if (state === null) return this.#options.membership.known;
+    return this.#voters().flatMap((voter) => toKnownMember(voter, state) ?? []);
+  }
+
+  /** Voters that this replica has no contact with, or that cannot write. */
+  missingVoters(): readonly NodeRef[] {
+    return this.#voters()
+      .filter((voter) => voter !== this.id && !this.hears(voter))
+      .map((voter) => refOf(voter, this.state, this.#options.membership.known));
+  }
+
+  /** The name of a replica for messages; its address or id if this host has no record of it. */
+  nameOf(replica: ReplicaId): string {
+    return refOf(replica, this.state, this.#options.membership.known).name;
+  }
+
+  /** True if the replica is connected and can write, so that it can vote. Compare `reachesAgent`. */
+  hears(replica: ReplicaId): boolean {
+    return this.reachesAgent(replica) && this.#transport.haltOf(replica) === undefined;
+  }
+
+  /** Time since this replica last followed a leader; 0 while it does. */
+  staleMs(): number {
+    return this.raft.leader === null ? Math.round(performance.now() - this.#leaderSeenAtMs) : 0;
+  }
+
+  /** The refusal for a change that needs a quorum. It names the missing voters. */
+  noQuorum(): UserError {
+    for (const voter of this.#voters()) {
+      const diskFault = this.#transport.haltOf(voter);
+      if (diskFault !== undefined) return haltedVoterError(this.nameOf(voter), diskFault);
+    }
+    return missingVotersError(this.missingVoters().map(({ name }) => name));
+  }
+
+  /** Idempotent. */
+  close(): Promise<void> {
+    this.#closing ??= this.#shutDown();
+    return this.#closing;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
+  async #shutDown(): Promise<void> {
+    this.sessions.close();
+    await this.directory[Symbol.asyncDispose]();
+    await this.#node.close();
+    await this.#transport.close();
+    this.#stoppingRaft ??= this.#stopRaft();
+    await this.#stoppingRaft;
+  }
+
+  async #stopRaft(): Promise<void> {
+    await this.#node.close();
+    await this.#options.storage.close();
+  }
+
+  /** To Raft a stall is a partition, so the replica simply continues afterwards. */
+  #stalled(isStalled: boolean): void {
+    if (this.#stoppingRaft !== null) return;
+    const { log } = this.#options;
+    if (isStalled) log.error('disk-stalled', 'Writes to the data directory hang. This host does not vote.');
+    else log.info('disk-recovered', 'Writes to the data directory complete again.');
+    this.#setDiskFault(isStalled ? STALLED : null);
+  }
+
+  #setDiskFault(reason: string | null): void {
+    if (reason === this.diskFault || this.#closing !== null) return;
+    if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
+    this.#transport.setHalted(reason ?? undefined);
+    // Before `listen`, this would start to dial.
+    if (this.#transport.port !== 0) this.#changed();
+  }
+
+  #changed(): void {
+    if (this.raft.leader !== null) this.#leaderSeenAtMs = performance.now();
+    this.clock.observeLog();
+    this.directory.leaderSearch.update();
+    this.sessions.update();
+    for (const listener of this.#listeners) listener();
+  }
+
+  /** Records that the member `by` has rejected this replica as unknown, which means that this host was removed. */
+  #disowned(by: ReplicaId): void {
+    if (this.removedBy !== null) return;
+    this.#disownedBy = by;
+    this.#options.log.error(
+      'removed',
+      `This host was removed from the cluster (reported by ${this.nameOf(by)}).`,
+    );
+    for (const listener of this.#listeners) listener();
+  }
+
+  #voters(): readonly ReplicaId[] {
+    return votersOf(this.raft.configuration, this.#options.membership.known);
+  }
+}

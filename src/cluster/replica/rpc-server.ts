@@ -1,0 +1,263 @@
+/**
+ * Answers the requests of other hosts. Permissions depend on the identity that the session has proven, never on the
+ * content of a request. A bad request gets a refusal and has no other effect.
+ */
+
+import type { Caller, PeerStatus, RaftSummary, ReplicaId } from '../../../raft/index.ts';
+import { statusForLearners } from '../../api/problems/for-learners.ts';
+import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { type AdmittingReplica, answerSigned } from '../admission/admission.ts';
+import type { FoundingRound } from '../admission/founding.ts';
+import { JoinAttempts, knownSubject } from '../admission/join-attempts.ts';
+import type { Credentials } from '../certificates/credentials.ts';
+import type { Membership } from '../cluster-file.ts';
+import type { Leadership } from '../leader/leader.ts';
+import type { MemberLevels } from '../leader/member-levels.ts';
+import { addressesHeard } from '../peers/member-addresses.ts';
+import type { PeerDirectory } from '../peers/peer-directory.ts';
+import type { PresenceServer } from '../peers/presence.ts';
+import { Forwarder, type ForwardingReplica } from '../rpc/forwarding.ts';
+import { proveLeadership } from '../rpc/join-proofs.ts';
+import { HOST_QUERIES, type HostQuery, isHostQuery, type QueryMethod } from '../rpc/queries/registry.ts';
+import {
+  type AnswerOf,
+  encodeRpc,
+  LIST_MAX,
+  parseRpcRequest,
+  type RequestOf,
+  type RpcAnswer,
+  type RpcRequest,
+  refused,
+  type SignedRequest,
+} from '../rpc/rpc.ts';
+import { FEATURE_LEVEL } from '../state/command.ts';
+import { authorize, type Sender } from '../state/permissions.ts';
+import { memberByReplica } from '../state/state.ts';
+import type { ClusterClock } from '../time/cluster-clock.ts';
+import { tryConnect, type Witness } from '../voting/connect-attempts.ts';
+
+/** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
+export type HostViewer = (query: HostQuery) => Promise<object>;
+
+/** Responds to a member's request for lists of containers, as soon as there is a change to tell. */
+export type ListServer = (reader: ReplicaId, request: RequestOf<'lists'>) => Promise<RpcAnswer>;
+
+/** The part of a replica that the server uses. */
+interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witness, 'hears' | 'until'> {
+  readonly raft: RaftSummary;
+  readonly leadership: Leadership;
+  readonly levels: MemberLevels;
+  readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
+  readonly clock: Pick<ClusterClock, 'reading'>;
+  readonly presence: Pick<PresenceServer, 'respond'>;
+  peers(): readonly PeerStatus[];
+  readonly directory: Pick<PeerDirectory, 'endpointsOf' | 'publicEndpointOf'>;
+  missingVoters(): readonly { readonly name: string }[];
+}
+
+export interface RpcServerOptions {
+  readonly membership: Membership;
+  /** The address that this host announces. */
+  readonly address: Ip;
+  /** The hosts in `init --peers` while this host is creating a cluster; else null. */
+  readonly founding: readonly Ip[] | null;
+  readonly log: Log;
+}
+
+/** Who may send each request other than a host query. A `forward` is allowed to those who may send the query in it. */
+const ALLOWED: Readonly<
+  Record<Exclude<RpcRequest['method'], 'forward' | QueryMethod>, 'anybody' | 'member' | 'voter'>
+> = {
+  probe: 'anybody',
+  join: 'anybody',
+  rejoin: 'anybody',
+  'return-leases': 'anybody',
+  presence: 'anybody',
+  propose: 'member',
+  'ca-key': 'voter',
+  certificate: 'member',
+  'read-index': 'member',
+  clock: 'member',
+  lists: 'member',
+  'transfer-leadership': 'voter',
+  whereabouts: 'member',
+  'try-connect': 'voter',
+  'blocked-hosts': 'member',
+  'member-levels': 'member',
+};
+
+export class RpcServer {
+  /** The stage of this host's `init`, which is reported in answers to `probe` while the cluster is being created. */
+  foundingRound: FoundingRound = 'initialising';
+  /** Answers members' queries about this host; null while its data plane does not run. */
+  hostViewer: HostViewer | null = null;
+  listServer: ListServer | null = null;
+  readonly #replica: ServingReplica;
+  readonly #options: RpcServerOptions;
+  readonly #joinAttempts: JoinAttempts;
+  readonly #forwarder: Forwarder;
+
+  constructor(replica: ServingReplica, options: RpcServerOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.#joinAttempts = new JoinAttempts(options.log);
+    this.#forwarder = new Forwarder(replica);
+  }
+
+  /** Answers one request. Never rejects for bad input: the answer says what was wrong. */
+  async answer(caller: Caller, payload: Uint8Array): Promise<Uint8Array> {
+    const request = parseRpcRequest(payload);
+    if (request === undefined) return encodeRpc(refused(notUnderstood()));
+    try {
+      return encodeRpc(this.#limitedTo(caller, request, await this.#answer(caller, request)));
+    } catch (error) {
+      if (!(error instanceof TsflannelError)) throw error;
+      return encodeRpc(refused(error.refusal));
+    }
+  }
+
+  async #answer(caller: Caller, request: RpcRequest): Promise<RpcAnswer> {
+    const replica = this.#replica;
+    const sender = this.#senderOf(caller);
+    const asked = request.method === 'forward' ? request.query : request;
+    const allowed = isHostQuery(asked) ? HOST_QUERIES[asked.method].allowed : ALLOWED[asked.method];
+    if (allowed !== 'anybody' && sender === undefined) return refused(notAMember());
+    if (allowed === 'voter' && sender?.role !== 'voter') return refused(notAMember());
+    switch (request.method) {
+      case 'probe':
+        return this.#probe(caller);
+      case 'join':
+      case 'rejoin':
+      case 'return-leases':
+        return await this.#answerLimited(caller, request);
+      case 'presence':
+        return await replica.presence.respond(request, caller);
+      case 'propose': {
+        const refusal = sender === undefined ? notAMember() : authorize(request.command, sender);
+        return refusal === null ? await replica.leadership.serve(request) : refused(refusal);
+      }
+      case 'read-index':
+      case 'transfer-leadership':
+        return await replica.leadership.serve(request);
+      case 'lists':
+        if (this.listServer === null || caller.replica === null) return { kind: 'uncertain' };
+        return await this.listServer(caller.replica, request);
+      case 'clock':
+        return { kind: 'clock', ...replica.clock.reading };
+      case 'ca-key':
+        return this.#caKey(caller, request);
+      case 'certificate':
+        return this.#certificate(caller);
+      case 'whereabouts':
+        return addressesHeard(replica, request.replicas);
+      case 'try-connect':
+        return await tryConnect(replica, request.replicas);
+      case 'blocked-hosts': {
+        const hosts = [...replica.leadership.blocked].map(([id, from]) => ({ replica: id, from }));
+        return { kind: 'blocked-hosts', hosts: hosts.slice(0, LIST_MAX) };
+      }
+      case 'member-levels':
+        return { kind: 'member-levels', levels: replica.levels.recordsOf(request.replicas) };
+      case 'forward':
+        return await this.#forwarder.forward(caller.replica, request);
+      default:
+        if (this.hostViewer === null) return { kind: 'uncertain' };
+        return { kind: 'host-view', view: await this.hostViewer(request) };
+    }
+  }
+
+  /** Removes what a learner must not know from a status, whether it is this host's own or a forwarded one. */
+  #limitedTo(caller: Caller, request: RpcRequest, answer: RpcAnswer): RpcAnswer {
+    const { method } = request.method === 'forward' ? request.query : request;
+    if (method !== 'status' || answer.kind !== 'host-view' || this.#senderOf(caller)?.role === 'voter')
+      return answer;
+    return { kind: 'host-view', view: statusForLearners(answer.view) };
+  }
+
+  /** The node id and role of the caller, from the member records; undefined if the caller is not a member. */
+  #senderOf({ replica: caller }: Caller): Sender | undefined {
+    const { state, raft } = this.#replica;
+    const member = caller === null ? undefined : memberByReplica(state, caller);
+    if (caller === null || member === undefined) return undefined;
+    return { nodeId: member.nodeId, role: raft.configuration.voters.includes(caller) ? 'voter' : 'learner' };
+  }
+
+  #probe(caller: Caller): AnswerOf<'probe'> {
+    const replica = this.#replica;
+    const { membership, founding, address } = this.#options;
+    const { state, raft, credentials } = replica;
+    const isLeader = raft.role === 'leader' && state !== null;
+    // Only a caller that is not authenticated as a member needs the proof of leadership. Members recognise the leader
+    // by the key in its member record.
+    const authority = isLeader && caller.replica === null ? credentials.authority(state) : null;
+    const leader = replica.knownVoters().find(({ replicaId }) => replicaId === raft.leader);
+    const seenAt = parseIp(caller.remoteAddress);
+    return {
+      kind: 'probe',
+      state: founding !== null && state === null ? this.foundingRound : 'member',
+      clusterId: membership.clusterId,
+      epoch: membership.epoch,
+      address,
+      peers: founding ?? [],
+      isLeader,
+      leader: raft.leader === null ? null : (replica.directory.publicEndpointOf(raft.leader) ?? null),
+      ...(leader?.localAddress && { leaderLocalAddress: leader.localAddress }),
+      ...(seenAt && { seenAt }),
+      missing: replica.missingVoters().map(({ name }) => name),
+      timeMs: Date.now(),
+      featureLevel: FEATURE_LEVEL,
+      ...(authority !== null && { proof: proveLeadership(authority, membership.clusterId, caller) }),
+    };
+  }
+
+  /** Answers a signed request, unless too many requests from the caller's address have been refused recently. */
+  async #answerLimited(caller: Caller, request: SignedRequest): Promise<RpcAnswer> {
+    const replica = this.#replica;
+    const { state, raft } = replica;
+    if (state === null || raft.role !== 'leader') return { kind: 'not-leader', leader: raft.leader };
+    const source = { address: caller.remoteAddress, subject: knownSubject(state, request) };
+    const tooMany = this.#joinAttempts.refusal(source, performance.now());
+    if (tooMany !== null) return refused(tooMany);
+    const answer = await answerSigned(replica, state, request, caller);
+    // Conflicts (exit 7) do not count as failed attempts: a rejoining host retries until its old replica disconnects.
+    if (answer.kind === 'refused' && answer.refusal.exitCode === EXIT.refused)
+      this.#joinAttempts.noteRefused(source, answer.refusal, performance.now());
+    return answer;
+  }
+
+  /** Gives the CA key to the caller if the replicated CA record lists it as a holder of the key. */
+  #caKey({ replica: caller }: Caller, { orEarlier }: RequestOf<'ca-key'>): RpcAnswer {
+    const { credentials, state } = this.#replica;
+    if (caller === null || state?.ca.holders.includes(caller) !== true) return refused(notAMember());
+    const caKey = credentials.authority(state)?.caKey ?? (orEarlier ? credentials.caKeys[0] : undefined);
+    return caKey === undefined ? { kind: 'uncertain' } : { kind: 'ca-key', caKey };
+  }
+
+  /** Signs a new certificate for the key in the caller's record. */
+  #certificate({ replica: caller }: Caller): RpcAnswer {
+    const { credentials, state } = this.#replica;
+    const member = caller === null ? undefined : memberByReplica(state, caller);
+    const certificates = member === undefined ? null : credentials.certify(member, state);
+    return certificates === null ? { kind: 'uncertain' } : { kind: 'certificate', ...certificates };
+  }
+}
+
+function notUnderstood(): UserError {
+  return userError(
+    'not-understood',
+    EXIT.failed,
+    'The other host does not understand the request.',
+    'Run the same version of tsflannel on all hosts, or consecutive versions.',
+  );
+}
+
+function notAMember(): UserError {
+  return userError(
+    'not-a-member',
+    EXIT.refused,
+    'Only cluster members may send this request.',
+    'Join the cluster first.',
+  );
+}

@@ -1,0 +1,65 @@
+/** The client of the `probe` request. Every agent answers a probe from anybody, so no client certificate is needed. */
+import type { X509Certificate } from 'node:crypto';
+import {
+  type AnonymousSession,
+  connectAnonymous,
+  type Endpoint,
+  TransportError,
+} from '../../../raft/index.ts';
+import { isOfCluster } from '../certificates/credentials.ts';
+import type { Membership } from '../cluster-file.ts';
+import { provesLeadership } from './join-proofs.ts';
+import { type AnswerOf, encodeRpc, parseRpcAnswer } from './rpc.ts';
+
+type Verifier = (leaf: X509Certificate, issuers: readonly X509Certificate[]) => boolean;
+
+/** Asks a host which cluster it is in; null if it does not respond, or `verify` or `accepts` rejects it. */
+export async function probe(
+  endpoint: Endpoint,
+  verify: Verifier,
+  signal: AbortSignal,
+  accepts: (answer: AnswerOf<'probe'>, session: AnonymousSession) => boolean = () => true,
+): Promise<AnswerOf<'probe'> | null> {
+  try {
+    await using session = await connectAnonymous(endpoint, { verify, signal });
+    const answer = parseRpcAnswer(await session.request(encodeRpc({ method: 'probe' }), { signal }));
+    return answer?.kind === 'probe' && accepts(answer, session) ? answer : null;
+  } catch (error) {
+    if (error instanceof TransportError) return null;
+    throw error;
+  }
+}
+
+/**
+ * True if the host at an endpoint leads, and proves that with the key of a CA. `trustedCa` gets the host's certificates,
+ * and returns that CA's, or undefined to reject the host.
+ */
+export async function isProvenLeader(
+  endpoint: Endpoint,
+  trustedCa: (leaf: X509Certificate, issuers: readonly X509Certificate[]) => X509Certificate | undefined,
+  signal: AbortSignal,
+): Promise<boolean> {
+  let ca: X509Certificate | undefined;
+  const verify: Verifier = (leaf, issuers) => {
+    ca = trustedCa(leaf, issuers);
+    return ca !== undefined;
+  };
+  const response = await probe(endpoint, verify, signal, (answer, session) =>
+    provesLeadership(answer, ca, session),
+  );
+  return response !== null;
+}
+
+/** True if one of `contacts` is in the same cluster and epoch as this host, even if the CA has been replaced since. */
+export async function isEpochAt(
+  contacts: readonly Endpoint[],
+  membership: Membership,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const answers = await Promise.all(
+    contacts.map((contact) =>
+      probe(contact, (leaf, issuers) => isOfCluster(membership, leaf, issuers), signal),
+    ),
+  );
+  return answers.some((answer) => answer?.epoch === membership.epoch);
+}

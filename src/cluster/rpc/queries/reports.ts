@@ -1,0 +1,104 @@
+/** What one host reports to another about its containers, flows and networks. A host may be faulty, so every field is bounded. Pure. */
+
+import { containerFields, denial, egressDenial, reportedName as name } from '../../../api/applications.ts';
+import { flow } from '../../../api/flow.ts';
+import { findingFields, LOCAL_NETWORK_STATES } from '../../../api/networks.ts';
+import { listeners } from '../../../api/why.ts';
+import { DENIALS_MAX, LEASES_MAX } from '../../../config/limits.ts';
+import { printable } from '../../../lib/printable.ts';
+import {
+  boolean,
+  cidr,
+  integer,
+  ip,
+  list,
+  nullable,
+  oneOf,
+  openObject,
+  optional,
+  type Parsed,
+  string,
+  text,
+} from '../../../lib/strict-json.ts';
+import { LABEL } from '../../state/containers/names.ts';
+import { replicaId } from '../../state/members/member.ts';
+
+/** The most containers and flows of one host. */
+export const CONTAINERS_MAX = 2_000;
+export const FLOWS_MAX = 2_000;
+/** The size limit of one host's containers, as JSON. */
+export const CONTAINER_BYTES_MAX: number = 1 << 20;
+/** How many removed containers, and how many failed lookups, a host remembers. */
+export const REMOVED_MAX = 128;
+export const LOOKUPS_MAX = 128;
+/** The most refusing containers whose sockets a host reads. */
+export const REFUSING_MAX = 8;
+/** The most containers of one named network, running ones first. A Linux bridge has at most 1,024 ports. */
+export const NETWORK_CONTAINERS_MAX = 1_024;
+/** The most ranges that one host reports: one for each /16 of the largest pool, and for each wider range in it. */
+export const RANGES_MAX = 512;
+
+const sentence = (value: unknown): string => printable(string(value).slice(0, 1_024));
+const warnings = list(sentence, 4);
+
+const hostContainer = openObject(containerFields);
+export type HostContainer = Parsed<typeof hostContainer>;
+
+export const containerReport = openObject({
+  /** A digest of the containers. */
+  version: name,
+  /** Null if the request has named this version. */
+  containers: nullable(list(hostContainer, CONTAINERS_MAX)),
+  /** Sent with `containers`. A list of its own, because older versions would show these as present. */
+  removed: optional(list(hostContainer, REMOVED_MAX)),
+  /** False if the container runtime cannot be read, so that the empty list says nothing. */
+  isKnown: boolean,
+  truncated: boolean,
+  warnings,
+  /** When this host last heard from the members that it has lost. Learners have no other way to know that of each other. */
+  lost: list(openObject({ replica: replicaId, agoMs: integer(0, 2 ** 42) }), LEASES_MAX),
+});
+export type ContainerReport = Parsed<typeof containerReport>;
+
+export const flowReport = openObject({
+  flows: list(flow, FLOWS_MAX),
+  denials: optional(list(denial, DENIALS_MAX)),
+  egressDenials: optional(list(egressDenial, DENIALS_MAX)),
+  /** The short names for which containers have got no address. */
+  lookups: optional(
+    list(
+      openObject({ container: name, name: text(LABEL), count: integer(0), ageSeconds: integer(0) }),
+      LOOKUPS_MAX,
+    ),
+  ),
+  /** The sockets of the host's containers that have refused connections. */
+  refusing: optional(list(openObject({ address: ip, listeners }), REFUSING_MAX)),
+  truncated: boolean,
+  warnings,
+  hidesBridgeTraffic: boolean,
+});
+export type FlowReport = Parsed<typeof flowReport>;
+
+export const rangesReport = openObject({
+  ranges: list(openObject({ range: cidr, by: sentence }), RANGES_MAX),
+});
+
+export const networkReport = openObject({
+  state: oneOf(...LOCAL_NETWORK_STATES, 'unknown'),
+  reason: nullable(sentence),
+  rulesRefused: optional(boolean),
+  ...findingFields,
+  containers: nullable(
+    list(openObject({ name: sentence, address: nullable(ip), running: boolean }), NETWORK_CONTAINERS_MAX),
+  ),
+});
+
+/** The first items that fit into `bytesMax` as JSON. */
+export function withinBytes<T>(items: readonly T[], bytesMax: number): readonly T[] {
+  let bytes = 0;
+  const firstLeftOut = items.findIndex((item) => {
+    bytes += Buffer.byteLength(JSON.stringify(item)) + 1;
+    return bytes > bytesMax;
+  });
+  return firstLeftOut < 0 ? items : items.slice(0, firstLeftOut);
+}

@@ -1,0 +1,138 @@
+/**
+ * This host's clock for the cluster time. It runs with the monotonic clock, and is never behind the log. The leader's
+ * clock is authoritative: the other members set theirs by it, and a leader that has not measured the time consults the
+ * voters before it stamps its first command. Learners have no say.
+ */
+import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
+import { deadline } from '../../lib/deadline.ts';
+import type { Log } from '../../lib/log.ts';
+import type { AnswerOf, RpcAnswer, RpcRequest } from '../rpc/rpc.ts';
+import type { Proposal } from '../state/command.ts';
+import {
+  addTime,
+  type ClusterTime,
+  clusterTimeAt,
+  LEASE_LIFETIME_MS,
+  leaseKey,
+  observeStamp,
+  type TimeAnchor,
+  toClusterTime,
+} from '../state/leases/lease.ts';
+import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
+import { bestReading, type ClockReading } from './downtime.ts';
+
+/** The part of a replica that its clock uses. */
+export interface ClockReplica {
+  readonly id: ReplicaId;
+  readonly state: ClusterState | null;
+  readonly raft: Pick<RaftStatus, 'leader' | 'configuration'>;
+  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
+  propose(proposal: Proposal, signal: AbortSignal): Promise<AnswerOf<'applied'>>;
+}
+
+/** The timeout of a request for the time. Short, because a new leader's first command waits for it. */
+const REQUEST_MS = 1_000;
+
+export class ClusterClock {
+  readonly #replica: ClockReplica;
+  readonly #log: Log;
+  #anchor: TimeAnchor;
+  #basis: ClockReading['basis'];
+  #consulting: Promise<void> | null = null;
+
+  constructor(replica: ClockReplica, { time, basis }: ClockReading, log: Log) {
+    this.#replica = replica;
+    this.#log = log;
+    this.#anchor = { time, monotonicMs: performance.now() };
+    this.#basis = basis;
+  }
+
+  get reading(): ClockReading {
+    this.observeLog();
+    return { time: clusterTimeAt(this.#anchor, performance.now()), basis: this.#basis };
+  }
+
+  /** Advances the clock to the newest timestamp in the log. To be called when commands have been applied. */
+  observeLog(): void {
+    const { state } = this.#replica;
+    if (state !== null) this.#anchor = observeStamp(this.#anchor, state.time, performance.now());
+  }
+
+  /** The time that the leader may act on. Only the leader calls this. */
+  async leaderTime(): Promise<ClusterTime> {
+    if (this.#basis !== 'measured') {
+      this.#consulting ??= this.#consultVoters();
+      await this.#consulting;
+    }
+    return this.reading.time;
+  }
+
+  /**
+   * Sets the clock by the leader's. False if that is not possible yet. Throws TsflannelError if the quorum is lost
+   * meanwhile.
+   */
+  async synchronize(signal: AbortSignal): Promise<boolean> {
+    const { id, raft } = this.#replica;
+    if (raft.leader === null) return false;
+    if (raft.leader === id) {
+      await this.leaderTime();
+      return true;
+    }
+    const sentMs = performance.now();
+    const answer = await this.#replica.ask(raft.leader, { method: 'clock' }, deadline(REQUEST_MS, signal));
+    if (answer?.kind === 'refused' && answer.refusal.code === 'not-understood')
+      return this.#basis === 'measured' || (await this.#setByRenewal(signal));
+    if (answer?.kind !== 'clock' || answer.basis !== 'measured') return false;
+    this.#setBetween(answer.time, sentMs);
+    return true;
+  }
+
+  /** A leader below feature level 7 does not report its time, but reveals it in the expiry of a renewed lease. */
+  async #setByRenewal(signal: AbortSignal): Promise<boolean> {
+    const { id, state } = this.#replica;
+    const member = memberByReplica(state, id);
+    const lease = state === null || member === undefined ? undefined : ownLease(state, member.nodeId);
+    if (lease === undefined) return false;
+    const sentMs = performance.now();
+    const renewal = { kind: 'renew', nodeId: lease.nodeId, subnet: leaseKey(lease) } as const;
+    const { result } = await this.#replica.propose(renewal, deadline(REQUEST_MS, signal));
+    if (result.kind !== 'renewed') return false;
+    this.#setBetween(toClusterTime(result.lease.expiresAt - LEASE_LIFETIME_MS), sentMs);
+    return true;
+  }
+
+  async #consultVoters(): Promise<void> {
+    const { id, raft, state } = this.#replica;
+    const others = raft.configuration.voters.filter((voter) => voter !== id);
+    // Note when each reading arrives: it would be stale by the time an unresponsive voter has timed out.
+    const received = await Promise.all(
+      others.map(async (voter) => {
+        const answer = await this.#replica.ask(voter, { method: 'clock' }, deadline(REQUEST_MS));
+        return answer?.kind === 'clock' ? [{ ...answer, monotonicMs: performance.now() }] : [];
+      }),
+    );
+    const nowMs = performance.now();
+    const readings = received.flat().map((one) => ({ time: clusterTimeAt(one, nowMs), basis: one.basis }));
+    const { time, basis } = bestReading([this.reading, ...readings]);
+    this.#set(time);
+    if (basis === 'minimum' && state !== null)
+      this.#log.warn(
+        'downtime-unknown',
+        "The cluster's downtime is unknown, so it does not count towards the expiry of join tokens.",
+        {
+          fix: 'Check the clocks of the voters, and revoke unneeded tokens with "tsflannel token rm ID".',
+        },
+      );
+  }
+
+  /** Corrects the clock by as little as possible, given that the leader's showed `time` at some moment since `sentMs`. */
+  #setBetween(time: ClusterTime, sentMs: number): void {
+    const latest = addTime(time, Math.ceil(performance.now() - sentMs));
+    this.#set(toClusterTime(Math.min(Math.max(this.reading.time, time), latest)));
+  }
+
+  #set(time: ClusterTime): void {
+    this.#anchor = { time, monotonicMs: performance.now() };
+    this.#basis = 'measured';
+  }
+}
