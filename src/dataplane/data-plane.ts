@@ -33,6 +33,7 @@ import type { AnnouncedMacs } from './firewall/peer-bonds.ts';
 import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
 import type { FirewallEngine } from './firewall/rules/config.ts';
 import { type FirewallCounters, FirewallPass, type FirewallPassOptions } from './firewall-pass.ts';
+import type { HostState } from './host-state.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { type FlannelNetwork, flannelNetwork, isFlannelRoute, NO_FLANNEL } from './kernel/flannel.ts';
 import { FlannelTakeover } from './kernel/flannel-takeover.ts';
@@ -42,7 +43,7 @@ import type { HostNetworks } from './networks/host-networks.ts';
 import type { AgentProbeSockets } from './paths/agent-probes.ts';
 import { PeerPaths } from './paths/peer-paths.ts';
 import type { OpenProbeSocket } from './paths/prober.ts';
-import { type HostState, render, withKnownAddresses } from './render.ts';
+import { render, withKnownAddresses } from './render.ts';
 import type { SourceRoute } from './transit/source-routes.ts';
 
 export interface DataPlaneOptions extends FirewallPassOptions {

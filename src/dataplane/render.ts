@@ -12,16 +12,12 @@ import {
   leaseSide,
   subnetOf,
 } from '../cluster/state/leases/lease.ts';
-import { isPlaceholder } from '../cluster/state/members/address-claims.ts';
-import { bridgeOf, hasHostAccess } from '../cluster/state/networks/named-network.ts';
 import { servicePool } from '../cluster/state/networks/service-addresses.ts';
-import type { AgentOptions } from '../config/agent-options.ts';
 import { dnsAddressOf } from '../config/domain.ts';
 import { type NetworkConfig, subnetRange } from '../config/network-config.ts';
 import { type Cidr, cidrBase, cidrFamily, hostCidr } from '../lib/net/cidr.ts';
 import { mergeCidrs } from '../lib/net/cidr-set.ts';
-import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
-import type { Mac } from '../lib/net/mac.ts';
+import { FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
 import { isPrivate } from '../lib/net/private-ranges.ts';
 import {
   type DesiredState,
@@ -39,74 +35,17 @@ import {
 } from '../linux/ownership.ts';
 import { PROBE_MARK_MASK, PROBE_ROUTING, type ProbeRouting } from '../linux/probe-routing.ts';
 import type { SubnetFile } from '../runtime/startup/subnet-file.ts';
-import type {
-  Clamp,
-  FirewallConfig,
-  FirewallEngine,
-  FirewallFamily,
-  FirewallNetworks,
-  PeerSource,
-} from './firewall/rules/config.ts';
+import type { FirewallConfig } from './firewall/rules/config.ts';
+import { type HostState, transitOf } from './host-state.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
 import { containerMtu } from './mtu.ts';
-import { holdersOf, peerSlices } from './networks/peer-slices.ts';
-import type { PlacedNetwork } from './networks/placement.ts';
+import { peerSlices } from './networks/peer-slices.ts';
 import { type LocalAddresses, nextHop } from './paths/next-hop.ts';
 import { PATH_TRAITS, type SelectedPath } from './paths/path-setup.ts';
-import { firewallTransit, type TransitLayout, transitLayout, withTransit } from './transit/layout.ts';
-import type { SourceRoute } from './transit/source-routes.ts';
-import { firewallRelay } from './tunnels/relay-address.ts';
-import type { Hop, Tunnel, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
+import { renderFirewall } from './render-firewall.ts';
+import { withTransit } from './transit/layout.ts';
+import type { Hop, TunnelInput, TunnelState } from './tunnels/tunnel.ts';
 import { tunnelOf } from './tunnels/tunnel-of.ts';
-
-/** The input of `render`: the leases, and the current state of this host and of its paths to peers. */
-export interface HostState {
-  readonly leases: LeaseSnapshot<NetworkConfig>;
-  /** This host's own lease. */
-  readonly own: Lease;
-  readonly host: HostInterface;
-  /** This host's key pair for an encrypted tunnel, whose public key is in its lease; null if there is none. */
-  readonly keyPair: TunnelInput['keyPair'];
-  /** The selected paths by subnet of the peer. */
-  readonly paths: ReadonlyMap<Cidr, SelectedPath>;
-  /** Left out if every direct path leads to a public address. */
-  readonly localAddresses?: LocalAddresses;
-  /** The next hops of the peers on our L2, whether or not the configuration has direct paths. */
-  readonly onLink: ReadonlySet<Ip>;
-  /** The MACs of peers on the same L2, by next hop; null if a peer's packets are accepted from any MAC. */
-  readonly macs: ReadonlyMap<Ip, Mac | null>;
-  /** The further MACs of peers that have a balancing bond, by next hop. */
-  readonly bondMacs?: ReadonlyMap<Ip, readonly Mac[]>;
-  /** The interfaces that the containers of this host are behind, by subnet. */
-  readonly bridges: ReadonlyMap<Cidr, string>;
-  readonly engine: FirewallEngine | null;
-  /** Subnets of peers for which the packets are counted. */
-  readonly counted: readonly Cidr[];
-  /** Left out on a host that takes part in no named network. */
-  readonly named?: NamedState;
-  /** The address families in which the firewall cannot check who sends. Left out if there are none. */
-  readonly unfiltered?: readonly Family[];
-  /** True while the tunnel for forwarded ports lacks its table, and so must not exist. */
-  readonly isTransitUnfiltered?: boolean;
-  /** The addresses of an entry that reply by a routing table of their own. */
-  readonly sourceRoutes?: readonly SourceRoute[];
-  readonly options: Pick<
-    AgentOptions,
-    'ipMasq' | 'ipMasqFullyRandomDisable' | 'iptablesForwardRules' | 'fastPath'
-  >;
-}
-
-/** The state of named networks on this host. */
-export interface NamedState {
-  /** The networks that the firewall has to isolate. */
-  readonly placed: readonly PlacedNetwork[];
-  /** The ids of the networks that get routes to peers. */
-  readonly routed: ReadonlySet<string>;
-  /** Like `HostState.macs`, but a peer without an entry is not accepted on a link that has MACs. */
-  readonly macs: ReadonlyMap<Ip, Mac | null>;
-  /** The interfaces that have no MAC. */
-  readonly linksWithoutMac: ReadonlySet<string>;
-}
 
 export interface Rendered {
   readonly kernel: DesiredState;
@@ -148,10 +87,6 @@ export function render(state: HostState): Rendered {
       ipMasq: options.ipMasq,
     },
   };
-}
-
-function transitOf({ leases, unfiltered, isTransitUnfiltered }: HostState): TransitLayout | null {
-  return isTransitUnfiltered || unfiltered?.includes(4) ? null : transitLayout(leases);
 }
 
 /**
@@ -342,144 +277,4 @@ function unreachable(dst: Cidr, table: number): Route {
     mtu: null,
     metric: LAST_RESORT_METRIC,
   };
-}
-
-function renderFirewall(state: HostState): FirewallConfig {
-  const { host, engine, counted, options } = state;
-  const tunnel = tunnelOf(state.leases.config);
-  return {
-    families: FAMILIES.flatMap((family) => firewallFamily(state, tunnel, family) ?? []),
-    iface: host.iface,
-    ...(host.uplinks && { uplinks: host.uplinks }),
-    ...(host.areUplinksAssumed && { areUplinksAssumed: true }),
-    peers: FAMILIES.flatMap((family) => peerSources(state, tunnel, family)),
-    clamps: renderClamps(state),
-    counted,
-    hasProbes: true,
-    engine,
-    ipMasq: options.ipMasq,
-    randomFully: !options.ipMasqFullyRandomDisable,
-    forwardRules: options.iptablesForwardRules,
-    ...((options.fastPath ?? state.leases.config.FastPath) && { fastPath: true }),
-  };
-}
-
-/** The firewall's configuration for one address family; null if this host has no subnet of the family. */
-function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family): FirewallFamily | null {
-  const { leases, own, bridges, onLink, named } = state;
-  const subnet = subnetOf(own, family);
-  if (subnet === null) return null;
-  const { config, draining = [], memberIps } = leases;
-  const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
-  const bridge = bridges.get(subnet);
-  const behindNat = leases.peers.filter(({ attributes }) => attributes.behindNat);
-  const natAddresses = [
-    ...new Set(behindNat.flatMap((peer) => leaseSide(peer, family)?.publicIp ?? [])),
-  ].sort(compareIp);
-  // On a direct path, a peer's own programs send from its local address.
-  const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
-  const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
-  const relay = firewallRelay(leases, own, family);
-  const transit = family === 4 ? transitOf(state) : null;
-  return {
-    network: subnetRange(config, family)?.network ?? subnet,
-    subnet,
-    ...(left.length > 0 && { draining: left }),
-    ...(bridge !== undefined && { bridge }),
-    base: cidrBase(subnet),
-    ...(natAddresses.length > 0 && !tunnel?.isEncrypted && { natAddresses }),
-    memberIps: [...new Set([...memberIps, ...neighbours])].filter((ip) => !isPlaceholder(ip)),
-    ...(allowedSources.length > 0 && { allowedSources }),
-    tunnel: tunnel?.firewall(family) ?? null,
-    ...(tunnel?.isEncrypted && {
-      clearTextPeers: tunnel.isMandatory
-        ? []
-        : [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp),
-    }),
-    ...(family === 4 && named && leases.networks && { named: firewallNetworks(state, named, tunnel) }),
-    ...(relay !== null && { relay }),
-    ...(transit !== null && { transit: firewallTransit(transit) }),
-  };
-}
-
-/** The named networks for the firewall. A peer's slices have the sources and the clamp of its subnet. */
-function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | null): FirewallNetworks {
-  const holders = holdersOf(state.leases);
-  const clamps = new Map(renderClamps(state).map(({ subnet, mtu }) => [subnet, mtu]));
-  return {
-    local: named.placed.map(({ network, slice }) => ({
-      bridge: bridgeOf(network),
-      range: network.range,
-      slice,
-      internal: network.internal,
-      ...(network.hostAccess && { hostAccess: hasHostAccess(network, state.own.nodeId) }),
-      ...(network.policy === 'enforce' && { policy: network.policy }),
-      ...(network.egress === 'internet' && { egress: network.egress, allowTo: network.allowTo ?? [] }),
-    })),
-    holders: holders.flatMap(({ side, slot }) => {
-      const { subnet } = side;
-      const hop = nextHop(side, state.localAddresses);
-      const resolved = named.macs.get(hop);
-      const macs = resolved === undefined ? [] : withBondMacs(state, hop, resolved);
-      const direct = directLinks(state, tunnel, side).flatMap((iface) =>
-        (named.linksWithoutMac.has(iface) ? [null] : macs).map((mac) => ({ slot, subnet, iface, mac })),
-      );
-      const tunnelled = tunnel?.source(side);
-      return tunnelled ? [...direct, { slot, ...tunnelled }] : direct;
-    }),
-    clamps: holders.flatMap(({ side, slot }) => {
-      const mtu = clamps.get(side.subnet);
-      return mtu === undefined ? [] : { slot, mtu };
-    }),
-  };
-}
-
-/** Adds the MACs of a peer's bond to the one that ARP gave. Sorted, because balance-alb gives ARP each of them in turn. */
-function withBondMacs({ bondMacs }: HostState, hop: Ip, mac: Mac | null): readonly (Mac | null)[] {
-  const further = bondMacs?.get(hop);
-  return mac === null || further === undefined ? [mac] : [...new Set([mac, ...further])].sort();
-}
-
-/** The interfaces on which a peer's packets may arrive without a tunnel. */
-function directLinks(
-  { host, onLink, localAddresses }: HostState,
-  tunnel: Tunnel | null,
-  side: LeaseSide,
-): readonly string[] {
-  return onLink.has(nextHop(side, localAddresses)) && !tunnel?.isMandatory
-    ? [host.iface, ...(host.siblings ?? [])]
-    : [];
-}
-
-/**
- * The interfaces and MACs from which the firewall accepts each peer's packets. All paths are accepted, because the
- * peer may switch before this host does. The L2 is accepted even if the configuration sends everything through the
- * tunnel, because a peer whose agent is busy or down still follows the previous configuration. Only a network that
- * encrypts everything accepts nothing from the L2.
- */
-function peerSources(state: HostState, tunnel: Tunnel | null, family: Family): readonly PeerSource[] {
-  const { leases, macs } = state;
-  return leases.peers.flatMap((peer) => {
-    const side = leaseSide(peer, family);
-    if (side === null) return [];
-    const { subnet } = side;
-    const hop = nextHop(side, state.localAddresses);
-    const accepted = withBondMacs(state, hop, macs.get(hop) ?? null);
-    const direct: readonly PeerSource[] = directLinks(state, tunnel, side).flatMap((iface) =>
-      accepted.map((mac) => ({ subnet, iface, mac })),
-    );
-    return direct.concat(tunnel?.source(side) ?? []);
-  });
-}
-
-/**
- * The MSS clamps: one for each peer whose path has a smaller MTU than our containers. A provisional path gets none,
- * because it is replaced in a moment; meanwhile the kernel tells senders the MTU by ICMP.
- */
-export function renderClamps({ leases, host, paths }: HostState): readonly Clamp[] {
-  const full = containerMtu(leases.config, host.mtu);
-  return [...paths].flatMap(([subnet, { kind, mtus, isProvisional }]) => {
-    const mtu = kind === null || isProvisional === true ? undefined : mtus[kind];
-    return mtu === undefined || mtu >= full ? [] : [{ subnet, mtu }];
-  });
 }

@@ -11,7 +11,7 @@ import type { Ip } from '../../lib/net/ip.ts';
 import { uplinksOf } from '../../lib/net/uplinks.ts';
 import type { Table } from '../../linux/firewall/nft-description.ts';
 import type { NftTables, TableClaim } from '../../linux/firewall/nft-tables.ts';
-import type { HostState } from '../render.ts';
+import type { HostState } from '../host-state.ts';
 import { type TransitLayout, type TransitPeer, transitLayout } from './layout.ts';
 import { TRANSIT_TABLE, type TransitRules, transitTable } from './transit-table.ts';
 

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
+import type { HostState } from '../../../src/dataplane/host-state.ts';
 import type { SelectedPath } from '../../../src/dataplane/paths/path-setup.ts';
-import { type HostState, type Rendered, render } from '../../../src/dataplane/render.ts';
+import { type Rendered, render } from '../../../src/dataplane/render.ts';
 import { vtepMac } from '../../../src/dataplane/tunnels/vxlan.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../src/lib/net/ip.ts';

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, test, vi } from 'vitest';
 import type { Lease } from '../../../../src/cluster/state/leases/lease.ts';
-import type { HostState } from '../../../../src/dataplane/render.ts';
+import type { HostState } from '../../../../src/dataplane/host-state.ts';
 import { TransitFilter } from '../../../../src/dataplane/transit/transit-filter.ts';
 import { EXIT, TsflannelError } from '../../../../src/lib/errors.ts';
 import { toCidr } from '../../../../src/lib/net/cidr.ts';

@@ -1,0 +1,162 @@
+import { type LeaseSide, leaseSide, subnetOf } from '../cluster/state/leases/lease.ts';
+import { isPlaceholder } from '../cluster/state/members/address-claims.ts';
+import { bridgeOf, hasHostAccess } from '../cluster/state/networks/named-network.ts';
+import { subnetRange } from '../config/network-config.ts';
+import { cidrBase, cidrFamily } from '../lib/net/cidr.ts';
+import { compareIp, FAMILIES, type Family, type Ip, ipFamily } from '../lib/net/ip.ts';
+import type { Mac } from '../lib/net/mac.ts';
+import type {
+  Clamp,
+  FirewallConfig,
+  FirewallFamily,
+  FirewallNetworks,
+  PeerSource,
+} from './firewall/rules/config.ts';
+import { type HostState, type NamedState, transitOf } from './host-state.ts';
+import { containerMtu } from './mtu.ts';
+import { holdersOf } from './networks/peer-slices.ts';
+import { nextHop } from './paths/next-hop.ts';
+import { firewallTransit } from './transit/layout.ts';
+import { firewallRelay } from './tunnels/relay-address.ts';
+import type { Tunnel } from './tunnels/tunnel.ts';
+import { tunnelOf } from './tunnels/tunnel-of.ts';
+
+export function renderFirewall(state: HostState): FirewallConfig {
+  const { host, engine, counted, options } = state;
+  const tunnel = tunnelOf(state.leases.config);
+  return {
+    families: FAMILIES.flatMap((family) => firewallFamily(state, tunnel, family) ?? []),
+    iface: host.iface,
+    ...(host.uplinks && { uplinks: host.uplinks }),
+    ...(host.areUplinksAssumed && { areUplinksAssumed: true }),
+    peers: FAMILIES.flatMap((family) => peerSources(state, tunnel, family)),
+    clamps: renderClamps(state),
+    counted,
+    hasProbes: true,
+    engine,
+    ipMasq: options.ipMasq,
+    randomFully: !options.ipMasqFullyRandomDisable,
+    forwardRules: options.iptablesForwardRules,
+    ...((options.fastPath ?? state.leases.config.FastPath) && { fastPath: true }),
+  };
+}
+
+/** The firewall's configuration for one address family; null if this host has no subnet of the family. */
+function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family): FirewallFamily | null {
+  const { leases, own, bridges, onLink, named } = state;
+  const subnet = subnetOf(own, family);
+  if (subnet === null) return null;
+  const { config, draining = [], memberIps } = leases;
+  const left = draining.flatMap((lease) => subnetOf(lease, family) ?? []);
+  const bridge = bridges.get(subnet);
+  const behindNat = leases.peers.filter(({ attributes }) => attributes.behindNat);
+  const natAddresses = [
+    ...new Set(behindNat.flatMap((peer) => leaseSide(peer, family)?.publicIp ?? [])),
+  ].sort(compareIp);
+  // On a direct path, a peer's own programs send from its local address.
+  const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
+  const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
+  const relay = firewallRelay(leases, own, family);
+  const transit = family === 4 ? transitOf(state) : null;
+  return {
+    network: subnetRange(config, family)?.network ?? subnet,
+    subnet,
+    ...(left.length > 0 && { draining: left }),
+    ...(bridge !== undefined && { bridge }),
+    base: cidrBase(subnet),
+    ...(natAddresses.length > 0 && !tunnel?.isEncrypted && { natAddresses }),
+    memberIps: [...new Set([...memberIps, ...neighbours])].filter((ip) => !isPlaceholder(ip)),
+    ...(allowedSources.length > 0 && { allowedSources }),
+    tunnel: tunnel?.firewall(family) ?? null,
+    ...(tunnel?.isEncrypted && {
+      clearTextPeers: tunnel.isMandatory
+        ? []
+        : [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp),
+    }),
+    ...(family === 4 && named && leases.networks && { named: firewallNetworks(state, named, tunnel) }),
+    ...(relay !== null && { relay }),
+    ...(transit !== null && { transit: firewallTransit(transit) }),
+  };
+}
+
+/** The named networks for the firewall. A peer's slices have the sources and the clamp of its subnet. */
+function firewallNetworks(state: HostState, named: NamedState, tunnel: Tunnel | null): FirewallNetworks {
+  const holders = holdersOf(state.leases);
+  const clamps = new Map(renderClamps(state).map(({ subnet, mtu }) => [subnet, mtu]));
+  return {
+    local: named.placed.map(({ network, slice }) => ({
+      bridge: bridgeOf(network),
+      range: network.range,
+      slice,
+      internal: network.internal,
+      ...(network.hostAccess && { hostAccess: hasHostAccess(network, state.own.nodeId) }),
+      ...(network.policy === 'enforce' && { policy: network.policy }),
+      ...(network.egress === 'internet' && { egress: network.egress, allowTo: network.allowTo ?? [] }),
+    })),
+    holders: holders.flatMap(({ side, slot }) => {
+      const { subnet } = side;
+      const hop = nextHop(side, state.localAddresses);
+      const resolved = named.macs.get(hop);
+      const macs = resolved === undefined ? [] : withBondMacs(state, hop, resolved);
+      const direct = directLinks(state, tunnel, side).flatMap((iface) =>
+        (named.linksWithoutMac.has(iface) ? [null] : macs).map((mac) => ({ slot, subnet, iface, mac })),
+      );
+      const tunnelled = tunnel?.source(side);
+      return tunnelled ? [...direct, { slot, ...tunnelled }] : direct;
+    }),
+    clamps: holders.flatMap(({ side, slot }) => {
+      const mtu = clamps.get(side.subnet);
+      return mtu === undefined ? [] : { slot, mtu };
+    }),
+  };
+}
+
+/** Adds the MACs of a peer's bond to the one that ARP gave. Sorted, because balance-alb gives ARP each of them in turn. */
+function withBondMacs({ bondMacs }: HostState, hop: Ip, mac: Mac | null): readonly (Mac | null)[] {
+  const further = bondMacs?.get(hop);
+  return mac === null || further === undefined ? [mac] : [...new Set([mac, ...further])].sort();
+}
+
+/** The interfaces on which a peer's packets may arrive without a tunnel. */
+function directLinks(
+  { host, onLink, localAddresses }: HostState,
+  tunnel: Tunnel | null,
+  side: LeaseSide,
+): readonly string[] {
+  return onLink.has(nextHop(side, localAddresses)) && !tunnel?.isMandatory
+    ? [host.iface, ...(host.siblings ?? [])]
+    : [];
+}
+
+/**
+ * The interfaces and MACs from which the firewall accepts each peer's packets. All paths are accepted, because the
+ * peer may switch before this host does. The L2 is accepted even if the configuration sends everything through the
+ * tunnel, because a peer whose agent is busy or down still follows the previous configuration. Only a network that
+ * encrypts everything accepts nothing from the L2.
+ */
+function peerSources(state: HostState, tunnel: Tunnel | null, family: Family): readonly PeerSource[] {
+  const { leases, macs } = state;
+  return leases.peers.flatMap((peer) => {
+    const side = leaseSide(peer, family);
+    if (side === null) return [];
+    const { subnet } = side;
+    const hop = nextHop(side, state.localAddresses);
+    const accepted = withBondMacs(state, hop, macs.get(hop) ?? null);
+    const direct: readonly PeerSource[] = directLinks(state, tunnel, side).flatMap((iface) =>
+      accepted.map((mac) => ({ subnet, iface, mac })),
+    );
+    return direct.concat(tunnel?.source(side) ?? []);
+  });
+}
+
+/**
+ * The MSS clamps: one for each peer whose path has a smaller MTU than our containers. A provisional path gets none,
+ * because it is replaced in a moment; meanwhile the kernel tells senders the MTU by ICMP.
+ */
+export function renderClamps({ leases, host, paths }: HostState): readonly Clamp[] {
+  const full = containerMtu(leases.config, host.mtu);
+  return [...paths].flatMap(([subnet, { kind, mtus, isProvisional }]) => {
+    const mtu = kind === null || isProvisional === true ? undefined : mtus[kind];
+    return mtu === undefined || mtu >= full ? [] : [{ subnet, mtu }];
+  });
+}
