@@ -1,3 +1,4 @@
+/** What the desired state of a host is computed from. Pure. */
 import type { Lease, LeaseSnapshot } from '../cluster/state/leases/lease.ts';
 import type { AgentOptions } from '../config/agent-options.ts';
 import type { NetworkConfig } from '../config/network-config.ts';

@@ -1,3 +1,4 @@
+/** Computes the configuration of a host's firewall from the leases of its cluster. Pure. */
 import { type LeaseSide, leaseSide, subnetOf } from '../cluster/state/leases/lease.ts';
 import { isPlaceholder } from '../cluster/state/members/address-claims.ts';
 import { bridgeOf, hasHostAccess } from '../cluster/state/networks/named-network.ts';
