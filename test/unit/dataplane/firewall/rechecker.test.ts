@@ -4,7 +4,7 @@ import { isUnchecked, Rechecker } from '../../../../src/dataplane/firewall/drive
 import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../src/lib/net/ip.ts';
 import type { Recheck, Table } from '../../../../src/linux/firewall/nft-description.ts';
-import type { ConntrackEntry } from '../../../../src/linux/netlink/conntrack.ts';
+import { type ConntrackEntry, CT_STATUS } from '../../../../src/linux/netlink/conntrack.ts';
 import { flow } from '../../../support/conntrack-samples.ts';
 
 const RANGE = toCidr('10.6.0.0/16');
@@ -14,6 +14,10 @@ const RECHECKS: readonly Recheck[] = [
 ];
 const TABLE: Table = { family: 'ip', sets: [], chains: [], rechecks: RECHECKS };
 const pickedUp = (entry: ConntrackEntry): ConntrackEntry => ({ ...entry, isPickedUp: true });
+const masqueraded = (entry: ConntrackEntry): ConntrackEntry => ({
+  ...entry,
+  status: entry.status | CT_STATUS.srcNat,
+});
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
@@ -30,6 +34,11 @@ test.each([
   {
     kind: 'a pickup with NAT',
     entry: pickedUp(flow('tcp', '10.6.1.1:45000', { natTo: '10.6.1.2:80' })),
+    fate: 'kept',
+  },
+  {
+    kind: 'a masqueraded pickup',
+    entry: masqueraded(pickedUp(flow('tcp', '192.0.2.9:45000', { from: '10.6.1.2' }))),
     fate: 'kept',
   },
   { kind: 'a connection whose start was seen', entry: flow('tcp', '10.6.1.2:45000'), fate: 'kept' },
