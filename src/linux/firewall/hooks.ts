@@ -6,7 +6,14 @@
  * The lowest priority comes first. Chains with the same priority run in no defined order. Of all NAT chains of a hook, the
  * first with a matching rule decides.
  */
-import { MARKS, type Mark, UNMARKED, UNMARKED_BUT_ACCEPTED } from './marks.ts';
+import {
+  INHERITED,
+  KUBE_PROXY_MASQUERADE,
+  MARKS,
+  type Mark,
+  UNMARKED,
+  UNMARKED_BUT_ACCEPTED,
+} from './marks.ts';
 
 /** A stage reads first, then clears, then sets. */
 export interface MarkUse {
@@ -125,6 +132,8 @@ export const OUTPUT = stages('ip', 'output', {
 });
 
 export const POSTROUTING = stages('ip', 'postrouting', {
+  // The lowest priority that a NAT chain can have. The kernel runs all NAT chains together, at 100.
+  tunnelNat: { priority: -199, type: 'nat', clears: [INHERITED] },
   clearText: { priority: -10 },
   // For the traffic within named networks, which a NAT rule below would keep from `pickups`.
   earlyPickups: { priority: 95, type: 'nat' },
@@ -132,8 +141,8 @@ export const POSTROUTING = stages('ip', 'postrouting', {
   services: { priority: 97, type: 'nat' },
   namedNat: { priority: 98, type: 'nat' },
   relay: { priority: 98, type: 'nat' },
-  mainNat: { priority: 99, type: 'nat' },
-  // 100: Docker's masquerade.
+  mainNat: { priority: 99, type: 'nat', reads: [KUBE_PROXY_MASQUERADE] },
+  // 100: Docker's and kube-proxy's masquerade.
   masqueraded: { priority: 101 },
   // After the chains that drop or change a packet for a peer.
   traffic: { priority: 110, reads: PROBES },

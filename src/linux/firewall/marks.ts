@@ -73,6 +73,14 @@ export const UNMARKED: Mark = { value: 0, mask: ALL_BITS };
 /** The same, for a stage that sees the packets of named networks. */
 export const UNMARKED_BUT_ACCEPTED: Mark = { value: 0, mask: ~ACCEPT_BIT >>> 0 };
 
+/** Whatever mark a tunnel's packet has from its inner packet. */
+export const INHERITED: Mark = { value: 0, mask: ALL_BITS };
+/**
+ * kube-proxy's request to masquerade a packet. The mask is wider than kube-proxy's bit, because unrelated marks contain that
+ * bit too, such as wg-quick's 0xca6c.
+ */
+export const KUBE_PROXY_MASQUERADE: Mark = { value: 0x4000, mask: 0xffff };
+
 /** The marks in conntrack, which are apart from those of packets. */
 export const CONNECTION_MARKS = {
   reversed: bit(

@@ -8,7 +8,7 @@ import type { Family, Ip } from '../../../lib/net/ip.ts';
 import { uplinksOf } from '../../../lib/net/uplinks.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
 import { isMatchable, nftName } from '../../../linux/firewall/interface-names.ts';
-import { type Mark, setMark } from '../../../linux/firewall/marks.ts';
+import { hasMark, KUBE_PROXY_MASQUERADE, type Mark, setMark } from '../../../linux/firewall/marks.ts';
 import {
   baseChain,
   type Chain,
@@ -47,6 +47,7 @@ import {
 } from './config.ts';
 import { crossing } from './ingress-filter.ts';
 import { pickupChain, pickupsIn } from './pickups.ts';
+import { tunnelNatChain } from './tunnel-nat.ts';
 
 /** The length of the IP and TCP headers together. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
@@ -114,6 +115,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     ...inputChain(context, needs, bridged),
     ...ingress.chains,
     ...forwardChains(context, ingress, bridged),
+    ...tunnelNatChain(family),
     postroutingChain(context, bridged),
     ...clearTextChain(context, bridged),
   ];
@@ -382,6 +384,7 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
     ...bridged.postrouting,
     // A container that reaches itself through a port it published needs Docker's masquerade.
     ...containerSubnets(family).map((own) => `${ip} saddr ${own} ${ip} daddr ${own} return`),
+    ...kubeProxyRules(context, random),
     // A source NAT to the same address changes nothing, but keeps later foreign masquerade rules from applying.
     // nft 1.0.3 and 1.0.4 cannot parse the address family after `snat` here.
     `${ip} saddr ${network} ${ip} daddr ${network} snat prefix to ${ip} saddr map { ${network} : ${network} }`,
@@ -395,6 +398,25 @@ function postroutingChain(context: Context, bridged: Exemption): Chain {
     ...(config.ipMasq ? parts.map(masquerade) : []),
   ];
   return baseChain('tsf-postrouting', POSTROUTING.mainNat, rules);
+}
+
+/**
+ * Lets kube-proxy masquerade the connections that it has marked, so that their replies return through this host. Masquerading
+ * takes an address of the interface, and of the uplinks only the VXLAN device is sure to have an address that peers accept.
+ * On the other uplinks, containers get the base address instead.
+ */
+function kubeProxyRules(context: Context, random: string): readonly string[] {
+  const { family, ip, uplinks } = context;
+  const vxlanDevice = family.tunnel?.membersOnly ? family.tunnel.device : null;
+  const otherUplinks = anyOf(uplinks.filter((iface) => iface !== vxlanDevice));
+  const parts = networkParts(context);
+  return parts.flatMap((to) => {
+    const marked = `${hasMark(KUBE_PROXY_MASQUERADE)} ${ip} daddr ${to}`;
+    return [
+      `${marked} oifname != ${otherUplinks} return`,
+      ...parts.map((from) => `${marked} ${ip} saddr ${from} snat to ${family.base}${random}`),
+    ];
+  });
 }
 
 /**

@@ -50,6 +50,8 @@ describe('the nftables table', () => {
       	chain tsf-postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
+      		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 oifname != "eth0" return
+      		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 ip saddr 10.5.0.0/16 snat to 10.5.1.0 fully-random
       		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
       	}
       }
@@ -250,9 +252,17 @@ describe('dual-stack firewall rules', () => {
       		ip saddr != 10.5.0.0/16 goto tsf-ingress
       	}
 
+      	chain tsf-tunnel-nat {
+      		type nat hook postrouting priority -199; policy accept;
+      		udp dport 8472 @th,96,24 0x1 fib saddr type local ip saddr @tsf-members snat to ip saddr
+      		udp dport 8472 @th,96,24 0x1 fib saddr type local meta mark set 0x00000000
+      	}
+
       	chain tsf-postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip saddr 10.5.1.0/24 ip daddr 10.5.1.0/24 return
+      		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 oifname != { "eth0", "wg0" } return
+      		meta mark & 0x0000ffff == 0x00004000 ip daddr 10.5.0.0/16 ip saddr 10.5.0.0/16 snat to 10.5.1.0 fully-random
       		ip saddr 10.5.0.0/16 ip daddr 10.5.0.0/16 snat prefix to ip saddr map { 10.5.0.0/16 : 10.5.0.0/16 }
       		fib saddr type local ip saddr != 10.5.0.0/16 ip daddr 10.5.0.0/16 ip daddr != 10.5.1.0/24 snat to 10.5.1.0 fully-random
       		ip saddr 10.5.0.0/16 ip daddr != 10.5.0.0/16 ip daddr != 224.0.0.0/4 masquerade fully-random
@@ -337,9 +347,17 @@ describe('dual-stack firewall rules', () => {
       		ip6 saddr != fd00:5::/32 goto tsf-ingress
       	}
 
+      	chain tsf-tunnel-nat {
+      		type nat hook postrouting priority -199; policy accept;
+      		udp dport 8472 @th,96,24 0x1 fib saddr type local ip6 saddr @tsf-members snat to ip6 saddr
+      		udp dport 8472 @th,96,24 0x1 fib saddr type local meta mark set 0x00000000
+      	}
+
       	chain tsf-postrouting {
       		type nat hook postrouting priority srcnat - 1; policy accept;
       		ip6 saddr fd00:5:1::/64 ip6 daddr fd00:5:1::/64 return
+      		meta mark & 0x0000ffff == 0x00004000 ip6 daddr fd00:5::/32 oifname != "eth0" return
+      		meta mark & 0x0000ffff == 0x00004000 ip6 daddr fd00:5::/32 ip6 saddr fd00:5::/32 snat to fd00:5:1:: fully-random
       		ip6 saddr fd00:5::/32 ip6 daddr fd00:5::/32 snat prefix to ip6 saddr map { fd00:5::/32 : fd00:5::/32 }
       		fib saddr type local ip6 saddr != fd00:5::/32 ip6 daddr fd00:5::/32 ip6 daddr != fd00:5:1::/64 snat to fd00:5:1:: fully-random
       		ip6 saddr fd00:5::/32 ip6 daddr != fd00:5::/32 ip6 daddr != ff00::/8 masquerade fully-random
@@ -381,7 +399,7 @@ test('a draining subnet gets the same firewall rules as the current one until it
   ]);
   const lines = nftRuleset(firewallConfig({ hasProbes: true }), family, plain).split('\n');
   const without = nftRuleset(firewallConfig({ hasProbes: true }), firewallFamily(), plain).split('\n');
-  const ofLease = without.filter((line) => /10\.5\.1\.0(?!.*snat)/.test(line));
+  const ofLease = without.filter((line) => line.includes('10.5.1.0') && !line.includes('snat'));
   const ofLeft = lines.filter((line) => line.includes('10.5.9.0'));
   expect(ofLeft.map((line) => line.replaceAll('10.5.9.0', '10.5.1.0'))).toEqual(ofLease);
 });
