@@ -27,7 +27,7 @@ interface ImportRule {
   readonly name: string;
   readonly paths: readonly string[];
   readonly from: RegExp;
-  readonly allows: (target: string) => boolean;
+  readonly allows: (target: string, importer: string) => boolean;
 }
 
 /** The top-level folders of `src/`, lowest first. A folder may import only itself and the folders before it. */
@@ -35,9 +35,27 @@ export const LAYERS = 'lib config api linux cluster runtime dataplane services d
   ' ',
 );
 
-/** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
+/** The folders and loose files of `src/cluster`, lowest first, under the same rule. */
+export const CLUSTER_LAYERS = [
+  'state/',
+  'cluster-file.ts',
+  'certificates/',
+  'rpc/',
+  'time/',
+  'peers/',
+  'voting/',
+  'leader/',
+  'admission/',
+  'replica/',
+  'lists/',
+  'recovery/',
+  'renewal/',
+  'lease-holder.ts',
+];
+
 export const SERVICE_PARTS = ['addresses', 'announce', 'catalog', 'discovery', 'dns', 'policy', 'ports'];
 
+/** The files without I/O that firewall rules are built from. They are held to the same rule as their importers. */
 const FIREWALL_BASICS = [
   'dataplane/firewall/rules/',
   'linux/firewall/(hooks|interface-names|iptables-text|marks|nft-(chains|compare|description|text))\\.ts$',
@@ -61,6 +79,12 @@ const importRules: readonly ImportRule[] = [
     from: new RegExp(`^src/services/${part}/`),
     allows: (target: string) => !new RegExp(`^src/services/(?!(${part}|catalog)/)`).test(target),
   })),
+  {
+    name: 'imports inside src/cluster go one way',
+    paths: ['src/cluster'],
+    from: /^src\/cluster\//,
+    allows: (target, importer) => clusterLevel(target) <= clusterLevel(importer),
+  },
   {
     name: 'raft/core imports only raft/core and raft/limits.ts',
     paths: ['raft/core', 'raft/limits.ts'],
@@ -178,7 +202,7 @@ export const rules: readonly Rule[] = [
     check: (file: SourceFile) =>
       from.test(file.path)
         ? importsOf(file)
-            .filter((target) => !allows(target))
+            .filter((target) => !allows(target, file.path))
             .map((target) => `${file.path} imports ${target}`)
         : [],
   })),
@@ -226,6 +250,11 @@ export function importCycles(files: readonly SourceFile[]): readonly (readonly s
     return [...(imports.get(path) ?? [])].flatMap((target) => visit(target, [...trail, path]));
   };
   return files.flatMap(({ path }) => visit(path, []));
+}
+
+/** The position of a file in CLUSTER_LAYERS; -1 outside src/cluster. */
+function clusterLevel(path: string): number {
+  return CLUSTER_LAYERS.findIndex((layer) => path.startsWith(`src/cluster/${layer}`));
 }
 
 function resolve(from: string, specifier: string): string {

@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import {
+  CLUSTER_LAYERS,
   importCycles,
   importsOf,
   LAYERS,
@@ -49,6 +50,17 @@ describe('the source tree follows every rule', () => {
     expect(readdirSync(new URL('src/services', root)).sort()).toEqual(SERVICE_PARTS);
   });
 
+  test('every folder and loose file of src/cluster is a layer', () => {
+    const entries = readdirSync(new URL('src/cluster', root), { withFileTypes: true });
+    const names = entries.map((entry) => (entry.isDirectory() ? `${entry.name}/` : entry.name));
+    expect(names.sort()).toEqual(CLUSTER_LAYERS.toSorted());
+  });
+
+  test.each(['src/cluster', 'src/agent'])('%s has at most ten files outside its folders', (folder) => {
+    const files = readdirSync(new URL(folder, root)).filter((name) => name.endsWith('.ts'));
+    expect(files.length, files.join(', ')).toBeLessThanOrEqual(10);
+  });
+
   test('the check reads the source files and their imports', () => {
     expect(product.length).toBeGreaterThan(10);
     expect(product.flatMap(importsOf).length).toBeGreaterThan(10);
@@ -68,7 +80,7 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
     ['raft/index.ts', "export { x } from '../src/errors.ts';"],
   ],
   'src uses raft by its public interface, its ids, its token bucket and its ticks': [
-    ['src/cluster/replica/replica.ts', "import { x } from '../../raft/core/log.ts';"],
+    ['src/cluster/lease-holder.ts', "import { x } from '../../raft/core/log.ts';"],
   ],
   ...Object.fromEntries(
     LAYERS.map((layer, level) => [
@@ -87,6 +99,11 @@ const violations: Record<string, readonly (readonly [path: string, text: string]
       ],
     ]),
   ),
+  'imports inside src/cluster go one way': [
+    ['src/cluster/rpc/rpc.ts', "import type { x } from '../time/downtime.ts';"],
+    ['src/cluster/state/leases/lease.ts', "import { x } from '../../cluster-file.ts';"],
+    ['src/cluster/cluster-file.ts', "import { x } from './rpc/queries/registry.ts';"],
+  ],
   'src/linux knows nothing of the control API': [
     ['src/linux/sysctl.ts', "import { x } from '../api/status.ts';"],
   ],

@@ -15,7 +15,7 @@ import {
   isAnswer,
   type RequestOf,
   type RpcAnswer,
-  type RpcRequest,
+  type RpcClient,
   refused,
 } from '../rpc/rpc.ts';
 import {
@@ -43,11 +43,10 @@ import type { MemberLevels } from './member-levels.ts';
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
 
 /** The part of a replica that sends requests to the leader. */
-export interface Asker {
+export interface Asker extends RpcClient {
   readonly id: ReplicaId;
   readonly raft: Pick<RaftStatus, 'leader'>;
   readonly leadership: Pick<Leadership, 'serve'>;
-  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
   /** The refusal that names the missing voters, for a caller whose time ran out. */
   noQuorum(): UserError;
 }

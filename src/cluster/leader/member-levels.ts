@@ -11,7 +11,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { changeMembership, type LevelRecord } from '../cluster-file.ts';
-import type { RpcAnswer, RpcRequest } from '../rpc/rpc.ts';
+import type { RpcClient } from '../rpc/rpc.ts';
 import type { Member } from '../state/members/member.ts';
 import { type ClusterState, isRetired } from '../state/state.ts';
 import type { LevelObstacle } from './level-error.ts';
@@ -22,12 +22,11 @@ const BACKGROUND_MS = 10_000;
 const RETRY_MS = 1_000;
 
 /** The part of a replica that `MemberLevels` uses. */
-interface LevelsReplica {
+interface LevelsReplica extends RpcClient {
   readonly id: ReplicaId;
   readonly state: ClusterState | null;
   readonly raft: Pick<RaftStatus, 'configuration'>;
   readonly clusterTime: number;
-  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
   readonly sessions: { with(replica: ReplicaId): { readonly openedMs: number } | null };
   onChange(listener: () => void): void;
 }

@@ -7,8 +7,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
 import { changeMembership, type KnownMember } from '../cluster-file.ts';
-import type { Asker } from '../leader/leader.ts';
-import { ADDRESS_LOOKUPS_MAX, type AnswerOf, agentsIn } from '../rpc/rpc.ts';
+import { ADDRESS_LOOKUPS_MAX, type AnswerOf, agentsIn, type RpcClient } from '../rpc/rpc.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 
 const INTERVAL_MS = 1_000;
@@ -16,7 +15,7 @@ const ASK_MS = 2_000;
 /** How long a new, verified address is the only one dialled. Each attempt at an old one would take five seconds. */
 const PREFERRED_MS = 15_000;
 
-export interface SearchingReplica extends Pick<Asker, 'ask'> {
+export interface SearchingReplica extends RpcClient {
   peers(): readonly PeerStatus[];
 }
 

@@ -21,14 +21,7 @@ import type { pingOnce } from '../../linux/icmp/ping.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import { proveIdentity, provesIdentity } from '../rpc/join-proofs.ts';
-import {
-  type AnswerOf,
-  encodeRpc,
-  parseRpcAnswer,
-  type RequestOf,
-  type RpcAnswer,
-  type RpcRequest,
-} from '../rpc/rpc.ts';
+import { type AnswerOf, encodeRpc, parseRpcAnswer, type RequestOf, type RpcClient } from '../rpc/rpc.ts';
 import { leaseKey, subnetOf } from '../state/leases/lease.ts';
 import { type Member, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
@@ -84,12 +77,11 @@ export async function askPresence(
 }
 
 /** The part of the replica that is needed to respond. */
-interface Responder {
+interface Responder extends RpcClient {
   readonly identity: Identity;
   readonly state: ClusterState | null;
   readonly sessions: { readonly isHeld: boolean };
   reachesAgent(replica: ReplicaId): boolean;
-  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
 }
 
 interface Copy {

@@ -6,8 +6,7 @@
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, type UserError, userError } from '../../lib/errors.ts';
-import type { Asker } from '../leader/leader.ts';
-import { type RequestOf, type RpcAnswer, refused } from './rpc.ts';
+import { type RequestOf, type RpcAnswer, type RpcClient, refused } from './rpc.ts';
 
 /** The most queries that a voter forwards at the same time, for one sender and for all together. */
 export const FORWARDS_PER_SENDER_MAX = 64;
@@ -15,7 +14,8 @@ export const FORWARDS_MAX = 512;
 /** How long a voter waits for the response to a forwarded query. */
 const FORWARD_MS = 15_000;
 
-export interface ForwardingReplica extends Pick<Asker, 'id' | 'ask'> {
+export interface ForwardingReplica extends RpcClient {
+  readonly id: ReplicaId;
   readonly raft: Pick<RaftStatus, 'configuration'>;
   reachesAgent(replica: ReplicaId): boolean;
 }

@@ -4,7 +4,7 @@
  * rpc-server.ts says who may send which request. The host queries are declared in queries/registry.ts.
  */
 
-import type { Endpoint } from '../../../raft/index.ts';
+import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { MEMBERS_MAX } from '../../config/limits.ts';
 import { EXIT, type UserError } from '../../lib/errors.ts';
 import {
@@ -37,9 +37,8 @@ import {
   type Proposal,
   UnknownCommandError,
 } from '../state/command.ts';
-import { toClusterTime } from '../state/leases/lease.ts';
+import { clusterTime, toClusterTime } from '../state/leases/lease.ts';
 import { port, replicaId } from '../state/members/member.ts';
-import { CLOCK_READING } from '../time/downtime.ts';
 import { LISTS_PAGE, LISTS_REQUEST } from './list-protocol.ts';
 import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
 
@@ -52,6 +51,15 @@ const MESSAGE_LENGTH_MAX = 1_024;
 
 const textUpTo = (lengthMax: number) => text(new RegExp(`^.{0,${lengthMax}}$`, 's'));
 const pem = textUpTo(8_192);
+
+export const CLOCK_READING = {
+  time: clusterTime,
+  /**
+   * `measured`: counted by monotonic clocks since a leader set the time. `estimated`: includes a downtime according to
+   * the wall clock. `minimum`: leaves out a downtime of unknown length.
+   */
+  basis: oneOf('measured', 'estimated', 'minimum'),
+};
 
 /**
  * The fields of a signed request, by which a host that cannot connect as a member proves that it holds its identity
@@ -198,6 +206,11 @@ export type RpcRequest = Variant<'method', typeof REQUESTS>;
 export type RpcAnswer = Variant<'kind', typeof ANSWERS>;
 export type RequestOf<M extends RpcRequest['method']> = Extract<RpcRequest, { readonly method: M }>;
 export type AnswerOf<K extends RpcAnswer['kind']> = Extract<RpcAnswer, { readonly kind: K }>;
+
+export interface RpcClient {
+  /** Sends a request to another member. Resolves to undefined if the member cannot be reached. */
+  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
+}
 
 /** A request from a host that is not a member, or has lost its database. It is signed with the host's identity key. */
 export type SignedRequest = RequestOf<'join' | 'rejoin' | 'return-leases'>;

@@ -6,7 +6,7 @@
 import type { RaftStatus, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
-import type { AnswerOf, RpcAnswer, RpcRequest } from '../rpc/rpc.ts';
+import type { AnswerOf, RpcClient } from '../rpc/rpc.ts';
 import type { Proposal } from '../state/command.ts';
 import {
   addTime,
@@ -22,11 +22,10 @@ import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts'
 import { bestReading, type ClockReading } from './downtime.ts';
 
 /** The part of a replica that its clock uses. */
-export interface ClockReplica {
+export interface ClockReplica extends RpcClient {
   readonly id: ReplicaId;
   readonly state: ClusterState | null;
   readonly raft: Pick<RaftStatus, 'leader' | 'configuration'>;
-  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
   propose(proposal: Proposal, signal: AbortSignal): Promise<AnswerOf<'applied'>>;
 }
 

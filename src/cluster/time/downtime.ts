@@ -4,19 +4,12 @@
  * time. Pure.
  */
 import { DOWNTIME_MS_MAX } from '../../config/limits.ts';
-import { integer, nullable, type ObjectOf, object, oneOf, text } from '../../lib/strict-json.ts';
-import { addTime, type ClusterTime, clusterTime, toClusterTime } from '../state/leases/lease.ts';
+import { integer, nullable, type ObjectOf, object, text } from '../../lib/strict-json.ts';
+import type { CLOCK_READING } from '../rpc/rpc.ts';
+import { addTime, type ClusterTime, toClusterTime } from '../state/leases/lease.ts';
 import type { SnapshotFile } from '../state/snapshot-file.ts';
 import type { ClusterState } from '../state/state.ts';
 
-export const CLOCK_READING = {
-  time: clusterTime,
-  /**
-   * `measured`: counted by monotonic clocks since a leader set the time. `estimated`: includes a downtime according to
-   * the wall clock. `minimum`: leaves out a downtime of unknown length.
-   */
-  basis: oneOf('measured', 'estimated', 'minimum'),
-};
 /** A host's knowledge of the present cluster time. */
 export type ClockReading = ObjectOf<typeof CLOCK_READING>;
 

@@ -6,7 +6,7 @@ import type { Endpoint, ReplicaId } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import { probe } from '../rpc/probe.ts';
-import type { AnswerOf, RpcAnswer, RpcRequest } from '../rpc/rpc.ts';
+import type { AnswerOf, RpcClient } from '../rpc/rpc.ts';
 import { type ClusterState, memberByReplica } from '../state/state.ts';
 import type { Attempt } from './connectivity.ts';
 
@@ -16,10 +16,9 @@ const CONNECT_MS = 2_000;
 const RECORD_MS = 500;
 const WITNESS_MS: number = RECORD_MS + CONNECT_MS + 1_000;
 
-export interface Witness {
+export interface Witness extends RpcClient {
   readonly id: ReplicaId;
   readonly state: ClusterState | null;
-  ask(to: ReplicaId, request: RpcRequest, signal: AbortSignal): Promise<RpcAnswer | undefined>;
   hears(replica: ReplicaId): boolean;
   readonly directory: { endpointsOf(replica: ReplicaId): readonly Endpoint[] };
   until<T>(find: () => T | undefined, signal: AbortSignal): Promise<T | undefined>;
