@@ -1,5 +1,5 @@
 /** What counts as hidden by the cluster's ranges, on a host with 10.5.1.0/24 and 10.6.1.0/24 and one peer. */
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import type { NetworkOnHost } from '../../../../src/dataplane/networks/host-networks.ts';
 import {
   type AddressUses,
@@ -17,11 +17,17 @@ const shop: NetworkOnHost = {
   mtu: 1500,
   state: 'isolated',
 };
+const slots = leases.peers.map(({ nodeId }) => ({ nodeId, slot: 2 }));
 const route = (range: string, iface: string): Partial<AddressUses> => ({
   occupied: [{ range: toCidr(range), iface, use: 'the route' }],
 });
 const overlaps = (found: Partial<AddressUses>, network: NetworkOnHost = shop): string =>
-  rangeOverlaps(clusterRanges(leases, [network]), { occupied: [], resolvers: [], peers: [], ...found })
+  rangeOverlaps(clusterRanges({ ...leases, networks: { list: [network.network], slots } }, [network]), {
+    occupied: [],
+    resolvers: [],
+    peers: [],
+    ...found,
+  })
     .map(({ text }) => text)
     .join();
 
@@ -54,4 +60,24 @@ test('a summary route around the shared network, as cloud providers and VPNs add
 
 test('a network that this host takes no part in hides nothing', () => {
   expect(overlaps({ peers: [toIp('10.6.0.50')] }, { ...shop, state: 'conflict' })).toBe('');
+});
+
+describe('with --host-access', () => {
+  const open: NetworkOnHost = { ...shop, network: { ...shop.network, hostAccess: 'all' } };
+  const ended: NetworkOnHost = { ...shop, network: { ...shop.network, hostAccess: [] } };
+  const container = toIp('10.6.2.50');
+
+  test("another host's container may be a peer and a DNS server", () => {
+    expect(overlaps({ peers: [container], resolvers: [container] }, open)).toBe('');
+  });
+
+  test("a peer in no host's slice, and a foreign route to a slice, are still reported", () => {
+    const found = { peers: [toIp('10.6.3.50')], ...route('10.6.2.0/24', 'tun0') };
+    expect(overlaps(found, open)).toMatch(/the route.* a connection with 10.6.3.50/);
+  });
+
+  test('after the access has ended, a DNS server is reported, but a leftover connection is not', () => {
+    expect(overlaps({ peers: [container] }, ended)).toBe('');
+    expect(overlaps({ resolvers: [container] }, ended)).toContain('the DNS server 10.6.2.50');
+  });
 });
