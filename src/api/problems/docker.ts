@@ -2,7 +2,7 @@
 
 import { commandWord, define, list, plural } from './definition.ts';
 import { defaultNetworkLine } from './network-advice.ts';
-import { checkApi, type RuntimeTerms } from './runtime-terms.ts';
+import { checkApi, liveRestoreNote, type RuntimeTerms } from './runtime-terms.ts';
 
 /** A Compose project of this host, and another host that runs it on a network of the cluster. */
 export interface SplitProject {
@@ -14,7 +14,19 @@ export interface SplitProject {
 type OutsideReason =
   | { readonly kind: 'former-subnet'; readonly hasShared: boolean }
   | ({ readonly kind: 'needed'; readonly steps: string | null } & SplitProject)
-  | { readonly kind: 'cluster-unused'; readonly container: string; readonly steps: string | null };
+  | {
+      readonly kind: 'cluster-unused';
+      readonly container: string;
+      readonly steps: string | null;
+      readonly hasLiveRestore: boolean;
+    };
+
+/** The ways to move containers from docker0, best first. */
+interface Docker0Advice {
+  readonly steps: string | null;
+  readonly choices: readonly string[];
+  readonly usableNetwork: string | null;
+}
 
 export const DOCKER_PROBLEMS = {
   'docker-unreadable': define({
@@ -118,18 +130,12 @@ export const DOCKER_PROBLEMS = {
         usableNetwork: null as string | null,
         choices: [] as readonly string[],
         steps: null as string | null,
+        hasLiveRestore: false,
       },
     ],
     text: ({ containers, subnets, isDraining, bridgeSubnets }) =>
       `${running(containers)} on docker0 (${bridgeSubnets.join(', ')}), ${outside(subnets, isDraining)}: ${list(containers)}.`,
-    fix: ({ usableNetwork, choices, steps }, runtime) => {
-      if (steps !== null) return stepsAdvice(steps, runtime);
-      if (choices.length > 0)
-        return `Run them with "docker run --network NETWORK". In compose.yaml, remove network_mode and add ${defaultNetworkLine('NETWORK')} at the top level. A network opens them to all its containers, so choose from ${list(choices)} only their own application's, or create one with "tsflannel network create NETWORK".`;
-      return usableNetwork === null
-        ? `Start Docker with ${runtime.bridgeOptions}, or run them on the network that "tsflannel docker-opts --apply" creates.`
-        : `Run them with "docker run --network ${commandWord(usableNetwork, 'NETWORK')}".`;
-    },
+    fix: (facts, runtime) => `${docker0Fix(facts, runtime)}${liveRestoreNote(facts.hasLiveRestore)}`,
   }),
   'containers-outside-lease': define({
     title: "Containers are outside the host's subnet",
@@ -157,11 +163,11 @@ export const DOCKER_PROBLEMS = {
     severity: 'warning',
     check: 'D15',
     explainedBy: ['docker-network-gone', 'docker-rootless', 'docker-bridges-missing', 'network-not-restored'],
-    examples: [{ subnets: ['10.5.1.0/24'] as readonly string[] }],
+    examples: [{ subnets: ['10.5.1.0/24'] as readonly string[], hasLiveRestore: false }],
     text: ({ subnets }, runtime) =>
       `No ${runtime.name} network has this host's subnet ${subnets.join(' and ')}, so other hosts will not reach new containers.`,
-    fix: (_, runtime) =>
-      `${runtime.name === 'Docker' ? `Start Docker with ${runtime.bridgeOptions}, or create` : 'Create'} a network with "tsflannel docker-opts --apply".`,
+    fix: ({ hasLiveRestore }, runtime) =>
+      `${runtime.name === 'Docker' ? `Start Docker with ${runtime.bridgeOptions}, or create` : 'Create'} a network with "tsflannel docker-opts --apply".${liveRestoreNote(hasLiveRestore)}`,
   }),
   'docker-bip-taken': define({
     title: "The network tsflannel has docker0's subnet",
@@ -192,15 +198,16 @@ export const DOCKER_PROBLEMS = {
       {
         name: 'lan',
         isDefault: false,
+        hasLiveRestore: false,
         subnets: ['10.5.7.0/24'] as readonly string[],
         networks: ['10.5.0.0/16'] as readonly string[],
       },
     ],
     text: ({ name, subnets, networks }, runtime) =>
       `${runtime.name} network ${name} (${subnets.join(', ')}) overlaps the container network ${networks.join(' and ')}, so this host cannot reach the hosts whose subnet it covers.`,
-    fix: ({ name, isDefault }, runtime) =>
+    fix: ({ name, isDefault, hasLiveRestore }, runtime) =>
       isDefault
-        ? `Start ${runtime.name} with ${runtime.bridgeOptions}.`
+        ? `Start ${runtime.name} with ${runtime.bridgeOptions}.${liveRestoreNote(hasLiveRestore)}`
         : `Remove it with "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}". ${setPools(runtime)}, so that it does not happen again.`,
   }),
   'docker-pool-overlap': define({
@@ -218,13 +225,22 @@ export const DOCKER_PROBLEMS = {
     title: 'Container MTU is too large',
     severity: 'warning',
     check: 'D07',
-    examples: [{ what: 'containers on docker0', mtu: 1450 }],
+    examples: [{ what: 'containers on docker0', mtu: 1450, hasLiveRestore: false }],
     text: ({ what, mtu }) =>
       `The MTU of ${what} is more than the ${mtu} bytes that the network carries, so large packets may be lost.`,
-    fix: (_, runtime) =>
-      `${runtime.name === 'Docker' ? `For docker0 start Docker with ${runtime.bridgeOptions}; for the network tsflannel run` : 'Run'} "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.`,
+    fix: ({ hasLiveRestore }, runtime) =>
+      `${runtime.name === 'Docker' ? `For docker0 start Docker with ${runtime.bridgeOptions}; for the network tsflannel run` : 'Run'} "tsflannel docker-opts --apply". Then recreate the containers. For a named network, remove all its containers on this host and start them again.${liveRestoreNote(hasLiveRestore)}`,
   }),
 };
+
+function docker0Fix({ steps, choices, usableNetwork }: Docker0Advice, runtime: RuntimeTerms): string {
+  if (steps !== null) return stepsAdvice(steps, runtime);
+  if (choices.length > 0)
+    return `Run them with "docker run --network NETWORK". In compose.yaml, remove network_mode and add ${defaultNetworkLine('NETWORK')} at the top level. A network opens them to all its containers, so choose from ${list(choices)} only their own application's, or create one with "tsflannel network create NETWORK".`;
+  return usableNetwork === null
+    ? `Start Docker with ${runtime.bridgeOptions}, or run them on the network that "tsflannel docker-opts --apply" creates.`
+    : `Run them with "docker run --network ${commandWord(usableNetwork, 'NETWORK')}".`;
+}
 
 function outsideFix(reason: OutsideReason, runtime: RuntimeTerms): string {
   switch (reason.kind) {
@@ -235,7 +251,7 @@ function outsideFix(reason: OutsideReason, runtime: RuntimeTerms): string {
     case 'needed':
       return `Project ${reason.project} also runs on ${reason.host}. ${stepsAdvice(reason.steps, runtime)}`;
     case 'cluster-unused':
-      return `No container of this host is on a network of the cluster. If other hosts should reach ${reason.container}: ${stepsAdvice(reason.steps, runtime)}`;
+      return `No container of this host is on a network of the cluster. If other hosts should reach ${reason.container}: ${stepsAdvice(reason.steps, runtime)}${liveRestoreNote(reason.hasLiveRestore)}`;
   }
 }
 

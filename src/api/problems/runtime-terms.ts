@@ -31,3 +31,10 @@ export function checkApi({ name, enable }: RuntimeTerms): string {
     ? 'Check that "docker info" works'
     : `Enable its API with "${enable}" and check that "podman --remote info" works`;
 }
+
+/** The sentences that follow advice to restart Docker with new options for docker0; empty without live-restore. */
+export function liveRestoreNote(hasLiveRestore: boolean): string {
+  return hasLiveRestore
+    ? ' Docker has live-restore on, and ignores new options for docker0 while any container runs. To apply them, stop all containers, restart Docker, and start the containers again.'
+    : '';
+}

@@ -70,7 +70,7 @@ export function engineProblems(
     ...(unreadable.length > 0 ? [unreadableObjects(unreadable)] : []),
     ...(stuck === undefined ? [] : [problem('container-stuck', { containers: stuck })]),
     ...networks.filter(isManagedNetwork).flatMap(optionProblems),
-    ...outsideProblems(networks, wanted),
+    ...outsideProblems(engine, wanted),
     ...overlapProblems(engine, wanted),
   ].map((found) => inTermsOf(runtime, found));
 }
@@ -124,9 +124,9 @@ function unreadableObjects(objects: readonly UnreadableObject[]): Problem {
  * Warns of containers on bridge networks that have neither the lease nor a slice. Many are private on purpose, or belong
  * to a project on one host, so on a user-defined network there must be a further reason.
  */
-function outsideProblems(networks: readonly EngineNetwork[], wanted: ContainerNetwork): readonly Problem[] {
+function outsideProblems(engine: EngineState, wanted: ContainerNetwork): readonly Problem[] {
   const { leases, draining = [], isLeaseTaken } = wanted;
-  const bridges = networks.filter(({ driver }) => driver === 'bridge');
+  const bridges = engine.networks.filter(({ driver }) => driver === 'bridge');
   const routed = bridges.filter((network) => isOnLease(network, leases) || LABELS.network in network.labels);
   const inside = new Set(routed.flatMap(({ containers }) => containers));
   const outside = narrowed(bridges, (container) => !inside.has(container));
@@ -144,10 +144,12 @@ function outsideProblems(networks: readonly EngineNetwork[], wanted: ContainerNe
   const docker0 = outside.filter((network) => !isUserDefined(network));
   const local = outside.filter((network) => isUserDefined(network) && !former.includes(network));
   const isClusterUsed = inside.size > 0 || former.length > 0;
+  // live-restore matters only while docker0 could still get the subnet.
+  const hasLiveRestore = engine.hasLiveRestore === true && shared === undefined && isLeaseTaken !== true;
   return [
-    ...docker0.map((network) => docker0Problem(network, wanted, named, shared)),
+    ...docker0.map((network) => docker0Problem(network, wanted, named, shared, hasLiveRestore)),
     ...formerSubnetProblems(former.filter(isUserDefined), leases, shared === NETWORK_NAME),
-    ...localNetworkProblems(local, wanted, isClusterUsed),
+    ...localNetworkProblems(local, wanted, isClusterUsed, hasLiveRestore),
   ];
 }
 
@@ -157,6 +159,7 @@ function docker0Problem(
   { leases, draining = [], projects }: ContainerNetwork,
   named: readonly string[],
   shared: string | undefined,
+  hasLiveRestore: boolean,
 ): Problem {
   const isDraining = isOnLease(docker0, draining);
   const needed = isDraining ? undefined : docker0.containers.find((one) => projects?.splitOf(one));
@@ -166,6 +169,7 @@ function docker0Problem(
     bridgeSubnets: docker0.subnets,
     subnets: leases,
     isDraining,
+    hasLiveRestore,
     steps: needed === undefined ? null : (projects?.stepsFor(needed) ?? null),
     choices: isDraining || named.length === 0 ? [] : choices,
     // Docker does not start with docker0 on a subnet that another of its networks has.
@@ -188,6 +192,7 @@ function localNetworkProblems(
   networks: readonly EngineNetwork[],
   { leases: subnets, projects }: ContainerNetwork,
   isClusterUsed: boolean,
+  hasLiveRestore: boolean,
 ): readonly Problem[] {
   const all = namesIn(networks);
   const needed = all.containers.flatMap((container) => {
@@ -203,7 +208,8 @@ function localNetworkProblems(
     });
   const [container] = all.containers;
   if (isClusterUsed || container === undefined) return [];
-  const reason = { kind: 'cluster-unused', container, steps: projects?.stepsFor(container) ?? null } as const;
+  const steps = projects?.stepsFor(container) ?? null;
+  const reason = { kind: 'cluster-unused', container, steps, hasLiveRestore } as const;
   return [problem('containers-outside-lease', { ...all, subnets, reason })];
 }
 
@@ -237,6 +243,7 @@ function overlapProblems(engine: EngineState, wanted: ContainerNetwork): readonl
         subnets,
         networks: wanted.networks,
         isDefault: name === DEFAULT_BRIDGE,
+        hasLiveRestore: engine.hasLiveRestore === true,
       }),
     );
   const pools = (addressPools ?? runtimeOf(engine).addressPools).filter(overlaps);

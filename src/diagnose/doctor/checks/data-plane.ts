@@ -145,7 +145,8 @@ function containersLongerThan(record: HostRecord, full: number): readonly Proble
       ...networks.map(({ name }) => `the ${runtimeOf(record).name} network ${name}`),
     ]),
   ];
-  return where.map((what) => problem('mtu-too-long', { what, mtu: full }));
+  const hasLiveRestore = !isUnknown(engine) && engine.value?.hasLiveRestore === true;
+  return where.map((what) => problem('mtu-too-long', { what, mtu: full, hasLiveRestore }));
 }
 
 function routesLongerThanDevices({ kernel }: HostRecord): readonly Problem[] {

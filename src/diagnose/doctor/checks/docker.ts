@@ -21,11 +21,11 @@ export function evaluateEngine(record: HostRecord): Verdict {
   if (engine.value === null) return NO_ENGINE;
   if (snapshot?.own == null) return NO_SUBNET;
   const leases = subnetsOf(snapshot.own);
-  const { networks } = engine.value;
+  const { networks, hasLiveRestore = false } = engine.value;
   const isOn = networks.some((network) => isOnLease(network, leases));
   const runs = networks.some(({ driver, containers }) => driver === 'bridge' && containers.length > 0);
   if (isOn || runs || isLeaseTaken(record)) return [];
-  return [problem('docker-not-on-lease', { subnets: leases })];
+  return [problem('docker-not-on-lease', { subnets: leases, hasLiveRestore })];
 }
 
 /** Whether another runtime than Docker or Podman has this host's subnet. */

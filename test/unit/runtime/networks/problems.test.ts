@@ -55,6 +55,21 @@ test("docker0 is not advised to use the managed network's subnet, because Docker
   ]);
 });
 
+test.each([
+  ['containers on docker0', [network('bridge', '172.17.0.0/16', ['db'])], true],
+  ["containers on a project's network", [network('notes_default', '172.18.0.0/16', ['db'])], true],
+  ["docker0 in another host's subnet", [network('bridge', '10.5.7.0/24')], true],
+  [
+    'a network on the subnet',
+    [network('bridge', '172.17.0.0/16', ['db']), network('tsflannel', '10.5.42.0/24')],
+    false,
+  ],
+])('live-restore is named only where it can keep the subnet from docker0: %s', (_, networks, isNamed) => {
+  const namesIt = (state: EngineState) => engineProblems(state, WANTED)[0]?.fix.includes('live-restore');
+  expect(namesIt(engine(networks, { hasLiveRestore: true }))).toBe(isNamed);
+  expect(namesIt(engine(networks))).toBe(false);
+});
+
 test('the advice for a former subnet creates the managed network only if it is missing', () => {
   const own = network('notes_default', '10.5.1.0/24', ['notes']);
   const moving = { ...WANTED, draining: [toCidr('10.5.1.0/24')] };
