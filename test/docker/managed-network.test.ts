@@ -201,16 +201,11 @@ describe('a managed network for docker compose on real Docker daemons', () => {
     expect(readFileSync(path, 'utf8')).toContain(`\nEnvironmentFile=-${d.subnetFile}\n`);
     // The command is that of this test's unit, which hides any unit of the machine.
     expect(readFileSync(path, 'utf8')).toMatch(/ \/opt\/dockerd --tls\n/);
-    for (const words of [['--apply'], ['--format', 'dropin', '--apply']]) {
-      const refused = await applied(
-        `mkdir -p /etc/docker; echo '{"bip": "10.9.0.1/24"}' >/etc/docker/daemon.json;`,
-        words,
-      );
-      expect([refused.code, JSON.parse(refused.stdout)]).toMatchObject([
-        7,
-        { error: { code: 'daemon-json' } },
-      ]);
-    }
+    const setBip = `mkdir -p /etc/docker; echo '{"bip": "10.9.0.1/24"}' >/etc/docker/daemon.json;`;
+    const refused = await applied(setBip, ['--format', 'dropin', '--apply']);
+    expect([refused.code, JSON.parse(refused.stdout)]).toMatchObject([7, { error: { code: 'daemon-json' } }]);
+    // That bip is outside the subnet, and so no obstacle without the drop-in.
+    expect(await applied(setBip, ['--apply'])).toMatchObject({ code: 0 });
   });
 
   test('everything still works after a Docker restart, and the agent detects the restart', async () => {

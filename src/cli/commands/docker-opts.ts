@@ -68,12 +68,13 @@ async function apply(
         ? `Omit it, and save the output as ${CNI_CONFIG_PATH}.`
         : 'Use it alone for a Docker network, or with --format dropin for docker0.',
     );
-  const { applyDropIn, applyNetwork, rememberNetwork, requireFreeOptions } = await import(
+  const { applyDropIn, applyNetwork, rememberNetwork, requireFreeOptions, requireSeparateBip } = await import(
     '../docker/docker-apply.ts'
   );
   const { environment } = context.terminal;
   const unit = new DockerUnit();
-  await requireFreeOptions(unit);
+  if (format === 'dropin') await requireFreeOptions(unit);
+  else await requireSeparateBip(unit, options);
   await requireFreeSubnet(context, options, format === undefined ? 'network' : 'docker0');
   const { text, ...document } = await (format === undefined
     ? applyNetwork(options, unit, environment, context.timeoutMs())

@@ -6,13 +6,18 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { inTermsOf } from '../../api/problems/catalogue.ts';
-import { checkApi } from '../../api/problems/runtime-terms.ts';
+import { checkApi, liveRestoreNote } from '../../api/problems/runtime-terms.ts';
 import { CLUSTER_FILE } from '../../cluster/cluster-file.ts';
 import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import { cidrsOverlap, parseCidr } from '../../lib/net/cidr.ts';
-import { type EngineNetwork, readEngineInfo, readNetworks } from '../../runtime/engine/engine.ts';
+import { type Cidr, cidrsOverlap, parseCidr } from '../../lib/net/cidr.ts';
+import {
+  type EngineInfo,
+  type EngineNetwork,
+  readEngineInfo,
+  readNetworks,
+} from '../../runtime/engine/engine.ts';
 import {
   COMMAND_TIMEOUT_MS,
   EngineClient,
@@ -26,10 +31,16 @@ import { MANAGED_NETWORK_FILE, setMarker } from '../../runtime/networks/network-
 import { placementProblem } from '../../runtime/networks/problems.ts';
 import type { Runtime } from '../../runtime/runtime.ts';
 import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
-import { readConfiguredBip } from '../../runtime/startup/configured-bip.ts';
+import { readConfiguredBip, readDaemonJsonBip } from '../../runtime/startup/configured-bip.ts';
 import type { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { dropIn, execStart, isAsWritten, type LeasePlaces } from '../../runtime/startup/drop-in.ts';
-import { type DockerOptions, routesDirectly, setInDaemonJson } from '../../runtime/startup/options.ts';
+import {
+  type DockerOptions,
+  routesDirectly,
+  setInDaemonJson,
+  setsLiveRestore,
+  subnetsOfOptions,
+} from '../../runtime/startup/options.ts';
 import { SNAP_UNIT } from '../../runtime/startup/snap.ts';
 import type { Environment } from '../options.ts';
 
@@ -40,8 +51,13 @@ export interface Applied {
   readonly text: string;
 }
 
+export interface RunningEngine extends EngineInfo {
+  /** They list stopped containers too. */
+  readonly networks: readonly EngineNetwork[];
+}
+
 /**
- * Throws TsflannelError (exit 7) where daemon.json sets a tsflannel option, because dockerd does not start with an option
+ * Throws TsflannelError (exit 7) where daemon.json sets a drop-in's option, because dockerd does not start with an option
  * that is also on its command line.
  */
 export async function requireFreeOptions(unit: DockerUnit): Promise<void> {
@@ -63,6 +79,21 @@ export async function requireFreeOptions(unit: DockerUnit): Promise<void> {
   );
 }
 
+/** Throws TsflannelError (exit 7) if daemon.json gives docker0 the network's subnet. Its other options do a network no harm. */
+export async function requireSeparateBip(unit: DockerUnit, options: DockerOptions): Promise<void> {
+  const bip = await readDaemonJsonBip(unit);
+  if (bip === null || !overlapsSubnet(bip.subnet, options)) return;
+  throw conflict(
+    'daemon-json',
+    `${bip.file} assigns ${bip.subnet} to docker0 with "bip", so no other network can have this host's subnet.`,
+    'Use docker0, or see "Switching" in docs/guides/docker.md.',
+  );
+}
+
+function overlapsSubnet(range: Cidr, options: DockerOptions): boolean {
+  return subnetsOfOptions(options).some((subnet) => cidrsOverlap(subnet, range));
+}
+
 /** `timeoutMs` can only extend the time for Docker, because a short `--timeout` is meant for the agent. */
 export async function applyNetwork(
   options: DockerOptions,
@@ -76,12 +107,8 @@ export async function applyNetwork(
   try {
     using client = await EngineClient.connect(socket, deadline(Math.max(timeoutMs, COMMAND_TIMEOUT_MS)));
     runtime = runtimeOf({ ...found, runtime: client.runtime });
-    const plan = planNetwork(
-      await requireReachable(client, runtime),
-      client.apiMinor,
-      networkSettings(options),
-      runtime,
-    );
+    const { networks } = await requireReachable(client, runtime);
+    const plan = planNetwork(networks, client.apiMinor, networkSettings(options), runtime);
     if (plan.kind === 'create') await requireNoWaitingBip(unit, options, socket === DEFAULT_SOCKET);
     const applied = await applyPlan(plan, client, options, runtime);
     // Only now does it show for an engine that had no bridge, or whose docker0 has a namesake on the host.
@@ -110,8 +137,7 @@ export async function requireNoWaitingBip(
 ): Promise<void> {
   if ((await unit.readDropIn()) !== undefined) throw dropInConflict(unit);
   const bip = isOfUnit ? await readConfiguredBip(unit) : null;
-  if (bip === null || !networkSettings(options).subnets.some((subnet) => cidrsOverlap(subnet, bip.subnet)))
-    return;
+  if (bip === null || !overlapsSubnet(bip.subnet, options)) return;
   throw conflict(
     'drop-in-waits',
     `${bip.file} assigns ${bip.subnet} to docker0 when Docker restarts, so no other network can use it.`,
@@ -119,27 +145,28 @@ export async function requireNoWaitingBip(
   );
 }
 
-/** Reads the engine's networks. Throws TsflannelError (exit 1) if no other host could reach them, and EngineError. */
-async function requireReachable(client: EngineClient, runtime: Runtime): Promise<readonly EngineNetwork[]> {
+/** Reads the engine and its networks. Throws TsflannelError (exit 1) if no other host could reach them, and EngineError. */
+async function requireReachable(client: EngineClient, runtime: Runtime): Promise<RunningEngine> {
   const networks = await readNetworks(client, 'all');
-  const misplaced = placementProblem({ ...(await readEngineInfo(client)), networks }, NETWORK_NAME);
-  if (misplaced === null) return networks;
+  const engine = { ...(await readEngineInfo(client)), networks };
+  const misplaced = placementProblem(engine, NETWORK_NAME);
+  if (misplaced === null) return engine;
   const { code, text, fix } = inTermsOf(runtime, misplaced);
   throw TsflannelError.of(code, EXIT.failed, text, fix);
 }
 
 /**
- * The networks of a running engine; none for a stopped one, to which a connection would make systemd start it. Throws
- * TsflannelError (exit 1) if no other host could reach them.
+ * Reads a running engine; null for a stopped engine, which a connection would make systemd start. Throws
+ * TsflannelError (exit 1) if no other host could reach its networks.
  */
-export async function checkEngine(environment: Environment): Promise<readonly EngineNetwork[]> {
+export async function checkEngine(environment: Environment): Promise<RunningEngine | null> {
   const socket = engineSocket(environment);
-  if (!(await isEngineRunning(socket))) return [];
+  if (!(await isEngineRunning(socket))) return null;
   try {
     using client = await EngineClient.connect(socket.path);
     return await requireReachable(client, runtimeOf({ ...socket, runtime: client.runtime }));
   } catch (error) {
-    if (error instanceof EngineError) return [];
+    if (error instanceof EngineError) return null;
     throw error;
   }
 }
@@ -216,7 +243,8 @@ export async function applyDropIn(
   environment: Environment,
 ): Promise<Applied> {
   const text = await dropInText(places, unit);
-  if ((await checkEngine(environment)).some(({ name }) => name === NETWORK_NAME))
+  const engine = await checkEngine(environment);
+  if (engine?.networks.some(({ name }) => name === NETWORK_NAME))
     throw conflict(
       'subnet-in-docker',
       `The Docker network ${NETWORK_NAME} has the subnet of this host, so docker0 cannot have it.`,
@@ -234,15 +262,14 @@ export async function applyDropIn(
   // The first line, a comment, differs between releases, which is no reason to restart Docker.
   const changed = before?.replace(/^#.*/, '') !== text.replace(/^#.*/, '');
   if (changed) await unit.writeDropIn(text).catch((cause: Error) => Promise.reject(notWritten(path, cause)));
-  if (routesDirectly((await unit.readDaemonJson()) ?? '')) await filterAtBoot(unit, ['docker0']);
-  return {
-    applied: 'dropin',
-    changed,
-    text: changed
-      ? `Wrote ${path}. It takes effect with "systemctl daemon-reload && ` +
-        'systemctl restart docker", which stops the containers.'
-      : `${path} is up to date.`,
-  };
+  const daemonJson = (await unit.readDaemonJson()) ?? '';
+  if (routesDirectly(daemonJson)) await filterAtBoot(unit, ['docker0']);
+  const hasLiveRestore = engine === null ? setsLiveRestore(daemonJson) : engine.hasLiveRestore === true;
+  const sideEffect = hasLiveRestore ? '' : ', which stops the containers';
+  const outcome = changed
+    ? `Wrote ${path}. It takes effect with "systemctl daemon-reload && systemctl restart docker"${sideEffect}.`
+    : `${path} is up to date.`;
+  return { applied: 'dropin', changed, text: `${outcome}${liveRestoreNote(hasLiveRestore)}` };
 }
 
 export async function dropInText(places: LeasePlaces, unit: DockerUnit): Promise<string> {

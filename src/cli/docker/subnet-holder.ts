@@ -7,11 +7,19 @@ import { join } from 'node:path';
 import { networkRemoval } from '../../api/problems/bridges.ts';
 import { commandWord } from '../../api/problems/definition.ts';
 import { EXIT, systemReason, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
-import { bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
+import { bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
+import { HostFiles } from '../../linux/foreign-files.ts';
 import { engineSocket } from '../../runtime/engine/engine-socket.ts';
-import { CNI_BRIDGE, DEFAULT_DEVICE, NETWORK_DEVICE, NETWORK_NAME } from '../../runtime/names.ts';
+import {
+  CNI_BRIDGE,
+  DEFAULT_DEVICE,
+  LEASE_BRIDGES,
+  NETWORK_DEVICE,
+  NETWORK_NAME,
+} from '../../runtime/names.ts';
 import { MANAGED_NETWORK_FILE } from '../../runtime/networks/network-marker.ts';
 import { DOCKER, runtimeOf } from '../../runtime/runtimes.ts';
+import { readCniBridges } from '../../runtime/startup/cni-bridges.ts';
 import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
 import { type DockerOptions, subnetsOfOptions } from '../../runtime/startup/options.ts';
 import type { Context } from '../context.ts';
@@ -44,9 +52,10 @@ async function findConflict(
   recipient: Recipient,
 ): Promise<UserError | null> {
   const subnets = subnetsOfOptions(options);
-  const present = bridgeRanges(await readInterfaces(context), subnets).map(({ bridge }) => bridge);
+  const interfaces = await readInterfaces(context);
+  const present = bridgeRanges(interfaces, subnets).map(({ bridge }) => bridge);
   const holder = await {
-    network: () => rivalOfNetwork(context, present),
+    network: () => rivalOfNetwork(context, present, interfaces),
     docker0: () => present.find((bridge) => bridge !== DEFAULT_DEVICE),
     cni: () => rivalOfCni(context, present),
   }[recipient]();
@@ -64,15 +73,31 @@ async function findConflict(
   );
 }
 
-/** The runtime's own networks do not count: `applyNetwork` compares the subnet with them. */
-async function rivalOfNetwork(context: Context, present: readonly string[]): Promise<string | undefined> {
+/**
+ * The runtime's own networks do not count: `applyNetwork` compares the subnet with them. A bridge that is down
+ * only gets a warning, unless a runtime would bring it up again.
+ */
+async function rivalOfNetwork(
+  context: Context,
+  present: readonly string[],
+  interfaces: Interfaces,
+): Promise<string | undefined> {
   const { environment } = context.terminal;
   const isDocker = runtimeOf(engineSocket(environment)) === DOCKER;
   const own = isDocker ? [NETWORK_DEVICE, DEFAULT_DEVICE] : [NETWORK_DEVICE];
   const others = present.filter((bridge) => !own.includes(bridge));
   if (others.length === 0) return undefined;
-  const networks = await (await import('./docker-apply.ts')).checkEngine(environment);
-  return others.find((bridge) => !networks.some(({ device }) => device === bridge));
+  const engine = await (await import('./docker-apply.ts')).checkEngine(environment);
+  const foreign = others.filter((bridge) => !engine?.networks.some(({ device }) => device === bridge));
+  const owned = [...LEASE_BRIDGES, ...(await readCniBridges(new HostFiles()))];
+  const rival = foreign.find((bridge) => !isDown(interfaces, bridge) || owned.includes(bridge));
+  if (rival !== undefined) return rival;
+  for (const bridge of new Set(foreign))
+    context.output.remark(
+      `Warning: The bridge ${bridge} is down, but has an address in this host's subnet.\n` +
+        `Leave it down, or run "ip link delete ${commandWord(bridge, 'BRIDGE')}".`,
+    );
+  return undefined;
 }
 
 /** A stopped Docker may have no bridge yet, and Podman creates it for the first container. Their files tell then. */

@@ -3,7 +3,7 @@ import { type Cidr, cidrContains, cidrOf } from './cidr.ts';
 import type { Link, LinkAddress } from './link.ts';
 
 export interface Interfaces {
-  readonly links: readonly Pick<Link, 'name' | 'kind'>[];
+  readonly links: readonly (Pick<Link, 'name' | 'kind'> & Partial<Pick<Link, 'up'>>)[];
   readonly addresses: readonly Pick<LinkAddress, 'iface' | 'ip' | 'prefixLength' | 'scope'>[];
 }
 
@@ -23,4 +23,9 @@ export function bridgeRanges(
     .filter(({ iface, scope }) => bridges.has(iface) && scope === 'global')
     .filter(({ ip }) => subnets === undefined || subnets.some((subnet) => cidrContains(subnet, ip)))
     .map(({ iface, ip, prefixLength }) => ({ bridge: iface, range: cidrOf(ip, prefixLength) }));
+}
+
+/** Whether the interface is administratively down, and so has no routes. A bridge that only lacks ports is up. */
+export function isDown({ links }: Interfaces, iface: string): boolean {
+  return links.some(({ name, up }) => name === iface && up === false);
 }

@@ -5,7 +5,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { groupBy } from '../../lib/group-by.ts';
-import { type BridgeRange, bridgeRanges, type Interfaces } from '../../lib/net/bridges.ts';
+import { type BridgeRange, bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
 import { CNI_BRIDGE, LEASE_BRIDGES } from '../names.ts';
@@ -28,12 +28,17 @@ export function bridgeProblems(
 
 /** Whether another runtime than Docker or Podman has this host's subnet. */
 export function isHeldByOtherRuntime(host: HostBridges, leases: readonly Cidr[]): boolean {
-  return bridgeRanges(host.interfaces, leases).some(({ bridge }) => !isOfEngine(host, bridge));
+  return activeRanges(host.interfaces, leases).some(({ bridge }) => !isOfEngine(host, bridge));
+}
+
+/** The ranges of the bridges to which the kernel routes this host's subnet. */
+function activeRanges(interfaces: Interfaces, leases: readonly Cidr[]): readonly BridgeRange[] {
+  return bridgeRanges(interfaces, leases).filter(({ bridge }) => !isDown(interfaces, bridge));
 }
 
 /** Bridges that have separate parts of the subnet are no conflict. */
 function sharedSubnet({ interfaces }: HostBridges, leases: readonly Cidr[]): readonly Problem[] {
-  const all = bridgeRanges(interfaces, leases);
+  const all = activeRanges(interfaces, leases);
   const conflicting = all.filter((one) =>
     all.some(({ bridge, range }) => bridge !== one.bridge && cidrsOverlap(range, one.range)),
   );

@@ -130,7 +130,7 @@ function overlap({ name, subnets }: EngineNetwork, spec: NetworkSpec, runtime: R
       `${spec.subnets.join(', ')}, and ${runtime.name} does not allow overlapping networks.`,
     isDefault
       ? `${runtime.name} remembers the subnet of docker0, so change it explicitly: remove --bip, set "bip": "172.17.0.1/16" ` +
-          `in ${runtime.configFile}, restart ${runtime.name}, remove "bip" again, and rerun this command.`
+          `in ${runtime.configFile}, stop all containers, restart ${runtime.name}, and rerun this command.`
       : `Remove it with "${runtime.cli} network rm ${commandWord(name, 'NETWORK')}", then run this again.`,
   );
 }

@@ -30,8 +30,13 @@ const ASSIGNMENT = /(["'])(\w+)=(.*?)\1|(\w+)=(?:(["'])(.*?)\5|(\S*))/g;
 /** Null if no `--bip` is set, or the files cannot be read. */
 export async function readConfiguredBip(unit: DockerUnit): Promise<ConfiguredBip | null> {
   const ofUnit = await bipOfUnit(unit).catch(() => null);
+  return ofUnit ?? (await readDaemonJsonBip(unit));
+}
+
+/** Null if daemon.json sets no `bip`, or cannot be read. */
+export async function readDaemonJsonBip(unit: DockerUnit): Promise<ConfiguredBip | null> {
   const daemonJson = await unit.readDaemonJson().catch(() => undefined);
-  return ofUnit ?? bipIn(daemonJson ?? '', KEY, unit.daemonJsonPath);
+  return bipIn(daemonJson ?? '', KEY, unit.daemonJsonPath);
 }
 
 async function bipOfUnit(unit: DockerUnit): Promise<ConfiguredBip | null> {

@@ -102,6 +102,11 @@ export function routesDirectly(text: string): boolean {
   return /"allow-direct-routing"\s*:\s*true/.test(text);
 }
 
+/** Whether a daemon.json lets containers run on while Docker is stopped. */
+export function setsLiveRestore(text: string): boolean {
+  return /"live-restore"\s*:\s*true/.test(text);
+}
+
 /** Writes a variable for each option, in the alphabetical order of mk-docker-opts.sh, then DOCKER_OPTS with all of them. */
 export function formatEnv(options: DockerOptions): string {
   const named = Object.entries(namedArgs(options)).sort(([a], [b]) => (a < b ? -1 : 1));

@@ -7,6 +7,7 @@ import {
   applyNetwork,
   requireFreeOptions,
   requireNoWaitingBip,
+  requireSeparateBip,
 } from '../../../src/cli/docker/docker-apply.ts';
 import { BootFilter } from '../../../src/dataplane/firewall/drivers/boot-filter.ts';
 import { DockerUnit } from '../../../src/runtime/startup/docker-unit.ts';
@@ -190,6 +191,16 @@ describe('the Docker drop-in', () => {
     expect(await unit.readDropIn()).toContain(' /usr/bin/dockerd -H fd://\n');
   });
 
+  test('names live-restore if the running Docker has it, or the daemon.json of a stopped Docker', async () => {
+    const { fake, environment } = await engine();
+    expect((await applyDropIn(PLACES, unitOf(files), environment)).text).toMatch(/stops the containers\.$/);
+    fake.info = { LiveRestoreEnabled: true };
+    const note = /restart docker"\. Docker has live-restore on.* stop all containers/;
+    expect((await applyDropIn(PLACES, unitOf(files), environment)).text).toMatch(note);
+    const stopped = unitOf({ ...files, 'etc/docker/daemon.json': '{"live-restore": true}' });
+    expect((await applyDropIn(PLACES, stopped, noEngine)).text).toMatch(note);
+  });
+
   test('is up to date if an earlier release wrote it with another opening comment', async () => {
     const unit = unitOf(files);
     await applyDropIn(PLACES, unit, noEngine);
@@ -247,6 +258,16 @@ describe('daemon.json', () => {
     if (said === undefined) await checked;
     else
       expect(await userErrorOf(checked)).toMatchObject({ exitCode: 7, text: expect.stringContaining(said) });
+  });
+
+  test("stops the network only with a bip that overlaps the host's subnet", async () => {
+    const check = (text: string) => requireSeparateBip(unitOf({ 'etc/docker/daemon.json': text }), OPTIONS);
+    await check('{"bip": "172.26.0.1/16", "mtu": 1400, "ip-masq": false}');
+    await check('');
+    expect(await userErrorOf(check('{"bip": "10.5.0.1/16"}'))).toMatchObject({
+      code: 'daemon-json',
+      exitCode: 7,
+    });
   });
 
   test('a missing file is treated as having no options', async () => {

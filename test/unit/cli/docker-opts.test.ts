@@ -102,6 +102,21 @@ describe("where another bridge has the host's subnet", () => {
     expect((await refusal('docker-opts --apply', options)).fix).toContain('docker network rm shop');
   });
 
+  test('a leftover bridge that is down gets a warning for the network, and stops the drop-in', async () => {
+    await using engine = await FakeEngine.start();
+    const links = [link('leftover', 7, { kind: 'bridge', up: false })];
+    const options = {
+      interfaces: async () => ({ links, addresses: [address('leftover', '10.2.21.1')] }),
+      environment: { DOCKER_HOST: `unix://${engine.socket}` },
+    };
+    expect((await refusal('docker-opts --format dropin --apply', options)).code).toBe('subnet-on-bridge');
+    expect(await run('docker-opts --apply', options)).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining('Warning: The bridge leftover is down'),
+    });
+    expect(engine.networks).toMatchObject([{ Name: 'tsflannel' }]);
+  });
+
   test('--format cni warns of the network tsflannel before its bridge exists', async () => {
     mkdirSync(path('data'));
     file(`data/${MANAGED_NETWORK_FILE}`, '');

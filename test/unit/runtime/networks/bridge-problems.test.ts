@@ -15,7 +15,7 @@ const NETWORK = {
 function codesOf(bridges: Readonly<Record<string, string>>): readonly string[] {
   const entries = Object.entries(bridges);
   const interfaces = {
-    links: entries.map(([name], index) => link(name, index, { kind: 'bridge' })),
+    links: entries.map(([name], index) => link(name, index, { kind: 'bridge', up: name !== 'down' })),
     addresses: entries.map(([name, text]) => {
       const [ip = '', length] = text.split('/');
       return address(name, ip, { prefixLength: Number(length) });
@@ -41,6 +41,7 @@ test.each([
 
 test.each([
   ['bridges in separate parts of the subnet', { cni0: '10.5.1.1/25', docker0: '10.5.1.129/25' }],
+  ['a second bridge that is down', { down: '10.5.1.1/24', tsfl0: '10.5.1.1/24' }],
   ['the cni0 of k3s', { cni0: '10.42.0.1/24', tsfl0: '10.5.1.1/24' }],
   ["Docker's bridges in a draining subnet", { docker0: '10.4.1.1/25', apps: '10.4.1.129/25' }],
 ])('nothing is reported for %s', (_, bridges) => {
