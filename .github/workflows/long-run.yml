@@ -33,12 +33,14 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Take Traefik and the current Compose from their images, because Debian has neither
+      - name: Take Traefik, the current Compose and micromamba from their images, because Debian lacks them
         run: |
           mkdir out
           docker cp "$(docker create docker:cli):/usr/local/libexec/docker/cli-plugins/docker-compose" out/docker-compose
           docker cp "$(docker create traefik:3):/usr/local/bin/traefik" out/traefik
+          docker cp "$(docker create mambaorg/micromamba:2.9.0):/bin/micromamba" out/micromamba
       - uses: ./.github/actions/in-debian
         with:
           run: |
+            install out/micromamba /usr/local/bin
             TSFLANNEL_TEST_TRAEFIK=$PWD/out/traefik TSFLANNEL_TEST_COMPOSE=$PWD/out/docker-compose test/long.sh ${{ matrix.piece }}
