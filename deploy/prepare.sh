@@ -1,10 +1,12 @@
 # Sourced by verify.sh, demo.sh and test/long.sh: prepares a Debian machine that has Node, so that they can run. Installs
-# missing packages and replaces none.
+# missing packages with apt-install.sh, and unpacks others under /var/cache.
 
 repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$repository"
 # Debian leaves these off the PATH of users, and of root after a plain `su`.
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
+busybox_folder=/var/cache/tsflannel-busybox
+PATH=$busybox_folder:$PATH
 # Some tests run the build and the unpacked packages as another user. test/support/environment.ts sets the rest.
 umask 022
 
@@ -73,28 +75,23 @@ need_empty_top_cgroup() {
   done
 }
 
-# Installs packages without starting their services: a temporary policy-rc.d forbids that while apt runs. Docker would
-# change the firewall if it started in the machine's own network; the lab runs its engines in namespaces. Waits for
-# another apt to finish, because many machines run one automatically.
-apt_install() {
-  command -v apt-get >/dev/null || fail "$* are missing and there is no apt-get: install them." || return
-  local policy=/usr/sbin/policy-rc.d saved='' status=0
-  say "apt-get install $*"
-  if [ -e "$policy" ]; then
-    saved=$(mktemp)
-    cp --preserve "$policy" "$saved"
-  fi
-  printf '#!/bin/sh\nexit 101\n' >"$policy"
-  chmod 755 "$policy"
-  {
-    DEBIAN_FRONTEND=noninteractive apt-get update -qq &&
-      DEBIAN_FRONTEND=noninteractive apt-get install -o DPkg::Lock::Timeout=300 -qq --yes --no-install-recommends "$@"
-  } >&2 || status=$?
-  if [ -n "$saved" ]; then mv "$saved" "$policy"; else rm -f "$policy"; fi
-  return "$status"
-}
+need_apt() { command -v apt-get >/dev/null || fail "This machine has no apt-get. Install these packages yourself: $*"; }
 
-is_static_busybox() { [ -x /bin/busybox ] && ! ldd /bin/busybox >/dev/null 2>&1; }
+apt_install() { need_apt "$@" && say "apt-get install $*" && "$repository/deploy/apt-install.sh" "$@" >&2; }
+
+has_static_busybox() { command -v busybox >/dev/null && ! ldd "$(command -v busybox)" >/dev/null 2>&1; }
+
+# Unpacks the busybox from which the labs build their images. Installing it would replace the package busybox and rebuild
+# the initramfs. It comes from the machine's own apt sources, because the demo also runs on Ubuntu.
+unpack_busybox() (
+  need_apt busybox-static || exit
+  say "busybox-static, unpacked in $busybox_folder"
+  mkdir -p "$busybox_folder" && own=$(mktemp -d "$busybox_folder/new.XXXXXX") && cd "$own" || exit
+  trap 'rm -rf "$own"' EXIT
+  chown _apt .
+  { apt-get update -qq && apt-get download -qq busybox-static && dpkg-deb -x ./*.deb root; } >&2 || exit
+  mv "$(find root -type f -path '*/bin/busybox')" "$busybox_folder"
+)
 
 # What every lab runs, as PROGRAM:PACKAGE.
 lab_tools=(ip:iproute2 iptables:iptables nft:nftables ping:iputils-ping sysctl:procps unshare:util-linux)
@@ -114,7 +111,7 @@ need_programs() {
 
 need_tools() {
   need_programs "${lab_tools[@]}" traceroute:traceroute "$@" || return
-  is_static_busybox || apt_install busybox-static
+  has_static_busybox || unpack_busybox
 }
 
 # The programs that tests start, apart from Docker and the browser.

@@ -7,7 +7,9 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  readlinkSync,
   rmSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -19,6 +21,7 @@ import { repository } from '../support/repository.ts';
 import { type RunResult, tryRun } from './command.ts';
 
 const prepare = fileURLToPath(new URL('../../deploy/prepare.sh', import.meta.url));
+const aptInstall = join(repository, 'deploy/apt-install.sh');
 const demo = fileURLToPath(new URL('../../deploy/demo.sh', import.meta.url));
 const action = new URL('../../.github/actions/in-debian/action.yml', import.meta.url);
 const scratch = mkdtempSync(join(tmpdir(), 'tsflannel-prepare-'));
@@ -32,12 +35,9 @@ class Machine {
   readonly sbin = join(mkdtempSync(join(scratch, 'machine-')), 'sbin');
   readonly #log = join(this.sbin, 'apt.log');
 
-  constructor(aptExitCode = 0) {
+  constructor() {
     mkdirSync(this.sbin);
-    this.install(
-      'apt-get',
-      `echo "$@" >>$log\nsh /usr/sbin/policy-rc.d; echo "policy $?" >>$log\nexit ${aptExitCode}`,
-    );
+    this.install('apt-get', 'echo "$@" >>$log\nsh /usr/sbin/policy-rc.d; echo "policy $?" >>$log');
   }
 
   /** A program of this machine; `$log` is what `asked` reads. */
@@ -60,6 +60,9 @@ class Machine {
     return tryRun(['unshare', '--mount', 'bash', '--norc', '-c', inside]);
   }
 }
+
+/** Gives a command its own process group, as a terminal does, so that `kill 0` reaches nothing else. */
+const AS_JOB = 'setsid --fork --wait env --default-signal';
 
 /** An apt-get that knows a mirror, and has a docker.io and a containerd for every release. */
 const MIRROR = `
@@ -101,21 +104,64 @@ function emptyClone(): string {
 }
 
 describe('machine preparation for the demo and tests', () => {
-  test('keeps apt from starting services, and removes that policy afterwards', async () => {
+  test('keeps apt from starting services and removing packages, and leaves no policy behind', async () => {
     const machine = new Machine();
     expect((await machine.run('apt_install one two')).code).toBe(0);
-    expect(machine.asked).toBe(
-      'update -qq\npolicy 101\ninstall -o DPkg::Lock::Timeout=300 -qq --yes --no-install-recommends one two\npolicy 101\n',
-    );
+    expect(machine.asked).toMatch(/install -o .* --no-remove .*one two\npolicy 101\n$/);
     expect(existsSync(machine.policy)).toBe(false);
   });
 
-  test('restores an existing apt service policy, even after a failure', async () => {
-    const machine = new Machine(100);
-    writeFileSync(machine.policy, '#!/bin/sh\nexit 7\n');
-    expect((await machine.run('apt_install one')).code).not.toBe(0);
-    expect(machine.asked).toBe('update -qq\npolicy 101\n');
-    expect(readFileSync(machine.policy, 'utf8')).toBe('#!/bin/sh\nexit 7\n');
+  test.each(['exit 100', 'kill -INT 0', 'kill -TERM 0', 'kill -HUP 0'])(
+    "restores the machine's service policy, even a link, when apt ends with %s",
+    async (ending) => {
+      const machine = new Machine();
+      machine.install('apt-get', ending);
+      symlinkSync('own-policy', machine.policy);
+      expect((await machine.run(`${AS_JOB} ${aptInstall} one`)).code).not.toBe(0);
+      expect(readlinkSync(machine.policy)).toBe('own-policy');
+      expect(readdirSync(machine.sbin).sort()).toEqual(['apt-get', 'policy-rc.d']);
+    },
+  );
+
+  test("after SIGKILL the machine's service policy still applies, and the next run restores its file", async () => {
+    const machine = new Machine();
+    machine.install('policy-rc.d', 'exit 7');
+    const original = readFileSync(machine.policy, 'utf8');
+    machine.install('apt-get', 'kill -KILL 0');
+    expect((await machine.run(`${AS_JOB} ${aptInstall} one; policy-rc.d ssh restart`)).code).toBe(7);
+    machine.install('apt-get', '');
+    await machine.run('apt_install one');
+    expect(readFileSync(machine.policy, 'utf8')).toBe(original);
+  });
+
+  test.each(['exit 0', 'kill -INT 0'])(
+    'disables the units of new packages, and not those of upgraded packages, when apt ends with %s',
+    async (ending) => {
+      const machine = new Machine();
+      const wants = '/etc/systemd/system/multi-user.target.wants';
+      machine.install('dpkg-query', 'echo /lib/systemd/system/$2.service');
+      machine.install(
+        'apt-get',
+        `case "$*" in
+          *--simulate*) echo 'Inst old [1] (2 Debian [all])'; echo 'Inst new (1 Debian [all])' ;;
+          install*) ln -s /lib/systemd/system/old.service /lib/systemd/system/new.service ${wants}; ${ending} ;;
+        esac`,
+      );
+      const { stdout } = await machine.run(
+        `mount -t tmpfs none /etc/systemd && mkdir -p ${wants} && ${AS_JOB} ${aptInstall} new; ls ${wants}`,
+      );
+      expect(stdout).toBe('old.service\n');
+    },
+  );
+
+  test('unpacks a static busybox, and leaves an installed dynamic busybox alone', async () => {
+    const machine = new Machine();
+    const folder = join(machine.sbin, 'unpacked');
+    machine.install('ldd', 'echo libc.so.6');
+    machine.install('dpkg-deb', 'install -D /dev/null $3/usr/bin/busybox');
+    const { code } = await machine.run(`need_programs() { :; } && busybox_folder=${folder} && need_tools`);
+    expect([code, readdirSync(folder)]).toEqual([0, ['busybox']]);
+    expect(machine.asked).not.toContain('install');
   });
 
   test('does not replace an installed Docker', async () => {

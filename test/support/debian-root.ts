@@ -33,6 +33,7 @@ const MAKE = `
   rm -rf var/lib/tsflannel etc/systemd/system/* usr/lib/systemd/system/*.wants etc/fstab etc/dpkg/dpkg.cfg.d/*
   rm -f var/lib/man-db/auto-update # or each package would index all man pages
   [ "$4" = /usr/sbin ] || cp --remove-destination "$4"/* usr/sbin
+  cp --remove-destination "$(command -v busybox)" bin # deploy/prepare.sh may only have unpacked it
   mount -t tmpfs none usr/local
   mkdir -p usr/local/bin ".$3"
   mount --bind "$2" ".$3"

@@ -198,8 +198,7 @@ async function clientFor(socket: string): Promise<string> {
 
 async function importBusybox(docker: Engine['docker'], directory: string): Promise<void> {
   const [busybox] = onPath('busybox');
-  if (busybox === undefined)
-    throw new Error('there is no busybox to make an image of; install busybox-static');
+  if (busybox === undefined) throw new Error('busybox is missing; see need_tools in deploy/prepare.sh');
   const bin = join(directory, 'busybox/bin');
   mkdirSync(bin, { recursive: true });
   copyFileSync(busybox, join(bin, 'busybox'));

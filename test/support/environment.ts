@@ -32,7 +32,7 @@ export function setup(): () => void {
     ...Object.fromEntries(kept),
     ...(!isWritable(caller['HOME']) && { npm_config_cache: join(home, '.npm') }),
     // As in deploy/prepare.sh, so that the command that repeats a file finds the same tools.
-    PATH: `${caller['PATH']}:/usr/local/sbin:/usr/sbin:/sbin`,
+    PATH: `/var/cache/tsflannel-busybox:${caller['PATH']}:/usr/local/sbin:/usr/sbin:/sbin`,
     HOME: home,
     LANG: 'C.UTF-8',
     TZ: 'UTC',

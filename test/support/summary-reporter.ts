@@ -9,6 +9,7 @@
 import { relative } from 'node:path';
 import type { SerializedError } from 'vitest';
 import type { Reporter, TestCase, TestModule, TestSpecification, TestSuite } from 'vitest/node';
+import { ENGINES } from './docker-engine.ts';
 import { IS_QUICK, isLeftOut } from './quick-run.ts';
 import { repeatCommand } from './repeat-command.ts';
 
@@ -40,6 +41,7 @@ export default class SummaryReporter implements Reporter {
     const failed = passed + skipped + failures === 0 ? 1 : failures;
 
     const lines = files.flatMap((file) => file.lines);
+    if (modules.some(({ project }) => project.name === 'docker')) lines.push(describeEngines());
     const counts = [`${passed} passed`, `${failed} failed`];
     if (this.#skippedFiles.length > 0) {
       lines.push(describeFiles(this.#skippedFiles), 'To run them: deploy/verify.sh --full, as root.');
@@ -118,6 +120,12 @@ function describeFiles(files: readonly TestSpecification[]): string {
   for (const { project } of files) perLayer.set(project.name, (perLayer.get(project.name) ?? 0) + 1);
   const layers = [...perLayer].map(([layer, count]) => `${layer} (${count})`).sort();
   return `Skipped the test files that need root, Docker or a browser: ${layers.join(', ')}.`;
+}
+
+/** Names the versions of Docker, because Debian can change them between two runs of the same commit. */
+function describeEngines(): string {
+  const engines = ENGINES.map(({ release, version }) => `${version} (${release})`);
+  return `Docker engines: ${engines.join(', ')}.`;
 }
 
 function countSkipped(count: number, noun: string): string {
