@@ -228,6 +228,7 @@ export class Agent implements RunningAgent {
       keepsLabels: () => dataPlane.snapshot?.networks?.list.some(sharesLabels) === true,
       inspectsPublishers: () => dataPlane.snapshot?.ports !== undefined,
     });
+    resources.sockets.includeContainersOf(engine);
     this.engine = this.#parts.add(engine);
     this.egress = this.#parts.add(startEgressKeeper(this, resources));
     this.resolvers.follow({

@@ -45,7 +45,7 @@ export function readProcessFile(container: ContainerProcess, name: string): stri
 }
 
 /** In another pid namespace than the runtime's, the number is that of another process. */
-function isVisible({ id, pid }: ContainerProcess): boolean {
+export function isVisible({ id, pid }: ContainerProcess): boolean {
   return readUntil(`/proc/${pid}/cgroup`, null).includes(id);
 }
 

@@ -24,6 +24,7 @@ import { pingOnce } from './icmp/ping.ts';
 import { openProbeSocket, openUdpSender } from './icmp/probe-socket.ts';
 import { listenAddress } from './listen-address.ts';
 import { enableHairpin, findBridgePorts } from './netlink/bridge-ports.ts';
+import { ConntrackEditor } from './netlink/conntrack-editor.ts';
 import { deleteConntrackEntries, scanConntrack, UnrepliedEnds } from './netlink/conntrack-table.ts';
 import { Ethtool } from './netlink/ethtool.ts';
 import { ForwardingLookup } from './netlink/forwarding-lookup.ts';
@@ -36,6 +37,7 @@ import { procSysctls, type Sysctls } from './sysctl.ts';
 import { isShuttingDown } from './system-state.ts';
 import { removeAllFilters } from './tc-filters.ts';
 import { probePort } from './tcp-probe.ts';
+import { readTcpSockets } from './tcp-sockets.ts';
 
 /** The public members of a class, which another class can have too. */
 type Public<T> = Pick<T, keyof T>;
@@ -69,6 +71,7 @@ export interface System {
   // Connection tracking
   readonly scanConntrack: typeof scanConntrack;
   readonly deleteConntrackEntries: typeof deleteConntrackEntries;
+  readonly openConntrackEditor: () => Public<ConntrackEditor>;
   readonly watchUnrepliedEnds: () => Public<UnrepliedEnds>;
   readonly readConntrackUsage: typeof readConntrackUsage;
 
@@ -77,6 +80,7 @@ export interface System {
   readonly isUdpPortInUse: typeof isUdpPortInUse;
   readonly openConnections: typeof openConnections;
   readonly boundSockets: typeof boundSockets;
+  readonly readTcpSockets: typeof readTcpSockets;
   readonly readNetworkStack: typeof readNetworkStack;
   readonly outdatedMounts: typeof outdatedMounts;
 
@@ -119,6 +123,7 @@ export const LINUX: System = {
 
   scanConntrack,
   deleteConntrackEntries,
+  openConntrackEditor: () => new ConntrackEditor(),
   watchUnrepliedEnds: () => new UnrepliedEnds(),
   readConntrackUsage,
 
@@ -126,6 +131,7 @@ export const LINUX: System = {
   isUdpPortInUse,
   openConnections,
   boundSockets,
+  readTcpSockets,
   readNetworkStack,
   outdatedMounts,
 

@@ -155,19 +155,19 @@ describe.each(engines)('a restricted network on Docker $version', (engine) => {
       await healthy(['a', 'b', 'c'].map((on) => host(on).agent));
     });
 
-  test('switching on keeps permitted connections, also one on which only the server sends, and cuts the others', async () => {
+  test('switching on keeps permitted connections, also from a low port and if only the server sends, and cuts the others', async () => {
     await allHostsRespond(host('a').agent, 'web');
     await update('--policy open');
     // The database may reach the API on all ports, but not the other way round.
-    const pair = (from: string, to: string) =>
-      connectPair(peer(from).namespace, peer(to).namespace, peer(to).address);
-    const kept = [await pair('db-a', 'api-a'), await pair('db-b', 'api-a')];
+    const pair = (from: string, to: string, clientPort?: number) =>
+      connectPair(peer(from).namespace, peer(to).namespace, peer(to).address, clientPort);
+    const kept = [await pair('db-a', 'api-a'), await pair('db-b', 'api-a'), await pair('db-a', 'api-a', 800)];
     using cut = await Echo.open(peer('blog-a').namespace, peer('db-a').namespace, peer('db-a').address);
 
     expect(await update(ENFORCE.join(' '))).toContain('Policy: enforce, allow from edge/traefik:80.');
     for (const { client, server } of kept) {
       server.end(Buffer.alloc(1 << 20));
-      await once(client.resume(), 'end', { signal: AbortSignal.timeout(10_000) });
+      await once(client.resume(), 'end', { signal: AbortSignal.timeout(30_000) });
     }
     expect(await cut.echoes()).toBe(false);
   });

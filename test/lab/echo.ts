@@ -90,19 +90,21 @@ export class Echo implements Disposable {
   }
 }
 
-/** Both ends of a new TCP connection. */
+/** Both ends of a new TCP connection. With `clientPort`, the server keeps listening while the connection is open. */
 export async function connectPair(
   from: Namespace,
   to: Namespace,
   address: string,
+  clientPort?: number,
 ): Promise<{ readonly port: number; readonly client: Socket; readonly server: Socket }> {
   const listener = createServer({ noDelay: true });
   inNamespace(to.netns, () => listener.listen(0));
   await once(listener, 'listening');
   const { port } = listener.address() as AddressInfo;
-  const client = open(from, address, port).setNoDelay();
+  const client = open(from, address, port, undefined, clientPort).setNoDelay();
   const [[server]] = await Promise.all([once(listener, 'connection'), once(client, 'connect')]);
-  listener.close();
+  if (clientPort === undefined) listener.close();
+  else client.once('close', () => listener.close());
   for (const socket of [client, server]) socket.on('error', () => undefined);
   return { port, client, server };
 }

@@ -150,6 +150,13 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_debian_ssh', 'need_ufw', 'need_firewalld'],
   },
   {
+    name: 'open-connections',
+    description:
+      'permitted connections on 30 paths while conntrack loses them, compared with 0.5.0 and 0.6.0',
+    longOnly: { 'docker/open-connections': ['lab/firewall/flush'] },
+    needs: ['need_lab', 'need_docker'],
+  },
+  {
     name: 'restricted',
     description:
       '150 random policies instead of 8, Docker 20.10, Podman, confined projects, starts and reboots',

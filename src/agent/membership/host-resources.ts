@@ -20,11 +20,14 @@ import { Records } from '../../dataplane/firewall/drivers/records.ts';
 import type { Firewall } from '../../dataplane/firewall/firewall.ts';
 import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
 import type { MacStore } from '../../dataplane/firewall/peer-macs.ts';
+import { LocalSockets } from '../../dataplane/firewall/pickups/local-sockets.ts';
+import { PickupKeeper } from '../../dataplane/firewall/pickups/pickup-keeper.ts';
 import { EGRESS_TABLE } from '../../dataplane/firewall/rules/egress.ts';
 import { type InterfaceHints, InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
 import { readLastInterface, saveInterface } from '../../dataplane/interface/last-interface.ts';
 import { Cleanup } from '../../lib/cleanup.ts';
 import { EXIT, orThrow, TsflannelError } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
@@ -50,6 +53,7 @@ export interface HostResources extends FormerPlace, AsyncDisposable {
   /** For policies, projects and services, so that withdrawing a permission or a replica does not wait for DNS. */
   readonly urgentTables: NftTables;
   readonly resolvers: ContainerResolvers;
+  readonly sockets: LocalSockets;
   readonly fastPath: FastPath;
   readonly macStore: MacStore;
   readonly previous: PreviousSubnets;
@@ -83,6 +87,8 @@ export async function openHostResources(
     const watch = cleanup.add(system.openRulesetWatch());
     const resolvers = cleanup.add(await ContainerResolvers.open(system.root, start.runDir, log));
     const firewall = openFirewall(system, start, options, kernel, watch, resolvers, cleanup);
+    const sockets = new LocalSockets(system, kernel);
+    keepRepaired(system, firewall, sockets, log, cleanup);
     const leases = (await readLeaseCache(files.leaseCache))?.snapshot ?? null;
     const own = leases?.own ?? null;
     const known = await readLastInterface(dataDir, options, leases);
@@ -105,6 +111,7 @@ export async function openHostResources(
       tables: firewall.tables,
       urgentTables: firewall.urgentTables,
       resolvers,
+      sockets,
       fastPath: new FastPath(firewall.tables, watch, start.runDir, system),
       macStore: new Records(foundFile(start.runDir), system.sysctls),
       disqualification: new AbortController(),
@@ -156,12 +163,24 @@ function openFirewall(
     adoptsFlannel: options.adoptFlannel,
     ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
   });
-  const rechecker = cleanup.add(new Rechecker(system, log));
-  for (const tables of [firewall.tables, firewall.urgentTables])
-    cleanup.add(tables.keepRepaired((table) => rechecker.noteRewrite(table)));
   const checked = firewall.check().catch(() => undefined);
   cleanup.add({ close: () => checked });
   return firewall;
+}
+
+/** Repairs the firewall's tables, and checks the connections whose start they have not seen. */
+function keepRepaired(
+  system: System,
+  firewall: HostFirewall,
+  sockets: LocalSockets,
+  log: Log,
+  cleanup: Cleanup,
+): void {
+  const owners = [firewall.tables, firewall.urgentTables];
+  const sets = cleanup.add(system.openCounters());
+  cleanup.add(new PickupKeeper({ system, owners, sets, sockets, log }));
+  const rechecker = cleanup.add(new Rechecker(system, sockets, log));
+  for (const owner of owners) cleanup.add(owner.keepRepaired((table) => rechecker.noteRewrite(table)));
 }
 
 /** Throws TsflannelError (exit 1) without CAP_NET_ADMIN. */

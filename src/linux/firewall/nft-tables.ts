@@ -11,6 +11,7 @@ import { TsflannelError } from '../../lib/errors.ts';
 import { RecentRepairs } from '../../lib/recent-repairs.ts';
 import { serial } from '../../lib/serial.ts';
 import { Worker } from '../../lib/worker.ts';
+import type { SetName } from '../netlink/nftables.ts';
 import { type Exec, isRefusal, runNft } from './exec.ts';
 import {
   type ObjectName,
@@ -187,6 +188,15 @@ export class NftTables {
       }
       if (script !== '') await runNft(this.#exec, script);
     });
+  }
+
+  /** The sets with this name in the tables that are wanted. */
+  setsNamed(set: ObjectName): readonly SetName[] {
+    return this.#claims.flatMap(({ name, choices: [wanted = []] }) =>
+      wanted
+        .filter(({ sets }) => sets.some((each) => each.name === set))
+        .map(({ family }) => ({ family, table: name, set })),
+    );
   }
 
   /** Deletes elements of a set that packets fill. Throws TsflannelError. */

@@ -7,26 +7,20 @@
  * - A reset that does not match the last acknowledgement leaves the entry established.
  * - Data seems unacknowledged, so an idle connection expires after five minutes instead of five days.
  */
-import { constants } from 'node:os';
 import { toIp } from '../../lib/net/ip.ts';
 import { procSysctls } from '../sysctl.ts';
-import { decodeError, type Message, type MessageWriter, type Request } from './codec.ts';
+import type { MessageWriter } from './codec.ts';
 import {
   type ConntrackEntry,
-  CT_MSG,
   CTA,
   CTA_PROTOINFO_TCP,
   CTA_PROTOINFO_TCP_STATE,
-  EntryDecoder,
-  entryRequest,
   IP_PROTOCOL,
   TCP_STATE,
   type Tuple,
 } from './conntrack.ts';
+import { ConntrackEditor } from './conntrack-editor.ts';
 import { scanConntrack } from './conntrack-table.ts';
-import { NLM_F, NLMSG } from './constants.ts';
-import { errnoError, malformed } from './errors.ts';
-import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
 
 /** The attributes for the flags of the original and of the reply direction (CTA_PROTOINFO_TCP_FLAGS_*). */
 const FLAG_ATTRIBUTES = [4, 5];
@@ -35,7 +29,6 @@ const FLAG = { liberal: 0x08, unacknowledged: 0x10, hasLastAck: 0x20 };
 /** The new value of the flags, and the mask of those to change. */
 const RELAXED = Uint8Array.of(FLAG.liberal, FLAG.liberal | FLAG.unacknowledged | FLAG.hasLastAck);
 const SETTLED = Uint8Array.of(0, FLAG.unacknowledged | FLAG.hasLastAck);
-const OP = 'update a conntrack entry';
 const LOOPBACK = toIp('127.0.0.1');
 const NO_CONNECTION: Tuple = {
   protocol: IP_PROTOCOL.tcp,
@@ -64,23 +57,23 @@ export async function readTcpTimeouts(): Promise<TcpTimeouts> {
 
 /** The constructor and the methods throw a NetlinkError. */
 export class ConntrackBypass implements Disposable {
-  readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
+  readonly #editor = new ConntrackEditor();
 
   /** Fails on a kernel without nf_conntrack_netlink, which only a request reveals. */
   constructor() {
     try {
-      this.#ask(entryRequest(CT_MSG.get, 0, NO_CONNECTION));
+      this.#editor.find(NO_CONNECTION);
     } catch (error) {
-      this.#socket.close();
+      this.#editor[Symbol.dispose]();
       throw error;
     }
   }
 
   /** Gives an idle connection the timeout of an established one. */
   settle(connection: Tuple, timeouts: TcpTimeouts): void {
-    const found = this.#ask(entryRequest(CT_MSG.get, 0, connection));
-    if (found === null || !expiresEarly(new EntryDecoder().decode(found.data), timeouts)) return;
-    this.#update(connection, (writer) => {
+    const found = this.#editor.find(connection);
+    if (found === null || !expiresEarly(found, timeouts)) return;
+    this.#editor.update(connection, (writer) => {
       writeFlags(writer, SETTLED);
       writer.attributeU32be(CTA.timeout, timeouts.established);
     });
@@ -88,7 +81,7 @@ export class ConntrackBypass implements Disposable {
 
   /** Closes the entry after a reset. */
   close(connection: Tuple, timeouts: TcpTimeouts): void {
-    this.#update(connection, (writer) => {
+    this.#editor.update(connection, (writer) => {
       writeTcp(writer, () => writer.attributeU8(CTA_PROTOINFO_TCP_STATE, TCP_STATE.close));
       writer.attributeU32be(CTA.timeout, timeouts.close);
     });
@@ -98,28 +91,13 @@ export class ConntrackBypass implements Disposable {
   async relaxAll(isChosen: (connection: Tuple) => boolean): Promise<void> {
     const relax = (entry: ConntrackEntry): void => {
       if (isOpen(entry) && isChosen(entry.original))
-        this.#update(entry.original, (writer) => writeFlags(writer, RELAXED));
+        this.#editor.update(entry.original, (writer) => writeFlags(writer, RELAXED));
     };
     await scanConntrack(relax, Number.POSITIVE_INFINITY, new AbortController().signal);
   }
 
   [Symbol.dispose](): void {
-    this.#socket.close();
-  }
-
-  #update(connection: Tuple, write: Request['write']): void {
-    this.#ask(entryRequest(CT_MSG.new, NLM_F.ack, connection, write));
-  }
-
-  /** The kernel's response; null if it has no such entry. */
-  #ask(request: Request): Message | null {
-    const [response] = this.#socket.ask(request, OP);
-    if (response === undefined) throw malformed(OP, 'it is empty');
-    if (response.type !== NLMSG.error) return response;
-    const { errno, text } = decodeError(response);
-    if (errno === constants.errno.ENOENT) return null;
-    if (errno !== 0) throw errnoError(errno, OP, text);
-    return response;
+    this.#editor[Symbol.dispose]();
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import { type Ip, ipFamily, ipFromBytes, ipToBytes } from '../../lib/net/ip.ts';
 import { attributeEnd, attributeType, type MessageWriter, type Request } from './codec.ts';
-import { AF, NFGENMSG_BYTES } from './constants.ts';
+import { AF, NFGENMSG_BYTES, NLM_F } from './constants.ts';
 import { align } from './structs.ts';
 
 /** The message types (IPCTNL_MSG_CT_*). Their high byte is the number of the conntrack subsystem, 1. */
@@ -17,6 +17,7 @@ export const CTA = {
   status: 3,
   protocolInfo: 4,
   timeout: 7,
+  mark: 8,
 } as const;
 const CTA_TUPLE = { ip: 1, protocol: 2 } as const;
 const CTA_IP = { v4Src: 1, v4Dst: 2, v6Src: 3, v6Dst: 4 } as const;
@@ -24,6 +25,7 @@ const CTA_PROTO = { number: 1, srcPort: 2, dstPort: 3, icmpId: 4, icmpType: 5, i
 export const CTA_PROTOINFO_TCP = 1;
 export const CTA_PROTOINFO_TCP_STATE = 1;
 const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL = 4;
+const CTA_PROTOINFO_TCP_FLAGS_REPLY = 5;
 /** IP_CT_TCP_FLAG_*. A picked-up entry is liberal from the start, and has seen no SYN with the window scale. */
 const TCP_FLAG = { windowScale: 0x1, liberal: 0x8 } as const;
 const HEADER_BYTES = 4;
@@ -38,7 +40,7 @@ export const PROTOCOL_NAMES: ReadonlyMap<number, 'tcp' | 'udp' | 'sctp' | 'icmp'
   [IP_PROTOCOL.icmpv6, 'icmp'],
 ]);
 /** The bits of an entry's status (IPS_*). */
-export const CT_STATUS = { seenReply: 0x2, srcNat: 0x10, dstNat: 0x20 } as const;
+export const CT_STATUS = { seenReply: 0x2, confirmed: 0x8, srcNat: 0x10, dstNat: 0x20 } as const;
 export const TCP_STATE = { synSent: 1, established: 3, timeWait: 7, close: 8 } as const;
 
 /** One direction of a connection. Missing ports are 0, except that `srcPort` holds the identifier of ICMPv4. */
@@ -62,6 +64,17 @@ export interface ConntrackEntry {
   readonly tcpState: number | null;
   /** Set if the entry began in the middle of a TCP connection. `original` may then be the server's direction. */
   readonly isPickedUp?: true;
+  /** Left out if it is 0. */
+  readonly mark?: number;
+}
+
+/** The other direction of a connection with ports and without NAT. */
+export function reversed({ protocol, src, dst, srcPort, dstPort }: Tuple): Tuple {
+  return { protocol, src: dst, dst: src, srcPort: dstPort, dstPort: srcPort };
+}
+
+export function isTranslated({ status }: ConntrackEntry): boolean {
+  return (status & (CT_STATUS.srcNat | CT_STATUS.dstNat)) !== 0;
 }
 
 /** Writes a tuple as the attribute `type`. Its protocol has ports, or it is that of an ICMPv4 echo request. */
@@ -96,6 +109,23 @@ export function entryRequest(type: number, flags: number, tuple: Tuple, more?: R
   return { type, flags, write };
 }
 
+/** The request that creates the entry of an open TCP connection. The window is unknown, so the entry is liberal. */
+export function establishedEntryRequest(fromClient: Tuple, timeoutSeconds: number): Request {
+  const flagsAndMask = Uint8Array.of(TCP_FLAG.liberal, TCP_FLAG.liberal);
+  return entryRequest(CT_MSG.new, NLM_F.create | NLM_F.exclusive | NLM_F.ack, fromClient, (writer) => {
+    writeTuple(writer, CTA.reply, reversed(fromClient));
+    writer.attributeU32be(CTA.status, CT_STATUS.seenReply | CT_STATUS.confirmed);
+    writer.attributeU32be(CTA.timeout, timeoutSeconds);
+    writer.nested(CTA.protocolInfo, () =>
+      writer.nested(CTA_PROTOINFO_TCP, () => {
+        writer.attributeU8(CTA_PROTOINFO_TCP_STATE, TCP_STATE.established);
+        writer.attribute(CTA_PROTOINFO_TCP_FLAGS_ORIGINAL, flagsAndMask);
+        writer.attribute(CTA_PROTOINFO_TCP_FLAGS_REPLY, flagsAndMask);
+      }),
+    );
+  });
+}
+
 const ADDRESSES_MAX = 65_536;
 
 /** Decodes entries. It remembers the addresses that it has formatted, so it should not outlive one read of the table. */
@@ -110,12 +140,14 @@ export class EntryDecoder {
     let timeout: number | null = null;
     let tcpState: number | null = null;
     let tcpFlags = 0;
+    let mark = 0;
     for (let at = start + NFGENMSG_BYTES; at < end; at = align(attributeEnd(data, at))) {
       const type = attributeType(data, at);
       if (type === CTA.original) original = this.#tuple(data, at);
       else if (type === CTA.reply) reply = this.#tuple(data, at);
       else if (type === CTA.status) status = data.readUInt32BE(at + HEADER_BYTES);
       else if (type === CTA.timeout) timeout = data.readUInt32BE(at + HEADER_BYTES);
+      else if (type === CTA.mark) mark = data.readUInt32BE(at + HEADER_BYTES);
       else if (type === CTA.protocolInfo) {
         const tcp = child(data, at, CTA_PROTOINFO_TCP);
         const state = tcp < 0 ? -1 : child(data, tcp, CTA_PROTOINFO_TCP_STATE);
@@ -125,7 +157,8 @@ export class EntryDecoder {
       }
     }
     if (original === null || reply === null) throw new RangeError('a conntrack entry lacks a tuple');
-    const entry = { original, reply, status, timeout, tcpState };
+    let entry: ConntrackEntry = { original, reply, status, timeout, tcpState };
+    if (mark !== 0) entry = { ...entry, mark };
     const isPickedUp = (tcpFlags & (TCP_FLAG.liberal | TCP_FLAG.windowScale)) === TCP_FLAG.liberal;
     return isPickedUp ? { ...entry, isPickedUp } : entry;
   }

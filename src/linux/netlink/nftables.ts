@@ -128,6 +128,24 @@ export class NftablesCounters {
     }
   }
 
+  /** The elements of a set with timeouts; null if there is no such set. Throws a NetlinkError. */
+  readExpiring(name: SetName): readonly ExpiringElement[] | null {
+    const found: ExpiringElement[] = [];
+    try {
+      const exists = visitElements(this.#socket, name, (elements, at) => {
+        const key = nested(elements, at, KEY);
+        const expiry = nested(elements, at, [NFTA_SET_ELEM.expiration]);
+        if (key === undefined || expiry?.length !== 8) return;
+        const packets = Number(counterOf(elements, at, 'packets') ?? 1);
+        found.push({ key: Buffer.from(key), packets, expiresMs: Number(expiry.readBigUInt64BE()) });
+      });
+      return exists ? found : null;
+    } catch (error) {
+      this.#socket.discard();
+      throw error;
+    }
+  }
+
   close(): void {
     this.#socket.close();
   }
@@ -145,20 +163,13 @@ export interface ExpiringElement {
   readonly expiresMs: number;
 }
 
-/** The elements of a set with counters and timeouts; null if there is no such set. Throws a NetlinkError. */
+/** `readExpiring` over a socket of its own. */
 export function readExpiringElements(name: SetName): readonly ExpiringElement[] | null {
-  const socket = new NetlinkSocket(NETLINK_NETFILTER);
+  const reader = NftablesCounters.open();
   try {
-    const found: ExpiringElement[] = [];
-    const exists = visitElements(socket, name, (elements, at) => {
-      const [key, expiry] = [nested(elements, at, KEY), nested(elements, at, [NFTA_SET_ELEM.expiration])];
-      if (key === undefined || expiry?.length !== 8) return;
-      const packets = Number(counterOf(elements, at, 'packets') ?? 1);
-      found.push({ key: Buffer.from(key), packets, expiresMs: Number(expiry.readBigUInt64BE()) });
-    });
-    return exists ? found : null;
+    return reader.readExpiring(name);
   } finally {
-    socket.close();
+    reader.close();
   }
 }
 

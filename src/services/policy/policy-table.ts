@@ -12,7 +12,15 @@ import type { ContainerIdentity } from '../../cluster/state/containers/identitie
 import { bridgeOf } from '../../cluster/state/networks/named-network.ts';
 import { type Grant, grantText, portsText } from '../../config/restrictions.ts';
 import { isGateway } from '../../dataplane/firewall/rules/egress.ts';
-import { CLIENT_PORT_MIN, pickupChain, pickupsIn } from '../../dataplane/firewall/rules/pickups.ts';
+import {
+  CLIENT_PORT_MIN,
+  CLIENTS_ONLY,
+  clientCheck,
+  pickupChain,
+  pickupsIn,
+  recordPickup,
+  SYN_SET,
+} from '../../dataplane/firewall/rules/pickups.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import { FORWARD, POSTROUTING } from '../../linux/firewall/hooks.ts';
@@ -41,6 +49,9 @@ interface ServerGroup {
 }
 
 const REVERSED = hex(CONNECTION_MARKS.reversed.value);
+const MARK_REVERSED = `ct mark set ct mark | ${REVERSED}`;
+/** Matches a packet from the middle of a connection whose start conntrack has not seen. */
+const IS_PICKUP = 'ct state new tcp flags ack';
 
 export function policyTables(networks: readonly PolicyNetwork[]): readonly Table[] {
   if (networks.length === 0) return [];
@@ -53,6 +64,7 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
   const loops = networks.flatMap(({ local }) => local.map(({ address }) => `${address} . ${address}`));
   const marks = exceptionMarks(networks);
   const enforced = networks.filter(({ policy }) => policy === 'enforce');
+  const check = clientCheck(4);
   const sets = [
     verdictMap('tsf-networks', 'ifname', byBridge),
     verdictMap('tsf-requests', 'ipv4_addr', jumps('tsf-to')),
@@ -62,10 +74,12 @@ export function policyTables(networks: readonly PolicyNetwork[]): readonly Table
     ...clientSets(networks, groups),
     ...ATTEMPT_RECORD.sets,
     ...marks.sets,
+    ...check.sets,
   ];
   const chains = [
     ...groups.flatMap(groupChains),
     ATTEMPT_RECORD.chain,
+    ...check.chains,
     ...networks.flatMap(networkChains),
     ...marks.chains,
     baseChain('tsf-forward', FORWARD.policy, ['iifname vmap @tsf-networks', 'oifname vmap @tsf-networks']),
@@ -96,8 +110,10 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
   // For packets whose direction conntrack does not tell. None of these rules lets a forbidden connection start.
   const unclear = regularChain(`tsf-unclear-${id}`, [
     'ct state related ip protocol icmp accept',
-    // Conntrack did not see the start of a connection that was bridged until the policy was switched on.
-    `ct state new tcp flags ack tcp dport >= ${CLIENT_PORT_MIN} ct mark set ct mark | ${REVERSED}`,
+    // The server may be the first to send, as on a connection that was bridged until the policy was switched on.
+    ...(policy === 'enforce' ? [`${IS_PICKUP} ${recordPickup(4)}`] : []),
+    `${IS_PICKUP} tcp dport >= ${CLIENT_PORT_MIN} ${MARK_REVERSED}`,
+    `${IS_PICKUP} ip daddr . ip saddr . tcp sport @${SYN_SET} ${MARK_REVERSED}`,
     ...asReply(`${isReversed} ct direction original tcp flags ack`),
     ...asRequest(`${isReversed} ct direction reply`),
     ...asRequest('ct state invalid,untracked'),
@@ -127,18 +143,19 @@ function networkChains(network: PolicyNetwork): readonly Chain[] {
   const resumed = regularChain(`tsf-resumed-${id}`, [
     `${isGateway('ip saddr', range)} accept`,
     `${isGateway('ip daddr', range)} accept`,
+    `${IS_PICKUP} ${recordPickup(4)}`,
+    // Connections that were bridged before `enforce` go on at once if the sender's port can be a client's.
+    `tcp sport >= ${CLIENT_PORT_MIN} accept`,
     'ip saddr vmap @tsf-replies',
     `jump tsf-from-${id}`,
-    'drop',
+    CLIENTS_ONLY,
   ]);
   return [...closing.chains, unclear, main, ...(policy === 'enforce' ? [resumed] : [])];
 }
 
-/** Connections that were bridged before `enforce` must go on, so a sender with a client's port is not doubted. */
 function toResumed(network: PolicyNetwork): string {
   const { range } = network;
-  const within = `ip saddr ${range} ip daddr ${range}`;
-  return `tcp sport < ${CLIENT_PORT_MIN} ${within} goto tsf-resumed-${wholeNetwork(network).id}`;
+  return `ip saddr ${range} ip daddr ${range} goto tsf-resumed-${wholeNetwork(network).id}`;
 }
 
 function serverGroups(networks: readonly PolicyNetwork[]): readonly ServerGroup[] {

@@ -1,9 +1,11 @@
-/** Connections that begin while the rules are flushed, against the tables on a real kernel. Only host a has rules. */
+/** Connections whose start conntrack has missed or forgotten, against the tables on a real kernel. Only host a has rules. */
 import { once } from 'node:events';
-import { createServer, type Socket } from 'node:net';
+import { readFileSync } from 'node:fs';
+import { createServer, type Server, type Socket } from 'node:net';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 import { afterEach, expect, onTestFinished, test } from 'vitest';
 import { isUnchecked } from '../../../src/dataplane/firewall/drivers/rechecker.ts';
+import { PickupKeeper } from '../../../src/dataplane/firewall/pickups/pickup-keeper.ts';
 import type { FirewallNetwork } from '../../../src/dataplane/firewall/rules/config.ts';
 import { isolationTables } from '../../../src/dataplane/firewall/rules/isolation-tables.ts';
 import { mainTable } from '../../../src/dataplane/firewall/rules/main-table.ts';
@@ -13,13 +15,17 @@ import { toIp } from '../../../src/lib/net/ip.ts';
 import type { Table } from '../../../src/linux/firewall/nft-description.ts';
 import { tableText } from '../../../src/linux/firewall/nft-text.ts';
 import { type ConntrackEntry, CT_MSG, entryRequest } from '../../../src/linux/netlink/conntrack.ts';
+import { ConntrackEditor } from '../../../src/linux/netlink/conntrack-editor.ts';
 import { scanConntrack } from '../../../src/linux/netlink/conntrack-table.ts';
 import { NetlinkHandle } from '../../../src/linux/netlink/handle.ts';
+import { NftablesCounters } from '../../../src/linux/netlink/nftables.ts';
 import { NETLINK_NETFILTER } from '../../../src/linux/netlink/socket.ts';
+import { TcpSockets } from '../../../src/linux/tcp-sockets.ts';
 import { balancingTables } from '../../../src/services/addresses/balancing-table.ts';
 import { ipv4Tables, ipv6Tables } from '../../../src/services/policy/egress/egress-table.ts';
 import { policyTables } from '../../../src/services/policy/policy-table.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
+import { becomes } from '../eventually.ts';
 import type { Host } from '../lab.ts';
 import type { Namespace } from '../namespace.ts';
 import { useLab } from '../use-lab.ts';
@@ -30,6 +36,7 @@ const LOW_PORT = 7_000;
 /** Above the ports that Linux gives to clients. */
 const HIGH_PORT = 61_500;
 const EXCEPTED_PORT = 445;
+const VPN_CLIENT = '192.168.77.2';
 /** The wait for data that must be dropped. */
 const DROPPED_MS = 200;
 /** The wait for a reset that must arrive; it allows for a busy machine. */
@@ -59,7 +66,11 @@ function describeTables(): readonly (readonly [string, Table])[] {
   const base = labConfig('10.5.1.0/24', MEMBERS, { ipMasq: false, engine });
   const local = Object.values(NETWORKS);
   const holders = [{ slot: 2, subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
-  const family = { ...(base.families[0] ?? expect.unreachable()), named: { local, holders, clamps: [] } };
+  const family = {
+    ...(base.families[0] ?? expect.unreachable()),
+    bridge: 'docker0',
+    named: { local, holders, clamps: [] },
+  };
   const config = { ...base, families: [family] };
   const around = { nearby: [], resolvers: [] };
   const identity = (name: string, address: string) => ({
@@ -70,6 +81,7 @@ function describeTables(): readonly (readonly [string, Table])[] {
   });
   const api = { ...identity('api', '10.8.1.2'), allowFrom: ['proxy'] };
   const db = { ...identity('db', '10.8.2.2'), allowFrom: ['api'] };
+  const web = { ...identity('web', '10.8.1.3'), allowFrom: [`api:${LOW_PORT}`, `db:${LOW_PORT}`] };
   const listing = { ...NETWORKS.jail, removingOn: [], egressProjects: ['shop'] };
   const subnets = ['172.18.0.0/24', 'fd18::/64'].map(toCidr);
   const bridges = [{ device: PROJECT_BRIDGE, project: 'shop', subnets, network: listing }];
@@ -80,7 +92,7 @@ function describeTables(): readonly (readonly [string, Table])[] {
     tsflannel: [mainTable(config, family, { openBridges: ['open0'], filterSubnet: true, acceptMark: null })],
     'tsflannel-networks': isolationTables(config, []),
     'tsflannel-restricted': restrictionTables(local, around),
-    'tsflannel-policy': policyTables([{ ...NETWORKS.enforced, local: [api], remote: [db] }]),
+    'tsflannel-policy': policyTables([{ ...NETWORKS.enforced, local: [api, web], remote: [db] }]),
     'tsflannel-services': balancingTables([balanced]),
     'tsflannel-egress': [...ipv4Tables(egress), ...ipv6Tables(egress)],
   }).flatMap(([name, tables]) => tables.map((table) => [name, table] as const));
@@ -98,6 +110,8 @@ interface Way {
   readonly client: End;
   readonly server: End;
   readonly port: number;
+  /** Set if the client binds a port below those that Linux chooses, as NFS does. */
+  readonly hasLowClientPort?: true;
 }
 
 interface Connection {
@@ -110,7 +124,14 @@ let host: Host;
 let forbidden: readonly Way[];
 let permitted: readonly Way[];
 let refused: readonly Way[];
+/** The permitted ways whose server can be told by the sockets of host a. */
+let visible: readonly Way[];
+let underPolicy: readonly Way[];
+let throughVpn: readonly Way[];
+let localEnds: readonly End[];
+let nextLowPort = 10_000;
 const sockets: Socket[] = [];
+const listeners = new Map<string, Server>();
 
 useLab(async (lab) => {
   const { a, b, externalHost } = await twoHosts(lab);
@@ -137,10 +158,21 @@ useLab(async (lab) => {
     container('db', b, '10.8.2', NETWORKS.enforced.bridge),
     container('fint', b, '10.9.2', NETWORKS.internal.bridge),
   ]);
+  const neighbour = async (name: string, prefix: string, bridge: string): Promise<End> => {
+    const options = { bridge, address: `${prefix}.3/24`, gateway: `${prefix}.1/24` };
+    return { namespace: await lab.container(name, a, options), address: `${prefix}.3` };
+  };
+  const web = await neighbour('web', '10.8.1', NETWORKS.enforced.bridge);
+  const vpn = await neighbour('vpn', '10.5.1', 'docker0');
+  await vpn.namespace.configure([`address add ${VPN_CLIENT}/32 dev lo`]);
   const routes = (slot: number) =>
     [6, 8, 9].map((n) => `route add 10.${n}.${slot}.0/24 via ${MEMBERS[slot - 1]}`);
   await Promise.all([
-    a.configure(['address add 10.9.1.1/32 dev lo', ...routes(2)]),
+    a.configure([
+      'address add 10.9.1.1/32 dev lo',
+      `route add ${VPN_CLIENT} via ${vpn.address}`,
+      ...routes(2),
+    ]),
     b.configure(routes(1)),
     externalHost.configure([`route add default via ${a.address}`]),
     ...[a, b].map((each) => each.sysctl('net.ipv4.ip_forward', 1)),
@@ -188,6 +220,31 @@ useLab(async (lab) => {
       'confined project by an exception': [project, onHost(a.address)],
     }),
   ];
+  underPolicy = ways(LOW_PORT, {
+    'to another host by a grant for all ports': [api, db],
+    'from another host by a grant for the port': [db, web],
+    'to a neighbour by a grant for the port': [api, web],
+  });
+  const projectByIpv6 = { ...project, address: 'fd18::2' };
+  visible = ways(LOW_PORT, {
+    'host to an egress network': [onHost('10.7.1.1'), jail],
+    'host to a confined project': [onHost('172.18.0.1'), project],
+    'host to a confined project by IPv6': [onHost('fd18::1'), projectByIpv6],
+    'remote container to a gateway': [farPlain, onHost('10.6.1.1')],
+  });
+  throughVpn = ways(LOW_PORT, { 'client of a VPN container': [{ ...vpn, address: VPN_CLIENT }, shared] });
+  const hostAddresses = [a.address, '10.6.1.1', '10.7.1.1', '10.9.1.1', '172.18.0.1', 'fd18::1'];
+  localEnds = [
+    plain,
+    jail,
+    api,
+    web,
+    shared,
+    unprotected,
+    project,
+    projectByIpv6,
+    ...hostAddresses.map(onHost),
+  ];
   refused = ways(LOW_PORT, {
     'enforced network to a service without replicas': [api, onHost('10.8.0.9')],
     'confined project to its host by IPv6': boundaries['confined project to its host by IPv6'],
@@ -195,6 +252,7 @@ useLab(async (lab) => {
 });
 
 afterEach(async () => {
+  closeListeners();
   for (const socket of sockets.splice(0)) socket.resetAndDestroy();
   await deleteEntries(() => true);
 });
@@ -210,6 +268,7 @@ test.each([
     const kept = await connectAll(permitted);
     await load(`flush ruleset\n${during}`);
     const leaked = await connectAll(forbidden);
+    closeListeners();
     if (afterwards !== '') {
       await load(afterwards);
       await Promise.all(leaked.map(({ server, client }) => exchange(server, client)));
@@ -242,6 +301,97 @@ test('a server with an egress exception reaches an idle client after conntrack h
   await Promise.all(kept.map(({ server, client }) => exchange(server, client)));
 });
 
+test('without an agent, clients with unusual ports go on after conntrack has lost their connections', async () => {
+  await repair();
+  const kept = await connectAll(
+    withUnusualPorts([...permitted.filter(({ port }) => port === LOW_PORT), ...visible]),
+  );
+  await deleteEntries(() => true);
+  await expectDelivery(kept, 'client');
+  await expectDelivery(kept, 'server');
+});
+
+test('without an agent, a server under a policy reaches a client with a low port after conntrack has lost them', async () => {
+  await repair();
+  const kept = await connectAll(withLowClientPort(underPolicy));
+  await deleteEntries(() => true);
+  await expectDelivery(kept, 'server');
+  await expectDelivery(kept, 'client');
+});
+
+test('the agent resumes the permitted connections that are older than the rules, and no forbidden connection', async () => {
+  await load('flush ruleset');
+  const leakedWithoutListener = await connectAll(
+    [...forbidden, ...withLowClientPort(forbiddenToLowPort())].filter(isOutsidePolicy),
+  );
+  closeListeners();
+  const leaked = await connectAll(onPort(LOW_PORT + 1, withLowClientPort(forbiddenToLowPort())));
+  const clientFirst = await connectAll([
+    ...onPort(HIGH_PORT + 1, visible),
+    ...onPort(LOW_PORT + 1, withLowClientPort(visible)),
+  ]);
+  await repair();
+  startKeeper();
+
+  const allLeaked = [...leakedWithoutListener, ...leaked];
+  expect(await carrying(allLeaked, 'server')).toEqual([]);
+  await expectDelivery(clientFirst, 'client');
+  await expectDelivery(clientFirst, 'server');
+  expect(await carrying(allLeaked, 'client')).toEqual([]);
+
+  // A further repair leaves the resumed connections their entries, so their servers may send first.
+  await repair();
+  await expectDelivery(clientFirst, 'server');
+});
+
+test('the agent resumes the connections from low ports that are older than a policy, whichever side sends first', async () => {
+  await load('flush ruleset');
+  const clientFirst = await connectAll(withLowClientPort(underPolicy));
+  const serverFirst = await connectAll(withLowClientPort(underPolicy));
+  await repair();
+  startKeeper();
+  await Promise.all([expectDelivery(clientFirst, 'client'), expectDelivery(serverFirst, 'server')]);
+  await Promise.all([expectDelivery(clientFirst, 'server'), expectDelivery(serverFirst, 'client')]);
+});
+
+test('the agent ends a forbidden connection whose server has the ports of a client', async () => {
+  await load('flush ruleset');
+  const toLocalServers = forbiddenToLowPort().filter(({ server }) =>
+    localEnds.some(({ address }) => address === server.address),
+  );
+  const againstPolicy = onPort(
+    HIGH_PORT,
+    toLocalServers.filter((way) => !isOutsidePolicy(way)),
+  );
+  const serverFirst = await connectAll([
+    ...onPort(HIGH_PORT, withLowClientPort(toLocalServers)),
+    ...againstPolicy,
+  ]);
+  const clientFirst = await connectAll(againstPolicy);
+  await repair();
+  // The rules alone are misled by the ports.
+  expect(await carrying(serverFirst, 'server')).not.toEqual([]);
+  await expectDelivery(clientFirst, 'client');
+  startKeeper();
+  await becomes(
+    'the forbidden connections that carry data',
+    () => carrying([...serverFirst, ...clientFirst], 'client'),
+    [],
+  );
+});
+
+test.each([0, 1] as const)(
+  'the clients of a VPN container without NAT reach its neighbours with bridge-nf-call-iptables=%i',
+  async (value) => {
+    await setBridgeNetfilter(value);
+    onTestFinished(() => setBridgeNetfilter(1));
+    await repair();
+    const connections = await connectAll(throughVpn);
+    await expectDelivery(connections, 'client');
+    await expectDelivery(connections, 'server');
+  },
+);
+
 test("the firewall's own resets are not taken for a server's packets", async () => {
   // With br_netfilter, the kernel sends a reset straight to the bridge's port, past all chains.
   await setBridgeNetfilter(0);
@@ -256,6 +406,57 @@ test("the firewall's own resets are not taken for a server's packets", async () 
   expect(await Promise.all(outcomes)).toEqual(refused.map(() => expect.stringContaining('ECONNREFUSED')));
 });
 
+function forbiddenToLowPort(): readonly Way[] {
+  return forbidden.filter(({ port }) => port === LOW_PORT);
+}
+
+/** Under a policy, a server that no longer listens is left to the client's host, which has no rules here. */
+function isOutsidePolicy({ client }: Way): boolean {
+  return !client.address.startsWith('10.8.');
+}
+
+function onPort(port: number, ways: readonly Way[]): readonly Way[] {
+  return ways.map((way) => ({ ...way, name: way.name.replace(/:\d+/, `:${port}`), port }));
+}
+
+function withLowClientPort(ways: readonly Way[]): readonly Way[] {
+  return ways.map((way) => ({ ...way, name: `${way.name} from a low port`, hasLowClientPort: true }));
+}
+
+function withUnusualPorts(ways: readonly Way[]): readonly Way[] {
+  const toHighPort = onPort(HIGH_PORT, ways);
+  return [...toHighPort, ...withLowClientPort([...ways, ...toHighPort])];
+}
+
+function readLocalSockets() {
+  const readTables = () =>
+    ['tcp', 'tcp6'].map((table) => readFileSync(`/proc/thread-self/net/${table}`, 'latin1'));
+  return new Map(
+    localEnds.map(({ namespace, address }) => {
+      const found = new TcpSockets();
+      for (const line of inNamespace(namespace.netns, readTables).join('').split('\n')) found.add(line);
+      return [toIp(address), found];
+    }),
+  );
+}
+
+function startKeeper(): void {
+  const sets = inNamespace(host.netns, () => NftablesCounters.open());
+  const errors: string[] = [];
+  const keeper = new PickupKeeper({
+    system: { openConntrackEditor: () => inNamespace(host.netns, () => new ConntrackEditor()) },
+    owners: [{ setsNamed: (set) => TABLES.map(([table, { family }]) => ({ family, table, set })) }],
+    sets,
+    sockets: { read: async () => readLocalSockets() },
+    log: { error: (_code, text) => void errors.push(text) },
+  });
+  onTestFinished(async () => {
+    await keeper.close();
+    sets.close();
+    expect(errors).toEqual([]);
+  });
+}
+
 async function setBridgeNetfilter(value: 0 | 1): Promise<void> {
   for (const tool of ['iptables', 'ip6tables']) await host.sysctl(`net.bridge.bridge-nf-call-${tool}`, value);
 }
@@ -269,7 +470,8 @@ async function repair(): Promise<void> {
   // Conntrack stays as it is, because this is one transaction.
   await load(`flush ruleset\n${TABLES.map(([name, table]) => tableText(name, table)).join('')}`);
   const rechecks = TABLES.flatMap(([, table]) => table.rechecks ?? []);
-  await deleteEntries((entry) => isUnchecked(entry, rechecks));
+  const localSockets = readLocalSockets();
+  await deleteEntries((entry) => isUnchecked(entry, rechecks, localSockets));
 }
 
 /** `deleteConntrackEntries` would open its second socket outside the namespace. */
@@ -288,16 +490,36 @@ async function deleteEntries(isUnwanted: (entry: ConntrackEntry) => boolean): Pr
 
 async function connectAll(ways: readonly Way[]): Promise<readonly Connection[]> {
   const connections: Connection[] = [];
-  for (const { name, client: from, server: to, port } of ways) {
-    const listener = createServer();
-    inNamespace(to.namespace.netns, () => listener.listen(port));
-    const client = open(from.namespace, to.address, port, from.address);
+  for (const { name, client: from, server: to, port, hasLowClientPort } of ways) {
+    const listener = listenerAt(to.namespace, port);
+    const client = open(from.namespace, to.address, port, from.address, hasLowClientPort && nextLowPort++);
     const [[server]] = await Promise.all([once(listener, 'connection'), once(client, 'connect')]);
-    listener.close();
     for (const socket of [client, server]) sockets.push(socket.setNoDelay().on('error', () => undefined));
     connections.push({ name, client, server });
   }
   return connections;
+}
+
+function listenerAt({ netns }: Namespace, port: number): Server {
+  const key = `${netns} ${port}`;
+  const listener = listeners.get(key) ?? inNamespace(netns, () => createServer().listen(port));
+  listeners.set(key, listener);
+  return listener;
+}
+
+function closeListeners(): void {
+  for (const listener of listeners.values()) listener.close();
+  listeners.clear();
+}
+
+/** Sends from this side of each connection, and fails with the names of the connections that hang. */
+async function expectDelivery(connections: readonly Connection[], side: 'client' | 'server'): Promise<void> {
+  const waiting = new Set(connections);
+  for (const connection of connections) {
+    connection[side === 'client' ? 'server' : 'client'].once('data', () => waiting.delete(connection));
+    connection[side].write('.');
+  }
+  await becomes(`the connections whose ${side} hangs`, () => [...waiting].map(({ name }) => name), []);
 }
 
 async function exchange(sender: Socket, receiver: Socket): Promise<void> {

@@ -94,6 +94,7 @@ export function open(
   to: string,
   port: number,
   localAddress?: string,
+  localPort?: number,
 ): ReturnType<typeof connect> {
   const lookup: LookupFunction = (_name, _options, done) =>
     setImmediate(() => inNamespace(from.netns, () => done(null, to, isIP(to))));
@@ -103,6 +104,7 @@ export function open(
     lookup,
     autoSelectFamily: false,
     ...(localAddress && { localAddress }),
+    ...(localPort && { localPort }),
   });
 }
 

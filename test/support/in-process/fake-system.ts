@@ -131,7 +131,11 @@ export class FakeSystem implements System, Machine {
     close: () => undefined,
   });
   openRulesetWatch: System['openRulesetWatch'] = () => this.nftables;
-  openCounters: System['openCounters'] = () => ({ read: () => null, close: () => undefined });
+  openCounters: System['openCounters'] = () => ({
+    read: () => null,
+    readExpiring: this.readExpiringElements,
+    close: () => undefined,
+  });
   readExpiringElements: System['readExpiringElements'] = (name) => this.nftables.readExpiringElements(name);
 
   scanConntrack: System['scanConntrack'] = async (visit, entriesMax) => {
@@ -145,6 +149,9 @@ export class FakeSystem implements System, Machine {
     take: () => true,
     [Symbol.dispose]: () => undefined,
   });
+  openConntrackEditor: System['openConntrackEditor'] = () => {
+    throw new Error('A simulated host sends no packet, so it picks up no connection.');
+  };
   readConntrackUsage: System['readConntrackUsage'] = () => ({
     entries: this.conntrack.length,
     limit: CONNTRACK_MAX,
@@ -155,6 +162,7 @@ export class FakeSystem implements System, Machine {
     this.listening.some(({ protocol, first, last }) => protocol === 'udp' && first <= port && port <= last);
   openConnections: System['openConnections'] = async (own, isWanted = () => true) =>
     this.connections.filter((connection) => own.has(connection.local) && isWanted(connection));
+  readTcpSockets: System['readTcpSockets'] = async () => null;
   boundSockets: System['boundSockets'] = ({ id }, protocol) => {
     const container = this.docker.running.find((each) => each.id === id);
     if (container === undefined) return null;

@@ -8,22 +8,35 @@ import type { Log } from '../../../lib/log.ts';
 import { cidrContains } from '../../../lib/net/cidr.ts';
 import { Worker } from '../../../lib/worker.ts';
 import type { Recheck, Table } from '../../../linux/firewall/nft-description.ts';
-import { type ConntrackEntry, CT_STATUS, IP_PROTOCOL } from '../../../linux/netlink/conntrack.ts';
+import {
+  type ConntrackEntry,
+  IP_PROTOCOL,
+  isTranslated,
+  type Tuple,
+} from '../../../linux/netlink/conntrack.ts';
 import type { System } from '../../../linux/system.ts';
+import { provenClient, type SocketsByAddress } from '../pickups/client-evidence.ts';
+import type { LocalSockets } from '../pickups/local-sockets.ts';
 import { CLIENT_PORT_MIN } from '../rules/pickups.ts';
 
 /** One read of conntrack serves the tables that return together. */
 const DELAY_MS = 250;
 const RETRY_MS = 30_000;
+/** The most connections whose sockets are looked for. The ports decide about further connections. */
+const CONNECTIONS_MAX = 65_536;
+
+type Conntrack = Pick<System, 'scanConntrack' | 'deleteConntrackEntries'>;
 
 export class Rechecker {
-  readonly #system: Pick<System, 'deleteConntrackEntries'>;
+  readonly #system: Conntrack;
+  readonly #sockets: Pick<LocalSockets, 'read'>;
   readonly #worker: Worker;
   /** By their JSON, so that nothing piles up while conntrack cannot be read. */
   readonly #pending = new Map<string, Recheck>();
 
-  constructor(system: Pick<System, 'deleteConntrackEntries'>, log: Pick<Log, 'error'>) {
+  constructor(system: Conntrack, sockets: Pick<LocalSockets, 'read'>, log: Pick<Log, 'error'>) {
     this.#system = system;
+    this.#sockets = sockets;
     this.#worker = new Worker({
       run: (signal) => this.#run(signal),
       retryMs: RETRY_MS,
@@ -49,23 +62,52 @@ export class Rechecker {
     const due = new Map(this.#pending);
     const rechecks = [...due.values()];
     if (rechecks.length === 0) return;
-    await this.#system.deleteConntrackEntries((entry) => isUnchecked(entry, rechecks), signal);
+    const pickups: Tuple[] = [];
+    const collect = (entry: ConntrackEntry): void => {
+      if (pickups.length < CONNECTIONS_MAX && isProtectedPickup(entry, rechecks))
+        pickups.push(entry.original);
+    };
+    await this.#system.scanConntrack(collect, Number.POSITIVE_INFINITY, signal);
+    const sockets = await this.#sockets.read(pickups, signal);
+    await this.#system.deleteConntrackEntries((entry) => isUnchecked(entry, rechecks, sockets), signal);
     // One that was requested again meanwhile is another object.
     for (const [key, recheck] of due) if (this.#pending.get(key) === recheck) this.#pending.delete(key);
   }
 }
 
 /** Whether the rules must see the first packet of this entry again. */
-export function isUnchecked(entry: ConntrackEntry, rechecks: readonly Recheck[]): boolean {
-  const { protocol, src, dst, srcPort, dstPort } = entry.original;
+export function isUnchecked(
+  entry: ConntrackEntry,
+  rechecks: readonly Recheck[],
+  sockets: SocketsByAddress,
+): boolean {
+  const { protocol, src, dst } = entry.original;
   // Rules have seen such an entry, and its translation would be lost with it.
-  if (protocol !== IP_PROTOCOL.tcp || (entry.status & (CT_STATUS.srcNat | CT_STATUS.dstNat)) !== 0)
-    return false;
-  const isFromClient = srcPort >= CLIENT_PORT_MIN && dstPort < CLIENT_PORT_MIN;
-  const mayBeReversed = entry.isPickedUp === true && !isFromClient;
-  return rechecks.some((recheck) =>
-    recheck.kind === 'pickups'
-      ? mayBeReversed && (cidrContains(recheck.range, src) || cidrContains(recheck.range, dst))
-      : src === recheck.from && cidrContains(recheck.to, dst) && !cidrContains(recheck.except, dst),
+  if (protocol !== IP_PROTOCOL.tcp || isTranslated(entry)) return false;
+  if (isProtectedPickup(entry, rechecks) && !isFromClient(entry.original, sockets)) return true;
+  return rechecks.some(
+    (recheck) =>
+      recheck.kind === 'forbidden' &&
+      src === recheck.from &&
+      cidrContains(recheck.to, dst) &&
+      !cidrContains(recheck.except, dst),
   );
+}
+
+function isProtectedPickup(
+  { isPickedUp, original: { src, dst } }: ConntrackEntry,
+  rechecks: readonly Recheck[],
+): boolean {
+  if (isPickedUp !== true) return false;
+  return rechecks.some(
+    (recheck) =>
+      recheck.kind === 'pickups' && (cidrContains(recheck.range, src) || cidrContains(recheck.range, dst)),
+  );
+}
+
+/** The sockets decide where they prove who the client is, and otherwise the ports. */
+function isFromClient(packet: Tuple, sockets: SocketsByAddress): boolean {
+  const client = provenClient(packet, sockets);
+  if (client !== null) return client === 'sender';
+  return packet.srcPort >= CLIENT_PORT_MIN && packet.dstPort < CLIENT_PORT_MIN;
 }

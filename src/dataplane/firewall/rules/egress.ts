@@ -30,7 +30,7 @@ import { anyOf, hashSet, intervalSet, verdictMap } from '../../../linux/firewall
 import { ANY_BRIDGE } from './bridge-filter.ts';
 import type { FirewallNetwork, Surroundings } from './config.ts';
 import { DROP_RECORD, RECORD_AND_DROP } from './drop-record.ts';
-import { pickupChain } from './pickups.ts';
+import { CLIENTS_ONLY, clientCheck, pickupChain } from './pickups.ts';
 
 /** The table that confines the bridges of Compose projects, and records attempts for a week. */
 export const EGRESS_TABLE = 'tsflannel-egress';
@@ -66,8 +66,14 @@ export function egressRules(
   around: Surroundings,
 ): Omit<Table, 'family'> {
   const targets = confined.map((network) => `${nftName(network.bridge)} : goto ${chainOf(network)}`);
+  const check = clientCheck(4);
   return {
-    sets: [verdictMap('tsf-confined', 'ifname', targets), ...surroundingSets(around), ...DROP_RECORD.sets],
+    sets: [
+      verdictMap('tsf-confined', 'ifname', targets),
+      ...surroundingSets(around),
+      ...DROP_RECORD.sets,
+      ...check.sets,
+    ],
     chains: [
       ...DROP_RECORD.chains,
       ...confined.map((network) =>
@@ -83,6 +89,7 @@ export function egressRules(
       baseChain('tsf-input', INPUT.egressBroadcasts, [
         `iifname ${bridgesOf(confined)} fib daddr type != local drop`,
       ]),
+      ...check.chains,
       // The isolation drops all other packets that enter a bridge without being replies.
       pickupChain(POSTROUTING.pickups, confined.flatMap(hostPickupRules)),
     ],
@@ -93,8 +100,8 @@ function hostPickupRules(network: FirewallNetwork): readonly string[] {
   const { bridge, range } = network;
   return [
     ...exceptedServerRules(network, null),
-    `ip saddr ${range} ${isGateway('ip saddr', range)} drop`,
-    'fib saddr type local drop',
+    `ip saddr ${range} ${isGateway('ip saddr', range)} ${CLIENTS_ONLY}`,
+    `fib saddr type local ${CLIENTS_ONLY}`,
   ].map((rule) => `oifname ${nftName(bridge)} ${rule}`);
 }
 

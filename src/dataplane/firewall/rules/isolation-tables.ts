@@ -7,6 +7,7 @@
  * iptables accepts only those, so nothing is accepted while this table is missing.
  */
 
+import { gatewayOf } from '../../../cluster/state/networks/named-network.ts';
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { commonPrefix, mergeCidrs } from '../../../lib/net/cidr-set.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
@@ -39,7 +40,7 @@ import {
   onOwnBridge,
   sameNetwork,
 } from './isolation-sets.ts';
-import { pickupChain, pickupsIn } from './pickups.ts';
+import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from './pickups.ts';
 import { REFUSAL_RECORD } from './refusal-record.ts';
 import { arrivalsChain, usersChains, vxlanPacket } from './tunnel-filter.ts';
 
@@ -257,24 +258,30 @@ function postrouting({ config, named, bridged }: Context): Part {
 /** Nothing outside a network may connect to its containers, and this host only to its own, unless it has access. */
 function pickups({ named }: Context): Part {
   const accessible = named.local.filter(({ hostAccess }) => hostAccess === true);
+  const check = clientCheck(4);
   const chains = [
-    pickupChain(POSTROUTING.pickups, [`iifname ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} drop`]),
+    ...check.chains,
+    pickupChain(POSTROUTING.pickups, [`iifname ${ANY_BRIDGE} oifname != ${ANY_BRIDGE} ${CLIENTS_ONLY}`]),
     pickupChain(
       INPUT.pickups,
       [
         ...accessible.map(({ range }) => `ip saddr ${range} accept`),
-        `ip saddr @tsf-ranges ${FROM_OTHER_HOST} drop`,
+        `ip saddr @tsf-ranges ${FROM_OTHER_HOST} ${CLIENTS_ONLY}`,
       ],
       'tsf-input-pickups',
     ),
   ];
-  // The containers of an internal network may not connect to other hosts, not even to those with access.
+  // The containers of an internal network may not connect to other hosts, not even to those with access. A packet from
+  // any address but the gateway's gets source NAT, so it cannot continue such a connection.
   const toInternal = accessible
     .filter(({ internal }) => internal)
-    .map(({ range, slice }) => `ip daddr ${range} ip daddr != ${slice} fib saddr type local drop`);
+    .map(
+      ({ range, slice }) =>
+        `ip saddr ${gatewayOf(slice)} ip daddr ${range} ip daddr != ${slice} ${CLIENTS_ONLY}`,
+    );
   if (toInternal.length > 0)
     chains.push(pickupChain(POSTROUTING.earlyPickups, toInternal, 'tsf-internal-pickups'));
-  return { sets: [], chains };
+  return { sets: check.sets, chains };
 }
 
 /** Drops packets for other hosts that a foreign route would send unencrypted. */

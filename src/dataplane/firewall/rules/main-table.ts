@@ -12,6 +12,7 @@ import { hasMark, KUBE_PROXY_MASQUERADE, type Mark, setMark } from '../../../lin
 import {
   baseChain,
   type Chain,
+  type NamedSet,
   type ObjectName,
   type Recheck,
   regularChain,
@@ -46,7 +47,7 @@ import {
   uplinks,
 } from './config.ts';
 import { crossing } from './ingress-filter.ts';
-import { pickupChain, pickupsIn } from './pickups.ts';
+import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from './pickups.ts';
 import { tunnelNatChain } from './tunnel-nat.ts';
 
 /** The length of the IP and TCP headers together. */
@@ -83,6 +84,7 @@ interface Context {
 interface IngressFilter {
   /** For the end of the base chain for forwarded packets. */
   readonly rules: readonly string[];
+  readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
   readonly rechecks: readonly Recheck[];
 }
@@ -119,7 +121,12 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     postroutingChain(context, bridged),
     ...clearTextChain(context, bridged),
   ];
-  return { family: ip, sets: [...sets, ...bridged.sets], chains, rechecks: ingress.rechecks };
+  return {
+    family: ip,
+    sets: [...sets, ...bridged.sets, ...ingress.sets],
+    chains,
+    rechecks: ingress.rechecks,
+  };
 }
 
 /** The sets of the interfaces and MACs that packets of each peer's subnet may come from, and the rules that accept them. */
@@ -152,11 +159,10 @@ function sourceLookup(sources: readonly PeerSource[], f: Family, length: number,
  * first, the cheapest in front.
  */
 function preroutingChain(context: Context, lookups: readonly SetLookup[], bridged: Exemption): Chain {
-  const { family, ip, uplinks } = context;
-  const { bridge } = family;
-  const hasBridge = bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge);
+  const { family, ip } = context;
+  const bridge = containerBridge(context);
   return baseChain('tsf-prerouting', PREROUTING.sources, [
-    ...(hasBridge ? [`${fromSubnet(context)} iifname ${nftName(bridge)} accept`] : []),
+    ...(bridge === null ? [] : [`${fromSubnet(context)} iifname ${bridge} accept`]),
     // Anybody on the wire can forge clear text from a member's address, which the forward rules would accept.
     ...(family.clearTextPeers ? containerSubnets(family) : []).map(
       (to) =>
@@ -168,6 +174,11 @@ function preroutingChain(context: Context, lookups: readonly SetLookup[], bridge
     ...bridged.prerouting,
     ...forgedSources(context),
   ]);
+}
+
+/** The bridge of this host's subnet as nft writes it; null if there is none, or if other hosts' packets arrive on it. */
+function containerBridge({ family: { bridge }, uplinks }: Context): string | null {
+  return bridge !== undefined && isMatchable(bridge) && !uplinks.includes(bridge) ? nftName(bridge) : null;
 }
 
 /** The address comes first, so that all other packets pay for one comparison. */
@@ -330,10 +341,14 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
   const { config, family, ip, f } = context;
   const subnets = filterSubnet ? containerSubnets(family) : [];
   const entering = [...subnets.map((subnet) => `${ip} daddr ${subnet}`), ...crossing(openBridges, 'in')];
-  if (entering.length === 0) return { rules: [], chains: [], rechecks: [] };
+  if (entering.length === 0) return { rules: [], sets: [], chains: [], rechecks: [] };
 
+  // A VPN container may pass the packets of its clients to a neighbour, whose replies the host routes back to that container.
+  const bridge = containerBridge(context);
+  const betweenNeighbours = bridge === null ? [] : [`iifname ${bridge} oifname ${bridge} accept`];
   const fromOutside = regularChain('tsf-ingress', [
     'ct direction reply accept',
+    ...betweenNeighbours,
     ...subnets.map(
       (subnet) =>
         `ct state established,new ct status ! expected ct original ${ip} daddr ${subnet} ${ip} saddr != @tsf-members drop`,
@@ -354,8 +369,10 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
     ...(family.allowedSources ? containerSubnets(family) : []).map(
       (subnet) => `${ip} saddr ${subnet} ${ip} daddr @tsf-allowed-sources accept`,
     ),
-    ...leaving.map((match) => `${match} drop`),
+    ...betweenNeighbours,
+    ...leaving.map((match) => `${match} ${CLIENTS_ONLY}`),
   ]);
+  const check = clientCheck(f);
   const onOpenBridges = (config.engine?.networks ?? [])
     .filter(({ device }) => openBridges.some((bridge) => bridge === device))
     .flatMap((network) => network.subnets.filter((subnet) => cidrFamily(subnet) === f));
@@ -364,7 +381,8 @@ function ingressFilter(context: Context, { filterSubnet, openBridges }: TableNee
       ...forAllowedSources(context, containerSubnets(family), 'accept'),
       `${outsideNetwork(context, 'saddr')} goto ${fromOutside.name}`,
     ],
-    chains: [fromOutside, pickups],
+    sets: check.sets,
+    chains: [fromOutside, ...check.chains, pickups],
     rechecks: pickupsIn([...containerSubnets(family), ...onOpenBridges]),
   };
 }

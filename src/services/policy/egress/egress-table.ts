@@ -16,7 +16,12 @@ import {
   surroundingSets,
   TO_DNS_PORT,
 } from '../../../dataplane/firewall/rules/egress.ts';
-import { pickupChain, pickupsIn } from '../../../dataplane/firewall/rules/pickups.ts';
+import {
+  CLIENTS_ONLY,
+  clientCheck,
+  pickupChain,
+  pickupsIn,
+} from '../../../dataplane/firewall/rules/pickups.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { FORWARD, INPUT, POSTROUTING, PREROUTING } from '../../../linux/firewall/hooks.ts';
@@ -62,12 +67,14 @@ export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): re
   if (networks.length === 0) return [];
   const devices = [...named.map(bridgeOf), ...bridges.map(({ device }) => device)];
   const targets = devices.map((device) => `${nftName(device)} : goto tsf-from-${device}`);
+  const check = clientCheck(4);
   const sets = [
     verdictMap('tsf-bridges', 'ifname', targets),
     growingSet('tsf-closed', 'ifname', closedDevices(bridges)),
     ...surroundingSets(around),
     ...ATTEMPT_RECORD.sets,
     ...DROP_RECORD.sets,
+    ...check.sets,
   ];
   const chains = [
     ATTEMPT_RECORD.chain,
@@ -86,19 +93,25 @@ export function ipv4Tables({ networks, named, bridges, around }: EgressPlan): re
     ]),
     // Broadcast and multicast may reach the neighbours, but not the host.
     baseChain('tsf-input', INPUT.egressBroadcasts, ['iifname @tsf-closed fib daddr type != local drop']),
+    ...check.chains,
     pickupChain(POSTROUTING.pickups, [
       'oifname != @tsf-closed accept',
-      ...bridges.filter(({ network }) => isClosed(network)).flatMap(exceptedServers),
-      'fib saddr type local drop',
+      ...bridges.filter(({ network }) => isClosed(network)).flatMap(permittedServers),
+      `fib saddr type local ${CLIENTS_ONLY}`,
       // The frames of neighbours have no input interface here.
-      'iif != 0 ip saddr @tsf-nearby drop',
+      `iif != 0 ip saddr @tsf-nearby ${CLIENTS_ONLY}`,
     ]),
   ];
   return [{ family: 'ip', sets, chains, rechecks: closedPickups(bridges, 4) }];
 }
 
-function exceptedServers({ device, project, network }: ConfinedBridge): readonly string[] {
-  const rules = [...exceptedServerRules(network, null), ...exceptedServerRules(network, project)];
+/** Accepts the packets of servers that have an exception, and what the host routes between the project's own containers. */
+function permittedServers({ device, project, network }: ConfinedBridge): readonly string[] {
+  const rules = [
+    ...exceptedServerRules(network, null),
+    ...exceptedServerRules(network, project),
+    `iifname ${nftName(device)} accept`,
+  ];
   return rules.map((rule) => `oifname ${nftName(device)} ${rule}`);
 }
 
@@ -131,10 +144,12 @@ export function ipv6Tables({ networks, bridges, around }: EgressPlan): readonly 
   const closed = closedDevices(bridges);
   const resolvers = around.resolvers.filter((ip) => ipFamily(ip) === 6);
   const loops = closed.map((device) => `${device} . ${device}`);
+  const check = clientCheck(6);
   const sets = [
     growingSet('tsf-closed', 'ifname', closed),
     growingSet('tsf-bridged', 'ifname . ifname', loops),
     growingSet('tsf-resolvers', 'ipv6_addr', resolvers),
+    ...check.sets,
   ];
   const chains = [
     regularChain('tsf-leaving', [
@@ -156,10 +171,12 @@ export function ipv6Tables({ networks, bridges, around }: EgressPlan): readonly 
     baseChain('tsf-forward', FORWARD.ipv6Limit, [
       'iifname @tsf-closed iifname . oifname != @tsf-bridged goto tsf-leaving',
     ]),
+    ...check.chains,
     pickupChain(POSTROUTING.pickups, [
       'oifname != @tsf-closed accept',
-      'fib saddr type local drop',
-      'iif != 0 drop',
+      'iifname . oifname @tsf-bridged accept',
+      `fib saddr type local ${CLIENTS_ONLY}`,
+      `iif != 0 ${CLIENTS_ONLY}`,
     ]),
   ];
   return [{ family: 'ip6', sets, chains, rechecks: closedPickups(bridges, 6) }];

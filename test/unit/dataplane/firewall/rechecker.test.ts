@@ -53,13 +53,18 @@ test.each([
     fate: 'kept',
   },
 ])('the entry of $kind is $fate', ({ entry, fate }) => {
-  expect(isUnchecked(entry, RECHECKS)).toBe(fate === 'deleted');
+  expect(isUnchecked(entry, RECHECKS, new Map())).toBe(fate === 'deleted');
 });
 
 function start() {
   const deleteConntrackEntries = vi.fn(async () => undefined);
   const error = vi.fn();
-  return { rechecker: new Rechecker({ deleteConntrackEntries }, { error }), deleteConntrackEntries, error };
+  const system = { scanConntrack: async () => true, deleteConntrackEntries };
+  return {
+    rechecker: new Rechecker(system, { read: async () => new Map() }, { error }),
+    deleteConntrackEntries,
+    error,
+  };
 }
 
 test('conntrack is read once for tables that return together, and not for tables without rechecks', async () => {

@@ -198,6 +198,22 @@ describe('dual-stack firewall rules', () => {
       		elements = { 10.5.2.0/24, 10.5.3.0/24 }
       	}
 
+      	set tsf-seen-syns {
+      		type ipv4_addr . ipv4_addr . inet_service
+      		size 4096
+      		flags dynamic,timeout
+      		timeout 30d
+      		gc-interval 1h
+      	}
+
+      	set tsf-picked-up {
+      		type ipv4_addr . ipv4_addr . inet_service . inet_service
+      		size 4096
+      		flags dynamic,timeout
+      		timeout 10s
+      		gc-interval 5s
+      	}
+
       	chain tsf-prerouting {
       		type filter hook prerouting priority raw - 10; policy accept;
       		ip saddr != 10.5.0.0/16 accept
@@ -228,17 +244,25 @@ describe('dual-stack firewall rules', () => {
       		ct state invalid meta l4proto tcp oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip saddr != @tsf-members drop
       	}
 
+      	chain tsf-clients-only {
+      		tcp flags syn update @tsf-seen-syns { ip saddr . ip daddr . tcp dport }
+      		tcp flags syn accept
+      		update @tsf-picked-up { ip saddr . ip daddr . tcp sport . tcp dport }
+      		tcp sport >= 32768 tcp dport < 32768 accept
+      		ip saddr . ip daddr . tcp dport @tsf-seen-syns accept
+      		drop
+      	}
+
       	chain tsf-pickups {
       		type nat hook postrouting priority 150; policy accept;
-      		tcp flags syn accept
+      		tcp flags syn tcp sport >= 32768 tcp dport < 32768 accept
       		meta l4proto != tcp accept
       		ct direction reply accept
       		ct status dnat accept
-      		tcp sport >= 32768 tcp dport < 32768 accept
       		ip daddr 10.5.0.0/16 accept
       		ip daddr @tsf-members accept
-      		ip saddr 10.5.1.0/24 iif != 0 drop
-      		iifname { "br-1", "docker0" } oifname != { "br-1", "docker0" } drop
+      		ip saddr 10.5.1.0/24 iif != 0 goto tsf-clients-only
+      		iifname { "br-1", "docker0" } oifname != { "br-1", "docker0" } goto tsf-clients-only
       	}
 
       	chain tsf-clamp {
@@ -293,6 +317,22 @@ describe('dual-stack firewall rules', () => {
       		elements = { fd00:5:2::/64 }
       	}
 
+      	set tsf-seen-syns {
+      		type ipv6_addr . ipv6_addr . inet_service
+      		size 4096
+      		flags dynamic,timeout
+      		timeout 30d
+      		gc-interval 1h
+      	}
+
+      	set tsf-picked-up {
+      		type ipv6_addr . ipv6_addr . inet_service . inet_service
+      		size 4096
+      		flags dynamic,timeout
+      		timeout 10s
+      		gc-interval 5s
+      	}
+
       	chain tsf-prerouting {
       		type filter hook prerouting priority raw - 10; policy accept;
       		ip6 saddr != fd00:5::/32 accept
@@ -323,17 +363,25 @@ describe('dual-stack firewall rules', () => {
       		ct state invalid meta l4proto tcp oifname { "br-1", "docker0" } iifname != { "br-1", "docker0" } ip6 saddr != @tsf-members drop
       	}
 
+      	chain tsf-clients-only {
+      		tcp flags syn update @tsf-seen-syns { ip6 saddr . ip6 daddr . tcp dport }
+      		tcp flags syn accept
+      		update @tsf-picked-up { ip6 saddr . ip6 daddr . tcp sport . tcp dport }
+      		tcp sport >= 32768 tcp dport < 32768 accept
+      		ip6 saddr . ip6 daddr . tcp dport @tsf-seen-syns accept
+      		drop
+      	}
+
       	chain tsf-pickups {
       		type nat hook postrouting priority 150; policy accept;
-      		tcp flags syn accept
+      		tcp flags syn tcp sport >= 32768 tcp dport < 32768 accept
       		meta l4proto != tcp accept
       		ct direction reply accept
       		ct status dnat accept
-      		tcp sport >= 32768 tcp dport < 32768 accept
       		ip6 daddr fd00:5::/32 accept
       		ip6 daddr @tsf-members accept
-      		ip6 saddr fd00:5:1::/64 iif != 0 drop
-      		iifname { "br-1", "docker0" } oifname != { "br-1", "docker0" } drop
+      		ip6 saddr fd00:5:1::/64 iif != 0 goto tsf-clients-only
+      		iifname { "br-1", "docker0" } oifname != { "br-1", "docker0" } goto tsf-clients-only
       	}
 
       	chain tsf-clamp {

@@ -1,0 +1,87 @@
+/** Tells the client of an open TCP connection from its server by their sockets, and what conntrack needs then. Pure. */
+import type { Ip } from '../../../lib/net/ip.ts';
+import { CONNECTION_MARKS } from '../../../linux/firewall/marks.ts';
+import { type ConntrackEntry, isTranslated, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
+import type { TcpSockets } from '../../../linux/tcp-sockets.ts';
+
+/** The sockets behind the addresses of this host and its containers. */
+export type SocketsByAddress = ReadonlyMap<Ip, TcpSockets>;
+
+/** A packet from the middle of a connection for which conntrack had no entry. */
+export interface Pickup {
+  readonly packet: Tuple;
+  /** Whether a policy checks every packet of the connection, on the hosts of both ends. */
+  readonly isUnderPolicy: boolean;
+}
+
+/** The end of a packet that is the client. */
+type Side = 'sender' | 'recipient';
+
+/**
+ * `connected`: it has the connection, and does not listen on its port. That is a client, or a server that has closed its
+ * listening socket. `absent`: it has no such socket. `unseen`: its sockets cannot be read, as on another machine.
+ */
+type EndState = 'listening' | 'connected' | 'absent' | 'unseen';
+
+/** The client, if exactly one end is seen to listen on its port. Otherwise null. */
+export function provenClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
+  const sender = senderState(packet, sockets);
+  const recipient = senderState(reversed(packet), sockets);
+  if (recipient === 'listening' && mayBeClient(sender)) return 'sender';
+  if (sender === 'listening' && mayBeClient(recipient)) return 'recipient';
+  return null;
+}
+
+/**
+ * The client's direction of the entry that the agent has to write; null if conntrack is to stay as it is. `entry` is the
+ * connection's present entry, and null if the rules have dropped the packet.
+ */
+export function neededEntry(
+  pickup: Pickup,
+  entry: ConntrackEntry | null,
+  sockets: SocketsByAddress,
+): Tuple | null {
+  const { packet, isUnderPolicy } = pickup;
+  if (entry !== null) return correction(entry, sockets);
+  const client = provenClient(packet, sockets);
+  if (isUnderPolicy) return directionOf(client ?? presumedClient(packet, sockets), packet);
+  // Without a policy, an entry would let the server of a forbidden connection send.
+  return client === 'sender' ? packet : null;
+}
+
+/** The client's direction, if the rules have taken the server for the client. */
+function correction(entry: ConntrackEntry, sockets: SocketsByAddress): Tuple | null {
+  if (isTranslated(entry)) return null;
+  const client = provenClient(entry.original, sockets);
+  const isMarkedReversed = ((entry.mark ?? 0) & CONNECTION_MARKS.reversed.mask) !== 0;
+  if (client === 'sender' && !isMarkedReversed) return null;
+  return directionOf(client, entry.original);
+}
+
+/**
+ * The local end of a connection to another host, if it does not listen. Should it be a server after all, then the other host
+ * takes its own end for the client, and still drops a forbidden connection.
+ */
+function presumedClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
+  const sender = senderState(packet, sockets);
+  const recipient = senderState(reversed(packet), sockets);
+  if (sender === 'connected' && recipient === 'unseen') return 'sender';
+  if (recipient === 'connected' && sender === 'unseen') return 'recipient';
+  return null;
+}
+
+function senderState(packet: Tuple, sockets: SocketsByAddress): EndState {
+  const own = sockets.get(packet.src);
+  if (own === undefined) return 'unseen';
+  if (own.listensOn(packet.src, packet.srcPort)) return 'listening';
+  return own.sends(packet) ? 'connected' : 'absent';
+}
+
+function mayBeClient(state: EndState): boolean {
+  return state === 'connected' || state === 'unseen';
+}
+
+function directionOf(client: Side | null, packet: Tuple): Tuple | null {
+  if (client === null) return null;
+  return client === 'sender' ? packet : reversed(packet);
+}

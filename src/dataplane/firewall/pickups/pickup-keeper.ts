@@ -1,0 +1,113 @@
+/**
+ * Checks the packets that the rules of rules/pickups.ts have recorded against the sockets of this host, and gives their
+ * connections a conntrack entry in the client's direction. A permitted connection then goes on with its next retransmission,
+ * and the ordinary rules drop a forbidden connection whose server was taken for the client.
+ *
+ * The records are polled. Logging the packets would be quicker, but a kernel without nflog would refuse the whole table.
+ */
+import { setImmediate } from 'node:timers/promises';
+import { CpuBudget } from '../../../lib/cpu-budget.ts';
+import { messageOf } from '../../../lib/errors.ts';
+import type { Log } from '../../../lib/log.ts';
+import { ipFromBytes } from '../../../lib/net/ip.ts';
+import { Worker } from '../../../lib/worker.ts';
+import type { TableName } from '../../../linux/firewall/nft-description.ts';
+import type { NftTables } from '../../../linux/firewall/nft-tables.ts';
+import { IP_PROTOCOL, type Tuple } from '../../../linux/netlink/conntrack.ts';
+import type { NftablesCounters } from '../../../linux/netlink/nftables.ts';
+import type { System } from '../../../linux/system.ts';
+import { PICKUP_SECONDS, PICKUP_SET } from '../rules/pickups.ts';
+import { neededEntry, type Pickup } from './client-evidence.ts';
+import type { LocalSockets } from './local-sockets.ts';
+
+interface PickupKeeperOptions {
+  readonly system: Pick<System, 'openConntrackEditor'>;
+  readonly owners: readonly Pick<NftTables, 'setsNamed'>[];
+  readonly sets: Pick<NftablesCounters, 'readExpiring'>;
+  readonly sockets: Pick<LocalSockets, 'read'>;
+  readonly log: Pick<Log, 'error'>;
+}
+
+const POLL_MS = 1_000;
+const RETRY_MS = 5_000;
+/** The kernel's clock for expiry is coarse, so each poll also takes the records from just before the last poll. */
+const OVERLAP_MS = 50;
+/** A new entry outlasts TCP's longest pause between retransmissions. Its first packet gives it the usual timeout. */
+const ENTRY_SECONDS = 300;
+const POLICY_TABLE: TableName = 'tsflannel-policy';
+/** A port takes a whole register in the key of a set. */
+const PORT_BYTES = 4;
+
+export class PickupKeeper {
+  readonly #options: PickupKeeperOptions;
+  readonly #worker: Worker;
+  /** A container can send stray segments for as long as it likes. */
+  readonly #budget = new CpuBudget({ share: 0.05, burstMs: 500 });
+  #checkedUntilMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: PickupKeeperOptions) {
+    this.#options = options;
+    this.#worker = new Worker({
+      run: (signal) => this.#poll(signal),
+      intervalMs: POLL_MS,
+      retryMs: RETRY_MS,
+      onError: (error) =>
+        options.log.error(
+          'data-plane-failed',
+          `Cannot resume the connections that conntrack has lost: ${messageOf(error)}`,
+        ),
+    });
+  }
+
+  close(): Promise<void> {
+    return this.#worker.close();
+  }
+
+  async #poll(signal: AbortSignal): Promise<void> {
+    const nowMs = performance.now();
+    const isAboutToMissRecords = nowMs - this.#checkedUntilMs > (PICKUP_SECONDS * 1_000) / 2;
+    if (this.#budget.waitMs > 0 && !isAboutToMissRecords) return;
+    const pickups = this.#newPickups();
+    if (pickups.length > 0) await this.#budget.charge(() => this.#writeEntries(pickups, signal));
+    this.#checkedUntilMs = nowMs - OVERLAP_MS;
+  }
+
+  #newPickups(): readonly Pickup[] {
+    const { owners, sets } = this.#options;
+    const pickups: Pickup[] = [];
+    for (const name of owners.flatMap((owner) => owner.setsNamed(PICKUP_SET))) {
+      for (const { key, expiresMs } of sets.readExpiring(name) ?? []) {
+        const recordedAtMs = performance.now() + expiresMs - PICKUP_SECONDS * 1_000;
+        if (recordedAtMs >= this.#checkedUntilMs)
+          pickups.push({ packet: decodeKey(key), isUnderPolicy: name.table === POLICY_TABLE });
+      }
+    }
+    return pickups;
+  }
+
+  async #writeEntries(pickups: readonly Pickup[], signal: AbortSignal): Promise<void> {
+    const packets = pickups.map(({ packet }) => packet);
+    const sockets = await this.#options.sockets.read(packets, signal);
+    using conntrack = this.#options.system.openConntrackEditor();
+    for (const pickup of pickups) {
+      const entry = conntrack.find(pickup.packet);
+      const fromClient = neededEntry(pickup, entry, sockets);
+      if (fromClient !== null) {
+        if (entry !== null) conntrack.delete(entry.original);
+        conntrack.createEstablished(fromClient, entry?.timeout ?? ENTRY_SECONDS);
+      }
+      await setImmediate(undefined, { signal });
+    }
+  }
+}
+
+function decodeKey(key: Buffer): Tuple {
+  const portsAt = key.length - 2 * PORT_BYTES;
+  return {
+    protocol: IP_PROTOCOL.tcp,
+    src: ipFromBytes(key, 0, portsAt / 2),
+    dst: ipFromBytes(key, portsAt / 2, portsAt),
+    srcPort: key.readUInt16BE(portsAt),
+    dstPort: key.readUInt16BE(portsAt + PORT_BYTES),
+  };
+}

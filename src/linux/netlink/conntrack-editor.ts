@@ -1,0 +1,56 @@
+/** Reads and writes single entries of conntrack, over a socket in the network namespace of the calling thread. */
+import { constants } from 'node:os';
+import { decodeError, type Message, type Request } from './codec.ts';
+import {
+  type ConntrackEntry,
+  CT_MSG,
+  EntryDecoder,
+  entryRequest,
+  establishedEntryRequest,
+  type Tuple,
+} from './conntrack.ts';
+import { NLM_F, NLMSG } from './constants.ts';
+import { errnoError, malformed } from './errors.ts';
+import { NETLINK_NETFILTER, NetlinkSocket } from './socket.ts';
+
+const OP = 'update a conntrack entry';
+const { ENOENT, EEXIST } = constants.errno;
+
+/** A tuple names its entry in either direction. The constructor and the methods throw a NetlinkError. */
+export class ConntrackEditor implements Disposable {
+  readonly #socket = new NetlinkSocket(NETLINK_NETFILTER);
+
+  find(tuple: Tuple): ConntrackEntry | null {
+    const response = this.#request(entryRequest(CT_MSG.get, 0, tuple), ENOENT);
+    return response === null ? null : new EntryDecoder().decode(response.data);
+  }
+
+  /** Writes attributes of an entry, if it exists. */
+  update(tuple: Tuple, write: Request['write']): void {
+    this.#request(entryRequest(CT_MSG.new, NLM_F.ack, tuple, write), ENOENT);
+  }
+
+  delete(tuple: Tuple): void {
+    this.#request(entryRequest(CT_MSG.delete, NLM_F.ack, tuple), ENOENT);
+  }
+
+  /** Creates the entry of an open TCP connection without NAT, unless a packet has just created another. */
+  createEstablished(fromClient: Tuple, timeoutSeconds: number): void {
+    this.#request(establishedEntryRequest(fromClient, timeoutSeconds), EEXIST);
+  }
+
+  [Symbol.dispose](): void {
+    this.#socket.close();
+  }
+
+  /** The kernel's response; null if that is the tolerated error. */
+  #request(request: Request, toleratedErrno: number): Message | null {
+    const [response] = this.#socket.ask(request, OP);
+    if (response === undefined) throw malformed(OP, 'it is empty');
+    if (response.type !== NLMSG.error) return response;
+    const { errno, text } = decodeError(response);
+    if (errno === toleratedErrno) return null;
+    if (errno !== 0) throw errnoError(errno, OP, text);
+    return response;
+  }
+}

@@ -1,0 +1,58 @@
+/** Reads all TCP sockets of the host or of a container from /proc, to find out which end of a connection is the server. */
+import { open } from 'node:fs/promises';
+import { type Ip, ipFamily, ipToBytes, toIp } from '../lib/net/ip.ts';
+import { type ContainerProcess, isVisible } from './container-sockets.ts';
+import type { Tuple } from './netlink/conntrack.ts';
+
+/** The most that is read of one table: about 100,000 sockets. The kernel lists the listening sockets first. */
+const TABLE_BYTES_MAX: number = 16 << 20;
+/** The local end, the remote end and the state. An IPv4 address in an IPv6 socket is captured without its prefix. */
+const ROW: RegExp = /^ *\d+: (?:0{16}FFFF0000)?(\w+:\w{4}) (?:0{16}FFFF0000)?(\w+:\w{4}) (\w{2}) /;
+const LISTEN = '0A';
+/** ESTABLISHED, FIN_WAIT1, FIN_WAIT2, CLOSE_WAIT, LAST_ACK and CLOSING. */
+const OPEN_STATES: readonly string[] = ['01', '04', '05', '08', '09', '0B'];
+/** The addresses on which a socket accepts every connection of a family. */
+const WILDCARDS = { 4: [toIp('0.0.0.0'), toIp('::')], 6: [toIp('::')] } as const;
+
+/** The TCP sockets of one network namespace. They keep the kernel's notation, because few are ever looked up. */
+export class TcpSockets {
+  readonly #listeners = new Set<string>();
+  readonly #connections = new Set<string>();
+
+  /** Adds a line of /proc/net/tcp or /proc/net/tcp6. */
+  add(line: string): void {
+    const [, local = '', remote = '', state = ''] = ROW.exec(line) ?? [];
+    if (state === LISTEN) this.#listeners.add(local);
+    else if (OPEN_STATES.includes(state)) this.#connections.add(`${local} ${remote}`);
+  }
+
+  listensOn(address: Ip, port: number): boolean {
+    const candidates = [address, ...WILDCARDS[ipFamily(address)]];
+    return candidates.some((candidate) => this.#listeners.has(endText(candidate, port)));
+  }
+
+  /** Whether an open socket sends packets with these addresses and ports. */
+  sends({ src, srcPort, dst, dstPort }: Tuple): boolean {
+    return this.#connections.has(`${endText(src, srcPort)} ${endText(dst, dstPort)}`);
+  }
+}
+
+/** Null if the container's process is gone or cannot be seen. */
+export async function readTcpSockets(owner: ContainerProcess | 'host'): Promise<TcpSockets | null> {
+  if (owner !== 'host' && !isVisible(owner)) return null;
+  const folder = `/proc/${owner === 'host' ? 'self' : owner.pid}/net`;
+  const sockets = new TcpSockets();
+  for (const table of ['tcp', 'tcp6']) {
+    // The container may have ended, and the kernel may have no IPv6.
+    await using file = await open(`${folder}/${table}`).catch(() => null);
+    for await (const line of file?.readLines({ autoClose: false, end: TABLE_BYTES_MAX }) ?? [])
+      sockets.add(line);
+  }
+  return sockets;
+}
+
+/** An address and a port as /proc has them. Each word of the address is little-endian. */
+function endText(address: Ip, port: number): string {
+  const words = Buffer.from(ipToBytes(address)).swap32();
+  return `${words.toString('hex')}:${port.toString(16).padStart(4, '0')}`.toUpperCase();
+}
