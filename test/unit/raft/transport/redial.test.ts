@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { DIALS } from '../../../../raft/limits.ts';
+import { DIAL_BACKOFF_MS_MAX, DIALS } from '../../../../raft/limits.ts';
 import { TokenBucket } from '../../../../raft/token-bucket.ts';
 import { Redialer } from '../../../../raft/transport/redial.ts';
 
@@ -70,6 +70,30 @@ it('a peer that connects by itself and has never accepted a connection is dialle
   };
   expect(await attemptsInAnHour(false)).toBeLessThan(30);
   expect(await attemptsInAnHour(true)).toBeGreaterThan(1_000);
+});
+
+it.each([
+  { session: 'a stable session resets', livedMs: DIAL_BACKOFF_MS_MAX + 1, promptDials: 1 },
+  { session: 'a short session keeps', livedMs: DIAL_BACKOFF_MS_MAX, promptDials: 0 },
+])('$session the backoff of earlier failures', async ({ livedMs, promptDials }) => {
+  const dial = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('refused'));
+  const dialler = new Redialer({
+    rate: new TokenBucket(DIALS),
+    dial,
+    isNeeded: () => true,
+    onFailure: () => undefined,
+  });
+  dialler.start(0);
+  await vi.advanceTimersByTimeAsync(60_000);
+  dial.mockResolvedValue();
+  await vi.runAllTimersAsync();
+  dial.mockClear();
+
+  dialler.lost(livedMs);
+  dialler.start(0);
+  await vi.advanceTimersByTimeAsync(1);
+  expect(dial).toHaveBeenCalledTimes(promptDials);
+  dialler.stop();
 });
 
 it('a restart replaces an attempt that hangs, but not one that has just begun', async () => {
