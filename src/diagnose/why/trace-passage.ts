@@ -3,9 +3,9 @@ import { type Evaluation, sendable } from '../../api/why.ts';
 import {
   dockerTranslation,
   evaluatePacket,
-  type Packet,
   type Ruleset,
 } from '../../dataplane/firewall/inspection/evaluator.ts';
+import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { cidrContains } from '../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily } from '../../lib/net/ip.ts';
 import type { System } from '../../linux/system.ts';

@@ -13,12 +13,8 @@ import {
   sendable,
 } from '../../api/why.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
-import {
-  evaluatePacket,
-  type Hook,
-  type Packet,
-  type Ruleset,
-} from '../../dataplane/firewall/inspection/evaluator.ts';
+import { evaluatePacket, type Hook, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
+import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';

@@ -2,7 +2,8 @@
  * Decides whether another program's NAT rule applies to external clients of this host's own addresses. One for a LAN, a bridge
  * or some sources does not, and neither does one that depends on a set or a mark: it must not stop a forwarded port. Pure.
  */
-import { cidrContains, parseCidr } from '../../lib/net/cidr.ts';
+import type { Condition } from '../../dataplane/firewall/inspection/foreign-rule.ts';
+import { includesAddress, namesInterface } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
 import { isPrivate } from '../../lib/net/private-ranges.ts';
 import { isCard } from '../../lib/net/uplinks.ts';
@@ -13,27 +14,6 @@ export interface Exposure {
   readonly ifaces: readonly string[];
   readonly addresses: readonly Ip[];
 }
-
-/** What a rule requires of a client's packet, apart from its protocol and port. A list is null if the rule has none. */
-export interface ClientMatch {
-  readonly ifaces: readonly string[] | null;
-  readonly exceptIfaces: readonly string[] | null;
-  readonly destinations: readonly string[] | null;
-  readonly exceptDestinations: readonly string[] | null;
-  /** Whether it selects some sources, or depends on what the rule's text does not show. */
-  readonly isSelective: boolean;
-}
-
-const IPTABLES_SELECTIVE: readonly RegExp[] = [
-  /(?<! !) (-s (?!0\.0\.0\.0\/0 )|--(src-range|mac-source|physdev-in|src-group|mark|match-set|src-type LOCAL) )/,
-  / --dst-range | --match-set \S+ \S*dst/,
-];
-const NFT_SELECTIVE: readonly RegExp[] = [
-  / (ip|ether) saddr (?!!= |0\.0\.0\.0\/0 |mod |map |\. )/,
-  / (meta mark|ct mark|iifgroup|ibrname) (?!!= |set )/,
-  / (ip daddr|iif|iifname) (!= )?@| fib saddr type local | xt match "?(set|iprange|physdev|mac)\b/,
-  /(?<! jhash) (ip [sd]addr|iif|iifname) \. /,
-];
 
 /** External are the interfaces of IPv4's default routes and the cards with a public address; without any, all cards. */
 export function exposureOf(
@@ -51,56 +31,39 @@ export function exposureOf(
   return { ifaces, addresses: reachable.map(({ ip }) => ip) };
 }
 
-/** `text` is a rule without its comment. */
-export function iptablesClients(text: string): ClientMatch {
-  const listOf = (option: string): readonly string[] | null =>
-    new RegExp(`${option} (\\S+)`).exec(text)?.[1]?.split(',') ?? null;
-  return {
-    ifaces: listOf('(?<! !) -i'),
-    exceptIfaces: listOf(' ! -i'),
-    destinations: listOf('(?<! !) -d'),
-    exceptDestinations: listOf(' ! -d'),
-    isSelective: IPTABLES_SELECTIVE.some((pattern) => pattern.test(text)),
-  };
+/** Whether a condition may hold for IPv4 packets from another machine to one of this host's `addresses`. */
+export function admitsAnyClient({ field, values, isNegated }: Condition, addresses: readonly Ip[]): boolean {
+  if (values === null) return true;
+  if (field === 'family') return values.includes('ipv4') !== isNegated;
+  if (field === 'dstType') return values.includes('local') !== isNegated;
+  if (field === 'in') return isNegated || values.some((name) => name !== 'lo');
+  if (field === 'dst') return isNegated || values.some((value) => includesAddress(value, addresses));
+  return true;
 }
 
-/** `text` is a rule without its comment, and begins with a space. */
-export function nftClients(text: string): ClientMatch {
-  return {
-    ifaces: nftValues(text, 'iif(?:name)?'),
-    exceptIfaces: nftValues(text, 'iif(?:name)? !='),
-    destinations: nftValues(text, 'ip daddr'),
-    exceptDestinations: nftValues(text, 'ip daddr !='),
-    isSelective: NFT_SELECTIVE.some((pattern) => pattern.test(text)),
-  };
-}
-
-/** The values with which a rule compares `key`; null unless it lists them. */
-export function nftValues(text: string, key: string): readonly string[] | null {
-  const [, value] = new RegExp(` ${key} (\\{[^}]*\\}|(?!!=|@|\\. |v?map )\\S+)`).exec(text) ?? [];
-  return value?.split(/[{}", ]+/).filter(Boolean) ?? null;
-}
-
-export function matchesExternalClients(match: ClientMatch, { ifaces, addresses }: Exposure): boolean {
-  if (match.isSelective) return false;
-  const entered = ifaces.filter((iface) => match.ifaces?.some((name) => names(name, iface)) ?? true);
-  const isExcepted = (iface: string): boolean =>
-    match.exceptIfaces?.some((name) => names(name, iface)) ?? false;
-  if ((match.ifaces ?? match.exceptIfaces) !== null && entered.every(isExcepted)) return false;
-  // A rule that spares an address of this host is meant for traffic that passes through.
-  if (match.exceptDestinations !== null && includesAny(match.exceptDestinations, addresses)) return false;
-  return match.destinations === null || includesAny(match.destinations, addresses);
-}
-
-/** Whether one of a rule's addresses or ranges includes one of `addresses`. */
-export function includesAny(texts: readonly string[], addresses: readonly Ip[]): boolean {
-  return texts.some((text) => {
-    const range = parseCidr(text);
-    return addresses.some((ip) => (range === undefined ? ip === text : cidrContains(range, ip)));
-  });
-}
-
-/** A wildcard ends with `+` in iptables, and with `*` in nftables. */
-function names(pattern: string, iface: string): boolean {
-  return /[+*]$/.test(pattern) ? iface.startsWith(pattern.slice(0, -1)) : iface === pattern;
+/** Whether a condition holds for external clients in general. */
+export function admitsExternalClients(
+  { field, values, isNegated }: Condition,
+  { ifaces, addresses }: Exposure,
+): boolean {
+  const holds = (test: (value: string) => boolean | null): boolean =>
+    values !== null && values.some(test) !== isNegated;
+  switch (field) {
+    case 'in':
+      return ifaces.some((iface) => holds((name) => namesInterface(name, iface)));
+    case 'dst':
+      // A rule that spares any address of this host is meant for traffic that passes through.
+      return holds((value) => includesAddress(value, addresses));
+    case 'src':
+    case 'sender':
+      return isNegated || holds((value) => value === '0.0.0.0/0');
+    case 'srcType':
+      return holds((type) => type === 'unicast');
+    case 'mark':
+    case 'connectionMark':
+      // A rule may exempt marked packets. If it exempts the mark 0, it selects them.
+      return isNegated && holds((mark) => Number.parseInt(mark, 16) === 0);
+    default:
+      return true;
+  }
 }

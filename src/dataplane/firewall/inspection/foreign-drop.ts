@@ -21,7 +21,8 @@ import {
 } from '../rules/config.ts';
 import { POLICY_FILE } from '../rules/firewalld-policy.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
-import { evaluatePacket, type Packet, type Ruleset } from './evaluator.ts';
+import { evaluatePacket, type Ruleset } from './evaluator.ts';
+import type { Packet } from './packet-match.ts';
 
 /** Sample destinations on the internet, taken from the ranges reserved for documentation. */
 const EXTERNAL_HOST: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };

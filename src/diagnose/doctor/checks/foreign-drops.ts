@@ -7,12 +7,8 @@ import { problem } from '../../../api/problems/catalogue.ts';
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { DOCKER_TABLE } from '../../../dataplane/firewall/inspection/docker-nftables.ts';
-import {
-  findDrops,
-  type Hook,
-  type Packet,
-  type Ruleset,
-} from '../../../dataplane/firewall/inspection/evaluator.ts';
+import { findDrops, type Hook, type Ruleset } from '../../../dataplane/firewall/inspection/evaluator.ts';
+import type { Packet } from '../../../dataplane/firewall/inspection/packet-match.ts';
 import { holdersOf } from '../../../dataplane/networks/peer-slices.ts';
 import { groupBy } from '../../../lib/group-by.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';

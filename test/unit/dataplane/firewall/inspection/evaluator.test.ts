@@ -1,10 +1,7 @@
 /** One packet through rules as iptables-save and nft print them. */
 import { describe, expect, test } from 'vitest';
-import {
-  evaluatePacket,
-  type Hook,
-  type Packet,
-} from '../../../../../src/dataplane/firewall/inspection/evaluator.ts';
+import { evaluatePacket, type Hook } from '../../../../../src/dataplane/firewall/inspection/evaluator.ts';
+import type { Packet } from '../../../../../src/dataplane/firewall/inspection/packet-match.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';

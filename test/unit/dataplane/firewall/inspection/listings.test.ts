@@ -5,15 +5,12 @@
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
-import {
-  evaluatePacket,
-  type Packet,
-  type Ruleset,
-} from '../../../../../src/dataplane/firewall/inspection/evaluator.ts';
+import { evaluatePacket, type Ruleset } from '../../../../../src/dataplane/firewall/inspection/evaluator.ts';
 import {
   foreignDrops,
   missingFirewalldPolicy,
 } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
+import type { Packet } from '../../../../../src/dataplane/firewall/inspection/packet-match.ts';
 import { parseRuleset } from '../../../../../src/dataplane/firewall/inspection/ruleset.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
@@ -111,7 +108,16 @@ test.each([
   ['iifname vmap @zones\ndrop', 'unsure'],
   ['tcp dport vmap @ports', 'pass'],
   ['iifname . oifname { "eth0" . "docker0" } drop', 'unsure'],
-  ['ct state ! established,related drop', 'unsure'],
+  ['ct state ! established,related drop', 'drop'],
+  ['ct state != new,related drop', 'unsure'],
+  ['ct status != dnat drop', 'unsure'],
+  ['fib saddr . iif oif missing drop', 'unsure'],
+  ['ct reply ip saddr 10.5.1.2 accept\ndrop', 'unsure'],
+  ['jhash ip saddr . iif mod 2 seed 0x1 0 drop', 'unsure'],
+  ['update @seen { ip saddr timeout 1m } accept\ndrop', 'unsure'],
+  ['ct mark set meta mark accept\ndrop', 'pass'],
+  ['log prefix "x" flags tcp sequence,options flags ip options drop', 'drop'],
+  ['counter packets 0 bytes 0 xt target "REJECT"', 'drop'],
   ['queue to 3', 'unsure'],
   ['iifname "eth1" jump {\naccept\n}\ndrop', 'drop'],
   ['iifname "eth0" jump {\ndrop\n}', 'unsure'],

@@ -1,0 +1,62 @@
+/** Presents the chains of iptables and of nftables alike, as parsed rules. Pure. */
+import type { Family } from '../../../lib/net/ip.ts';
+import type { ChainTable } from '../../../linux/firewall/iptables-text.ts';
+import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
+import { isBridgeDispatch } from './docker-nftables.ts';
+import type { ForeignRule } from './foreign-rule.ts';
+import { parseIptablesRule } from './iptables-rule.ts';
+import { parseNftRule } from './nft-rule.ts';
+
+/** A chain at which packets enter a table. */
+export interface BaseChain {
+  readonly table: string;
+  readonly name: string;
+  /** The words that name the table in front of a quoted rule. */
+  readonly label: string;
+  /** The text of the chain's policy; null if the policy accepts. */
+  readonly dropPolicy: string | null;
+  /** The rules of any chain of the table; undefined if there is no such chain. */
+  readonly rulesOf: (chain: string) => Iterable<ForeignRule> | undefined;
+}
+
+export function iptablesBase(table: string, chains: ChainTable, name: string): BaseChain {
+  const dropPolicy = chains.get(name)?.policy === 'DROP' ? `-P ${name} DROP` : null;
+  const rulesOf: BaseChain['rulesOf'] = (chain) => {
+    const lines = chains.get(chain)?.rules;
+    return lines && parseLazily(lines, (line) => [parseIptablesRule(line)]);
+  };
+  return { table, name, label: `iptables -t ${table} `, dropPolicy, rulesOf };
+}
+
+/** The base chains of a hook, without those of tsflannel's own tables, which the agent keeps correct. */
+export function nftBases(chains: readonly NftChain[], hook: string, version: Family): readonly BaseChain[] {
+  const families = ['inet', version === 6 ? 'ip6' : 'ip'];
+  const bases = chains.filter(
+    (chain) => chain.hook === hook && families.includes(chain.family) && !/^tsflannel(-|$)/.test(chain.table),
+  );
+  return bases.map(({ family, table, name, policy }) => {
+    const siblings = chains.filter((chain) => chain.family === family && chain.table === table);
+    const byName = new Map(siblings.map((chain) => [chain.name, chain.rules]));
+    const dropPolicy = policy === 'drop' ? `chain ${name} policy drop` : null;
+    const rulesOf: BaseChain['rulesOf'] = (chain) => {
+      const lines = byName.get(chain);
+      return lines && parseLazily(lines, (line) => (isBridgeDispatch(table, line) ? [] : parseNftRule(line)));
+    };
+    return { table, name, label: `nft ${family} ${table}: `, dropPolicy, rulesOf };
+  });
+}
+
+const parsedChains = new WeakMap<readonly string[], (readonly ForeignRule[])[]>();
+
+/** Parses each line once, and only when a packet reaches it. Docker has several for each network and container. */
+function* parseLazily(
+  lines: readonly string[],
+  parse: (line: string) => readonly ForeignRule[],
+): Iterable<ForeignRule> {
+  const parsed = parsedChains.get(lines) ?? [];
+  parsedChains.set(lines, parsed);
+  for (const [index, line] of lines.entries()) {
+    parsed[index] ??= parse(line);
+    yield* parsed[index];
+  }
+}

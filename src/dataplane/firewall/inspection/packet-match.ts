@@ -1,0 +1,111 @@
+/** Tests a packet against the conditions of a foreign rule. Pure. */
+import { cidrContains, parseCidr } from '../../../lib/net/cidr.ts';
+import { compareIp, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
+import type { Condition, Field } from './foreign-rule.ts';
+
+export interface Packet {
+  readonly src: Ip;
+  readonly dst: Ip;
+  readonly in: string | null;
+  readonly out: string | null;
+  readonly protocol: 'icmp' | 'icmpv6' | 'udp' | 'tcp';
+  /** The destination port; null for ICMP. */
+  readonly port: number | null;
+  /** The source port; left out if it is arbitrary. */
+  readonly sourcePort?: number;
+  readonly state: 'new' | 'established';
+  /** The destination before NAT; left out if the packet was not translated. */
+  readonly originalDst?: Ip;
+  /** The bits that are known to be set in the packet's mark. */
+  readonly mark?: number;
+}
+
+export interface RoutedPacket extends Packet {
+  readonly isForHost: boolean;
+}
+
+/** Whether something matches; null if that cannot be told. */
+type Match = boolean | null;
+
+/** The tools print a number on a host without /etc/protocols. */
+const PROTOCOL_NAMES: Readonly<Record<Packet['protocol'], readonly string[]>> = {
+  icmp: ['icmp', '1'],
+  tcp: ['tcp', '6'],
+  udp: ['udp', '17'],
+  icmpv6: ['icmpv6', 'ipv6-icmp', '58'],
+};
+
+/** Whether the packet has one value of a field. A field that is missing here may have any value. */
+const TESTS: Readonly<Partial<Record<Field, (value: string, packet: RoutedPacket) => Match>>> = {
+  family: (value, { dst }) => value === `ipv${ipFamily(dst)}`,
+  protocol: (value, { protocol }) => namesProtocol(value, protocol),
+  in: (value, packet) => namesInterface(value, packet.in),
+  out: (value, packet) => namesInterface(value, packet.out),
+  src: (value, { src }) => includesAddress(value, [src]),
+  dst: (value, { dst }) => includesAddress(value, [dst]),
+  originalDst: (value, { src, dst, originalDst = dst, state }) =>
+    includesAddress(value, [state === 'new' ? originalDst : src]),
+  dstType: hasDestinationType,
+  sourcePort: (value, { sourcePort = null }) => includesPort(value, sourcePort),
+  port: (value, { port }) => includesPort(value, port),
+  icmpType: (value, { state }) =>
+    value === 'any' || value === (state === 'new' ? 'echo-request' : 'echo-reply'),
+  state: hasState,
+  mark: hasMark,
+};
+
+export function matchPacket(conditions: readonly Condition[], packet: RoutedPacket): 'yes' | 'no' | 'maybe' {
+  let isCertain = true;
+  for (const { field, values, isNegated } of conditions) {
+    const matches = values?.map((value) => TESTS[field]?.(value, packet) ?? null) ?? [null];
+    const hasValue = matches.includes(true);
+    if (!hasValue && matches.includes(null)) isCertain = false;
+    else if (hasValue === isNegated) return 'no';
+  }
+  return isCertain ? 'yes' : 'maybe';
+}
+
+export function namesProtocol(value: string, protocol: Packet['protocol']): boolean {
+  return PROTOCOL_NAMES[protocol].includes(value);
+}
+
+export function namesInterface(value: string, iface: string | null): Match {
+  if (iface === null) return null;
+  return value.endsWith('*') ? iface.startsWith(value.slice(0, -1)) : value === iface;
+}
+
+/** Whether an address, a prefix or a range includes any of `addresses`. */
+export function includesAddress(value: string, addresses: readonly Ip[]): Match {
+  const prefix = parseCidr(value);
+  if (prefix !== undefined) return addresses.some((ip) => cidrContains(prefix, ip));
+  const [first, last = first] = value.split('-').map(parseIp);
+  if (first === undefined || last === undefined) return null;
+  return addresses.some((ip) => compareIp(first, ip) <= 0 && compareIp(ip, last) <= 0);
+}
+
+/** Parses a port or a range of ports; null for anything else, such as the name of a service. */
+export function parsePorts(value: string): { readonly first: number; readonly last: number } | null {
+  const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(value) ?? [];
+  return first === undefined ? null : { first: Number(first), last: Number(last) };
+}
+
+function includesPort(value: string, port: number | null): Match {
+  const range = parsePorts(value);
+  return range === null || port === null ? null : range.first <= port && port <= range.last;
+}
+
+function hasDestinationType(value: string, { isForHost }: RoutedPacket): Match {
+  if (value === 'local') return isForHost;
+  return value === 'broadcast' || value === 'multicast' ? false : null;
+}
+
+function hasState(value: string, { state, originalDst }: Packet): Match {
+  if (value === 'dnat') return originalDst !== undefined;
+  return /^(new|established|related|invalid|untracked|snat)$/.test(value) ? value === state : null;
+}
+
+/** Only a test for exactly the bits that are known to be set is certain. */
+function hasMark(value: string, { mark }: Packet): Match {
+  const [bits, mask] = value.split('/').map(Number);
+  return bits === mark && mask === mark ? true : null;
+}
