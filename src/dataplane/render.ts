@@ -221,7 +221,10 @@ function peerRoutes(
     // come back through the tunnel. Direct routes do not take it: ICMP errors would be sent from it, and a traceroute
     // would not show the host's own address. They get that address where they need it (kernel/route-sources.ts).
     const src = kind === 'direct' ? null : ownBase;
-    routes.push(forProbes(PATH_TRAITS[kind].probes, unicast(MAIN_TABLE, base, hop, src, null)));
+    // Replies to probes must come from the base address. In IPv6 that is also the anycast address of the containers' bridge,
+    // and the kernel replies to a ping of an anycast address from the route's source.
+    const probeSource = cidrFamily(subnet) === 6 ? ownBase : src;
+    routes.push(forProbes(PATH_TRAITS[kind].probes, unicast(MAIN_TABLE, base, hop, probeSource, null)));
     // Without an MTU in the route, hosts with unequal jumbo frames on one LAN lose every large packet silently.
     for (const dst of kind === selected.kind ? [subnet, ...slices] : [])
       routes.push(unicast(MAIN_TABLE, dst, hop, src, mtu < hop.deviceMtu ? mtu : null));

@@ -1,5 +1,6 @@
 /** Networks of both families, and of IPv6 alone: the same layout, the same promises. */
 import { describe, expect, test } from 'vitest';
+import { PROBE_ROUTING } from '../../src/linux/probe-routing.ts';
 import type { Agent } from '../lab/agent.ts';
 import {
   addIpv6,
@@ -129,6 +130,18 @@ describe('dual stack, with two hosts on one L2 and one behind a router', () => {
     await hosts.a.ip('link delete flannel-v6.1');
     await reaches(box('a'), box('d').addresses[1] ?? '');
     expect(mac(await hosts.a.ip('link show dev flannel-v6.1'))).toBe(mac(before));
+  });
+
+  test("the direct path works while the base address is also the bridge's anycast address", async () => {
+    // The bridge is now older than the tunnel device, as when an agent starts beside running containers.
+    const baseOf = (name: string): string => ipv6Subnet(name).replace('/64', '');
+    expect(await hosts.a.ip(`route get ${baseOf('a')}`)).toMatch(/^anycast /);
+    const mark = `${PROBE_ROUTING.direct.mark}`;
+    const probe = ['ping', '-n', '-c', '1', '-W', '1', '-m', mark, '-I', baseOf('b'), baseOf('a')];
+    await until('a replies from the probed address', async () =>
+      (await hosts.b.run(probe)).includes(`bytes from ${baseOf('a')}: `),
+    );
+    await routeHas(hosts.b, ipv6Subnet('a'), 'dev eth0');
   });
 
   test('doctor passes on every host', async () => {
