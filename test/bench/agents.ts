@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Agent } from '../lab/agent.ts';
 import { type Cluster, fourHosts, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { processUsage } from './machine.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
@@ -41,7 +41,7 @@ export interface AgentFigures {
 }
 
 export async function measureAgents(progress: (text: string) => void): Promise<AgentFigures> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const { a, b, c, d } = await fourHosts(lab);
   progress('three voters');
   const cluster = await startVoters([a, b, c], [], DEBUG);

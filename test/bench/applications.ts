@@ -5,7 +5,7 @@
 import { existsSync, mkdtempSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Agent } from '../lab/agent.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import type { Pair } from './packet-cost.ts';
 import { type ClusterSettings, PacketHosts } from './packet-hosts.ts';
@@ -69,7 +69,7 @@ export async function measureApplications(
   const known = Object.keys(WORKLOADS) as WorkloadName[];
   const names = options.workloads === undefined ? known : choose('--workloads', options.workloads, known);
   progress('applications');
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   await using hosts = new PacketHosts(lab, 'direct', { docker: true, bridgeNetfilter: true });
   const [subjects, idle] = await Promise.all([buildSubjects(hosts, options, progress), hosts.cluster({})]);
   await delay(SETTLE_MS);

@@ -8,7 +8,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Cleanup } from '../../src/lib/cleanup.ts';
 import { executable } from '../lab/agent.ts';
-import { type Container, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { type Container, Lab } from '../lab/lab.ts';
 import { CrowdedCluster } from './crowded-cluster.ts';
 import { choose } from './packets.ts';
 import { measureWork } from './process-work.ts';
@@ -86,7 +86,7 @@ export async function measureChanges(
     try {
       const subjects: Subject[] = [];
       for (const file of builds) {
-        const lab = cleanup.add(await Lab.create(INSTALLED_TOOLS));
+        const lab = cleanup.add(await Lab.createPlain());
         const cluster = cleanup.add(
           await CrowdedCluster.start({ lab, executable: file, isEnforced: networks === 'enforced' }),
         );

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Cleanup } from '../../src/lib/cleanup.ts';
 import { type Agent, executable } from '../lab/agent.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import type { FakeContainer } from '../support/fake-engine.ts';
 import type { LightHost } from '../support/light-containers.ts';
 import { composeLabels, labelOptions } from '../support/restricted.ts';
@@ -107,7 +107,7 @@ function readMemory(pid: number): Memory {
 }
 
 async function standInHosts(cleanup: Cleanup, file: string): Promise<readonly ChurnHost[]> {
-  const lab = cleanup.add(await Lab.create(INSTALLED_TOOLS));
+  const lab = cleanup.add(await Lab.createPlain());
   const cluster = cleanup.add(await CrowdedCluster.start({ lab, executable: file, isEnforced: true }));
   return await Promise.all([cluster.changing, cluster.observed].map(standInHost));
 }
@@ -134,7 +134,7 @@ async function standInHost(host: LightHost): Promise<ChurnHost> {
 }
 
 async function dockerHosts(cleanup: Cleanup): Promise<readonly ChurnHost[]> {
-  const lab = cleanup.add(await Lab.create(INSTALLED_TOOLS));
+  const lab = cleanup.add(await Lab.createPlain());
   const { a, b, agents } = await tsflannelSetup(lab, 'direct', false);
   await agents[0]?.json(['network', 'update', NETWORK, '--policy=enforce', '--yes', ...PATIENT]);
   return agents.map((agent) => {

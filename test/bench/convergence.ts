@@ -5,7 +5,7 @@
 import { freemem } from 'node:os';
 import { Agent } from '../lab/agent.ts';
 import { startVoters } from '../lab/cluster.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { DEBUG, type Joins, measureJoins, PATIENT } from './agents.ts';
 import { round } from './statistics.ts';
 
@@ -26,7 +26,7 @@ export interface Convergence extends Joins {
 /** Measures a cluster of `agents` hosts; null if the machine has too little free memory for them. */
 export async function measureConvergence(agents: number, rounds: number): Promise<Convergence | null> {
   if (freemem() < agents * BYTES_PER_AGENT) return null;
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const l2 = await lab.l2('x');
   const hosts = [];
   for (let number = 1; number <= agents; number++)

@@ -10,7 +10,7 @@ import { Agent } from '../lab/agent.ts';
 import { type Cluster, leaderOf, startVoters } from '../lab/cluster.ts';
 import type { Program } from '../lab/command.ts';
 import { eventually, until } from '../lab/eventually.ts';
-import { type Host, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { type Host, Lab } from '../lab/lab.ts';
 import { type Usage, usageMeter } from './agent-usage.ts';
 import { PATIENT } from './agents.ts';
 import { processUsage } from './machine.ts';
@@ -70,7 +70,7 @@ export async function measureFleet(
   { sizes, joins }: FleetPlan,
   progress: (text: string) => void,
 ): Promise<readonly Fleet[]> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const { voters, further, crowd } = await makeHosts(lab, Math.max(...sizes) + joins * sizes.length);
   const cluster = await startVoters(voters, ['--network', '10.128.0.0/9']);
   const learner = new Agent(further);

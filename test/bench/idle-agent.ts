@@ -12,7 +12,7 @@ import { ipAdd, toIp } from '../../src/lib/net/ip.ts';
 import { Agent } from '../lab/agent.ts';
 import { startVoters } from '../lab/cluster.ts';
 import { eventually } from '../lab/eventually.ts';
-import { type Host, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { type Host, Lab } from '../lab/lab.ts';
 import { lease } from '../support/leases.ts';
 import { processUsage } from './machine.ts';
 import { round } from './statistics.ts';
@@ -29,7 +29,7 @@ export interface IdleAgent {
 }
 
 export async function measureIdleAgent(peers: number, settleMs: number, idleMs: number): Promise<IdleAgent> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const l2 = await lab.l2('x');
   const agent = peers === 2 ? await inClusterOfThree() : await withNonMembers(peers);
   await countProbes(agent.host);

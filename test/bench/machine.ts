@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { arch, cpus, release, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run, tryRun } from '../lab/command.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { round } from './statistics.ts';
 
@@ -43,7 +43,7 @@ export async function measureMachine(): Promise<Machine> {
 }
 
 export async function measureNetwork(): Promise<Network> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const l2 = await lab.l2('x');
   const a = await lab.host('a', { l2, address: '10.99.1.11/24' });
   const b = await lab.host('b', { l2, address: '10.99.1.12/24' });

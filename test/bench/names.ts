@@ -6,7 +6,7 @@
 import { fileURLToPath } from 'node:url';
 import { Agent } from '../lab/agent.ts';
 import { until } from '../lab/eventually.ts';
-import { type Container, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { type Container, Lab } from '../lab/lab.ts';
 import { FakeEngine } from '../support/fake-engine.ts';
 import { type Summary, summary } from './statistics.ts';
 
@@ -27,7 +27,7 @@ export interface NamesFigures {
 }
 
 export async function measureNames(progress: (text: string) => void): Promise<NamesFigures> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const l2 = await lab.l2('x');
   const router = await lab.host('r', { l2, address: `${RESOLVER}/24` });
   await router.run(['ip', 'address', 'add', `${OTHER_RESOLVER}/24`, 'dev', 'eth0']);

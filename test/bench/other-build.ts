@@ -5,7 +5,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { Agent, executable } from '../lab/agent.ts';
 import { fourHosts, leaderOf, routed, voters } from '../lab/cluster.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { SETTLE_MS, timed } from './agents.ts';
 import { processMicroseconds } from './cpu-time.ts';
 import { processUsage } from './machine.ts';
@@ -68,8 +68,8 @@ export async function compareBuilds(
   progress: (text: string) => void,
 ): Promise<readonly Comparison[]> {
   progress('three voters of each build');
-  await using ownLab = await Lab.create(INSTALLED_TOOLS);
-  await using otherLab = await Lab.create(INSTALLED_TOOLS);
+  await using ownLab = await Lab.createPlain();
+  await using otherLab = await Lab.createPlain();
   const builds = await Promise.all([startBuild(ownLab, executable()), startBuild(otherLab, plan.against)]);
   const comparisons: Comparison[] = [];
   if (plan.idle) {

@@ -3,7 +3,7 @@
  * what an agent costs the host's own packets. packet-cost.ts has the method; iperf3 confirms its figure for a stream
  * with ordinary processes.
  */
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { hasIperf, serveIperf } from './machine.ts';
 import { measurePacketCost, type PacketCost, type Pair } from './packet-cost.ts';
 import { type ClusterSettings, type HostSettings, PacketHosts, type PathKind } from './packet-hosts.ts';
@@ -87,7 +87,7 @@ async function measurePath(
   progress: (text: string) => void,
 ): Promise<readonly PacketRow[]> {
   progress(`packets, ${path}`);
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   await using hosts = new PacketHosts(lab, path, plan.hosts);
   const [manual, flannel, plainHosts, clusters] = await Promise.all([
     hosts.manual(),

@@ -6,7 +6,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { directPaths } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
 import { until } from '../lab/eventually.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { BlockingSocket, socketAddress } from '../support/blocking-socket.ts';
 import { Publisher, siteWithClient } from '../support/forwarded-ports.ts';
@@ -24,7 +24,7 @@ const CORE = '0';
 export async function measurePorts(): Promise<Record<string, Relative | undefined>> {
   if (!existsSync(STREAM_MODULE))
     throw new Error(`${STREAM_MODULE} is missing; run ". deploy/prepare.sh && need_benchmark_programs"`);
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const site = await siteWithClient(lab);
   await using entry = await Publisher.on(await site.host('a', 11));
   await using target = await Publisher.on(await site.host('b', 12));

@@ -6,7 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, leaderOf, startVoters } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { FLOOR, SETTLE_MS } from './agents.ts';
 
 const SAMPLES_PER_MS = 5;
@@ -28,7 +28,7 @@ export type Profile = Readonly<Record<string, number>>;
 export type Profiles = Readonly<Record<'join' | 'joinFloor' | 'idle' | 'idleFloor', Profile>>;
 
 export async function measureProfiles(progress: (text: string) => void): Promise<Profiles> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const { a, b, c, d } = await fourHosts(lab);
   const { agents, token } = await startVoters([a, b, c]);
   const joiner = new Agent(d);

@@ -12,7 +12,7 @@ import { RulesetWatch } from '../../src/linux/firewall/ruleset-watch.ts';
 import { firewallOn, type IptablesVariant, labConfig, toolsOf } from '../lab/firewall/lab-firewall.ts';
 import { DamagedHost } from '../lab/kernel/damaged-host.ts';
 import { damages } from '../lab/kernel/damages.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { type Summary, summary } from './statistics.ts';
 
@@ -31,7 +31,7 @@ export interface Repair {
 }
 
 export async function measureRepair(rounds: number): Promise<Repair> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   await using damaged = await DamagedHost.on(await lab.namespace('a'));
   const times = new Map(damages.map((damage) => [damage, [] as number[]]));
   for (let round = 0; round < rounds; round++)
@@ -81,7 +81,7 @@ async function measureFlushes(
   variant: IptablesVariant,
   flush: readonly string[],
 ): Promise<readonly Sample[]> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
   const watch = inNamespace(host.netns, () => RulesetWatch.open());
   const session = new NftSession(toolsOf(host, variant), host.command(['nft']));

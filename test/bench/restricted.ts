@@ -11,7 +11,7 @@ import { directPaths } from '../lab/cluster.ts';
 import { Echo } from '../lab/echo.ts';
 import { until } from '../lab/eventually.ts';
 import { listen, seenAs } from '../lab/firewall/sockets.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import type { FakeContainer } from '../support/fake-engine.ts';
 import { type LightContainer, LightHost } from '../support/light-containers.ts';
 import { ALLOW_FROM, composeLabels } from '../support/restricted.ts';
@@ -38,7 +38,7 @@ export interface RestrictedFigures {
 }
 
 export async function measureRestricted(progress: (text: string) => void): Promise<RestrictedFigures> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const open = await startHosts(lab, 'o', 2, []);
   const restricted = await startHosts(lab, 'r', HOSTS, ['--policy=enforce', '--allow-from=edge/traefik']);
   try {

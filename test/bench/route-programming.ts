@@ -10,7 +10,7 @@ import { NOTHING_DESIRED, type Route } from '../../src/linux/desired-state.ts';
 import type { Op } from '../../src/linux/kernel.ts';
 import { NetlinkKernel } from '../../src/linux/netlink/kernel.ts';
 import { LAST_RESORT_METRIC, MAIN_TABLE, ROUTE_METRIC } from '../../src/linux/ownership.ts';
-import { type Host, INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { type Host, Lab } from '../lab/lab.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { round, type Summary, summary } from './statistics.ts';
 
@@ -39,7 +39,7 @@ export interface RouteProgramming {
 }
 
 export async function measureRouteProgramming(rounds: number): Promise<RouteProgramming> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const host = await lab.host('a', { l2: await lab.l2('x'), address: '10.99.1.11/24' });
   const subnets = Array.from({ length: ROUTES }, (_, i) => `10.${32 + (i >> 8)}.${i & 0xff}.0/24`);
   const ip: number[] = [];

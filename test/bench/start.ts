@@ -4,7 +4,7 @@
  */
 import { Agent } from '../lab/agent.ts';
 import { fourHosts, startVoters } from '../lab/cluster.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { DEBUG, FLOOR } from './agents.ts';
 import { childrenCpuMs } from './cpu-time.ts';
 import { processUsage } from './machine.ts';
@@ -29,7 +29,7 @@ export interface Starts
 
 export async function measureStarts(progress: (text: string) => void): Promise<Starts> {
   progress('starts');
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const { a, b, c, d } = await fourHosts(lab);
   const further = new Agent(d);
   const bareNode = await medians(() =>

@@ -3,7 +3,7 @@
  * packet-cost.ts and applications.ts have the methods.
  */
 import { setTimeout as delay } from 'node:timers/promises';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { measureWorkloads, SETTLE_MS, type Subject } from './applications.ts';
 import { measurePacketCost, measureStreamCost } from './packet-cost.ts';
 import type { PathKind } from './packet-hosts.ts';
@@ -34,7 +34,7 @@ export async function compareWithSwarm(
   const daemons: DaemonRow[] = [];
   for (const path of packetsPlan(options).paths) {
     progress(`Swarm, ${path}`);
-    await using lab = await Lab.create(INSTALLED_TOOLS);
+    await using lab = await Lab.createPlain();
     const swarm = await swarmSetup(lab);
     const ordinary = await tsflannelSetup(lab, path, false);
     const fast = await tsflannelSetup(lab, path, true);

@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { Agent, executable } from '../lab/agent.ts';
 import { fourHosts, routed } from '../lab/cluster.ts';
 import { eventually, until } from '../lab/eventually.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { AgentWithCgroups } from '../support/agent-with-cgroups.ts';
 import { startEngine } from '../support/docker-engine.ts';
@@ -37,7 +37,7 @@ export interface Showing {
 }
 
 export async function show(stage: Stage, options: ShowOptions): Promise<Showing> {
-  const lab = await Lab.create(INSTALLED_TOOLS);
+  const lab = await Lab.createPlain();
   try {
     const agents = await startHosts(stage, lab, options.docker);
     await startCluster(stage, agents);

@@ -8,6 +8,7 @@ import { becomes, passes } from '../lab/eventually.ts';
 import type { Container, Host, L2 } from '../lab/lab.ts';
 import { RoutedNetwork } from '../lab/routed-network.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { makeWire } from '../lab/wire.ts';
 
 function connects(from: Container, address: string): Promise<void> {
   return passes(`a ping of ${address}`, () => from.run(['ping', '-c1', '-W1', address]));
@@ -40,6 +41,7 @@ describe.each([
     await lan.configure([
       `link add b-${name} master br0 up type veth peer name ${name} address ${CARDS[name]} netns ${host.netns}`,
     ]);
+    makeWire(lan, `b-${name}`);
     await host.ip(`link set ${name} master bond0`);
   }
 

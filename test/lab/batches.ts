@@ -9,10 +9,13 @@ const MESSAGE = new Uint8Array(100);
 
 /** Has the host's eth0 polled at intervals, until the result is disposed of. */
 export async function receiveInBatches(host: Host, l2: Namespace): Promise<AsyncDisposable> {
+  const port = `${host.name}-eth0`;
+  const features = await l2.run(['ethtool', '--show-offload', port]);
+  const hasTso = features.includes('tcp-segmentation-offload: on');
   const configure = async (isOn: boolean): Promise<void> => {
     // A veth is polled only with GRO, and only if its peer does not offload segmentation.
     await host.run(['ethtool', '--offload', 'eth0', 'gro', isOn ? 'on' : 'off']);
-    await l2.run(['ethtool', '--offload', `${host.name}-eth0`, 'tso', isOn ? 'off' : 'on']);
+    if (hasTso) await l2.run(['ethtool', '--offload', port, 'tso', isOn ? 'off' : 'on']);
     const script = [
       'mount -t sysfs none /mnt',
       'cd /mnt/class/net/eth0',

@@ -26,6 +26,7 @@ import { type DebianRelease, writeTools } from '../support/firewall-tools.ts';
 import { run } from './command.ts';
 import { abandonDirectory, openDirectory, recordNamespace, removeDirectory, sweep } from './leftovers.ts';
 import { Namespace } from './namespace.ts';
+import { checksumErrors, makeWire } from './wire.ts';
 
 /** The bridges carry jumbo frames, so only the MTUs of the two NICs limit the length of a frame. */
 const BRIDGE_MTU = 9216;
@@ -38,8 +39,6 @@ const FORWARDING = ['net.ipv4.ip_forward=1', 'net.ipv6.conf.all.forwarding=1'];
  * Versions differ in the rules that they accept, and in how they print them.
  */
 const MIXED_TOOLS: readonly DebianRelease[] = ['trixie', 'bookworm', 'sid', 'bookworm'];
-/** Makes a lab use the machine's own nft and iptables. */
-export const INSTALLED_TOOLS: readonly DebianRelease[] = [];
 
 /** A NIC that is plugged into an L2. */
 export interface Leg {
@@ -113,20 +112,32 @@ export class Lab implements AsyncDisposable {
   readonly directory: string;
   readonly #namespaces: Namespace[] = [];
   readonly #tools: readonly DebianRelease[];
+  readonly #isPlain: boolean;
   #hosts = 0;
 
-  private constructor(prefix: string, directory: string, tools: readonly DebianRelease[]) {
-    this.#tools = tools;
+  private constructor(prefix: string, directory: string, isPlain: boolean) {
+    this.#isPlain = isPlain;
+    this.#tools = isPlain ? [] : MIXED_TOOLS;
     this.prefix = prefix;
     this.directory = directory;
   }
 
+  /** A lab for tests. Its switches finish checksums and segment, and disposing of it rejects if a checksum was wrong. */
+  static create(): Promise<Lab> {
+    return Lab.#create({ isPlain: false });
+  }
+
+  /** A lab with the machine's own nft and iptables, and plain veths: a benchmark would count a card's work as CPU time. */
+  static createPlain(): Promise<Lab> {
+    return Lab.#create({ isPlain: true });
+  }
+
   /** Rejects with one sentence where namespaces cannot be made: not root, or a container without the right to. */
-  static async create(tools: readonly DebianRelease[] = MIXED_TOOLS): Promise<Lab> {
+  static async #create({ isPlain }: { readonly isPlain: boolean }): Promise<Lab> {
     if (process.getuid?.() !== 0)
       throw new Error('the lab makes network namespaces and needs root; run it as root');
     sweep();
-    const lab = new Lab(`tsf${process.pid.toString(36)}-${(labs++).toString(36)}`, openDirectory(), tools);
+    const lab = new Lab(`tsf${process.pid.toString(36)}-${(labs++).toString(36)}`, openDirectory(), isPlain);
     try {
       await run(['unshare', '--net', 'true']);
     } catch (cause) {
@@ -154,7 +165,7 @@ export class Lab implements AsyncDisposable {
     this.#giveTools(host, options.tools ?? this.#tools[this.#hosts++ % this.#tools.length]);
     await this.#make(host);
     const legs = second === undefined ? [options] : [options, second];
-    await plug(host, legs, gateway === undefined ? [] : [`route add default via ${gateway}`]);
+    await this.#plug(host, legs, gateway === undefined ? [] : [`route add default via ${gateway}`]);
     return host;
   }
 
@@ -167,7 +178,7 @@ export class Lab implements AsyncDisposable {
 
   async router(name: string, legs: readonly Leg[]): Promise<Namespace> {
     const router = await this.#make(new Namespace(name, `${this.prefix}-${name}`), [], FORWARDING);
-    await plug(router, legs);
+    await this.#plug(router, legs);
     return router;
   }
 
@@ -212,9 +223,19 @@ export class Lab implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // This kills first: descendants in other namespaces can be found only while their parents live.
-    removeDirectory(this.directory);
-    await Promise.all(this.#namespaces.map((namespace) => namespace.stopAll()));
+    try {
+      if (!this.#isPlain) this.#checkChecksums();
+    } finally {
+      // This kills first: descendants in other namespaces can be found only while their parents live.
+      removeDirectory(this.directory);
+      await Promise.all(this.#namespaces.map((namespace) => namespace.stopAll()));
+    }
+  }
+
+  /** Throws if a namespace has received a wrong checksum, because a retransmission hides the loss from most tests. */
+  #checkChecksums(): void {
+    const errors = this.#namespaces.flatMap(checksumErrors);
+    if (errors.length > 0) throw new Error(`packets arrived with a wrong checksum: ${errors.join(', ')}`);
   }
 
   #giveTools(namespace: Namespace, release: DebianRelease | undefined): void {
@@ -241,19 +262,20 @@ export class Lab implements AsyncDisposable {
     );
     return namespace;
   }
-}
 
-/** Connects a node to the L2 of each leg, then runs the `ip` `commands` in the node. */
-async function plug(node: Namespace, legs: readonly Leg[], commands: readonly string[] = []): Promise<void> {
-  const nics: string[] = [];
-  for (const [index, { l2, address, iface = `eth${index}`, mtu = 1500 }] of legs.entries()) {
-    // Interface names end at 15 characters.
-    const port = `${node.name}-${iface}`.slice(-15);
-    await l2.configure([
-      `link add ${port} mtu ${BRIDGE_MTU} master ${l2.bridge} type veth peer name ${iface} mtu ${mtu} netns ${node.netns}`,
-      `link set ${port} up`,
-    ]);
-    nics.push(`address add ${address} dev ${iface}`, `link set ${iface} up`);
+  /** Connects a node to the L2 of each leg, then runs the `ip` `commands` in the node. */
+  async #plug(node: Namespace, legs: readonly Leg[], commands: readonly string[] = []): Promise<void> {
+    const nics: string[] = [];
+    for (const [index, { l2, address, iface = `eth${index}`, mtu = 1500 }] of legs.entries()) {
+      // Interface names end at 15 characters.
+      const port = `${node.name}-${iface}`.slice(-15);
+      await l2.configure([
+        `link add ${port} mtu ${BRIDGE_MTU} master ${l2.bridge} type veth peer name ${iface} mtu ${mtu} netns ${node.netns}`,
+        `link set ${port} up`,
+      ]);
+      if (!this.#isPlain) makeWire(l2, port);
+      nics.push(`address add ${address} dev ${iface}`, `link set ${iface} up`);
+    }
+    await node.configure([...nics, ...commands]);
   }
-  await node.configure([...nics, ...commands]);
 }

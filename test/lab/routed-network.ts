@@ -8,6 +8,7 @@
  */
 import type { Host, L2, Lab } from './lab.ts';
 import type { Namespace } from './namespace.ts';
+import { makeWire } from './wire.ts';
 
 const UPLINKS = [
   { name: 'up0', mtu: 9000 },
@@ -57,6 +58,7 @@ export class RoutedNetwork {
           : []),
       ]),
     );
+    for (const uplink of UPLINKS) makeWire(this.#router, `${name}-${uplink.name}`);
     await host.configure([
       ...(holder === 'lo' ? [] : [`link add ${holder} up type dummy`]),
       `address add 10.70.0.${number}/32 dev ${holder}`,

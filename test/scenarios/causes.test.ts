@@ -90,7 +90,6 @@ async function trafficReturns(): Promise<void> {
 
 test('a join through a switch without jumbo frames names the MTU that works', async () => {
   await siteB.ip('link set b-eth0 mtu 1500');
-  await sh(siteB, 'ethtool -K router-eth1 tso off gso off');
   for (const each of [a.host, b.host]) await sh(each, 'ethtool -K eth0 tso off gso off');
   const { token } = await a.init(['--iface', 'eth0']);
   const join = ['--iface', 'eth0'];

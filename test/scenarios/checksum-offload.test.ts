@@ -50,6 +50,8 @@ describe('two hosts with a tunnel between them', () => {
   let token: string;
   useLab(async (lab) => {
     hosts = await fourHosts(lab);
+    // The simulation needs unfinished checksums to reach a.
+    await hosts.near.run(['ethtool', '--offload', 'a-eth0', 'tx', 'on']);
     [a, b] = [new Agent(hosts.a), new Agent(hosts.b)];
     ({ token } = await a.init(['--backend', 'vxlan']));
     // Before the agents have tried anything: a policy on b that lets no SYN in, and a NIC of b that spoils them.

@@ -11,6 +11,7 @@ import { bind, isBlocked, listen, open, seenAs } from '../lab/firewall/sockets.t
 import type { Container, Host, Lab } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { makeWire } from '../lab/wire.ts';
 import { refuses, writeTools } from '../support/firewall-tools.ts';
 import {
   askUdp,
@@ -160,6 +161,7 @@ test('an entry with source routing replies by the card that the client used', as
     `address add ${second}/28 dev eth1`,
   ]);
   await site.router.configure(['link set line2 up', 'address add 203.0.113.33/28 dev line2']);
+  makeWire(site.router, 'line2');
   // As a provider does, the first line drops the address of the second.
   await shell(site.router, `iptables -A FORWARD ! -i line2 -s ${second} -j DROP`);
   await a.host.configure([

@@ -7,6 +7,7 @@ import type { Program } from '../lab/command.ts';
 import { passes } from '../lab/eventually.ts';
 import { Host, type Lab } from '../lab/lab.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { makeWire } from '../lab/wire.ts';
 
 const RESOLVER = '10.99.1.1';
 const NAME = 'guest.tsflannel.internal';
@@ -66,6 +67,7 @@ useLab(async (made) => {
     `link add guest master ${l2.bridge} type veth peer name eth0 netns ${holder.pid}`,
     'link set guest up',
   ]);
+  makeWire(l2, 'guest');
   await guest.configure([
     'link set lo up',
     'address add 10.99.1.11/24 dev eth0',

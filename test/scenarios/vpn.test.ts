@@ -9,6 +9,7 @@ import { containing } from '../lab/expected.ts';
 import type { Container, L2 } from '../lab/lab.ts';
 import { reaches } from '../lab/probes.ts';
 import { useLab } from '../lab/use-lab.ts';
+import { makeWire } from '../lab/wire.ts';
 
 const LONG = process.env['TSFLANNEL_TEST_LONG'] === '1';
 
@@ -38,6 +39,7 @@ async function startVpn({ host }: Agent, address: string, iface = 'vpn0'): Promi
     `link add to-${host.name} master ${vpn.bridge} type veth peer name ${iface} address 02:00:00:00:00:0${host.name} netns ${host.netns}`,
     `link set to-${host.name} up`,
   ]);
+  makeWire(vpn, `to-${host.name}`);
   await host.configure([`address add ${address}/24 dev ${iface}`, `link set ${iface} up`]);
 }
 

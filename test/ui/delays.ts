@@ -7,7 +7,7 @@ import type { Locator, Page } from 'playwright-core';
 import { processUsage } from '../bench/machine.ts';
 import { round, type Summary, summary } from '../bench/statistics.ts';
 import type { Named } from '../lab/cluster.ts';
-import { INSTALLED_TOOLS, Lab } from '../lab/lab.ts';
+import { Lab } from '../lab/lab.ts';
 import { followComposeGuide, type GuideHost, ROUTER } from '../support/compose-guide.ts';
 import { ENGINES } from '../support/docker-engine.ts';
 import { openUi, unfold } from './browser.ts';
@@ -28,7 +28,7 @@ interface Figures {
 }
 
 async function main(): Promise<void> {
-  await using lab = await Lab.create(INSTALLED_TOOLS);
+  await using lab = await Lab.createPlain();
   const host = await followComposeGuide(lab, ENGINES.at(-1), ROUTER);
   const { browser, page } = await openUi(host('a').agent);
   await using _ = browser;

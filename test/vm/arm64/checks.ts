@@ -23,7 +23,7 @@ import { connectPair, Echo } from '../../lab/echo.ts';
 import { eventually, passes, until } from '../../lab/eventually.ts';
 import { addAdminTable, becomesFast, ServiceAgent, staysOrdinary } from '../../lab/fast-path.ts';
 import { bind, listen, open, seenAs } from '../../lab/firewall/sockets.ts';
-import { INSTALLED_TOOLS, Lab } from '../../lab/lab.ts';
+import { Lab } from '../../lab/lab.ts';
 import { allTraffic, serve, surprises } from '../../lab/reachability.ts';
 import { withCgroups } from '../../support/agent-with-cgroups.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
@@ -44,7 +44,7 @@ class ServiceAgentWithCgroups extends ServiceAgent {
   }
 }
 
-const lab = await Lab.create(INSTALLED_TOOLS);
+const lab = await Lab.createPlain();
 const hosts = await fourHosts(lab);
 await addIpv6(hosts);
 const a = await LightHost.on(lab, hosts.a, ServiceAgentWithCgroups);
