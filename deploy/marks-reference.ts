@@ -46,7 +46,7 @@ export function withMarksTable(page: string): string {
     ['any', "to the cluster's networks", 'main', RULE_PRIORITY_NETWORK],
   ];
   const lines = [
-    '| mark | packets | routing table | rule priority |',
+    '| mark | packets | routing table | nominal priority |',
     '|---|---|---|---|',
     ...rows.map((cells) => `| ${cells.join(' | ')} |`),
   ];

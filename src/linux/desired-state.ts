@@ -84,7 +84,10 @@ export interface Route {
 /** A routing rule: packets with this mark, or to this network, are routed by this table. */
 export interface Rule {
   readonly family: Family;
-  /** The kernel evaluates routing rules in order of priority, the lowest number first. */
+  /**
+   * The kernel evaluates routing rules in order of priority, the lowest number first. A desired priority is nominal: the
+   * reconciler keeps the order of our rules, and renumbers them to fit among the foreign rules.
+   */
   readonly priority: number;
   /** The destination network; null for packets to anywhere. */
   readonly to: Cidr | null;

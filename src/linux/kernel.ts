@@ -49,6 +49,8 @@ export interface ActualRule extends Rule {
   readonly isInverted?: true;
   /** Set if the rule also matches on something that is not listed here, such as a user or a port. */
   readonly hasOtherSelectors?: true;
+  /** Set if the rule matches only the packets of VRFs (`l3mdev`). */
+  readonly isForVrfs?: true;
   /** Left out if the rule takes any route of its table. `other`: it jumps, or takes only some routes. */
   readonly action?: 'drop' | 'other';
 }

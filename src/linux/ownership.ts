@@ -47,11 +47,7 @@ function isOurTable(table: number): boolean {
   return PROBE_TABLES.includes(table) || (table >= first && table < first + count);
 }
 
-/**
- * The priority of our routing rule for the container network. It comes after our rules for probes, which match it too,
- * and before foreign rules, whose tables have no routes to containers: the rules of VPNs begin at about 5000, and
- * source-based rules at 100.
- */
+/** The nominal priority of our routing rule for the container network. It follows our rules for probes, which match it too. */
 export const RULE_PRIORITY_NETWORK = 66;
 /**
  * Marks of our addresses on `lo`, because Linux 5.10 has no owner field for addresses. IPv4 addresses have a label;

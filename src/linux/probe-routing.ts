@@ -10,7 +10,7 @@ export interface ProbeRouting {
    * route lookup of the host.
    */
   readonly tos: number;
-  /** IPv6 routes cannot do that, so a routing rule with this priority leads packets with this mark to this table. */
+  /** IPv6 routes cannot do that, so a routing rule with this nominal priority leads packets with this mark to this table. */
   readonly mark: number;
   readonly table: number;
   readonly priority: number;

@@ -251,7 +251,7 @@ describe('without agents', () => {
   });
 
   const RP_FILTER = 'sysctl net.ipv4.conf.flannel-ports.rp_filter';
-  const RULE = 'priority 62 iif flannel-ports lookup main protocol 139';
+  const RULE = 'iif flannel-ports lookup main protocol 139';
   const GUARDS: readonly (readonly [string, () => Promise<boolean>, Removal])[] = [
     [
       'a strict reverse path filter passes clients',
@@ -352,7 +352,7 @@ test('a restart keeps the device, and a target restores all its state without a 
   await shell(a.host, 'iptables -t nat -D POSTROUTING 1');
   await shell(
     b.host,
-    'ip link delete flannel-ports; nft delete table ip tsflannel-transit; ip rule delete priority 63',
+    'ip link delete flannel-ports; nft delete table ip tsflannel-transit; ip rule flush protocol 139',
   );
   await b.agent();
   expect(await eventually('a connection', () => seenAs(site.client, ENTRY, 7000))).toBe(CLIENT);

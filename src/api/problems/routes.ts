@@ -13,12 +13,19 @@ const DIVERTED_TRAFFIC = {
 } as const;
 export type DivertedTraffic = keyof typeof DIVERTED_TRAFFIC;
 
+/** How to keep a foreign rule from taking tsflannel's packets. */
+export type RuleRemedy =
+  | { readonly kind: 'exempt-network'; readonly network: string }
+  | { readonly kind: 'exempt-marks'; readonly mask: string }
+  | { readonly kind: 'renumber' };
+
 export interface ForeignRule {
   readonly family: Family;
   readonly priority: number;
   /** Null if the rule drops the packets. */
   readonly table: number | null;
   readonly traffic: DivertedTraffic;
+  readonly remedy: RuleRemedy;
 }
 
 export interface RouteIntoCluster {
@@ -47,11 +54,25 @@ export const ROUTE_PROBLEMS = {
     title: "Foreign routing rule overrides tsflannel's",
     severity: ({ traffic }: ForeignRule) => (traffic === 'probes' ? 'warning' : 'error'),
     check: 'D01',
-    examples: [{ family: 4, priority: 5, table: 100, traffic: 'containers' }] as ForeignRule[],
+    examples: [
+      {
+        family: 4,
+        priority: 5,
+        table: 100,
+        traffic: 'containers',
+        remedy: { kind: 'exempt-network', network: '10.5.0.0/16' },
+      },
+      {
+        family: 4,
+        priority: 5,
+        table: 254,
+        traffic: 'replies',
+        remedy: { kind: 'exempt-marks', mask: '0x02000000' },
+      },
+    ] as ForeignRule[],
     text: ({ family, priority, table, traffic }) =>
       `The IPv${family} routing rule with priority ${priority} comes before tsflannel's, and ${table === null ? `drops ${DIVERTED_TRAFFIC[traffic]}` : `diverts ${DIVERTED_TRAFFIC[traffic]} to table ${table}`}.`,
-    fix: ({ family, priority }) =>
-      `Find it with "ip -${family} rule show priority ${priority}", and recreate it with a priority of 1000 or more.`,
+    fix: foreignRuleFix,
   }),
   'route-into-cluster': define({
     title: 'Foreign route cuts this host off',
@@ -180,4 +201,18 @@ export const ROUTE_PROBLEMS = {
 
 function named(destinations: readonly string[]): string {
   return destinations.length === 0 ? '' : `: ${list(destinations)}`;
+}
+
+function foreignRuleFix({ family, priority, table, remedy }: ForeignRule): string {
+  const find = `Find the rule with "ip -${family} rule show priority ${priority}".`;
+  switch (remedy.kind) {
+    case 'exempt-network':
+      if (table === null)
+        return `${find} Narrow it so that it does not cover ${remedy.network}, and keep its priority.`;
+      return `Delete any routes within ${remedy.network} from table ${table}. Then run "ip -${family} route add throw ${remedy.network} table ${table}", now and at each boot. The agent checks again within a minute.`;
+    case 'exempt-marks':
+      return `${find} Add a copy with the same priority and "fwmark 0/${remedy.mask}", then delete the original.`;
+    case 'renumber':
+      return `${find} Raise its priority above 100, but keep the order of all foreign rules, because your SSH access may depend on that order.`;
+  }
 }

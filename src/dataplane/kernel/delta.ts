@@ -112,7 +112,7 @@ export function delta(desired: DesiredState, actual: ActualState, nodeId: string
   const withNewMac = new Set(devices.changes.filter(({ setMac }) => setMac).map(({ device }) => device.name));
   const adapted = {
     routes: routesWithSources(desired, actual.addresses),
-    rules: placeRules(desired.rules, actual),
+    rules: placeRules(desired, actual),
   };
   return {
     adapted,

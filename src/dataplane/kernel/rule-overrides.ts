@@ -4,11 +4,12 @@
  * A host without foreign rules before ours needs no lookup.
  */
 import { problem } from '../../api/problems/catalogue.ts';
-import type { DivertedTraffic } from '../../api/problems/routes.ts';
+import type { DivertedTraffic, RuleRemedy } from '../../api/problems/routes.ts';
 import type { Problem } from '../../api/status.ts';
 import { type Cidr, cidrBase, cidrContains, cidrLength } from '../../lib/net/cidr.ts';
 import { type Ip, ipAdd, ipFamily } from '../../lib/net/ip.ts';
 import type { DesiredState, Rule } from '../../linux/desired-state.ts';
+import { hex, MARKS } from '../../linux/firewall/marks.ts';
 import type { ActualRule, ActualState, Kernel, RoutedPacket } from '../../linux/kernel.ts';
 import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../linux/ownership.ts';
 import { EXTERNAL_ADDRESS, isContainerBridge } from './misrouted.ts';
@@ -18,7 +19,7 @@ const LOOKUPS_MAX = 64;
 
 /** What the kernel holds: `desired` has our rules at the priorities that they were given. */
 export interface Routing {
-  readonly desired: Pick<DesiredState, 'routes' | 'rules' | 'sources'>;
+  readonly desired: Pick<DesiredState, 'addresses' | 'routes' | 'rules' | 'sources'>;
   readonly actual: Pick<ActualState, 'addresses' | 'rules'>;
 }
 
@@ -39,10 +40,19 @@ export async function ruleOverrides(
     const table = await kernel.tableOf(packet);
     if (table !== (foreign.action === 'drop' ? null : foreign.table)) continue;
     const { family, priority } = foreign;
-    const facts = { family, priority, table, traffic: trafficOf(ours) };
+    const facts = { family, priority, table, traffic: trafficOf(ours), remedy: remedyFor(ours, foreign) };
     winners.set(foreign, problem('foreign-rule', facts));
   }
   return [...winners.values()];
+}
+
+/** Chooses a change that frees our packets and keeps the order of the foreign rules, on which remote access may depend. */
+function remedyFor(ours: Rule, foreign: ActualRule): RuleRemedy {
+  if (ours.to !== null) return { kind: 'exempt-network', network: ours.to };
+  // A rule has only one selector for marks, and "not" would invert that selector too.
+  if (foreign.mask !== 0 || foreign.isInverted) return { kind: 'renumber' };
+  const bits = trafficOf(ours) === 'probes' ? ours.mask : MARKS.transitReply.value;
+  return { kind: 'exempt-marks', mask: hex(bits) };
 }
 
 function contests(routing: Routing): readonly Contest[] {
@@ -51,13 +61,25 @@ function contests(routing: Routing): readonly Contest[] {
     ({ table, iif }) => table !== LOCAL_TABLE && iif === undefined,
   );
   // Containers matter most, and their rules come last.
-  return ourRules.toReversed().flatMap((ours) =>
-    routing.actual.rules
-      .filter((foreign) => mayPrecede(foreign, ours))
-      .flatMap((foreign) => {
-        const packet = commonPacket(ours, foreign, routing);
-        return packet === undefined ? [] : { ours, foreign, packet };
-      }),
+  return ourRules.toReversed().flatMap((ours) => {
+    const earlier = routing.actual.rules.filter((foreign) => mayPrecede(foreign, ours));
+    return earlier.flatMap((foreign) => {
+      const packet = commonPacket(ours, foreign, routing);
+      return packet === undefined || isInconclusive(foreign, packet, earlier)
+        ? []
+        : { ours, foreign, packet };
+    });
+  });
+}
+
+/**
+ * Whether the kernel's choice of table proves nothing against a rule that takes only some routes, as wg-quick's
+ * `suppress_prefixlength` does, because another rule sends the packet to the same table.
+ */
+function isInconclusive(foreign: ActualRule, packet: RoutedPacket, rules: readonly ActualRule[]): boolean {
+  if (foreign.action !== 'other') return false;
+  return rules.some(
+    (rule) => rule.action === undefined && rule.table === foreign.table && matches(rule, packet),
   );
 }
 
@@ -79,13 +101,23 @@ function commonPacket(ours: Rule, foreign: ActualRule, routing: Routing): Routed
   return undefined;
 }
 
-/** The host before it has chosen a source, the host with its announced addresses, and a container on each bridge. */
+/** The senders of the packets that our rule is for. `{}` is the host before it has chosen a source. */
 function sendersOf(ours: Rule, routing: Routing): readonly Pick<RoutedPacket, 'from' | 'iif'>[] {
   const { desired, actual } = routing;
-  const announced = actual.addresses.filter(
-    ({ ip }) => ipFamily(ip) === ours.family && desired.sources?.includes(ip),
-  );
-  return [{}, ...announced.map(({ ip }) => ({ from: ip })), ...containersOf(ours, routing)];
+  const containers = containersOf(ours, routing);
+  const hostWith = (ips: readonly Ip[]): readonly { from: Ip }[] =>
+    ips.filter((ip) => ipFamily(ip) === ours.family).map((from) => ({ from }));
+  switch (trafficOf(ours)) {
+    case 'probes':
+      return hostWith(desired.addresses.map(({ address }) => cidrBase(address)));
+    case 'replies':
+      // The host stands in for containers on bridges whose names are unknown.
+      return containers.length > 0 ? containers : [{}];
+    case 'containers': {
+      const announced = actual.addresses.map(({ ip }) => ip).filter((ip) => desired.sources?.includes(ip));
+      return [{}, ...hostWith(announced), ...containers];
+    }
+  }
 }
 
 /** An address behind each of our routes in the rule's table, and a container on each bridge of its network. */

@@ -1,33 +1,52 @@
 /**
  * Chooses the priorities of our routing rules among the foreign ones, which are never moved. Pure.
  *
- * Ours belong after the rule "lookup local", which Cilium and VRF setups move away from priority 0, and before every rule
- * that could divert their packets. The kernel puts a rule without a priority just before the second one, usually ours.
- * Where both cannot be had, ours go first, behind copies that look up the local table for the same packets.
+ * Our rules go before every rule that could divert their packets, and otherwise as late as possible. The kernel puts a rule
+ * without a priority just before the host's second rule, so an early rule of ours would pull wg-quick's rules ahead of
+ * numbered rules, such as the exception that keeps SSH out of the VPN.
+ *
+ * Cilium and VRF setups move the rule "lookup local" away from priority 0. Where our rules must precede it, they get copies
+ * that look up the local table for the same packets.
  */
-import { cidrsOverlap } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
-import type { Rule } from '../../linux/desired-state.ts';
+import type { DesiredState, Rule } from '../../linux/desired-state.ts';
 import type { ActualRule, ActualState } from '../../linux/kernel.ts';
 import { isCatchAll, isOurRule, LOCAL_TABLE, MAIN_RULE_PRIORITY } from '../../linux/ownership.ts';
 
 /**
- * Ours overtake no rule with a lower number, such as Cilium's 9 and 10, unless they need the room. They take at most five
- * numbers, which leaves some for further rules without a priority, and ends a race with a program that wants to be first.
+ * Our rules overtake no rule with a lower number, such as Cilium's 9 and 10, unless they need the room. That lets users put a
+ * rule first, and ends a race with a program that wants to be first.
  */
 export const OVERTAKEN_PRIORITY_MIN = 13;
 
-type FoundRules = Pick<ActualState, 'rules' | 'withoutFirstRule'>;
+type FoundRules = Pick<ActualState, 'addresses' | 'rules' | 'withoutFirstRule'>;
 
-/** The rules that the kernel should have. The priorities of `desired` are those for a host without foreign rules. */
-export function placeRules(desired: readonly Rule[], actual: FoundRules): readonly Rule[] {
+/** What decides the priorities in one address family. */
+interface Surroundings {
+  readonly foreign: readonly ActualRule[];
+  /** The priority of the rule "lookup local". */
+  readonly local: number;
+  /** The host's addresses apart from tsflannel's. */
+  readonly hostAddresses: readonly Cidr[];
+}
+
+/** The rules that the kernel should have, in the order of their nominal priorities in `desired`. */
+export function placeRules(
+  desired: Pick<DesiredState, 'addresses' | 'rules'>,
+  actual: FoundRules,
+): readonly Rule[] {
+  const ourAddresses = new Set(desired.addresses.map(({ address }) => address));
+  const hostAddresses = actual.addresses
+    .map(({ ip }) => hostCidr(ip))
+    .filter((address) => !ourAddresses.has(address));
   return FAMILIES.flatMap((family) => {
     const foreign = actual.rules.filter((rule) => rule.family === family && !isOurRule(rule));
-    const needed = desired.filter(
+    const needed = desired.rules.filter(
       (rule) => rule.family === family && (!rule.onlyBesideForeign || foreign.length > 0),
     );
     const local = localRulePriority(family, actual);
-    return withLocalLookups(aheadOfRivals(needed, foreign, local), local);
+    return withLocalLookups(aheadOfRivals(needed, { foreign, local, hostAddresses }), local);
   });
 }
 
@@ -40,36 +59,52 @@ function localRulePriority(family: Family, { rules, withoutFirstRule }: FoundRul
   return moved?.priority ?? Number.POSITIVE_INFINITY;
 }
 
-/** Keeps the order of the rules, and their distance from the local rule as far as the foreign ones allow. */
-function aheadOfRivals(
-  rules: readonly Rule[],
-  foreign: readonly ActualRule[],
-  local: number,
-): readonly Rule[] {
+/** Gives each rule the last free priority before its rivals and before our next rule. */
+function aheadOfRivals(rules: readonly Rule[], host: Surroundings): readonly Rule[] {
   const lastFirst = [...new Set(rules.map(({ priority }) => priority))].sort((a, b) => b - a);
   const placed: Rule[] = [];
   let next = MAIN_RULE_PRIORITY;
-  for (const usual of lastFirst) {
-    const group = rules.filter(({ priority }) => priority === usual);
-    const rivals = foreign.filter((other) => group.some((rule) => isRival(other, rule, local)));
+  for (const nominal of lastFirst) {
+    const group = rules.filter(({ priority }) => priority === nominal);
+    const passable = host.foreign.filter((other) => mayOvertake(other, nominal));
+    const rivals = passable.filter((other) => group.some((rule) => isRival(other, rule, host)));
     const before = rivals.reduce((lowest, { priority }) => Math.min(lowest, priority), next);
-    const priority = Math.min(local + usual, before - 1);
+    const priority = freePriorityBefore(before, passable);
     placed.unshift(...group.map((rule) => ({ ...rule, priority })));
     next = priority;
   }
   return placed;
 }
 
-/** Whether our rule, given with its usual priority, has to come before a foreign one. */
-function isRival(other: ActualRule, ours: Rule, local: number): boolean {
-  if (other.priority < OVERTAKEN_PRIORITY_MIN || other.table === LOCAL_TABLE) return false;
-  // A rule that drops packets is never bypassed on purpose, but it does not win just because the local rule has moved.
-  if (other.action === 'drop' && other.priority <= ours.priority) return false;
+/** Whether our rule may go before a foreign rule. Users block container traffic with early rules that drop packets. */
+function mayOvertake({ priority, action }: ActualRule, nominal: number): boolean {
+  return action === 'drop' ? priority > nominal : priority >= OVERTAKEN_PRIORITY_MIN;
+}
+
+/** Skips the priorities of foreign rules, because their owner's "ip rule delete priority N" could delete our rule instead. */
+function freePriorityBefore(limit: number, foreign: readonly ActualRule[]): number {
+  const taken = new Set(foreign.map(({ priority }) => priority));
+  let priority = limit - 1;
+  while (taken.has(priority)) priority -= 1;
+  return priority;
+}
+
+/** Whether a foreign rule could divert the packets of our rule. */
+function isRival(other: ActualRule, ours: Rule, { local, hostAddresses }: Surroundings): boolean {
+  if (other.table === LOCAL_TABLE) return false;
   // Before the local rule, even a lookup in our own table takes the packets for the host's addresses.
   if (other.table === ours.table && other.priority > local) return false;
-  return (
-    ours.to === null || other.to === null || other.isInverted === true || cidrsOverlap(ours.to, other.to)
-  );
+  // Where the VRFs' rule leads the list, rules without a priority follow it only while no rule of ours precedes it.
+  if (other.isForVrfs && other.priority < local) return false;
+  return other.isInverted === true || selectorsOverlap(other, ours, hostAddresses);
+}
+
+function selectorsOverlap(other: ActualRule, ours: Rule, hostAddresses: readonly Cidr[]): boolean {
+  const conflictingBits = (other.mark ^ ours.mark) & other.mask & ours.mask;
+  if (conflictingBits !== 0) return false;
+  // Probes and forwarded connections have our marks, and do not come from the host's own addresses.
+  if (ours.mask !== 0 && other.from !== undefined && hostAddresses.includes(other.from)) return false;
+  return ours.to === null || other.to === null || cidrsOverlap(ours.to, other.to);
 }
 
 /** Without the copies, the host would route the packets for its own addresses away. */

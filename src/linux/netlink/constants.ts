@@ -150,6 +150,8 @@ export const FRA = {
   ipProtocol: 22,
   sourcePort: 23,
   destinationPort: 24,
+  dscp: 25,
+  flowLabel: 26,
 } as const;
 export const FR_ACT = { toTable: 1, blackhole: 6, unreachable: 7, prohibit: 8 } as const;
 

@@ -265,6 +265,7 @@ export function decodeRule(data: Buffer): ActualRule | null {
     ...(from !== null && { from: cidrOf(from, u8(data, 2)) }),
     ...((u32(data, 8) & FIB_RULE_INVERT) !== 0 && { isInverted: true }),
     ...((hasTos || OTHER_SELECTORS.some((type) => found.has(type))) && { hasOtherSelectors: true }),
+    ...(found.has(FRA.l3mdev) && { isForVrfs: true }),
     ...(action !== undefined && { action }),
   };
   return {
@@ -298,6 +299,8 @@ const OTHER_SELECTORS = [
   FRA.ipProtocol,
   FRA.sourcePort,
   FRA.destinationPort,
+  FRA.dscp,
+  FRA.flowLabel,
 ];
 
 /** An ARP, NDP or FDB entry. */

@@ -139,3 +139,24 @@ test.each([
   await run(['delete priority 5']);
   expect(plane.problems).toEqual([]);
 });
+
+test('a rule that suppresses the default route is not blamed for a later rule with the same table', async () => {
+  await plane.apply(WITH_PORTS);
+  await run(['add priority 4 lookup main suppress_prefixlength 0', 'add priority 5 lookup main']);
+  expect(plane.reconciler.problems).toMatchObject([{ text: expect.stringContaining('priority 5') }]);
+});
+
+test("the advice frees containers and replies, and leaves the host's other traffic to the rule", async () => {
+  const advised = (pattern: RegExp): string =>
+    plane.reconciler.problems.find(({ code }) => code === 'foreign-rule')?.fix?.match(pattern)?.[0] ??
+    expect.unreachable();
+  await host.ip('route add default dev vpn0 table 102');
+  await plane.apply(WITH_PORTS);
+  await run(['add priority 5 lookup 102']);
+  await host.ip(advised(/route add [^"]+/));
+  await plane.reconciler.sync();
+  await run([`add priority 5 ${advised(/fwmark [^"]+/)} lookup 102`, 'delete priority 5 lookup 102']);
+  expect(plane.problems).toEqual([]);
+  for (const [packet, route] of Object.entries({ ...CONTAINERS, ...PORTS, '203.0.113.7': ' dev vpn0 ' }))
+    expect(await host.ip(`route get ${packet}`), packet).toContain(route);
+});

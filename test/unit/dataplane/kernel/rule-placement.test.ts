@@ -21,26 +21,36 @@ const WITH_PORTS: readonly Rule[] = [
   { ...ANY, priority: 63, mark: REPLIES, mask: 0xffff_ffff, table: REPLIES },
   NETWORK,
 ];
+const LAST = '32763, 32764, 32765';
 const CILIUM = [foreignRule(9, 2004, { mark: 0x200, mask: 0xf00 }), foreignRule(100, LOCAL_TABLE)];
 
 /** Our priorities, with `local` after those of lookups in the local table. */
 function placed(desired: readonly Rule[], rules: readonly ActualRule[], isLocalMoved = false): string {
-  return placeRules(desired, { rules, withoutFirstRule: isLocalMoved ? [4] : [] })
+  return placeRules(
+    { rules: desired, addresses: [] },
+    { rules, addresses: [], withoutFirstRule: isLocalMoved ? [4] : [] },
+  )
     .map(({ priority, table }) => (table === LOCAL_TABLE ? `${priority} local` : `${priority}`))
     .join(', ');
 }
 
 describe('with the local rule at priority 0', () => {
   test.each([
-    ['no foreign rule', [], '', '62, 63'],
-    ['a rule of the other family', [foreignRule(20, 100, { family: 6 })], '', '62, 63'],
-    ['a VPN at a priority of its own', [foreignRule(5270, 52)], '66', '62, 63, 66'],
-    ['a VPN that got the place before ours', [foreignRule(61, 100)], '60', '58, 59, 60'],
-    ["wg-quick's lookup in the main table", [foreignRule(60, MAIN_TABLE)], '66', '58, 59, 66'],
-    ['a rule for another network', [foreignRule(50, 100, { to: toCidr('10.9.0.0/16') })], '66', '48, 49, 66'],
-    ['a rule that drops', [foreignRule(50, 0, { action: 'drop' })], '66', '62, 63, 66'],
+    ['no foreign rule', [], '', '32764, 32765'],
+    ['a rule of the other family', [foreignRule(20, 100, { family: 6 })], '', '32764, 32765'],
+    ['a VPN at a priority of its own', [foreignRule(5270, 52)], '5269', '5267, 5268, 5269'],
+    ['a lookup in the main table', [foreignRule(60, MAIN_TABLE)], '32765', '58, 59, 32765'],
+    ['that lookup for another mark', [foreignRule(60, MAIN_TABLE, { mark: 8, mask: 8 })], '32765', LAST],
+    [
+      'a rule for another network',
+      [foreignRule(50, 100, { to: toCidr('10.9.0.0/16') })],
+      '32765',
+      '48, 49, 32765',
+    ],
+    ['a rule that drops', [foreignRule(50, 0, { action: 'drop' })], '32765', LAST],
     ['a rule that leaves no room', [foreignRule(12, 100), foreignRule(40, 101)], '39', '37, 38, 39'],
-    ['a second local rule', [foreignRule(100, LOCAL_TABLE)], '66', '62, 63, 66'],
+    ['a taken priority', [foreignRule(99, MAIN_TABLE), foreignRule(100, 101)], '98', '96, 97, 98'],
+    ['a second local rule', [foreignRule(100, LOCAL_TABLE)], '32765', LAST],
   ])('and %s, ours go ahead only as far as needed', (_, foreign, withoutPorts, withPorts) => {
     expect([placed([NETWORK], foreign), placed(WITH_PORTS, foreign)]).toEqual([withoutPorts, withPorts]);
   });
@@ -48,16 +58,15 @@ describe('with the local rule at priority 0', () => {
 
 test('a race with a program that always moves its rule to the front ends with that rule first', () => {
   let theirs = foreignRule(5270, 100);
-  const ourFirst = (): number =>
-    Math.min(...placeRules(WITH_PORTS, { rules: [theirs] }).map(({ priority }) => priority));
-  for (let moves = 0; moves < 20 && ourFirst() <= theirs.priority; moves++)
+  const ourFirst = (): number => Number.parseInt(placed(WITH_PORTS, [theirs]), 10);
+  for (let moves = 0; moves < 5270 && ourFirst() <= theirs.priority; moves++)
     theirs = foreignRule(ourFirst() - 1, 100);
-  expect([theirs.priority, ourFirst()]).toEqual([9, 62]);
+  expect([theirs.priority, ourFirst()]).toEqual([10, 32_763]);
 });
 
 describe('with the local rule moved', () => {
   test('ours follow it, and leave room for rules without a priority', () => {
-    expect(placed(WITH_PORTS, CILIUM, true)).toBe('162, 163, 166');
+    expect(placed(WITH_PORTS, CILIUM, true)).toBe(LAST);
   });
 
   test('ours fit between it and the next foreign rule', () => {
@@ -69,19 +78,19 @@ describe('with the local rule moved', () => {
       '5268 local, 5269',
     );
     expect(placed(WITH_PORTS, [...CILIUM, foreignRule(102, 10)], true)).toBe(
-      '98 local, 98 local, 99, 100, 101',
+      '97 local, 97 local, 98, 99, 101',
     );
   });
 
   test('ours precede a lookup in the main table that comes before it', () => {
     expect(placed([NETWORK], [...CILIUM, foreignRule(50, MAIN_TABLE)], true)).toBe('48 local, 49');
-    expect(placed([NETWORK], [...CILIUM, foreignRule(109, MAIN_TABLE)], true)).toBe('166');
+    expect(placed([NETWORK], [...CILIUM, foreignRule(109, MAIN_TABLE)], true)).toBe('32765');
   });
 
   test('ours do not follow it behind a rule that drops', () => {
     const dropping = (priority: number): ActualRule => foreignRule(priority, 0, { action: 'drop' });
     expect(placed([NETWORK], [...CILIUM, dropping(150)], true)).toBe('149');
-    expect(placed([NETWORK], [...CILIUM, dropping(50)], true)).toBe('166');
+    expect(placed([NETWORK], [...CILIUM, dropping(50)], true)).toBe('32765');
   });
 
   test('a local rule for only some packets does not count', () => {
