@@ -4,6 +4,7 @@
  * transfer of leadership. rpc-server.ts has checked beforehand that the sender may make the request.
  */
 import type { RaftNode, RaftStatus, ReplicaId, Term, TransferOutcome } from '../../../raft/index.ts';
+import { untilTick } from '../../../raft/tick.ts';
 import { deadline, untilAborted } from '../../lib/deadline.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
@@ -61,8 +62,9 @@ const ATTEMPT_MS = 2_000;
 const WRITE_PROOF_MS = 1_000;
 /** The minimum pause before an agent's own proposal causes another attempt to raise the level, which asks all members. */
 const RAISE_PAUSE_MS = 10_000;
-/** The polling interval of the leader's duties, for changes without an event: a learner catches up, a lease expires. */
-const DUTIES_INTERVAL_MS = 1_000;
+/** The leader's duties visit every member, so their pause grows by a second for this many learners. */
+const LEARNERS_PER_SECOND = 50;
+const PAUSE_SECONDS_MAX = 5;
 
 /**
  * Sends a request to the leader, and resolves with an answer of type `kind`. Retries if the leader changes or an answer
@@ -96,19 +98,32 @@ async function askOnce(
   return await untilAborted(asker.leadership.serve(request), signal);
 }
 
-/** Starts the worker for the leader's duties. It runs on every member until closed, and acts only on the leader. */
-export function startLeaderDuties(
-  replica: { readonly leadership: Leadership; onChange(listener: () => void): void },
-  log: Log,
-): Worker {
-  const worker = new Worker({
-    intervalMs: DUTIES_INTERVAL_MS,
+/** The part of a replica that schedules the leader's duties. */
+export interface DutyReplica {
+  readonly raft: Pick<RaftStatus, 'role' | 'configuration'>;
+  readonly leadership: Pick<Leadership, 'performDuties' | 'voterChanges'>;
+  onChange(listener: () => void): void;
+}
+
+/** Starts the worker for the leader's duties. Every member has the worker, but only the leader's sets a timer. */
+export function startLeaderDuties(replica: DutyReplica, log: Log): Worker {
+  async function run(signal: AbortSignal): Promise<void> {
+    const { role, configuration } = replica.raft;
+    if (role !== 'leader') return;
     // On a leader without a majority the duties block until it steps down; that must not delay closing the worker.
-    run: (signal) => untilAborted(replica.leadership.performDuties(), signal),
+    await untilAborted(replica.leadership.performDuties(), signal);
+    // Some changes have no event: a learner catches up, a lease expires.
+    const seconds = 1 + Math.floor(configuration.learners.length / LEARNERS_PER_SECOND);
+    worker.wake(untilTick(1_000 * Math.min(seconds, PAUSE_SECONDS_MAX)));
+  }
+
+  const worker = new Worker({
+    run,
     onError: reportTo(log, 'leader-duty-refused', 'A background task of the cluster leader failed.'),
   });
   replica.onChange(() => worker.wake());
   replica.leadership.voterChanges.onEvidence = () => worker.wake();
+  worker.wake();
   return worker;
 }
 
