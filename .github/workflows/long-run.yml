@@ -12,10 +12,10 @@ jobs:
     outputs:
       pieces: ${{ steps.list.outputs.pieces }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with:
           node-version: 24
       - id: list
@@ -30,7 +30,7 @@ jobs:
       matrix:
         piece: ${{ fromJSON(needs.list.outputs.pieces) }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
         with:
           persist-credentials: false
       - name: Take Traefik, the current Compose and micromamba from their images, because Debian lacks them
