@@ -66,6 +66,9 @@ export function systemReason(cause: unknown): string {
   return /^E[A-Z0-9]+: ([^,]+), /.exec(message)?.[1] ?? message;
 }
 
+/** A fault of the host that has no class of its own. A plain Error counts as a bug; see supervisor.ts. */
+export class HostError extends Error {}
+
 export function userError(code: string, exitCode: ExitCode, text: string, fix: string): UserError {
   return { code, exitCode, text, fix };
 }

@@ -1,7 +1,10 @@
 /** Holds a resource only while it is in demand: creates it at the first use, and disposes of it some time after the last. */
+
+import { createGuard, currentSupervisor, isBug } from './supervisor.ts';
 export class OnDemand<T extends Disposable> {
   readonly #create: () => Promise<T>;
   readonly #idleMs: number;
+  readonly #supervisor = currentSupervisor();
   #resource: Promise<T> | null = null;
   #timer: NodeJS.Timeout | undefined;
 
@@ -13,8 +16,9 @@ export class OnDemand<T extends Disposable> {
   /** The resource, which stays for `idleMs` from now. */
   get(): Promise<T> {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.close(), this.#idleMs).unref();
+    this.#timer = setTimeout(() => createGuard(this.#supervisor)(() => this.close()), this.#idleMs).unref();
     this.#resource ??= this.#create();
+    this.#resource.catch((error: unknown) => isBug(error) && this.#supervisor?.onFailure(error));
     return this.#resource;
   }
 

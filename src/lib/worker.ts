@@ -12,6 +12,8 @@
  * A Worker does no I/O of its own, and reads time only from timers and `performance.now`, which tests replace.
  */
 import { untilTick } from '../../raft/tick.ts';
+import { backoffMs } from './backoff.ts';
+import { createGuard, currentSupervisor, isBug } from './supervisor.ts';
 
 export interface WorkerOptions {
   /** Does the task once. Rejects when it failed; must end soon after the signal is aborted. */
@@ -23,15 +25,19 @@ export interface WorkerOptions {
   readonly intervalMs?: number;
   /** Pause after a failed run; one second by default. */
   readonly retryMs?: number;
-  /** Called for each failure that differs from the previous one. If this callback throws, the process ends. */
+  /** Called for each failure that differs from the previous one. If it throws, the supervisor gets the exception; without a supervisor the process ends. */
   readonly onError: (error: unknown) => void;
 }
 
 const RETRY_MS = 1_000;
+/** Under a supervisor, the pause after a bug doubles up to this time. */
+const BUG_RETRY_MS_MAX = 30_000;
 
 export class Worker implements AsyncDisposable {
   readonly #options: WorkerOptions;
   readonly #closing = new AbortController();
+  readonly #supervisor = currentSupervisor();
+  #bugsInRow = 0;
   #timer: NodeJS.Timeout | null = null;
   /** When the next run starts, in `performance.now` time; infinite while none is planned. */
   #dueAtMs = Number.POSITIVE_INFINITY;
@@ -45,6 +51,7 @@ export class Worker implements AsyncDisposable {
   /** The first run comes after one interval, or when the task is woken. */
   constructor(options: WorkerOptions) {
     this.#options = options;
+    this.#supervisor?.workers.push(this);
     if (options.intervalMs !== undefined) this.wake(options.intervalMs);
   }
 
@@ -117,13 +124,16 @@ export class Worker implements AsyncDisposable {
     try {
       await run(this.#closing.signal);
       this.#error = null;
+      this.#bugsInRow = 0;
       if (intervalMs !== undefined) this.#plan(untilTick(intervalMs));
     } catch (error) {
       if (this.#closing.signal.aborted) return;
       this.#error = error;
       this.#isResting = this.#waiting.length === 0;
-      if (this.#isResting) this.#dueAtMs = performance.now() + retryMs;
-      if (String(error) !== String(before)) onError(error);
+      this.#bugsInRow = this.#supervisor !== null && isBug(error) ? this.#bugsInRow + 1 : 0;
+      const pauseMs = Math.max(retryMs, backoffMs(this.#bugsInRow, retryMs, BUG_RETRY_MS_MAX));
+      if (this.#isResting) this.#dueAtMs = performance.now() + pauseMs;
+      if (String(error) !== String(before)) createGuard(this.#supervisor)(() => onError(error));
     }
   }
 }

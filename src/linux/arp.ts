@@ -1,5 +1,6 @@
 /** Broadcasts ARP requests from a device's MAC, with any address as their sender. */
 import { getSystemErrorName } from 'node:util';
+import { HostError } from '../lib/errors.ts';
 import { type Ip, ipToBytes } from '../lib/net/ip.ts';
 import { MAC_BYTES } from '../lib/net/mac.ts';
 import * as libc from './syscalls/libc.ts';
@@ -24,7 +25,8 @@ export function broadcastArp(device: string, requests: readonly ArpRequest[]): v
   if (index === 0 || requests.length === 0) return;
   // With protocol 0 the socket receives nothing.
   const socket = Socket.open(AF_PACKET, 0, SOCK_DGRAM);
-  if (socket === null) throw new Error(`cannot open a packet socket: ${getSystemErrorName(-libc.errno())}`);
+  if (socket === null)
+    throw new HostError(`cannot open a packet socket: ${getSystemErrorName(-libc.errno())}`);
   try {
     const address = Buffer.alloc(SOCKADDR_LL.bytes);
     address.set(new Uint8Array(Uint16Array.of(AF_PACKET).buffer));

@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { Socket } from 'node:net';
 import type { Readable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
-import { EXIT, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
+import { EXIT, HostError, messageOf, TsflannelError, userError } from '../../lib/errors.ts';
 import { isInUserNamespace, USER_NAMESPACE_ADVICE } from '../capabilities.ts';
 import * as libc from '../syscalls/libc.ts';
 import { toolEnvironment, whyUnavailable } from '../tools.ts';
@@ -59,7 +59,7 @@ function spawnWithInput(tool: string, args: readonly string[], input: string): C
     spawn(tool, args, { stdio: [stdin, 'pipe', 'pipe'], env: toolEnvironment() });
   if (input === '') return start('ignore');
   const ends = new Int32Array(2);
-  if (libc.pipe2(ends, O_CLOEXEC) !== 0) throw new Error(`pipe2: ${getSystemErrorName(-libc.errno())}`);
+  if (libc.pipe2(ends, O_CLOEXEC) !== 0) throw new HostError(`pipe2: ${getSystemErrorName(-libc.errno())}`);
   const [readEnd = -1, writeEnd = -1] = ends;
   try {
     // A tool that ends before it has read all input closes the pipe. Its exit code says what was wrong.
@@ -74,7 +74,8 @@ async function readAll(stream: Readable | null): Promise<string> {
   let text = '';
   for await (const chunk of stream?.setEncoding('utf8') ?? []) {
     text += chunk;
-    if (text.length > OUTPUT_BYTES_MAX) throw new Error(`it printed more than ${OUTPUT_BYTES_MAX >> 20} MiB`);
+    if (text.length > OUTPUT_BYTES_MAX)
+      throw new HostError(`it printed more than ${OUTPUT_BYTES_MAX >> 20} MiB`);
   }
   return text;
 }

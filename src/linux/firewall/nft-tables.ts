@@ -75,7 +75,7 @@ interface Claim {
 export class NftTables {
   readonly #exec: Exec;
   readonly #watch: Watch | null;
-  readonly #claims: Claim[] = [];
+  #claims: Claim[] = [];
   readonly #repairs = new RecentRepairs();
   #repairer: Worker | null = null;
   #onRewrite: ((table: Table) => void) | undefined;
@@ -98,7 +98,10 @@ export class NftTables {
     return this.#repairs.isConstant;
   }
 
-  /** Claims the tables of this name in these families. `onWrite` is called after each write, repairs included. */
+  /**
+   * Claims the tables of this name in these families, in place of the claim that a restarted feature had on them. `onWrite` is
+   * called after each write, repairs included.
+   */
   claim(
     name: TableName,
     families: readonly [TableFamily, ...TableFamily[]] = TABLE_FAMILIES,
@@ -119,7 +122,9 @@ export class NftTables {
       onRepair: (family) => this.#repairs.note([`${family} ${name}`]),
     });
     const claim: Claim = { name, families, writer, ...state };
-    this.#claims.push(claim);
+    const isReplaced = (other: Claim): boolean =>
+      other.name === name && isDeepStrictEqual(other.families, families);
+    this.#claims = [...this.#claims.filter((other) => !isReplaced(other)), claim];
     const set = async (...choices: Claim['choices']): Promise<boolean> => {
       await this.#enqueue(() => {
         if (claim.error !== null && !isDeepStrictEqual(choices, claim.choices)) claim.retryAtMs = 0;

@@ -18,6 +18,7 @@ import { CpuBudget } from '../../lib/cpu-budget.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { NONE, reuse } from '../../lib/immutable.ts';
+import { createGuard } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import { buildCatalog, type CatalogInputs } from './build-catalog.ts';
 import type { Catalog, CatalogHost, CatalogSettings } from './catalog.ts';
@@ -74,6 +75,7 @@ export class CatalogKeeper implements AsyncDisposable {
   readonly #refresher: Worker;
   readonly #budget = new CpuBudget({ share: 0.05, burstMs: 250 });
   readonly #catchUpTimer: NodeJS.Timeout;
+  readonly #guard = createGuard();
   #inputs: CatalogInputs | undefined;
   /** The catalog without `unconfirmed`, which changes without a rebuild. */
   #built: Catalog;
@@ -126,7 +128,11 @@ export class CatalogKeeper implements AsyncDisposable {
 
   /** Follows a change of any input: the log, received lists, leases, paths or Docker. Cheap without one. */
   refresh(): void {
-    if (this.#isClosed) return;
+    // A worker would only log an exception, while the policies stay with an outdated catalog.
+    if (!this.#isClosed) this.#guard(() => this.#rebuild());
+  }
+
+  #rebuild(): void {
     const inputs = this.#readInputs();
     const before = this.#built;
     if (this.#inputs === undefined || !areSame(inputs, this.#inputs))

@@ -2,6 +2,7 @@
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { messageOf } from '../../lib/errors.ts';
+import { currentSupervisor, supervise } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import type { DiscoverySockets, DiscoverySocketsOptions } from './sockets.ts';
@@ -14,6 +15,7 @@ export class Discovery implements Feature {
   readonly #worker: Worker;
   /** Resolves when the sockets have a catalog that is caught up. An older one could lack routes. */
   readonly #informed: Promise<void>;
+  readonly #supervisor = currentSupervisor();
   #markInformed: () => void = () => undefined;
   #catalog: Catalog | null = null;
   #visible: VisibleContainers | undefined;
@@ -52,7 +54,9 @@ export class Discovery implements Feature {
   async #serve(): Promise<void> {
     if (this.#sockets === null && this.#catalog?.settings.sharingNetworks.length) {
       const { DiscoverySockets } = await import('./sockets.ts');
-      this.#sockets = new DiscoverySockets({ ...this.#options, informed: this.#informed });
+      supervise(this.#supervisor, () => {
+        this.#sockets = new DiscoverySockets({ ...this.#options, informed: this.#informed });
+      });
     }
     if (this.#sockets === null || this.#catalog === null) return;
     const { hosts, settings, knowsCluster, isCaughtUp } = this.#catalog;

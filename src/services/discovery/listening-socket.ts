@@ -17,6 +17,7 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
+import { HostError } from '../../lib/errors.ts';
 import { descriptorStore } from '../../linux/descriptor-store.ts';
 import { AF_UNIX, unixAddress } from '../../linux/sd-notify.ts';
 import * as libc from '../../linux/syscalls/libc.ts';
@@ -62,7 +63,7 @@ export function claimFile(path: string, kind: 'directory' | 'socket', mode: numb
   try {
     const found = fstatSync(fd);
     const isOfKind = kind === 'socket' ? found.isSocket() : found.isDirectory();
-    if (!isOfKind) throw new Error(`${path} is not a ${kind}`);
+    if (!isOfKind) throw new HostError(`${path} is not a ${kind}`);
     // This names the file that was checked, whatever is at `path` by now. fchmod rejects O_PATH descriptors.
     const checked = `/proc/self/fd/${fd}`;
     const uid = process.geteuid?.() ?? 0;
@@ -92,7 +93,7 @@ function bindSocket(path: string): number {
   const fd = libc.socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
   try {
     if (fd < 0 || libc.bind(fd, address, address.length) < 0) {
-      throw new Error(`${getSystemErrorName(-libc.errno())}: cannot bind ${path}`);
+      throw new HostError(`${getSystemErrorName(-libc.errno())}: cannot bind ${path}`);
     }
     claimFile(path, 'socket', 0o666);
     return fd;

@@ -5,6 +5,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import { type HttpServer, serveHttp } from '../../lib/http-server.ts';
 import { pollUntil } from '../../lib/poll.ts';
+import { createGuard } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import { ApiServer } from './api-server.ts';
 import type { Container } from './documents.ts';
@@ -36,6 +37,7 @@ export class DiscoverySockets implements AsyncDisposable {
   #apis = new Map<string, ApiServer>();
   /** The open sockets, by the name of the network. */
   readonly #listeners = new Map<string, Listener>();
+  readonly #guard = createGuard();
   #requestedAtMs = 0;
 
   constructor(options: DiscoverySocketsOptions) {
@@ -102,7 +104,9 @@ export class DiscoverySockets implements AsyncDisposable {
     const { runDir } = this.#options;
     const socket = { fd: openSocket(runDir, name), exclusive: true };
     const file = socketIdentity(runDir, name);
-    const http = await serveHttp(socket, (request, response) => void this.#serve(name, request, response));
+    const http = await serveHttp(socket, (request, response) =>
+      this.#guard(() => this.#serve(name, request, response)),
+    );
     this.#listeners.set(name, { http, file });
   }
 

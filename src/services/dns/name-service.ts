@@ -8,6 +8,7 @@ import { messageOf } from '../../lib/errors.ts';
 import { NONE } from '../../lib/immutable.ts';
 import type { Log } from '../../lib/log.ts';
 import { isLoopback } from '../../lib/net/ip.ts';
+import { createGuard } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { System } from '../../linux/system.ts';
@@ -76,6 +77,7 @@ export class NameService implements Feature {
   readonly #recorder: Worker;
   readonly #settingsReader: Worker;
   readonly #usageExpiry: Worker;
+  readonly #guard = createGuard();
   #settings: ResolverSettings;
   #catalog: Catalog;
   #containers: readonly LocalContainer[] | null = null;
@@ -94,6 +96,11 @@ export class NameService implements Feature {
     this.#settings = readResolverSettings(system.root);
     this.#catalog = catalog;
     this.#scope = this.#scopeOf(catalog);
+    // A container that was removed while no agent ran counts as just removed.
+    const removed = announced
+      .filter(({ network }) => network === undefined)
+      .map((container) => ({ names: container.names, project: projectOfContainer(container) ?? null }));
+    this.#localProjectNames.update(removed, performance.now());
     this.#attribution = new Attribution({
       system,
       isCurrent: () => engine.isCurrent,
@@ -131,11 +138,6 @@ export class NameService implements Feature {
     this.#recorder = new Worker({ run: async () => this.#record(), onError });
     this.#settingsReader = new Worker({ intervalMs: SETTINGS_MS, run: () => this.#checkSettings(), onError });
     this.#usageExpiry = new Worker({ intervalMs: TABLE_MS, run: async () => onUsage(), onError });
-    // A container that was removed while no agent ran counts as just removed.
-    const removed = announced
-      .filter(({ network }) => network === undefined)
-      .map((container) => ({ names: container.names, project: projectOfContainer(container) ?? null }));
-    this.#localProjectNames.update(removed, performance.now());
   }
 
   get scope(): Scope {
@@ -329,7 +331,7 @@ export class NameService implements Feature {
   }
 
   #checkLanName(asked: Resolver, name: string): void {
-    void this.#lanNames.checkName(this.#lanResolver(asked), name, this.#settings.searchDomains);
+    this.#guard(() => this.#lanNames.checkName(this.#lanResolver(asked), name, this.#settings.searchDomains));
   }
 
   #isInSearchDomain(asked: Resolver, name: string, ofClient: readonly string[]): Promise<boolean> {

@@ -6,6 +6,7 @@ import { randomBytes } from 'node:crypto';
 import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
 import { ExpiringMap } from '../../lib/expiring-map.ts';
+import { createGuard } from '../../lib/supervisor.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { hasRecords, writeQuery } from './resolve/message.ts';
 import { usableSearchDomains } from './upstream/resolver-settings.ts';
@@ -29,6 +30,7 @@ export class UnknownNames {
   /** The last result of each check, which stands while the next one is under way. */
   readonly #isUnknown = new ExpiringMap<string, boolean>(2 * LIFETIME_MS, LOOKUPS_MAX);
   readonly #checked = new ExpiringMap<string, true>(LIFETIME_MS, LOOKUPS_MAX);
+  readonly #guard = createGuard();
   #checksUnderWay = 0;
 
   constructor(upstream: Pick<Upstream, 'ask'>) {
@@ -49,7 +51,7 @@ export class UnknownNames {
     const repeated = this.#lookups.values().filter((each) => each.count >= REPEATS_MIN && isConfigured(each));
     const unchecked = repeated.filter((lookup) => !this.#checked.get(keyOf(lookup)));
     for (const lookup of unchecked.slice(0, CHECKED_MAX - this.#checksUnderWay))
-      void this.#check(lookup, hostSearchDomains);
+      this.#guard(() => this.#check(lookup, hostSearchDomains));
     return repeated.filter((lookup) => this.#isUnknown.get(keyOf(lookup)));
   }
 

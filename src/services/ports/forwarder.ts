@@ -20,6 +20,7 @@ import { messageOf } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
 import { cidrBase } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily, isLoopback } from '../../lib/net/ip.ts';
+import { isBug } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { NftTables, TableClaim } from '../../linux/firewall/nft-tables.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
@@ -154,13 +155,14 @@ export class Forwarder implements Feature {
     return this.#writer.error === null;
   }
 
-  /** Probes the targets now, so that `statuses` are current. */
+  /** Probes the targets now, so that `statuses` are current. Throws the bug that keeps them outdated. */
   async verify(): Promise<void> {
     for (const source of [this.#watch, this.#faultPoll]) {
       await this.flush();
       await source.refresh();
     }
     await this.flush();
+    if (isBug(this.#writer.error)) throw this.#writer.error;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -6,6 +6,7 @@ import { type PortRange, rangesOverlap, targetRange } from '../../config/ports.t
 import { ForeignTables } from '../../dataplane/firewall/drivers/foreign-tables.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { ipFamily } from '../../lib/net/ip.ts';
+import { createGuard } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Exec } from '../../linux/firewall/exec.ts';
 import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
@@ -67,6 +68,7 @@ export class NatWatch implements Feature {
   current: HostNat = NO_NAT;
   readonly #options: NatWatchOptions;
   readonly #tables: ForeignTables;
+  readonly #guard = createGuard();
   readonly #reader: Worker;
   readonly #unsubscribes: readonly (() => void)[];
   /** The ports that containers publish, and that are forwarded to this host. Null while the host has no role. */
@@ -84,11 +86,11 @@ export class NatWatch implements Feature {
     this.#tables = new ForeignTables(options.exec, options.rules);
     this.#reader = new Worker({ run: () => this.#read(), onError: options.onError });
     this.#unsubscribes = [
-      options.rules.onChange(() => this.#readSoon()),
+      options.rules.onChange(() => this.#guard(() => this.#readSoon())),
       options.kernel.onEvent((event) => {
         if (!mayChangeNetwork(event)) return;
         this.#mayNetworkDiffer = true;
-        this.#readSoon();
+        this.#guard(() => this.#readSoon());
       }),
     ];
   }

@@ -14,6 +14,7 @@ import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { type Datagram, fragments, readDatagram, writeDatagram } from '../../../lib/net/datagram.ts';
 import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { pollUntil } from '../../../lib/poll.ts';
+import { createGuard } from '../../../lib/supervisor.ts';
 import { Worker } from '../../../lib/worker.ts';
 import { isInUserNamespace } from '../../../linux/capabilities.ts';
 import { descriptorStore } from '../../../linux/descriptor-store.ts';
@@ -99,6 +100,7 @@ export class Interceptor implements AsyncDisposable {
   readonly #writer: Worker;
   readonly #heartbeat: Worker;
   readonly #budget = new CpuBudget({ share: 0.1, burstMs: 200 });
+  readonly #guard = createGuard();
   #packetLog: Pick<PacketLog, 'close'> | null = null;
   #samples: Pick<PacketLog, 'close'> | null = null;
   /** How often `wake` was called, and how many of these calls the last write has served. */
@@ -186,7 +188,7 @@ export class Interceptor implements AsyncDisposable {
       if (wanted !== null)
         this.#packetLog ??= this.#options.system.openPacketLog(
           LOG_GROUP,
-          (each) => deliver(each, this.#options.onQuery),
+          (each) => this.#guard(() => deliver(each, this.#options.onQuery)),
           STORED_SOCKET,
         );
     } catch (error) {
@@ -239,7 +241,7 @@ export class Interceptor implements AsyncDisposable {
     try {
       this.#samples ??= this.#options.system.openPacketLog(
         SAMPLE_GROUP,
-        (each) => deliver(each, this.#options.onSample),
+        (each) => this.#guard(() => deliver(each, this.#options.onSample)),
         null,
       );
     } catch (error) {
@@ -257,6 +259,11 @@ export class Interceptor implements AsyncDisposable {
     for (const fragment of fragments(packet, family, randomInt(1, 0x1_0000)))
       socket.sendTo(datagram.to, fragment, interfaceIndex);
   }
+}
+
+/** Keeps queries from waiting for a next agent, so that closing the interceptor releases them to their resolvers at once. */
+export function cancelHandover(): void {
+  descriptorStore.remove(STORED_SOCKET);
 }
 
 function deliver({ bytes, inputIndex, outputIndex }: LoggedPacket, onQuery: (query: Query) => void): void {

@@ -2,6 +2,7 @@
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
+import { createGuard } from '../../../lib/supervisor.ts';
 import { isInDomain } from '../../catalog/name-grammar.ts';
 import type { Query } from '../intercept/interceptor.ts';
 import type { Attribution } from '../senders/attribution.ts';
@@ -48,6 +49,7 @@ export class Responder {
   /** The numbers of queries since the start. */
   readonly counters: { answered: number; passedOn: number } = { answered: 0, passedOn: 0 };
   readonly #options: ResponderOptions;
+  readonly #guard = createGuard();
   readonly #held = new ExpiringMap<Query, Query>(HOLD_MS, HELD_MAX);
   /** The queries that a resolver is working on, by name and type, with the addresses of these resolvers. */
   readonly #underWay = new Map<string, Ip[]>();
@@ -111,7 +113,7 @@ export class Responder {
         break;
       case 'pass on':
       case 'upstream first':
-        void this.#askUpstream(request, outcome);
+        this.#guard(() => this.#askUpstream(request, outcome));
         break;
       case 'relay':
         this.counters.passedOn += 1;

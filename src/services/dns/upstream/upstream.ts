@@ -2,6 +2,7 @@
 import { constants } from 'node:os';
 import { ExpiringMap } from '../../../lib/expiring-map.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
+import { createGuard } from '../../../lib/supervisor.ts';
 import * as libc from '../../../linux/syscalls/libc.ts';
 import { SOCK_DGRAM, type Socket, socketAddress } from '../../../linux/syscalls/socket.ts';
 import type { System } from '../../../linux/system.ts';
@@ -29,6 +30,7 @@ export class Upstream implements Disposable {
   /** The functions that end the waiting queries. */
   readonly #waiting = new Set<(response: 'busy') => void>();
   readonly #obstacles = new ExpiringMap<Ip, readonly [Ip, Obstacle]>(OBSTACLE_MS, OBSTACLES_MAX);
+  readonly #guard = createGuard();
   #isClosed = false;
   readonly #buffer = Buffer.alloc(0x1_0000);
 
@@ -66,7 +68,7 @@ export class Upstream implements Disposable {
         if (response !== undefined) end(response);
       };
       const isSent =
-        socket.listen(onReadable) &&
+        socket.listen(() => this.#guard(onReadable)) &&
         socket.connect(socketAddress(to, DNS_PORT, interfaceIndex)) &&
         libc.send(socket.fd, query, query.length, 0) >= 0;
       this.#noteObstacle(to, isSent ? 0 : libc.errno());

@@ -14,7 +14,7 @@ import type { SetReader } from '../../../dataplane/firewall/drivers/read-drops.t
 import { isNetworkBridge } from '../../../dataplane/firewall/rules/bridge-filter.ts';
 import type { Surroundings } from '../../../dataplane/firewall/rules/config.ts';
 import { EGRESS_TABLE, surroundingSets } from '../../../dataplane/firewall/rules/egress.ts';
-import { messageOf } from '../../../lib/errors.ts';
+import { HostError, messageOf } from '../../../lib/errors.ts';
 import type { Log } from '../../../lib/log.ts';
 import type { Ip } from '../../../lib/net/ip.ts';
 import { StateFile } from '../../../lib/state-file.ts';
@@ -190,7 +190,7 @@ export class EgressKeeper {
     await this.#restored;
     if (this.#options.snapshot() === null) return;
     if (await this.#hasUnknownBridges())
-      throw new Error('Docker has not listed its networks. Start or restart it.');
+      throw new HostError('Docker has not listed its networks. Start or restart it.');
     const before = this.#senders;
     const senders = await this.#readSenders();
     if (performance.now() >= this.#collectAtMs || !isDeepStrictEqual(senders, before)) {

@@ -2,6 +2,7 @@ import { beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import type { NamedSet, Table } from '../../../../src/linux/firewall/nft-description.ts';
 import { NftTables, type TableClaim } from '../../../../src/linux/firewall/nft-tables.ts';
+import { FakeNftables } from '../../../support/in-process/fake-nftables.ts';
 import { FakeHost } from '../../dataplane/firewall/fake-host.ts';
 
 const TABLE = 'tsflannel';
@@ -164,4 +165,15 @@ test('the periodic check repairs damage that no event has reported, and reads no
   host.takeLog();
   await vi.advanceTimersByTimeAsync(60 * 60_000);
   expect(host.takeLog()).toEqual([]);
+});
+
+test('the claim of a restarted feature replaces its earlier claim, whose table is no longer wanted', async () => {
+  const nftables = new FakeNftables();
+  const tables = new NftTables(async (argv, input = '') => nftables.run(argv, input), nftables);
+  const repairs = tables.keepRepaired();
+  onTestFinished(() => repairs.close());
+  await tables.claim(TABLE, ['ip']).set([WANTED]);
+  tables.claim(TABLE, ['ip']);
+  await tables.removeUnwanted();
+  expect(nftables.text(TABLE)).toBe('');
 });

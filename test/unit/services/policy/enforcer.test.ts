@@ -3,6 +3,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { bridgeOf } from '../../../../src/cluster/state/networks/named-network.ts';
+import { HostError } from '../../../../src/lib/errors.ts';
 import { NftTables } from '../../../../src/linux/firewall/nft-tables.ts';
 import type { Catalog } from '../../../../src/services/catalog/catalog.ts';
 import { ATTEMPTS_MAX, POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
@@ -158,7 +159,7 @@ describe('failures', () => {
 
   test('ports that cannot be read are a problem until a later read works', async () => {
     const { follow, enforcer, system, boundPorts, logged } = start();
-    system.findBridgePorts.mockRejectedValue(new Error('netlink failed'));
+    system.findBridgePorts.mockRejectedValue(new HostError('netlink failed'));
     await follow(catalogWith([db]));
     expect(enforcer.problems).toMatchObject([
       { code: 'policy-not-applied', text: expect.stringContaining('netlink failed') },

@@ -1,0 +1,46 @@
+/**
+ * Traces the exceptions of a feature to that feature, also those of its background work. Each Worker and each guard that is
+ * created during `supervise` belongs to the supervisor, so constructors need not pass the supervisor on.
+ */
+
+/** Runs a task, and gives its exception or rejection to a supervisor. */
+export type Guard = (task: () => unknown) => void;
+
+export interface Supervisor {
+  readonly onFailure: (error: unknown) => void;
+  readonly workers: { readonly error: unknown; close(): Promise<void> }[];
+}
+
+const BUILT_IN_ERRORS: readonly unknown[] = [Error, TypeError, RangeError, ReferenceError];
+
+let current: Supervisor | null = null;
+
+/** Calls `create`, which must be synchronous, under a guard of this supervisor. */
+export function supervise(supervisor: Supervisor | null, create: () => void): void {
+  const outer = current;
+  current = supervisor;
+  createGuard()(create);
+  current = outer;
+}
+
+export function currentSupervisor(): Supervisor | null {
+  return current;
+}
+
+/** A guard for callbacks of timers and sockets, and for promises that nobody awaits. Without a supervisor it catches nothing. */
+export function createGuard(supervisor: Supervisor | null = current): Guard {
+  if (supervisor === null) return (task) => void task();
+  return (task) => {
+    try {
+      const result = task();
+      if (result instanceof Promise) result.catch(supervisor.onFailure);
+    } catch (error) {
+      supervisor.onFailure(error);
+    }
+  };
+}
+
+/** Whether an error is a fault of this program. A fault of the host has a class of its own, or a `code` as in Node. */
+export function isBug(error: unknown): boolean {
+  return error instanceof Error && BUILT_IN_ERRORS.includes(error.constructor) && !('code' in error);
+}
