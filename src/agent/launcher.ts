@@ -19,6 +19,7 @@ import { FAMILIES, parseIp } from '../lib/net/ip.ts';
 import { HostFiles } from '../linux/foreign-files.ts';
 import { LINUX, type System } from '../linux/system.ts';
 import { Agent } from './agent.ts';
+import type { ClusterMember } from './cluster/cluster-member.ts';
 import { onDisk } from './cluster/disk-fault.ts';
 import type { InitReady, Launcher, Ready, Running, StartOptions } from './control/local-api.ts';
 import { loadLife } from './membership/data-directory.ts';
@@ -27,6 +28,7 @@ import { checkInit, FOUNDING_MS, initCluster, initHints } from './membership/ini
 import { joinExisting, requireToken } from './membership/join.ts';
 import { alreadyMember, requireMember } from './membership/life.ts';
 import { resumeMember } from './membership/replica-start.ts';
+import type { HostNetwork } from './network/host-network.ts';
 import { joinCommand } from './operations/cluster/tokens.ts';
 import { change } from './operations/operation.ts';
 import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
@@ -45,7 +47,10 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
           throw error;
         });
         return running(agent, async () =>
-          withFirewallSteps(agent, announce(agent, resources, founder.token ?? (await anotherToken(agent)))),
+          withFirewallSteps(
+            agent.network,
+            announce(agent, resources, founder.token ?? (await anotherToken(agent.cluster))),
+          ),
         );
       }),
     join: async (options) => {
@@ -57,7 +62,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
         async (resources) => {
           const agent = await start(resources, await joinExisting(resources, options, token, contacts));
-          return running(agent, () => withFirewallSteps(agent, ready(agent, resources)));
+          return running(agent, () => withFirewallSteps(agent.network, ready(agent, resources)));
         },
       );
     },
@@ -95,33 +100,37 @@ function running<R extends Ready>(agent: Agent, whenReady: () => Promise<R> | R)
 }
 
 function ready(agent: Agent, { previous }: HostResources): Ready {
-  const network = agent.dataPlane.snapshot?.config;
+  const network = agent.network.dataPlane.snapshot?.config;
   if (network === undefined) throw new TypeError('ready without a network');
   const subnets = previous.of(network);
   const failures = [
-    ...agent.problems.filter(({ code }) => code === 'disk-unwritable'),
-    ...agent.dataPlane.failures,
+    ...agent.cluster.problems.filter(({ code }) => code === 'disk-unwritable'),
+    ...agent.network.dataPlane.failures,
+    ...agent.extras.problems().filter(({ code }) => code === 'feature-failed'),
   ];
   const node = nodeStatus(agent);
-  const hosts = [node, ...(agent.dataPlane.snapshot?.peers ?? []).map(({ attributes }) => attributes)];
+  const hosts = [
+    node,
+    ...(agent.network.dataPlane.snapshot?.peers ?? []).map(({ attributes }) => attributes),
+  ];
   const addresses = hosts.map(({ publicIp }) => shownAddress(publicIp));
   return {
-    clusterId: agent.membership.clusterId,
+    clusterId: agent.cluster.membership.clusterId,
     node,
     lease: leaseStatus(agent),
     network,
     previousSubnets: FAMILIES.flatMap(
       (family) => subnets.find((subnet) => cidrFamily(subnet) === family) ?? [],
     ),
-    subnetFile: agent.options.subnetFile,
-    ...(awaitsPromotion(agent) && { awaitsPromotionAt: agent.options.port }),
-    ...(willBeExposed(network, agent.watcher.link, addresses) && { isExposed: true }),
+    subnetFile: agent.network.options.subnetFile,
+    ...(awaitsPromotion(agent.cluster) && { awaitsPromotionAt: agent.network.options.port }),
+    ...(willBeExposed(network, agent.network.watcher.link, addresses) && { isExposed: true }),
     ...(failures.length > 0 && { failures }),
   };
 }
 
 async function withFirewallSteps<R extends Ready>(
-  { system, dataPlane, options }: Agent,
+  { system, dataPlane, options }: HostNetwork,
   report: R,
 ): Promise<R> {
   const { host, snapshot } = dataPlane;
@@ -135,12 +144,12 @@ async function withFirewallSteps<R extends Ready>(
   };
 }
 
-function awaitsPromotion({ replica, nodeId }: Agent): boolean {
+function awaitsPromotion({ replica, nodeId }: ClusterMember): boolean {
   return replica?.raft.role === 'learner' && replica.state?.members.get(nodeId)?.wantsVoter === true;
 }
 
 /** Creates a token for a cluster whose `init` was interrupted before it showed the first one. */
-async function anotherToken({ replica, membership }: Agent): Promise<NewToken> {
+async function anotherToken({ replica, membership }: ClusterMember): Promise<NewToken> {
   if (replica === null) throw new TsflannelError(alreadyMember(membership.clusterId));
   const token = newToken();
   const signal = AbortSignal.timeout(FOUNDING_MS);
@@ -160,6 +169,6 @@ function announce(agent: Agent, resources: HostResources, { text }: NewToken): I
       log.debug('init-not-recorded', 'Running init again will print a different token.', { err: error }),
     );
   });
-  const token = text(agent.membership.caCert);
+  const token = text(agent.cluster.membership.caCert);
   return { ...ready(agent, resources), token, joinCommand: joinCommand(agent, token) };
 }

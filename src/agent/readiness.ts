@@ -40,8 +40,8 @@ export class Readiness {
   }
 
   /** Rejects `reached`, unless the agent was ready. */
-  stop(): void {
-    this.#reject(new TsflannelError(stoppedEarly()));
+  stop(error: Error = new TsflannelError(stoppedEarly())): void {
+    this.#reject(error);
   }
 }
 

@@ -142,9 +142,9 @@ function parametersOf<M extends MethodName>(method: M, params: unknown): Params<
 /**
  * The error to send to the caller. A TsflannelError is passed on unchanged; any other error is a bug, and is logged.
  */
-function userErrorOf(log: Log, error: unknown): UserError {
+export function userErrorOf(log: Log, error: unknown): UserError {
   if (error instanceof TsflannelError) return error.refusal;
-  log.error('control-fault', 'a local API request failed unexpectedly', { err: error });
+  log.error('control-fault', 'A request failed unexpectedly.', { err: error });
   return userError(
     'internal',
     EXIT.failed,

@@ -1,28 +1,55 @@
-/** Compares the bridges of this host with its subnet when a report needs that. */
+/** Compares the bridges and the container runtime of this host with its subnet when a report needs that. */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Problem } from '../../api/status.ts';
+import { BootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
+import { defaultRouteProblems } from '../../runtime/containers/default-route.ts';
+import { isStartedBySystemd } from '../../runtime/engine/engine-socket.ts';
 import {
   bridgeProblems,
   type HostBridges,
   isHeldByOtherRuntime,
 } from '../../runtime/networks/bridge-problems.ts';
-import { containerNetwork } from '../../runtime/networks/problems.ts';
+import { containerNetwork, engineFailure, engineProblems } from '../../runtime/networks/problems.ts';
 import { CNI_CONFIG_PATH } from '../../runtime/startup/cni.ts';
-import type { RunningAgent } from '../operations/operation.ts';
+import type { LocalParts } from '../operations/operation.ts';
+import { projectAdvice } from './applications/project-advice.ts';
 
-export function hostBridgeProblems(agent: RunningAgent): readonly Problem[] {
-  const network = containerNetwork(agent.dataPlane.snapshot);
+export function hostBridgeProblems(agent: LocalParts): readonly Problem[] {
+  const network = containerNetwork(agent.network.dataPlane.snapshot);
   if (network === null) return [];
-  return bridgeProblems(hostBridges(agent), network, existsSync(join(agent.system.root, CNI_CONFIG_PATH)));
+  const hasCniConfig = existsSync(join(agent.network.system.root, CNI_CONFIG_PATH));
+  return bridgeProblems(hostBridges(agent), network, hasCniConfig);
 }
 
 /** Whether another runtime than Docker or Podman has this host's subnet. */
-export function isLeaseTaken(agent: RunningAgent, leases: readonly Cidr[]): boolean {
+function isLeaseTaken(agent: LocalParts, leases: readonly Cidr[]): boolean {
   return isHeldByOtherRuntime(hostBridges(agent), leases);
 }
 
-function hostBridges({ watcher, engine }: RunningAgent): HostBridges {
+function hostBridges({ network: { watcher }, extras: { engine } }: LocalParts): HostBridges {
   return { interfaces: watcher.interfaces, engineNetworks: engine.state?.networks ?? [] };
+}
+
+export function runtimeProblems(agent: LocalParts): readonly Problem[] {
+  const { state, failure } = agent.extras.engine;
+  if (failure !== null) return [engineFailure(failure)];
+  const network = containerNetwork(agent.network.dataPlane.snapshot);
+  if (state === null || network === null) return [];
+  const { environment, root } = agent.network.system;
+  const isFilteredAtBoot = !isStartedBySystemd(environment) || new BootFilter(root).exists();
+  const docker = { networks: state.networks, containers: agent.extras.engine.containers };
+  const { services, lastLists } = agent.extras;
+  const present = agent.extras.read('reports', ({ containers }) => containers.present());
+  const wanted = {
+    ...network,
+    isLeaseTaken: isLeaseTaken(agent, network.leases),
+    projects:
+      services && present && lastLists ? projectAdvice(services.catalog, present, lastLists) : undefined,
+  };
+  return [
+    ...engineProblems(state, wanted, isFilteredAtBoot),
+    ...defaultRouteProblems(docker, network.leases),
+  ];
 }

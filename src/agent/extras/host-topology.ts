@@ -6,31 +6,28 @@ import { Topology } from '../../diagnose/topology/topology.ts';
 import { cached } from '../../lib/immutable.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
 import { containerNetworks } from '../../services/catalog/container-networks.ts';
-import type { RunningAgent } from '../operations/operation.ts';
+import type { LocalParts } from '../operations/operation.ts';
 
-const latest = new WeakMap<
-  RunningAgent,
-  { readonly inputs: readonly unknown[]; readonly topology: Topology }
->();
+const latest = new WeakMap<object, { readonly inputs: readonly unknown[]; readonly topology: Topology }>();
 
 /** The same object until the containers or networks change. Null while the runtime cannot be read. */
-export function hostTopology(agent: RunningAgent): Topology | null {
-  const { runtime, state, containers } = agent.engine;
-  const { snapshot } = agent.dataPlane;
+export function hostTopology(agent: LocalParts): Topology | null {
+  const { runtime, state, containers } = agent.extras.engine;
+  const { snapshot } = agent.network.dataPlane;
   if (state === null || !snapshot?.own) return null;
   const inputs = [state, containers, snapshot];
-  const known = latest.get(agent);
+  const known = latest.get(agent.extras);
   if (known?.inputs.every((input, at) => input === inputs[at])) return known.topology;
 
   const subnets = [snapshot.own, ...(snapshot.draining ?? [])].flatMap(subnetsOf);
   const { named } = containerNetworks(snapshot);
   const listing = snapshot.networks?.list ?? [];
   const topology = new Topology({ runtime, containers, networks: state.networks, named, listing, subnets });
-  latest.set(agent, { inputs, topology });
+  latest.set(agent.extras, { inputs, topology });
   return topology;
 }
 
-export function hostTopologyProblems(agent: RunningAgent, catalog: Catalog): readonly Problem[] {
+export function hostTopologyProblems(agent: LocalParts, catalog: Catalog): readonly Problem[] {
   const topology = catalog.settings.networks.named.length > 0 ? hostTopology(agent) : null;
   return topology === null ? [] : problemsOf(topology)(catalog);
 }

@@ -73,14 +73,6 @@ export function databasePath(dataDir: string, epoch: number): string {
 }
 
 /**
- * The path of the file that records the firewall settings and sysctls from before the agent changed them. The file is
- * in the run directory, because a reboot resets those settings too.
- */
-export function foundFile(runDir: string): string {
-  return join(runDir, 'found.json');
-}
-
-/**
  * Locks the data directory by flock(2), so that only one process uses it, and creates it (0700) if it is missing. Throws
  * TsflannelError (exit 7) if another process holds the lock. The kernel releases the lock when the process ends, however
  * that happens. LevelDB's own lock is not enough: it is a POSIX lock, which a process loses when it opens the database a

@@ -12,6 +12,7 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../lib/error
 import type { ProcessLog } from '../../lib/log.ts';
 import type { LogLevel } from '../../lib/log-level.ts';
 import { programVersion } from '../../lib/version.ts';
+import type { ClusterMember } from '../cluster/cluster-member.ts';
 import { configHistory, rollbackConfig, setConfig } from './cluster/config.ts';
 import { setDrained } from './cluster/drain.ts';
 import { rekey } from './cluster/encryption.ts';
@@ -26,7 +27,7 @@ import {
   updateNetwork,
 } from './networks/networks.ts';
 import { byNetworkAndName, findService, removeService } from './networks/services.ts';
-import { localState, type Operation, type RunningAgent } from './operation.ts';
+import { type AgentOperation, localState, type RunningAgent, reportsOf } from './operation.ts';
 import { forwardPorts, removeForwardedPorts } from './ports/port-changes.ts';
 import { describePorts, examinePort, lastRolesOf } from './ports/port-reports.ts';
 import { hostChecks, whyOnHost } from './queries/diagnoses.ts';
@@ -39,29 +40,30 @@ import { why } from './reports/why.ts';
 import { leaveCluster } from './teardown/leave.ts';
 
 export function agentApi(agent: RunningAgent): AgentApi {
-  const requireReplica = (replica: Replica | null = agent.replica): Replica => {
-    if (replica === null) throw new TsflannelError(noReplica(agent));
+  const { network, cluster, extras } = agent;
+  const requireReplica = (replica: Replica | null = cluster.replica): Replica => {
+    if (replica === null) throw new TsflannelError(noReplica(cluster));
     return replica;
   };
   const read = <T>(what: (replica: Replica, state: ClusterState) => T): LocalRead<T> => {
-    const replica = requireReplica(agent.connectedReplica);
+    const replica = requireReplica(cluster.connectedReplica);
     return { data: what(replica, localState(replica)), staleMs: replica.staleMs() };
   };
-  const asMember = ({ signal }: Call): Operation => ({ agent, replica: requireReplica(), signal });
+  const asMember = ({ signal }: Call): AgentOperation => ({ agent, replica: requireReplica(), signal });
   /** For queries to other hosts, which need no disk. */
-  const asReader = ({ signal }: Call): Operation => ({
+  const asReader = ({ signal }: Call): AgentOperation => ({
     agent,
-    replica: requireReplica(agent.connectedReplica),
+    replica: requireReplica(cluster.connectedReplica),
     signal,
   });
-  const asVoter = (call: Call): Operation => {
+  const asVoter = (call: Call): AgentOperation => {
     requireVoter(requireReplica());
     return asMember(call);
   };
   /** Like `asVoter`, but first saves a backup of the cluster's state. For changes that a user may want to undo. */
-  const afterBackup = async (call: Call): Promise<Operation> => {
+  const afterBackup = async (call: Call): Promise<AgentOperation> => {
     const operation = asVoter(call);
-    await agent.backups?.take();
+    await cluster.backups?.take();
     return operation;
   };
   return {
@@ -70,16 +72,19 @@ export function agentApi(agent: RunningAgent): AgentApi {
     wait: ({ target }, { signal }) => waitFor(agent, target, signal),
     hostStatus: ({ id }, { signal }) => hostStatus(agent, id, signal),
     catchUp: async ({ scope }, { signal }) => {
-      await agent.services?.catchUpWith(() => scope === 'cluster', signal);
+      await extras.services?.catchUpWith(() => scope === 'cluster', signal);
       return {};
     },
-    routes: () => listRoutes(agent),
+    routes: () => listRoutes(network),
     names: (query, { signal }) => listNames(agent, query, signal),
     why: (question, { signal }) => why(agent, question, signal),
     hostWhy: async (params, call) => whyOnHost(asReader(call), params),
     hostChecks: async ({ node }, call) => hostChecks(asReader(call), node),
     applications: async ({ withConnections }) =>
-      (await agent.survey.get()).applications(requireReplica(agent.connectedReplica), withConnections),
+      (await reportsOf(extras).survey.get()).applications(
+        requireReplica(cluster.connectedReplica),
+        withConnections,
+      ),
     ping: (target, { signal }) => ping(agent, target, signal),
     configGet: async () => read((_, state) => ({ revision: state.configRevision, config: state.config })),
     configSet: async (params, call) => setConfig(await afterBackup(call), params),
@@ -106,7 +111,7 @@ export function agentApi(agent: RunningAgent): AgentApi {
     tokenCreate: async (params, call) => createToken(asVoter(call), params),
     tokenList: async () => read(listTokens),
     tokenRevoke: async ({ id }, call) => revokeToken(asVoter(call), id),
-    snapshotSave: async () => read((replica, state) => savedState(agent, replica, state)),
+    snapshotSave: async () => read((replica, state) => savedState(cluster, replica, state)),
     members: async () => read(listMembers),
     memberRole: async ({ node, role }, call) => changeRole(asVoter(call), node, role),
     memberDrain: async ({ node, drained }, call) => setDrained(asMember(call), node, drained),
@@ -116,13 +121,13 @@ export function agentApi(agent: RunningAgent): AgentApi {
     contact: async (endpoint, call) => contactMember(asMember(call), endpoint),
     leave: async ({ yes }, call) => {
       const left = await leaveCluster(asMember(call), yes);
-      agent.hasLeft = true;
+      cluster.hasLeft = true;
       stopAfterAnswer(agent);
       return left;
     },
     logLevel: async ({ level }) => setLogLevel(agent.log, level),
     resync: async () => {
-      await agent.dataPlane.resync();
+      await network.dataPlane.resync();
       return {};
     },
     shutdown: async () => {
@@ -174,7 +179,7 @@ function requireVoter(replica: Replica): void {
 }
 
 function savedState(
-  { nodeId }: RunningAgent,
+  { nodeId }: ClusterMember,
   { raft, clusterTime }: Replica,
   state: ClusterState,
 ): SavedState {
@@ -188,7 +193,7 @@ function savedState(
 }
 
 /** The refusal for a command that needs the replica while the database is damaged. Repeats the advice from `status`. */
-function noReplica({ problems }: RunningAgent): UserError {
+function noReplica({ problems }: ClusterMember): UserError {
   const fix = problems[0]?.fix ?? 'See "tsflannel status".';
   return userError('raft-not-running', EXIT.failed, 'The Raft replica of this host is not running.', fix);
 }

@@ -7,99 +7,109 @@ import type { Applications } from '../../api/applications.ts';
 import type { PeerFault } from '../../api/problems/peer-fault.ts';
 import type { NodeRef, Problem } from '../../api/status.ts';
 import type { PathsToPeer } from '../../api/why.ts';
-import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
-import type { Membership } from '../../cluster/cluster-file.ts';
 import type { Replica } from '../../cluster/replica/replica.ts';
 import type { ListVersion } from '../../cluster/rpc/list-protocol.ts';
-import type { HostQuery } from '../../cluster/rpc/queries/registry.ts';
-import type { ContainerReport } from '../../cluster/rpc/queries/reports.ts';
+import type { ContainerReport, HostContainer } from '../../cluster/rpc/queries/reports.ts';
 import type { CommandResult, CommandResultKind, Proposal } from '../../cluster/state/command.ts';
 import { awaitedAddress } from '../../cluster/state/leases/flannel-host.ts';
 import type { ClusterTime, Lease } from '../../cluster/state/leases/lease.ts';
 import { type NodeId, toNodeId } from '../../cluster/state/members/node-id.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import type { AgentOptions } from '../../config/agent-options.ts';
-import type { DataPlane } from '../../dataplane/data-plane.ts';
-import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
-import { TsflannelError, type UserError } from '../../lib/errors.ts';
+import { EXIT, TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { ProcessLog } from '../../lib/log.ts';
 import type { Cidr } from '../../lib/net/cidr.ts';
-import type { Mac } from '../../lib/net/mac.ts';
 import type { OnDemand } from '../../lib/on-demand.ts';
-import type { HostKernel, System } from '../../linux/system.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
+import type { Balancer } from '../../services/addresses/balancer.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
+import type { Discovery } from '../../services/discovery/discovery.ts';
 import type { NameService } from '../../services/dns/name-service.ts';
 import type { EgressKeeper } from '../../services/policy/egress/egress-keeper.ts';
 import type { Enforcer } from '../../services/policy/enforcer.ts';
 import type { Forwarder } from '../../services/ports/forwarder.ts';
 import type { NatWatch } from '../../services/ports/nat-watch.ts';
-import type { LastList, ReportedList } from '../extras/applications/last-list.ts';
+import type { ClusterMember } from '../cluster/cluster-member.ts';
+import type { LastListKeeper } from '../extras/applications/last-list-keeper.ts';
 import type { ContainerResolvers } from '../extras/container-resolvers.ts';
 import type { DockerNetworks } from '../extras/docker-networks.ts';
 import type { FirewalldWatch } from '../extras/firewalld-watch.ts';
+import type { HostNetwork } from '../network/host-network.ts';
 import { explainLevel } from './cluster/feature-level.ts';
 
-/** The parts of a running agent that operations use. src/agent/agent.ts implements it. */
+/** A running agent; src/agent/agent.ts implements it. An operation takes only the parts that it needs. */
 export interface RunningAgent {
-  readonly options: AgentOptions;
-  readonly nodeId: NodeId;
-  readonly membership: Membership;
-  /** This host's replica; null while its database is damaged or its disk takes no writes. */
-  readonly replica: Replica | null;
-  /** The replica that has the sessions with other members: `replica`, or one that a disk fault has halted. */
-  readonly connectedReplica: Replica | null;
-  readonly dataPlane: DataPlane;
-  readonly networks: DockerNetworks;
-  readonly system: System;
-  readonly kernel: HostKernel;
-  readonly keys: WireguardKeys;
-  readonly watcher: InterfaceWatcher;
-  /** The catalog of containers; null before it is built. */
-  readonly services: {
-    readonly catalog: Catalog;
-    readonly enforcer: Enforcer;
-    readonly forwarder: Forwarder;
-    readonly lastLists: {
-      get(host: NodeId): LastList | undefined;
-      remember(host: NodeId, reported: ReportedList): void;
-    };
-    readonly nat: Pick<NatWatch, 'readOnce'>;
-    readonly firewalld: Pick<FirewalldWatch, 'current' | 'catchUp'>;
-    catchUp(): Promise<ListVersion | null>;
-    catchUpWith(isChosen: (host: NodeId) => boolean, signal: AbortSignal): Promise<void>;
-    flush(): Promise<boolean>;
-    flushPolicies(): Promise<boolean>;
-  } | null;
-  /** The name service; null before it has started. */
-  readonly names: NameService | null;
-  /** The copies of the cluster's state on this disk; null while there is no replica. */
-  readonly backups: { readonly ageMs: number | null; take(): Promise<void> } | null;
+  readonly network: HostNetwork;
+  readonly cluster: ClusterMember;
+  readonly extras: RunningExtras;
   /** Diagnoses the peers to which no path works; see outages.ts. */
   readonly outages: {
     examine(dead: DeadSubnet, signal: AbortSignal): Promise<void>;
     diagnose(dead: DeadSubnet): PeerFault;
   };
-  /** These two exchange the MACs of bonds with peers; see src/agent/cluster/bonds. */
-  readonly bondAnnouncer: { readonly macs: readonly Mac[] };
-  readonly bondRecords: { fetch(host: NodeId): Promise<void> };
-  readonly engine: EngineWatcher;
-  readonly egress: Pick<EgressKeeper, 'failureOn' | 'flush' | 'report'>;
-  readonly resolvers: Pick<ContainerResolvers, 'permitted'>;
-  readonly containers: { report(role: 'voter' | 'learner', known: string | null): ContainerReport };
+  readonly log: ProcessLog;
+  stop(): Promise<void>;
+}
+
+export type AgentParts = Pick<RunningAgent, 'network' | 'cluster' | 'extras'>;
+export type CoreParts = Omit<AgentParts, 'extras'>;
+export type LocalParts = Omit<AgentParts, 'cluster'>;
+
+/** What the extras provide. An optional field is missing before its extra has started, and while that extra has failed. */
+export interface ProvidedExtras {
+  engine: EngineWatcher;
+  egress: Pick<EgressKeeper, 'failureOn' | 'flush' | 'report'>;
+  resolvers: Pick<ContainerResolvers, 'permitted'>;
+  networks?: DockerNetworks;
+  reports?: ContainerReports;
+  services?: {
+    readonly catalog: Catalog;
+    catchUp(): Promise<ListVersion | null>;
+    catchUpWith(isChosen: (host: NodeId) => boolean, signal: AbortSignal): Promise<void>;
+    flush(): Promise<boolean>;
+    flushPolicies(): Promise<boolean>;
+    withdrawAtShutdown(): Promise<void>;
+  };
+  enforcer?: Enforcer;
+  balancer?: Balancer;
+  firewalld?: FirewalldWatch;
+  nat?: NatWatch;
+  forwarder?: Forwarder;
+  names?: NameService;
+  discovery?: Discovery;
+  lastLists?: LastListKeeper;
+  nameAnnouncer?: { readonly isWithholding: boolean };
+}
+
+export interface ContainerReports {
+  readonly containers: {
+    report(role: 'voter' | 'learner', known: string | null): ContainerReport;
+    present(): readonly HostContainer[];
+  };
   /** These two list the connections of this host and the applications of all. Each exists only while somebody looks. */
   readonly flows: OnDemand<Disposable & { report(max: number): Promise<object> }>;
   readonly survey: OnDemand<
     Disposable & { applications(replica: Replica, withConnections: boolean): Promise<Applications> }
   >;
-  /** Responds to a host query about this host; see queries/responders.ts. Throws TsflannelError. */
-  readonly respond: (query: HostQuery) => Promise<object>;
-  readonly log: ProcessLog;
-  /** The problems that neither the data plane nor the interface watcher reports. */
-  readonly problems: readonly Problem[];
-  /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
-  hasLeft: boolean;
-  stop(): Promise<void>;
+}
+
+export interface RunningExtras extends Readonly<ProvidedExtras> {
+  problems(): readonly Problem[];
+  /** Reads from an extra for a report that must not fail with that extra. Undefined if the extra throws or does not run. */
+  read<K extends keyof ProvidedExtras, T>(
+    field: K,
+    read: (extra: NonNullable<RunningExtras[K]>) => T,
+  ): T | undefined;
+}
+
+/** Returns an extra that a command cannot do without. Throws TsflannelError (exit 1) if the extra does not run. */
+export function requireExtra<T>(extra: T | undefined, name: string): T {
+  if (extra !== undefined) return extra;
+  const text = `The feature "${name}" is not running on this host.`;
+  throw TsflannelError.of('feature-failed', EXIT.failed, text, 'Run "tsflannel status" for the reason.');
+}
+
+export function reportsOf({ reports }: RunningExtras): ContainerReports {
+  return requireExtra(reports, 'container reports');
 }
 
 /** A subnet of a peer to which no path works. */
@@ -109,13 +119,15 @@ export interface DeadSubnet {
   readonly paths: PathsToPeer;
 }
 
-/** The context of one user command that needs the cluster. */
-export interface Operation {
-  readonly agent: RunningAgent;
+/** The context of one user command that needs the cluster, and perhaps further parts of the agent. */
+export interface Operation<Part extends keyof RunningAgent = never> {
+  readonly agent: Pick<RunningAgent, 'cluster' | Part>;
   readonly replica: Replica;
   /** Aborts when the command times out. */
   readonly signal: AbortSignal;
 }
+
+export type AgentOperation = Operation<keyof RunningAgent>;
 
 /** The state as far as this host has applied the log. Throws TsflannelError (exit 4) before the log has arrived. */
 export function localState(replica: Replica): ClusterState {

@@ -210,6 +210,15 @@ export const SERVICE_PROBLEMS = {
     text: ({ reason }) => `Proxies on this host cannot discover containers: ${reason}`,
     fix: () => 'Make root the owner of that directory, or choose a shorter --run-dir; the agent tries again.',
   }),
+  'feature-failed': define({
+    title: 'Feature has failed',
+    severity: 'error',
+    check: 'D23',
+    examples: [{ feature: 'forwarded ports', reason: 'Invalid array length' }],
+    text: ({ feature, reason }) => `The feature "${feature}" has failed on this host: ${reason}.`,
+    fix: () =>
+      "Routes keep working, and the agent retries the feature. Report this bug with the agent's log.",
+  }),
   'services-not-balanced': define({
     title: 'Service addresses are not updated',
     severity: 'error',

@@ -22,9 +22,8 @@ describe('the ranges that a new named network must avoid', () => {
   test("include the routes in a VPN's own table, but not its default route or its exceptions", async () => {
     await using kernel = kernelOf(host);
     const agent = {
-      system: LINUX,
-      kernel,
-      networks: { readExisting: async () => [] },
+      network: { system: LINUX, kernel },
+      extras: { networks: { readExisting: async () => [] } },
     } as unknown as RunningAgent;
     expect(await rangesInUseHere(agent, toCidr('198.18.0.0/15'))).toEqual([
       { range: '198.18.1.0/24', by: 'the route to 198.18.1.0/24 on eth0' },

@@ -6,12 +6,12 @@ import type { ReplicaId } from '../../../../raft/index.ts';
 import type { Member } from '../../../cluster/state/members/member.ts';
 import { BOND_MACS_MAX } from '../../../config/limits.ts';
 import { backoffMs } from '../../../lib/backoff.ts';
-import { reportTo } from '../../../lib/log.ts';
+import { type Log, reportTo } from '../../../lib/log.ts';
 import { mapLimited } from '../../../lib/map-limited.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
 import { Worker } from '../../../lib/worker.ts';
-import type { RunningAgent } from '../../operations/operation.ts';
-import { queryHost } from '../../operations/queries/query-host.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
+import { type Querier, queryHost } from '../../operations/queries/query-host.ts';
 import type { BondRecords } from './bond-records.ts';
 
 /** The pauses before a peer that is off, or runs an older version, is told again. */
@@ -27,7 +27,9 @@ interface Delivery {
 }
 
 export class BondAnnouncer implements AsyncDisposable {
-  readonly #agent: RunningAgent;
+  readonly #network: HostNetwork;
+  readonly #cluster: Querier;
+  readonly #log: Log;
   readonly #records: BondRecords;
   readonly #worker: Worker;
   /** The MACs to which `#deliveries` applies. */
@@ -35,19 +37,21 @@ export class BondAnnouncer implements AsyncDisposable {
   /** By replica, because a host that joins again has lost its records. */
   #deliveries = new Map<ReplicaId, Delivery>();
 
-  constructor(agent: RunningAgent, records: BondRecords) {
-    this.#agent = agent;
+  constructor(network: HostNetwork, cluster: Querier, records: BondRecords, log: Log) {
+    this.#network = network;
+    this.#cluster = cluster;
+    this.#log = log;
     this.#records = records;
     this.#worker = new Worker({
       run: (signal) => this.#announce(signal),
       retryMs: RETRY_MS_MAX,
-      onError: reportTo(agent.log, 'bond-not-announced', 'Cannot announce the MAC addresses of the bond.'),
+      onError: reportTo(log, 'bond-not-announced', 'Cannot announce the MAC addresses of the bond.'),
     });
   }
 
   /** The MACs that this host announces. While its interface is missing they stay as they were. */
   get macs(): readonly Mac[] {
-    const { watcher, nodeId } = this.#agent;
+    const { watcher, nodeId } = this.#network;
     const macs = watcher.selection === null ? this.#records.get(nodeId) : watcher.selection.host.bondMacs;
     return macs?.slice(0, BOND_MACS_MAX) ?? [];
   }
@@ -55,7 +59,7 @@ export class BondAnnouncer implements AsyncDisposable {
   /** To be called when the interface or the members may have changed. */
   wake(): void {
     // A host that had such a bond once must withdraw its MACs from the peers that were off then.
-    if (this.macs.length > 0 || this.#records.get(this.#agent.nodeId) !== undefined) this.#worker.wake();
+    if (this.macs.length > 0 || this.#records.get(this.#network.nodeId) !== undefined) this.#worker.wake();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -75,34 +79,28 @@ export class BondAnnouncer implements AsyncDisposable {
     const nextMs = Math.min(...[...this.#deliveries.values()].map(({ dueAtMs }) => dueAtMs));
     this.#worker.wake(nextMs - performance.now());
     // Last, so that a full disk holds up no announcement.
-    await this.#records.set(this.#agent.nodeId, macs);
+    await this.#records.set(this.#network.nodeId, macs);
   }
 
   #startOver(macs: readonly Mac[]): void {
-    const { watcher, log } = this.#agent;
     this.#announced = macs;
     this.#deliveries.clear();
-    const count = watcher.selection?.host.bondMacs?.length ?? 0;
+    const count = this.#network.watcher.selection?.host.bondMacs?.length ?? 0;
     if (count <= BOND_MACS_MAX) return;
     const text = `The bonds of this host have ${count} MAC addresses, but peers accept only ${BOND_MACS_MAX}.`;
-    log.warn('bond-too-large', text, { fix: 'Use fewer cards, or the mode 802.3ad.' });
+    this.#log.warn('bond-too-large', text, { fix: 'Use fewer cards, or the mode 802.3ad.' });
   }
 
   /** The other members that have a lease. */
   #peers(): readonly Member[] {
-    const { connectedReplica, dataPlane } = this.#agent;
-    const holders = new Set(dataPlane.snapshot?.peers.map(({ nodeId }) => nodeId));
+    const { connectedReplica } = this.#cluster;
+    const holders = new Set(this.#network.dataPlane.snapshot?.peers.map(({ nodeId }) => nodeId));
     return [...(connectedReplica?.state?.members.values() ?? [])].filter(({ nodeId }) => holders.has(nodeId));
   }
 
   async #tell({ nodeId, replicaId }: Member, signal: AbortSignal): Promise<void> {
-    const agent = this.#agent;
-    const { failure } = await queryHost(
-      agent,
-      nodeId,
-      { method: 'bond-changed', host: agent.nodeId },
-      signal,
-    );
+    const query = { method: 'bond-changed', host: this.#cluster.nodeId } as const;
+    const { failure } = await queryHost(this.#cluster, nodeId, query, signal);
     const failures = failure === null ? 0 : (this.#deliveries.get(replicaId)?.failures ?? 0) + 1;
     const pauseMs = failure === null ? REPEAT_MS : backoffMs(failures, RETRY_MS_MIN, RETRY_MS_MAX);
     this.#deliveries.set(replicaId, { dueAtMs: performance.now() + pauseMs, failures });

@@ -5,31 +5,33 @@
  * An announcement holds no MACs. A voter may have forwarded it, so its sender is unknown, and the MACs are fetched from the host
  * that it names. No member can therefore speak for another.
  */
-import { type BondRecord, changeMembership } from '../../../cluster/cluster-file.ts';
+import { type BondRecord, changeMembership, type Membership } from '../../../cluster/cluster-file.ts';
 import { notResponding } from '../../../cluster/rpc/forwarding.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
+import type { DataPlane } from '../../../dataplane/data-plane.ts';
 import { EXIT, systemReason, TsflannelError } from '../../../lib/errors.ts';
 import type { Mac } from '../../../lib/net/mac.ts';
-import type { RunningAgent } from '../../operations/operation.ts';
-import { queryHost } from '../../operations/queries/query-host.ts';
+import { type Querier, queryHost } from '../../operations/queries/query-host.ts';
 import { rateLimit } from '../../operations/queries/rate-limit.ts';
 
 /** The limit for each peer's announcements, each of which may cost a write to the disk and to the firewall. */
 const RATE = { burst: 5, intervalMs: 1_000 };
 
 export class BondRecords {
-  readonly #agent: RunningAgent;
+  readonly #dataPlane: DataPlane;
+  readonly #cluster: Querier;
   readonly #dataDir: string;
   readonly #records: Map<NodeId, readonly Mac[]>;
   readonly #limits = new Map<NodeId, () => void>();
   #saved: Promise<void> | null = Promise.resolve();
 
   /** Gives the data plane the stored records, which its first firewall rules need. */
-  constructor(agent: RunningAgent, dataDir: string) {
-    this.#agent = agent;
+  constructor(dataPlane: DataPlane, cluster: Querier, { bonds }: Membership, dataDir: string) {
+    this.#dataPlane = dataPlane;
+    this.#cluster = cluster;
     this.#dataDir = dataDir;
-    this.#records = new Map(agent.membership.bonds?.map(({ nodeId, macs }) => [nodeId, macs]));
-    if (this.#records.size > 0) agent.dataPlane.setBondMacs(new Map(this.#records));
+    this.#records = new Map(bonds?.map(({ nodeId, macs }) => [nodeId, macs]));
+    if (this.#records.size > 0) dataPlane.setBondMacs(new Map(this.#records));
   }
 
   /** Undefined for a host that has never had a balancing bond. */
@@ -42,7 +44,7 @@ export class BondRecords {
     if (macs.join() !== (this.#records.get(host) ?? []).join()) {
       this.#records.set(host, macs);
       this.#forgetFormerPeers();
-      this.#agent.dataPlane.setBondMacs(new Map(this.#records));
+      this.#dataPlane.setBondMacs(new Map(this.#records));
       this.#saved = null;
     }
     this.#saved ??= this.#save();
@@ -55,17 +57,17 @@ export class BondRecords {
     const admit = this.#limits.get(host) ?? rateLimit(RATE);
     this.#limits.set(host, admit);
     admit();
-    const { response } = await queryHost(this.#agent, host, { method: 'bond-macs' });
+    const { response } = await queryHost(this.#cluster, host, { method: 'bond-macs' });
     if (response === undefined) throw new TsflannelError(notResponding());
     await this.set(host, response.macs);
   }
 
   #peers(): ReadonlySet<NodeId> {
-    return new Set(this.#agent.dataPlane.snapshot?.peers.map(({ nodeId }) => nodeId));
+    return new Set(this.#dataPlane.snapshot?.peers.map(({ nodeId }) => nodeId));
   }
 
   #forgetFormerPeers(): void {
-    const kept = new Set([this.#agent.nodeId, ...this.#peers()]);
+    const kept = new Set([this.#cluster.nodeId, ...this.#peers()]);
     for (const byHost of [this.#records, this.#limits])
       for (const host of byHost.keys()) if (!kept.has(host)) byHost.delete(host);
   }

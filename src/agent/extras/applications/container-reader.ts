@@ -9,7 +9,7 @@ import {
 } from '../../../cluster/rpc/queries/reports.ts';
 import { subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
-import type { RunningAgent } from '../../operations/operation.ts';
+import type { AgentParts } from '../../operations/operation.ts';
 import { describeContainers, forLearners, withHistory } from './container-list.ts';
 
 /** A member that this host has not heard from for this long is reported as lost. */
@@ -22,19 +22,20 @@ interface Listing {
 }
 
 export class ContainerReader {
-  readonly #agent: RunningAgent;
+  readonly #agent: AgentParts;
   /** The values that the listings were made from. Each is replaced when it changes. */
   #inputs: readonly unknown[] = [];
   #all: readonly HostContainer[] = [];
   #listings: Partial<Record<'voter' | 'learner', Listing>> = {};
 
-  constructor(agent: RunningAgent) {
+  constructor(agent: AgentParts) {
     this.#agent = agent;
   }
 
   /** The report for a member in this role, who already has the version `known`. */
   report(role: 'voter' | 'learner', known: string | null): ContainerReport {
-    const { engine, connectedReplica: replica } = this.#agent;
+    const { engine } = this.#agent.extras;
+    const { connectedReplica: replica } = this.#agent.cluster;
     this.update();
     this.#listings[role] ??= listing(role === 'voter' ? this.#all : forLearners(this.#all));
     const { version, containers, truncated } = this.#listings[role];
@@ -62,7 +63,8 @@ export class ContainerReader {
 
   /** To be called at every change of the containers, so that their history is complete. */
   update(): void {
-    const { engine, dataPlane, services } = this.#agent;
+    const { engine, services } = this.#agent.extras;
+    const { dataPlane } = this.#agent.network;
     const { snapshot } = dataPlane;
     const hasDns = services?.catalog.settings.hasDns === true;
     const inputs = [engine.containers, engine.state, snapshot, hasDns];

@@ -21,7 +21,7 @@ import { groupBy } from '../../../lib/group-by.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import type { System } from '../../../linux/system.ts';
 import { entriesAtLevel } from '../../../services/catalog/port-ranges.ts';
-import type { RunningAgent } from '../../operations/operation.ts';
+import type { AgentParts, LocalParts } from '../../operations/operation.ts';
 import { listenersAt } from '../../operations/reports/listeners.ts';
 import { resolveAs } from '../../operations/reports/resolve-as.ts';
 
@@ -43,7 +43,7 @@ const STILL_READING: FlowReport = {
 };
 
 export class FlowReader implements Disposable {
-  readonly #agent: RunningAgent;
+  readonly #agent: AgentParts;
   readonly #closing = new AbortController();
   #deleted: ReturnType<System['watchUnrepliedEnds']> | null = null;
   /** The refused connections that are still shown. Their ages count from the start of the last read. */
@@ -52,14 +52,14 @@ export class FlowReader implements Disposable {
   #last: { readonly report: FlowReport; readonly atMs: number; readonly tookMs: number } | null = null;
   #reading: Promise<FlowReport> | null = null;
 
-  constructor(agent: RunningAgent) {
+  constructor(agent: AgentParts) {
     this.#agent = agent;
   }
 
   /** A report with at most `flowsMax` flows. */
   async report(flowsMax: number): Promise<FlowReport> {
     const { flows, denials = [], egressDenials = [], truncated, ...notes } = await this.#newest();
-    const lookups = (this.#agent.names?.pollFailedLookups() ?? [])
+    const lookups = (this.#agent.extras.names?.pollFailedLookups() ?? [])
       .filter(({ client, name }) => resolveAs(this.#agent, client, name).length === 0)
       .map(({ client, name, count, lastMs }) => {
         const ageSeconds = Math.floor((performance.now() - lastMs) / 1_000);
@@ -107,7 +107,7 @@ export class FlowReader implements Disposable {
 
   async #read(): Promise<FlowReport> {
     const { signal } = this.#closing;
-    const { system } = this.#agent;
+    const { system } = this.#agent.network;
     let table: FlowTable | null = null;
     try {
       const flows = new FlowTable(await hostAddresses(this.#agent));
@@ -118,9 +118,9 @@ export class FlowReader implements Disposable {
       for (const attempt of readUnserved(system)) flows.addDrop(attempt, 'refused');
       const hasAllEntries = await system.scanConntrack((entry) => flows.addEntry(entry), ENTRIES_MAX, signal);
       const report = reportOf(flows, isComplete && hasAllRefusals && hasAllEntries, []);
-      const denied = this.#agent.services?.enforcer.denials.report() ?? { denials: [], isComplete: true };
-      const egress = this.#agent.egress.report();
-      const level = this.#agent.connectedReplica?.state?.featureLevel ?? 0;
+      const denied = this.#agent.extras.enforcer?.denials.report() ?? { denials: [], isComplete: true };
+      const egress = this.#agent.extras.egress.report();
+      const level = this.#agent.cluster.connectedReplica?.state?.featureLevel ?? 0;
       return {
         ...report,
         refusing: refusingContainers(this.#agent, report.flows),
@@ -147,7 +147,7 @@ export class FlowReader implements Disposable {
       const ageSeconds = (flow.ageSeconds ?? 0) + seconds;
       if (ageSeconds < FAILURE_SECONDS) table.addFlow({ ...flow, ageSeconds });
     }
-    const { system } = this.#agent;
+    const { system } = this.#agent.network;
     const earlier = this.#deleted === null ? readRefusals(system) : [];
     for (const attempt of earlier) table.addDrop(attempt, 'refused');
     this.#deleted ??= system.watchUnrepliedEnds();
@@ -157,10 +157,7 @@ export class FlowReader implements Disposable {
   }
 }
 
-function refusingContainers(
-  agent: RunningAgent,
-  flows: readonly Flow[],
-): NonNullable<FlowReport['refusing']> {
+function refusingContainers(agent: LocalParts, flows: readonly Flow[]): NonNullable<FlowReport['refusing']> {
   const refused = flows.filter(
     ({ outcome, localServer }) => outcome === 'refused' && localServer === 'container',
   );
@@ -180,7 +177,9 @@ function reportOf(table: FlowTable | null, isComplete: boolean, warnings: readon
 }
 
 /** Whether this host has containers that share a bridge, and conntrack does not see the traffic between them. */
-async function hidesBridgeTraffic({ system, engine, dataPlane }: RunningAgent): Promise<boolean> {
+async function hidesBridgeTraffic(agent: LocalParts): Promise<boolean> {
+  const { system, dataPlane } = agent.network;
+  const { engine } = agent.extras;
   const routed = dataPlane.networks.list.flatMap(({ network, bridge }) =>
     network.policy === 'enforce' ? bridge : [],
   );
@@ -190,13 +189,10 @@ async function hidesBridgeTraffic({ system, engine, dataPlane }: RunningAgent): 
   return isShared === true && (await system.sysctls.read('net/bridge/bridge-nf-call-iptables')) !== '1';
 }
 
-async function hostAddresses({
-  system,
-  dataPlane,
-  engine,
-  kernel,
-  connectedReplica: replica,
-}: RunningAgent): Promise<HostAddresses> {
+async function hostAddresses(agent: AgentParts): Promise<HostAddresses> {
+  const { system, dataPlane, kernel } = agent.network;
+  const { engine } = agent.extras;
+  const { connectedReplica: replica } = agent.cluster;
   const { snapshot } = dataPlane;
   const leases = [snapshot?.own ?? [], snapshot?.draining ?? []].flat();
   const slices = dataPlane.networks.list.flatMap(({ slice }) => slice ?? []);

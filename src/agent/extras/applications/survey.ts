@@ -12,7 +12,7 @@ import {
 import type { Member } from '../../../cluster/state/members/member.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { AddressBook } from '../../../diagnose/connections/address-book.ts';
-import { localState, nodeRef, type RunningAgent } from '../../operations/operation.ts';
+import { type AgentParts, localState, nodeRef } from '../../operations/operation.ts';
 import { queryAll, queryHost } from '../../operations/queries/query-host.ts';
 import { listServices } from '../../operations/reports/services.ts';
 import { announcedContainers } from './container-list.ts';
@@ -38,13 +38,13 @@ class Host {
 }
 
 export class ApplicationSurvey implements Disposable {
-  readonly #agent: RunningAgent;
+  readonly #agent: AgentParts;
   readonly #hosts = new Map<NodeId, Host>();
   /** The surveys under way, by whether they include connections. */
   readonly #running = new Map<boolean, Promise<Applications>>();
   #wasVoter = false;
 
-  constructor(agent: RunningAgent) {
+  constructor(agent: AgentParts) {
     this.#agent = agent;
   }
 
@@ -71,7 +71,7 @@ export class ApplicationSurvey implements Disposable {
     for (const nodeId of this.#hosts.keys()) if (!state.members.has(nodeId)) this.#hosts.delete(nodeId);
     const flowsMax = Math.min(FLOWS_MAX, Math.ceil(CLUSTER_FLOWS_MAX / (isVoter ? members.length : 1)));
     const isTrusted = ({ replicaId }: Member): boolean => isVoter || replicaId === replica.id;
-    await queryAll(this.#agent, members, (member) =>
+    await queryAll(this.#agent.cluster, members, (member) =>
       Promise.all([
         this.#pollContainers(member, isTrusted(member) ? 'all-containers' : 'containers'),
         withConnections && isTrusted(member) && this.#pollFlows(member, flowsMax),
@@ -82,7 +82,7 @@ export class ApplicationSurvey implements Disposable {
       restricted: !isVoter,
       networks: state.networks,
       directory: {
-        book: new AddressBook(this.#agent.dataPlane.snapshot),
+        book: new AddressBook(this.#agent.network.dataPlane.snapshot),
         nodeOf: (nodeId) => nodeRef(replica, nodeId),
         services: new Map(listServices(this.#agent).map((service) => [service.address, service])),
       },
@@ -99,7 +99,10 @@ export class ApplicationSurvey implements Disposable {
     const host = this.#host(member.nodeId);
     return host.containers.refresh(async () => {
       const known = host.list === null ? null : (host.containers.report?.version ?? null);
-      const { failure, response: report } = await queryHost(this.#agent, member.nodeId, { method, known });
+      const { failure, response: report } = await queryHost(this.#agent.cluster, member.nodeId, {
+        method,
+        known,
+      });
       // The error may be a forwarding voter's, so it does not tell when the host was seen.
       if (failure === 'old' || failure === 'busy') host.lastSeenMs = null;
       if (failure !== null) return failure === 'refused' ? 'unreachable' : failure;
@@ -110,7 +113,7 @@ export class ApplicationSurvey implements Disposable {
         host.isCut = host.list.length < report.containers.length;
       }
       if (host.list !== null)
-        this.#agent.services?.lastLists.remember(member.nodeId, {
+        this.#agent.extras.lastLists?.remember(member.nodeId, {
           version: report.version,
           containers: host.list,
         });
@@ -120,7 +123,10 @@ export class ApplicationSurvey implements Disposable {
 
   #pollFlows(member: Member, max: number): Promise<void> {
     return this.#host(member.nodeId).flows.refresh(async () => {
-      const { failure, response } = await queryHost(this.#agent, member.nodeId, { method: 'flows', max });
+      const { failure, response } = await queryHost(this.#agent.cluster, member.nodeId, {
+        method: 'flows',
+        max,
+      });
       return failure ?? { ...response, flows: response.flows.slice(0, max) };
     });
   }
@@ -131,9 +137,9 @@ export class ApplicationSurvey implements Disposable {
     const { failure, report } = host.containers;
     const state = failure === 'unreachable' || failure === 'old' ? failure : 'ok';
     const current = state === 'ok' ? report : null;
-    const networks = this.#agent.dataPlane.snapshot?.networks?.list ?? [];
+    const networks = this.#agent.network.dataPlane.snapshot?.networks?.list ?? [];
     const stale = current?.isKnown !== true;
-    const inCatalog = this.#agent.services?.catalog.hosts.find((each) => each.nodeId === nodeId);
+    const inCatalog = this.#agent.extras.services?.catalog.hosts.find((each) => each.nodeId === nodeId);
     const announced = inCatalog?.containers ?? replica.state?.names.get(nodeId) ?? [];
     const listed = this.#listOf(nodeId, state);
     const containers = stale ? lastKnownContainers(listed, announcedContainers(announced, networks)) : listed;
@@ -176,7 +182,7 @@ export class ApplicationSurvey implements Disposable {
 
   /** The last list from a host's runtime. The one that is kept also has former addresses, and outlasts this survey. */
   #listOf(nodeId: NodeId, state: ApplicationHost['state']): readonly HostContainer[] {
-    const kept = this.#agent.services?.lastLists.get(nodeId);
+    const kept = this.#agent.extras.lastLists?.get(nodeId);
     const isUsable =
       kept !== undefined && (state === 'unreachable' || Date.now() - kept.seenMs < WITHOUT_RUNTIME_MS);
     return isUsable ? kept.containers : (this.#host(nodeId).list ?? []);

@@ -26,7 +26,14 @@ import { EXIT, orThrow, TsflannelError, type UserError, userError } from '../../
 import { cidrCovers, hostCidr } from '../../../lib/net/cidr.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
 import { rangesInUse } from '../../membership/host-conflicts.ts';
-import { change, newestState, nodeRef, type Operation, wallClock } from '../operation.ts';
+import {
+  type AgentOperation,
+  change,
+  newestState,
+  nodeRef,
+  type Operation,
+  wallClock,
+} from '../operation.ts';
 import { checkEncryptionChange } from './encryption.ts';
 import { checkConfigRules, refusedRuleProblems } from './refused-rules.ts';
 
@@ -37,7 +44,7 @@ import { checkConfigRules, refusedRuleProblems } from './refused-rules.ts';
  * that this host refuses (exit 1).
  */
 export async function setConfig(
-  operation: Operation,
+  operation: AgentOperation,
   { config: json, yes, expectedRevision }: Params<'configSet'>,
 ): Promise<ChangedConfig> {
   const parsed = orThrow(networkConfigFromJson(json));
@@ -51,13 +58,13 @@ export async function setConfig(
 
 /** Narrows a network that contains the LAN of this host or of a member, as `init` does. */
 async function fitNetwork(
-  { agent }: Operation,
+  { agent }: Operation<'network'>,
   state: ClusterState,
   config: NetworkConfig,
 ): Promise<NetworkConfig> {
   const current = [state.config.Network, state.config.IPv6Network].filter((network) => network !== undefined);
   const members = [...state.members.values()].map(({ address }) => hostCidr(address));
-  const used = [...(await rangesInUse(agent.kernel, config)), ...members].filter(
+  const used = [...(await rangesInUse(agent.network.kernel, config)), ...members].filter(
     (range) => !current.some((network) => cidrCovers(network, range)),
   );
   const leased = [...state.leases.values()].flatMap(subnetsOf);
@@ -66,7 +73,7 @@ async function fitNetwork(
 
 /** Makes an earlier configuration the newest one; the revisions in between stay in the history. */
 export async function rollbackConfig(
-  operation: Operation,
+  operation: AgentOperation,
   revision: number,
   yes: boolean,
 ): Promise<ChangedConfig> {
@@ -78,13 +85,14 @@ export async function rollbackConfig(
 }
 
 async function install(
-  operation: Operation,
+  operation: AgentOperation,
   state: ClusterState,
   config: NetworkConfig,
   yes: boolean,
 ): Promise<ChangedConfig> {
   const { agent, replica } = operation;
-  const { addresses } = await agent.kernel.read();
+  const { nodeId, kernel } = agent.network;
+  const { addresses } = await kernel.read();
   const local = addresses.filter(({ iface }) => !LEASE_BRIDGES.includes(iface)).map(({ ip }) => ip);
   const conflict = configConflict(state, config, local);
   if (conflict !== null) throw new TsflannelError(conflict);
@@ -95,7 +103,7 @@ async function install(
   const refused = refusedRuleProblems(agent);
   const { revision } = await change(
     operation,
-    { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: agent.nodeId },
+    { kind: 'set-config', expectedRevision: state.configRevision, config, moveLeases: yes, by: nodeId },
     'config-set',
   );
   if (differences.length > 0) await checkConfigRules(operation, refused, revision);

@@ -14,7 +14,14 @@ import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { pause } from '../../../lib/poll.ts';
 import type { CatalogHost } from '../../../services/catalog/catalog.ts';
 import { portsClosingWith } from '../../../services/ports/targets.ts';
-import { change, newestState, nodeRef, type Operation, type RunningAgent } from '../operation.ts';
+import {
+  type AgentParts,
+  change,
+  newestState,
+  nodeRef,
+  type Operation,
+  type RunningExtras,
+} from '../operation.ts';
 import { queryAll, queryHost } from '../queries/query-host.ts';
 import { findMember } from './members.ts';
 
@@ -32,12 +39,12 @@ const NO_EFFECT: ContainerFindings = { withdrawn: [], remaining: [] };
 
 /** A null `node` is this host. */
 export async function setDrained(
-  operation: Operation,
+  operation: Operation<'extras'>,
   node: string | null,
   drained: boolean,
 ): Promise<Changed<DrainChange>> {
   const { agent, replica } = operation;
-  const { member } = await findMember(operation, node ?? agent.nodeId);
+  const { member } = await findMember(operation, node ?? agent.cluster.nodeId);
   const { nodeId } = member;
   // What ran at the drain is forgotten once the host is resumed.
   const ofResume = !drained && member.drained ? await resumeFindings(operation, member) : NO_EFFECT;
@@ -57,14 +64,14 @@ export async function setDrained(
 }
 
 async function drainFindings(
-  operation: Operation,
+  operation: Operation<'extras'>,
   member: Member,
   { networks }: ClusterState,
 ): Promise<ContainerFindings> {
   const { containers, incomplete } = await listContainers(operation, member);
-  const { services } = operation.agent;
-  const drained = catalogHost(operation.agent, member);
-  if (services === null || !drained?.isDrained) return { ...NO_EFFECT, incomplete: true };
+  const { services } = operation.agent.extras;
+  const drained = catalogHost(operation.agent.extras, member);
+  if (services === undefined || !drained?.isDrained) return { ...NO_EFFECT, incomplete: true };
   const facts = {
     hosts: services.catalog.hosts,
     drained,
@@ -75,9 +82,9 @@ async function drainFindings(
   return { ...drainEffect(facts), ...(forwardedPorts.length > 0 && { forwardedPorts }), incomplete };
 }
 
-async function resumeFindings(operation: Operation, member: Member): Promise<ContainerFindings> {
+async function resumeFindings(operation: Operation<'extras'>, member: Member): Promise<ContainerFindings> {
   const { containers, incomplete } = await listContainers(operation, member);
-  const ranAtDrain = operation.agent.services?.lastLists.get(member.nodeId)?.ranAtDrain ?? null;
+  const ranAtDrain = operation.agent.extras.lastLists?.get(member.nodeId)?.ranAtDrain ?? null;
   const own = containers.filter(({ node }) => node.id === member.nodeId);
   if (ranAtDrain === null) return { ...NO_EFFECT, notRunning: own.length > 0 ? null : [], incomplete };
   const running = own.filter(({ state, unavailable }) => state === 'running' && !unavailable);
@@ -87,10 +94,11 @@ async function resumeFindings(operation: Operation, member: Member): Promise<Con
 
 /** The containers of all hosts, and whether some of this member's may be missing or outdated. */
 async function listContainers(
-  { agent, replica }: Operation,
+  { agent, replica }: Operation<'extras'>,
   { nodeId }: Member,
 ): Promise<{ readonly containers: readonly Container[]; readonly incomplete: boolean }> {
-  const survey = await agent.survey.get();
+  const survey = await agent.extras.reports?.survey.get();
+  if (survey === undefined) return { containers: [], incomplete: true };
   const { hosts, containers, truncated } = await survey.applications(replica, false);
   const host = hosts.find(({ id }) => id === nodeId);
   return { containers, incomplete: truncated || host?.state !== 'ok' || host.warnings.length > 0 };
@@ -104,15 +112,18 @@ function isNeededForQuorum(replica: Replica, { replicaId }: Member): boolean {
   return voters.includes(replicaId) && !isMajority(voters, stays);
 }
 
-async function unconfirmedHosts(operation: Operation, state: ClusterState): Promise<readonly Member[]> {
+async function unconfirmedHosts(
+  operation: Operation<'extras'>,
+  state: ClusterState,
+): Promise<readonly Member[]> {
   const { agent } = operation;
   const signal = deadline(CONFIRMATION_MS, operation.signal);
   const query = { method: 'catalog-applied', index: state.index } as const;
-  const isLost = (member: Member): boolean => catalogHost(agent, member)?.liveness === 'lost';
+  const isLost = (member: Member): boolean => catalogHost(agent.extras, member)?.liveness === 'lost';
   const waiting = new Set(state.members.values());
   while (!signal.aborted) {
-    await queryAll(agent, [...waiting], async (member) => {
-      const { response, failure } = await queryHost(agent, member.nodeId, query, signal);
+    await queryAll(agent.cluster, [...waiting], async (member) => {
+      const { response, failure } = await queryHost(agent.cluster, member.nodeId, query, signal);
       const isInMaintenance = failure === 'unreachable' && member.drained && isLost(member);
       // An outdated host has nothing to confirm: no host can be drained while it is a member.
       if (response?.isApplied || isInMaintenance || failure === 'old') waiting.delete(member);
@@ -123,16 +134,18 @@ async function unconfirmedHosts(operation: Operation, state: ClusterState): Prom
   return [...waiting];
 }
 
-function catalogHost({ services }: RunningAgent, { nodeId }: Member): CatalogHost | undefined {
+function catalogHost({ services }: RunningExtras, { nodeId }: Member): CatalogHost | undefined {
   return services?.catalog.hosts.find((host) => host.nodeId === nodeId);
 }
 
 /** Responds once this host's service addresses, DNS and discovery follow the log up to an index. */
 export async function confirmCatalog(
-  { replica, services }: RunningAgent,
+  agent: Pick<AgentParts, 'cluster' | 'extras'>,
   { index }: QueryOf<'catalog-applied'>,
 ): Promise<ResponseTo<'catalog-applied'>> {
-  if (replica === null || services === null) return { isApplied: false };
+  const { replica } = agent.cluster;
+  const { services } = agent.extras;
+  if (replica === null || services === undefined) return { isApplied: false };
   const signal = deadline(RESPONSE_MS);
   const hasEntry = await replica.until(() => (replica.state?.index ?? 0) >= index || undefined, signal);
   if (!hasEntry) return { isApplied: false };

@@ -11,7 +11,7 @@ import { type ClusterState, ownLease } from '../../../cluster/state/state.ts';
 import type { NetworkConfig } from '../../../config/network-config.ts';
 import { EXIT, shortList, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { wireguardUnavailable } from '../../membership/host-conflicts.ts';
-import { change, newestState, nodeRef, type Operation } from '../operation.ts';
+import { type AgentOperation, change, newestState, nodeRef, type Operation } from '../operation.ts';
 import { hostStatus } from '../queries/host-status.ts';
 import { queryAll, queryHost } from '../queries/query-host.ts';
 
@@ -20,7 +20,7 @@ import { queryAll, queryHost } from '../queries/query-host.ts';
  * that cannot have WireGuard (exit 7), or that do not answer (exit 9, unless `yes` accepts that they are cut off).
  */
 export async function checkEncryptionChange(
-  operation: Operation,
+  operation: AgentOperation,
   state: ClusterState,
   config: NetworkConfig,
   yes: boolean,
@@ -31,8 +31,8 @@ export async function checkEncryptionChange(
   const port = wireguard.ListenPort;
   const hosts = leaseHolders(state);
   const { agent, signal } = operation;
-  const checks = await queryAll(agent, hosts, (host) =>
-    queryHost(agent, host, { method: 'wireguard-check', port }, signal),
+  const checks = await queryAll(agent.cluster, hosts, (host) =>
+    queryHost(agent.cluster, host, { method: 'wireguard-check', port }, signal),
   );
   for (const obstacle of WIREGUARD_OBSTACLES) {
     const unable = hosts.filter((_, place) => checks[place]?.response?.obstacle === obstacle);
@@ -45,8 +45,8 @@ export async function checkEncryptionChange(
 }
 
 /** Replaces the WireGuard key of this host, and resolves with the new public key. Throws TsflannelError. */
-export async function rekey(operation: Operation, yes: boolean): Promise<string> {
-  const { nodeId, keys } = operation.agent;
+export async function rekey(operation: AgentOperation, yes: boolean): Promise<string> {
+  const { nodeId, keys } = operation.agent.cluster;
   const state = await newestState(operation);
   const attributes = ownLease(state, nodeId)?.attributes;
   if (attributes?.wireguard === undefined) throw new TsflannelError(noKey());
@@ -60,11 +60,11 @@ export async function rekey(operation: Operation, yes: boolean): Promise<string>
   return wireguard.publicKey;
 }
 
-async function requireAllAgents(operation: Operation, state: ClusterState, yes: boolean): Promise<void> {
+async function requireAllAgents(operation: AgentOperation, state: ClusterState, yes: boolean): Promise<void> {
   if (yes) return;
   const { agent, signal } = operation;
   const hosts = leaseHolders(state);
-  const answers = await queryAll(agent, hosts, (host) => hostStatus(agent, host, signal));
+  const answers = await queryAll(agent.cluster, hosts, (host) => hostStatus(agent, host, signal));
   const silent = hosts.filter((_, place) => answers[place]?.status === null);
   refuseSilent(operation, silent);
 }

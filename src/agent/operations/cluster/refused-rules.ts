@@ -3,7 +3,7 @@ import type { NetworkHost } from '../../../api/networks.ts';
 import type { Problem } from '../../../api/status.ts';
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
-import type { Operation, RunningAgent } from '../operation.ts';
+import type { LocalParts, Operation } from '../operation.ts';
 
 const APPLY_TIMEOUT_MS = 5_000;
 /** The warnings that stand for the refused rules of a feature. The other features have `DataPlane.failures`. */
@@ -26,7 +26,9 @@ export function checkNetworkRules(name: string, hosts: readonly NetworkHost[]): 
 }
 
 /** The features of this host whose rules are refused now. */
-export function refusedRuleProblems({ dataPlane, names }: RunningAgent): readonly Problem[] {
+export function refusedRuleProblems(agent: LocalParts): readonly Problem[] {
+  const { dataPlane } = agent.network;
+  const { names } = agent.extras;
   // Encryption turns the fast path off by design.
   const expected = dataPlane.snapshot?.config.Encryption === undefined ? null : 'fast-path-unavailable';
   const warnings = [...dataPlane.problems, ...(names?.problems ?? [])].filter(
@@ -40,7 +42,7 @@ export function refusedRuleProblems({ dataPlane, names }: RunningAgent): readonl
  * `before`. The change is committed, so a timeout only ends the wait.
  */
 export async function checkConfigRules(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   before: readonly Problem[],
   revision: number,
 ): Promise<void> {
@@ -48,8 +50,8 @@ export async function checkConfigRules(
   const signal = deadline(APPLY_TIMEOUT_MS, operation.signal);
   const apply = async (): Promise<void> => {
     await replica.until(() => (replica.state?.configRevision ?? 0) >= revision || undefined, signal);
-    await agent.dataPlane.flush();
-    await agent.names?.flush();
+    await agent.network.dataPlane.flush();
+    await agent.extras.names?.flush();
   };
   await untilAborted(apply(), signal);
   // The tool's message follows the colon. It may differ for the same cause, as in a line number.

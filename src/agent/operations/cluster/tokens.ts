@@ -9,17 +9,10 @@ import { BINDING_LEVEL, checkToken, isBinding, type Token } from '../../../clust
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import { controlAddress } from '../../../dataplane/interface/interface-selection.ts';
 import { ipFamily } from '../../../lib/net/ip.ts';
-import {
-  change,
-  localState,
-  newestState,
-  type Operation,
-  type RunningAgent,
-  wallClock,
-} from '../operation.ts';
+import { type CoreParts, change, localState, newestState, type Operation, wallClock } from '../operation.ts';
 
 export async function createToken(
-  operation: Operation,
+  operation: Operation<'network'>,
   { role, binding, ttlMs, uses }: TokenCreateParams,
 ): Promise<CreatedToken> {
   const { agent, replica } = operation;
@@ -52,7 +45,9 @@ export async function revokeToken(operation: Operation, id: string): Promise<Cha
 }
 
 /** The command by which another host joins through this one, whose record may still have an earlier address. */
-export function joinCommand({ replica, nodeId, options, watcher }: RunningAgent, token: string): string {
+export function joinCommand(agent: CoreParts, token: string): string {
+  const { replica, nodeId } = agent.cluster;
+  const { options, watcher } = agent.network;
   const { address: recorded, behindNat } = replica?.state?.members.get(nodeId) ?? {};
   const { selection } = watcher;
   const ip = recorded && selection && !behindNat ? controlAddress(selection, ipFamily(recorded)) : recorded;

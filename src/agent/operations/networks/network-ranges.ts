@@ -14,7 +14,7 @@ import {
 } from '../../../lib/net/cidr.ts';
 import { peersOf } from '../../../linux/connection-peers.ts';
 import { readAllResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { LocalParts } from '../operation.ts';
 
 export interface RangeInUse {
   readonly range: Cidr;
@@ -23,11 +23,12 @@ export interface RangeInUse {
 }
 
 /** The ranges in use that overlap `within`. Of those in one /16 only the first is listed, because a host may have many routes. */
-export async function rangesInUseHere(agent: RunningAgent, within: Cidr): Promise<readonly RangeInUse[]> {
-  const { system, kernel, networks } = agent;
+export async function rangesInUseHere(agent: LocalParts, within: Cidr): Promise<readonly RangeInUse[]> {
+  const { system, kernel } = agent.network;
+  const { networks, engine } = agent.extras;
   const { addresses } = await kernel.interfaces();
   const [existing, connections] = await Promise.all([
-    networks.readExisting(),
+    networks?.readExisting() ?? engine.state?.networks ?? [],
     system.openConnections(new Set(addresses.map(({ ip }) => ip)), ({ peer }) => cidrContains(within, peer)),
   ]);
   // Our routing rule for a network's range would override the routes that a VPN keeps in a table of its own.

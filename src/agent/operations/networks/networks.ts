@@ -70,7 +70,10 @@ export function listNetworks(replica: Replica, state: ClusterState): readonly Ne
 }
 
 /** Works without a quorum, from this host's copy of the state. */
-export async function inspectNetwork(operation: Operation, reference: string): Promise<NetworkDetails> {
+export async function inspectNetwork(
+  operation: Operation<'network' | 'extras'>,
+  reference: string,
+): Promise<NetworkDetails> {
   const state = localState(operation.replica);
   const network = findNetwork(state, reference);
   return detailsOf(operation, state, network, await stateOnHosts(operation, state, network));
@@ -81,7 +84,7 @@ export async function inspectNetwork(operation: Operation, reference: string): P
  * refuses the network's rules (exit 1).
  */
 export async function createNetwork(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   params: Params<'networkCreate'>,
 ): Promise<Changed<NetworkDetails>> {
   try {
@@ -121,7 +124,7 @@ function requireEqual(
 }
 
 async function createNewNetwork(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   { name, subnet, internal, ...wanted }: Params<'networkCreate'>,
 ): Promise<NetworkDetails> {
   refuse(networkNameError(name));
@@ -157,7 +160,7 @@ async function createNewNetwork(
 
 /** Waits until the responding hosts have set up a network. Throws TsflannelError if one refuses its rules. */
 async function awaitNetwork(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   state: ClusterState,
   network: NamedNetwork,
 ): Promise<NetworkDetails> {
@@ -169,7 +172,7 @@ async function awaitNetwork(
 
 /** Throws TsflannelError (exit 1) for an unknown network or host, or restrictions that a host cannot apply. */
 export async function updateNetwork(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   params: Params<'networkUpdate'>,
 ): Promise<Changed<NetworkDetails>> {
   const before = await newestState(operation);
@@ -200,7 +203,7 @@ function isSlow({ replica }: Operation, { node, state }: NetworkHost): boolean {
 }
 
 async function applyOptions(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   found: NamedNetwork,
   options: NamedNetworkOptions,
   isBusy: (host: NetworkHost) => boolean,
@@ -271,7 +274,7 @@ function checkRange(state: ClusterState, occupied: readonly RangeInUse[], range:
  * not known (exit 9). A container that is connected after this check keeps the Docker network on its host, which the result shows.
  */
 export async function removeNetwork(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   { network: reference, yes }: Params<'networkRemove'>,
 ): Promise<Changed<NetworkDetails>> {
   const state = await newestState(operation);
@@ -339,7 +342,7 @@ async function stateOnHosts(
 ): Promise<readonly NetworkHost[]> {
   const { agent, signal } = operation;
   // A host that was removed from the cluster has a slot for as long as its subnet is reserved.
-  const hosts = await queryAll(agent, [...state.slots.keys()], async (nodeId) => {
+  const hosts = await queryAll(agent.cluster, [...state.slots.keys()], async (nodeId) => {
     let host = await queryNetworkHost(operation, state, network, nodeId, applied);
     while (isBusy(host) && !signal.aborted) {
       const next = setTimeout(POLL_MS).then(() =>
@@ -368,12 +371,12 @@ function summaryOf(network: NamedNetwork): Omit<NetworkEntry, 'removingOn'> {
 }
 
 function detailsOf(
-  { agent, replica }: Operation,
+  { agent, replica }: Operation<'network' | 'extras'>,
   { config }: ClusterState,
   network: NamedNetwork,
   hosts: readonly NetworkHost[],
 ): NetworkDetails {
-  const catalogHosts = agent.services?.catalog.hosts ?? [];
+  const catalogHosts = agent.extras.services?.catalog.hosts ?? [];
   const notices = [
     ...restrictionNotices(network, catalogHosts),
     network.internal && internalDnsNotice(network.name, network.range),

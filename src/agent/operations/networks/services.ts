@@ -5,7 +5,7 @@ import type { Params } from '../../../api/protocol.ts';
 import { isRemoved } from '../../../cluster/state/networks/named-network.ts';
 import { serviceInUse } from '../../../cluster/state/networks/service-addresses.ts';
 import { EXIT, shortList, TsflannelError } from '../../../lib/errors.ts';
-import { change, newestState, type Operation } from '../operation.ts';
+import { change, newestState, type Operation, reportsOf } from '../operation.ts';
 import { listServices } from '../reports/services.ts';
 
 export function byNetworkAndName(a: ServiceEntry, b: ServiceEntry): number {
@@ -31,7 +31,7 @@ export function findService(services: readonly ServiceEntry[], reference: string
 
 /** Throws TsflannelError if the service has containers, and without `yes` if it may have some (exit 9). */
 export async function removeService(
-  operation: Operation,
+  operation: Operation<'network' | 'extras'>,
   { service: reference, yes }: Params<'serviceRemove'>,
 ): Promise<ServiceEntry> {
   const { agent, replica } = operation;
@@ -41,7 +41,7 @@ export async function removeService(
   if (network === undefined) throw noSuchService(reference);
 
   // The log lacks stopped containers, whose host would request the address again at once.
-  const survey = await agent.survey.get();
+  const survey = await reportsOf(agent.extras).survey.get();
   const listed = await survey.applications(replica, false);
   const users = [
     ...service.replicas,

@@ -43,7 +43,7 @@ export async function forwardPorts(
   const trial = addPorts(state, proposal);
   if ('code' in trial) throw new TsflannelError(trial);
   const involved = [...state.members.values()].filter(({ nodeId }) => involves(hosts, nodeId));
-  await queryAll(operation.agent, involved, (member) =>
+  await queryAll(operation.agent.cluster, involved, (member) =>
     checkHost(operation, member, hosts, portsToCheck(state, ports, hosts, member)),
   );
 
@@ -125,7 +125,7 @@ async function checkHost(
   ports: readonly PortRange[],
 ): Promise<void> {
   const query = { method: 'port-check', ports, isTarget: isTarget(hosts, nodeId) } as const;
-  const { response, failure } = await queryHost(agent, nodeId, query, signal);
+  const { response, failure } = await queryHost(agent.cluster, nodeId, query, signal);
   const mayLosePorts = ports.length > 0 && hosts.on !== 'all';
   if (failure !== null && failure !== 'old' && mayLosePorts)
     throw TsflannelError.of(

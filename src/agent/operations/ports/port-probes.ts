@@ -11,13 +11,14 @@ import { nextProbePort } from '../../../linux/probe-ports.ts';
 import type { PortProbe, PortState } from '../../../linux/tcp-probe.ts';
 import type { PortPlan } from '../../../services/ports/plan.ts';
 import { isServing } from '../../../services/ports/targets.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
+import type { LocalParts } from '../operation.ts';
 
 /** An entry host with several target hosts holds back a refusal for three seconds. */
 const CONNECT_MS = 4_000;
 
 /** Whether forwarded ports take this address of the host. */
-export async function hasAddress({ kernel, dataPlane }: RunningAgent, address: Ip): Promise<boolean> {
+export async function hasAddress({ kernel, dataPlane }: HostNetwork, address: Ip): Promise<boolean> {
   if (address === dataPlane.snapshot?.own?.attributes.publicIp) return true;
   const { addresses } = await kernel.interfaces();
   return !isLoopback(address) && addresses.some(({ ip }) => ip === address);
@@ -28,30 +29,30 @@ export async function hasAddress({ kernel, dataPlane }: RunningAgent, address: I
  * connects to each of the others.
  */
 export async function testPort(
-  agent: RunningAgent,
+  agent: LocalParts,
   port: number,
 ): Promise<Pick<ResponseTo<'ports'>, 'connection' | 'targetConnections'>> {
-  const address = agent.dataPlane.host?.address;
+  const address = agent.network.dataPlane.host?.address;
   const isMeant = ({ port: range }: PortPlan): boolean => rangesOverlap(range, singlePort('tcp', port));
-  const plan = agent.services?.forwarder.plans.find(isMeant);
+  const plan = agent.extras.forwarder?.plans.find(isMeant);
   if (!address || plan === undefined) return { connection: null };
   // A strict firewalld has other ports for this host's own connections than for those of clients.
-  const ownHook = agent.services?.firewalld.current.output ?? null;
+  const ownHook = agent.extras.firewalld?.current.output ?? null;
   const isTestable = rejectedPorts(ownHook, singlePort('tcp', port)).length === 0;
   const [connection, targetConnections] = await Promise.all([
-    isTestable ? connect(agent, { to: address, port }) : null,
-    testTargets(agent, plan, { source: address, port: plan.port.target + port - plan.port.first }),
+    isTestable ? connect(agent.network, { to: address, port }) : null,
+    testTargets(agent.network, plan, { source: address, port: plan.port.target + port - plan.port.first }),
   ]);
   return { connection, targetConnections };
 }
 
 /** Leaves out a target host that gets all connections, and one that gets none for a known reason. */
 async function testTargets(
-  agent: RunningAgent,
+  network: HostNetwork,
   { targets, active }: PortPlan,
   probe: Omit<PortProbe, 'to'>,
 ): Promise<readonly TargetConnection[]> {
-  const { snapshot, hasTransit } = agent.dataPlane;
+  const { snapshot, hasTransit } = network.dataPlane;
   const peers = snapshot !== null && hasTransit ? (transitLayout(snapshot)?.peers ?? []) : [];
   const tested = targets.filter((target) =>
     active.includes(target) ? active.length > 1 : isServing(target),
@@ -59,11 +60,11 @@ async function testTargets(
   const connections = tested.flatMap(({ host }) => {
     const to = peers.find(({ lease }) => lease.nodeId === host.nodeId)?.far;
     if (to === undefined) return [];
-    return connect(agent, { ...probe, to }).then((result) => ({ name: host.memberName, result }));
+    return connect(network, { ...probe, to }).then((result) => ({ name: host.memberName, result }));
   });
   return await Promise.all(connections);
 }
 
-function connect({ system }: RunningAgent, probe: PortProbe): Promise<PortState> {
+function connect({ system }: HostNetwork, probe: PortProbe): Promise<PortState> {
   return system.probePort({ ...probe, sourcePort: nextProbePort() }, deadline(CONNECT_MS));
 }

@@ -13,20 +13,22 @@ import {
   usesText,
 } from '../../../services/ports/port-uses.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
-import type { RunningAgent } from '../operation.ts';
+import { type AgentParts, type LocalParts, requireExtra } from '../operation.ts';
 import { hasAddress, testPort } from './port-probes.ts';
 
 const CATCH_UP_MS = 7_000;
 
 /** What keeps this host from its role in a `port add`. */
 export async function checkPorts(
-  agent: RunningAgent,
+  agent: AgentParts,
   query: QueryOf<'port-check'>,
 ): Promise<ResponseTo<'port-check'>> {
-  const { nodeId, system, dataPlane, services, options } = agent;
+  const { system, dataPlane, options, nodeId } = agent.network;
+  const { services } = agent.extras;
   const { snapshot } = dataPlane;
   const cluster = snapshot === null ? [] : clusterPorts(snapshot.config, options.port);
-  const [nat] = await Promise.all([services?.nat.readOnce(), services?.catchUp()]);
+  const watch = services && requireExtra(agent.extras.nat, 'forwarded ports');
+  const [nat] = await Promise.all([watch?.readOnce(), services?.catchUp()]);
   const uses = portUses({
     cluster,
     containers: containerPorts(services?.catalog.local ?? null),
@@ -44,11 +46,11 @@ export async function checkPorts(
   };
 }
 
-async function tunnelObstacle(agent: RunningAgent): Promise<string | null> {
-  const { snapshot, hasTransit } = agent.dataPlane;
+async function tunnelObstacle(agent: LocalParts): Promise<string | null> {
+  const { snapshot, hasTransit } = agent.network.dataPlane;
   if (snapshot === null || hasTransit) return null;
   const { vni, port } = transitVxlan(snapshot.config);
-  const { links } = await agent.kernel.interfaces();
+  const { links } = await agent.network.kernel.interfaces();
   const rival = links.find(({ vxlan }) => vxlan?.vni === vni && vxlan.port === port);
   if (rival !== undefined) return `the device ${rival.name} has the VNI ${vni}`;
   // A wider route, such as a VPN's half of the default route, loses nothing.
@@ -59,28 +61,29 @@ async function tunnelObstacle(agent: RunningAgent): Promise<string | null> {
 }
 
 export async function reportPorts(
-  agent: RunningAgent,
+  agent: AgentParts,
   { index, connectTo, at }: QueryOf<'ports'>,
 ): Promise<ResponseTo<'ports'>> {
-  if (at !== undefined && !(await hasAddress(agent, at))) return { ports: [], connection: null };
+  if (at !== undefined && !(await hasAddress(agent.network, at))) return { ports: [], connection: null };
   const signal = deadline(CATCH_UP_MS);
   await untilAborted(catchUp(agent, index, signal), signal);
+  // An empty list would confirm the removal of ports that the kernel may still forward.
+  const forwarder = agent.extras.services && requireExtra(agent.extras.forwarder, 'forwarded ports');
   return {
-    ports: agent.services?.forwarder.statuses ?? [],
+    ports: forwarder?.statuses ?? [],
     ...(connectTo === undefined ? { connection: null } : await testPort(agent, connectTo)),
     ...(at !== undefined && { hasAddress: true }),
   };
 }
 
-async function catchUp(
-  { nodeId, replica, dataPlane, services }: RunningAgent,
-  index: number,
-  signal: AbortSignal,
-): Promise<void> {
+async function catchUp(agent: AgentParts, index: number, signal: AbortSignal): Promise<void> {
+  const { nodeId, replica } = agent.cluster;
+  const { dataPlane } = agent.network;
+  const { services } = agent.extras;
   await replica?.until(() => (replica.state?.index ?? 0) >= index || undefined, signal);
   await dataPlane.flush();
   const entering = dataPlane.snapshot?.ports?.list.filter((port) => isEntry(port, nodeId)) ?? [];
   await services?.catchUpWith((host) => entering.some((port) => isTarget(port, host)), signal);
   await services?.flush();
-  await services?.forwarder.verify();
+  await agent.extras.forwarder?.verify();
 }

@@ -13,13 +13,14 @@ import { ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { hostNames } from '../../../services/catalog/name-grammar.ts';
 import { unknownVerdict } from '../../../services/ports/verdicts.ts';
 import { localState, nodeRef, type Operation } from '../operation.ts';
-import { queryAll, queryHost } from '../queries/query-host.ts';
+import { type QueryFailure, queryAll, queryHost } from '../queries/query-host.ts';
 import { hasAddress } from './port-probes.ts';
 
 interface Report {
   readonly member: Member;
   /** Undefined if the host gave none. */
   readonly response: ResponseTo<'ports'> | undefined;
+  readonly failure: QueryFailure | null;
 }
 
 /** Each of the chosen hosts responds once it has applied this host's log. */
@@ -30,9 +31,9 @@ export async function gatherReports(
 ): Promise<readonly Report[]> {
   const { members, index } = localState(replica);
   const query = { method: 'ports', index, ...examined } as const;
-  return await queryAll(agent, [...members.values()].filter(isChosen), async (member) => {
-    const { response } = await queryHost(agent, member.nodeId, query, signal);
-    return { member, response };
+  return await queryAll(agent.cluster, [...members.values()].filter(isChosen), async (member) => {
+    const { response, failure } = await queryHost(agent.cluster, member.nodeId, query, signal);
+    return { member, response, failure };
   });
 }
 
@@ -53,7 +54,7 @@ export async function describePorts(
 
 /** Null unless `host` is a name or an IPv4 address of an entry host of that port. */
 export async function examinePort(
-  operation: Operation,
+  operation: Operation<'network'>,
   { host, protocol, port: number }: Params<'portWhy'>,
 ): Promise<PortExamination | null> {
   const port = localState(operation.replica).ports.find((each) =>
@@ -72,7 +73,7 @@ export async function examinePort(
 
 /** The member records have only some of a host's addresses, so the entry hosts are queried for any other. */
 async function reportOfEntry(
-  operation: Operation,
+  operation: Operation<'network'>,
   port: ForwardedPort,
   host: string,
   examined: Pick<QueryOf<'ports'>, 'connectTo'>,
@@ -85,9 +86,9 @@ async function reportOfEntry(
   if (named !== undefined || at === undefined || ipFamily(at) !== 4) return named;
 
   // Many hosts have an address such as 172.17.0.1. It means this host, or else the only entry host that has it.
-  const isOwn = await hasAddress(agent, at);
+  const isOwn = await hasAddress(agent.network, at);
   const mayHaveIt = ({ nodeId }: Member): boolean =>
-    isEntry(port, nodeId) && isOwn === (nodeId === agent.nodeId);
+    isEntry(port, nodeId) && isOwn === (nodeId === agent.cluster.nodeId);
   const reports = await gatherReports(operation, mayHaveIt, { ...examined, at });
   const owners = reports.filter(({ response }) => response?.hasAddress);
   return owners.length === 1 ? owners[0] : undefined;
@@ -110,7 +111,8 @@ function spellingsOf({ name, address, localAddress, dnsName }: Member): readonly
   return [name.toLowerCase(), ...names, address, localAddress, dnsName?.toLowerCase()];
 }
 
-function verdictOf(port: ForwardedPort, { member, response }: Report): PortVerdict {
+function verdictOf(port: ForwardedPort, { member, response, failure }: Report): PortVerdict {
+  if (failure === 'refused') return unknownVerdict(`The agent on ${member.name} cannot report its ports.`);
   if (response === undefined) return unknownVerdict(`The agent on ${member.name} is not responding.`);
   const status = response.ports.find((each) => each.port === mappingText(port) && each.state !== 'target');
   if (status === undefined) return unknownVerdict(`Host ${member.name} has not applied the port yet.`);

@@ -11,7 +11,7 @@ import type { ReadOptions } from '../../../diagnose/doctor/read-host.ts';
 import { deadline } from '../../../lib/deadline.ts';
 import { EXIT, orThrow, TsflannelError } from '../../../lib/errors.ts';
 import type { Directories } from '../../control/local-api.ts';
-import { localState, type Operation, type RunningAgent } from '../operation.ts';
+import { type AgentOperation, localState, type Operation, type RunningAgent } from '../operation.ts';
 import { why } from '../reports/why.ts';
 import { queryHost } from './query-host.ts';
 import { rateLimit } from './rate-limit.ts';
@@ -53,10 +53,13 @@ async function readThisHost(options: ReadOptions): Promise<HostRecord> {
   return await readHostRecord(options);
 }
 
-export function whyOnHost(operation: Operation, { node, ...params }: Params<'hostWhy'>): Promise<WhyAnswer> {
+export function whyOnHost(
+  operation: AgentOperation,
+  { node, ...params }: Params<'hostWhy'>,
+): Promise<WhyAnswer> {
   const { agent, signal } = operation;
   // The rate limit is for other hosts.
-  if (memberNamed(operation, node).nodeId === agent.nodeId) return why(agent, params, signal);
+  if (memberNamed(operation, node).nodeId === agent.cluster.nodeId) return why(agent, params, signal);
   return diagnose(operation, node, { ...params, method: 'why' });
 }
 
@@ -75,7 +78,7 @@ async function diagnose<Q extends QueryOf<'why' | 'checks'>>(
 ): Promise<ResponseTo<Q['method']>> {
   const { agent, signal } = operation;
   const { nodeId, name } = memberNamed(operation, node);
-  const result = await queryHost(agent, nodeId, query, signal);
+  const result = await queryHost(agent.cluster, nodeId, query, signal);
   if (result.failure === null) return result.response;
   const { failure, error } = result;
   const there = `"tsflannel ${query.method === 'why' ? 'why' : 'doctor'}" on ${name}`;

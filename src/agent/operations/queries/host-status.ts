@@ -13,12 +13,13 @@ import { queryHost } from './query-host.ts';
 import { mayPassOn, passOn } from './query-route.ts';
 
 export async function hostStatus(agent: RunningAgent, id: string, signal: AbortSignal): Promise<HostAnswer> {
-  if (id === agent.nodeId) return { status: await ownStatus(agent), reason: null };
-  const member = [...(agent.connectedReplica?.state?.members.values() ?? [])].find(
+  if (id === agent.cluster.nodeId) return { status: await ownStatus(agent), reason: null };
+  const member = [...(agent.cluster.connectedReplica?.state?.members.values() ?? [])].find(
     (one) => one.nodeId === id,
   );
   const result =
-    member && (await queryHost(agent, member.nodeId, { method: 'status', of: member.replicaId }, signal));
+    member &&
+    (await queryHost(agent.cluster, member.nodeId, { method: 'status', of: member.replicaId }, signal));
   if (result?.failure === null) return { status: result.response, reason: null };
   return { status: null, reason: result?.failure === 'old' ? 'old' : 'silent' };
 }
@@ -28,7 +29,7 @@ export async function hostStatus(agent: RunningAgent, id: string, signal: AbortS
  * TsflannelError.
  */
 export async function answerStatus(agent: RunningAgent, request: QueryOf<'status'>): Promise<object> {
-  const { connectedReplica: replica } = agent;
+  const { connectedReplica: replica } = agent.cluster;
   if (replica === null || request.of === replica.id) return await ownStatus(agent);
   if (!mayPassOn(replica, request.of)) throw new TsflannelError(notResponding());
   return await passOn(replica, request.of, request);

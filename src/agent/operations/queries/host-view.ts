@@ -28,7 +28,9 @@ import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { KernelError } from '../../../linux/kernel.ts';
 import { PROBE_ROUTING } from '../../../linux/probe-routing.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { ClusterMember } from '../../cluster/cluster-member.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
+import type { AgentParts, CoreParts } from '../operation.ts';
 import { listenersAt } from '../reports/listeners.ts';
 import { queryHost } from './query-host.ts';
 import { firstHop, mayPassOn, passOn } from './query-route.ts';
@@ -42,7 +44,7 @@ export type HostLeases = LeaseSnapshot<NetworkConfig>;
  * subnet are still on the old one.
  */
 export function leasesForPacket(
-  { dataPlane: { snapshot } }: RunningAgent,
+  { dataPlane: { snapshot } }: HostNetwork,
   ...ends: readonly [Ip, Ip]
 ): HostLeases | null {
   if (snapshot === null || snapshot.own === null) return snapshot;
@@ -70,19 +72,19 @@ function isInNamedNetwork({ networks }: HostLeases, ip: Ip): boolean {
 }
 
 /** This host's part of the network in which the address lies. */
-export function ownPart({ dataPlane }: RunningAgent, { own }: HostLeases, ip: Ip): Cidr | null {
+export function ownPart({ dataPlane }: HostNetwork, { own }: HostLeases, ip: Ip): Cidr | null {
   const named = networkAt(dataPlane.networks.list, ip);
   return named === undefined ? own && subnetOf(own, ipFamily(ip)) : named.slice;
 }
 
 /** How this host treats the packets; null if it has no lease or the kernel cannot be queried. */
 export async function viewOfThisHost(
-  agent: RunningAgent,
+  network: HostNetwork,
   snapshot: HostLeases,
   query: PacketQuery,
   signal: AbortSignal,
 ): Promise<HostView | null> {
-  const host = await tracedHost(agent, snapshot, query, signal);
+  const host = await tracedHost(network, snapshot, query, signal);
   if (host === null) return null;
   const view = await tracePackets(host, query).catch((error: unknown) => {
     if (error instanceof KernelError) return null;
@@ -92,22 +94,22 @@ export async function viewOfThisHost(
     (lease) =>
       lease.attributes.behindNat &&
       lease.attributes.publicIp !== host.tunnel?.peer &&
-      agent.dataPlane.paths.current.get(leaseKey(lease))?.state === 'wireguard',
+      network.dataPlane.paths.current.get(leaseKey(lease))?.state === 'wireguard',
   );
   const routing = query.isTunnelled ? PROBE_ROUTING.tunnel : PROBE_ROUTING.direct;
-  const hasAgentProbes = agent.dataPlane.paths.agentProbes?.worksOn(routing, query.dst) ?? false;
+  const hasAgentProbes = network.dataPlane.paths.agentProbes?.worksOn(routing, query.dst) ?? false;
   return view && { ...view, hasAgentProbes, ...(isReachedThroughNat && { isReachedThroughNat }) };
 }
 
 async function tracedHost(
-  agent: RunningAgent,
+  network: HostNetwork,
   snapshot: HostLeases,
   { src, dst }: PacketQuery,
   signal: AbortSignal,
 ): Promise<TracedHost | null> {
   const family = ipFamily(src);
-  const { host } = agent.dataPlane;
-  const lease = ownPart(agent, snapshot, dst);
+  const { host } = network.dataPlane;
+  const lease = ownPart(network, snapshot, dst);
   if (lease === null) return null;
   const tunnel = tunnelOf(snapshot.config);
   const outerFamily = tunnel?.outerFamily(family) ?? family;
@@ -115,11 +117,11 @@ async function tracedHost(
   const peer = shownAddress(peerLease && leaseSide(peerLease, outerFamily)?.publicIp);
   const own = host && hostAddress(host, outerFamily);
   return {
-    system: agent.system,
-    host: agent.options.name,
+    system: network.system,
+    host: network.options.name,
     lease,
     ...(isInNamedNetwork(snapshot, dst) && { mark: MARKS.sameNetwork.value }),
-    uplink: host && (await uplinkTo(host, peer ?? null, agent.kernel)),
+    uplink: host && (await uplinkTo(host, peer ?? null, network.kernel)),
     device: tunnel?.device(family) ?? null,
     tunnel: tunnel && own && peer && { own, peer, port: tunnel.port },
     signal,
@@ -128,19 +130,20 @@ async function tracedHost(
 
 /** Requests the view of the host that holds `peer`. */
 export async function viewOfPeer(
-  agent: RunningAgent,
+  agent: CoreParts,
   peer: Lease,
   { isTunnelled, ...query }: PacketQuery,
   signal: AbortSignal,
 ): Promise<PeerAnswer> {
-  const { connectedReplica: replica, dataPlane } = agent;
+  const { connectedReplica: replica } = agent.cluster;
+  const { dataPlane } = agent.network;
   const request = {
     method: 'host-view',
     version: 1,
     way: isTunnelled ? 'vxlan' : 'direct',
     ...query,
   } as const;
-  const result = await queryHost(agent, peer.nodeId, request, signal);
+  const result = await queryHost(agent.cluster, peer.nodeId, request, signal);
   if (result.failure === null) return { kind: 'view', view: result.response };
   if (result.failure === 'old' || result.failure === 'busy') return { kind: result.failure };
   // An older agent does not know that addresses of named networks concern it.
@@ -153,19 +156,19 @@ export async function viewOfPeer(
 }
 
 /** Creates the handler for `host-view` requests. The handler throws TsflannelError for a request that is not allowed. */
-export function packetViewer(agent: RunningAgent): (request: QueryOf<'host-view'>) => Promise<object> {
+export function packetViewer(agent: AgentParts): (request: QueryOf<'host-view'>) => Promise<object> {
   // Each request costs a few processes and a ping.
   const admit = rateLimit({ burst: 5, intervalMs: 500 });
   return async (request) => {
     const { method: _, version: __, way, ...query } = request;
     admit();
-    const snapshot = leasesForPacket(agent, query.src, query.dst);
+    const snapshot = leasesForPacket(agent.network, query.src, query.dst);
     if (snapshot === null) throw new TsflannelError(notInvolved());
-    if (!isWithPeer(agent, snapshot, query.src, query.dst))
-      return await forwardToHolder(agent, snapshot, request);
+    if (!isWithPeer(agent.network, snapshot, query.src, query.dst))
+      return await forwardToHolder(agent.cluster, snapshot, request);
     const isTunnelled = way !== 'direct';
     const view = await viewOfThisHost(
-      agent,
+      agent.network,
       snapshot,
       { ...query, isTunnelled },
       deadline(HOST_QUERIES['host-view'].timeoutMs),
@@ -178,7 +181,7 @@ export function packetViewer(agent: RunningAgent): (request: QueryOf<'host-view'
 
 /** Forwards a `host-view` request to the learner whose lease contains the destination address. */
 async function forwardToHolder(
-  { connectedReplica: replica }: RunningAgent,
+  { connectedReplica: replica }: ClusterMember,
   snapshot: HostLeases,
   request: QueryOf<'host-view'>,
 ): Promise<object> {
@@ -190,9 +193,9 @@ async function forwardToHolder(
 }
 
 /** Whether one of the addresses is in this host's part of a network, and the other in a peer's part of the same. */
-function isWithPeer(agent: RunningAgent, snapshot: HostLeases, src: Ip, dst: Ip): boolean {
-  const subnet = ownPart(agent, snapshot, src);
-  if (subnet === null || subnet !== ownPart(agent, snapshot, dst)) return false;
+function isWithPeer(network: HostNetwork, snapshot: HostLeases, src: Ip, dst: Ip): boolean {
+  const subnet = ownPart(network, snapshot, src);
+  if (subnet === null || subnet !== ownPart(network, snapshot, dst)) return false;
   const [other, ...more] = [src, dst].filter((ip) => !cidrContains(subnet, ip));
   return other !== undefined && more.length === 0 && holderOf(snapshot, other) !== undefined;
 }

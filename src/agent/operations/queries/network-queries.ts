@@ -22,25 +22,28 @@ import { containerNetworks } from '../../../services/catalog/container-networks.
 import { DOCKER_TIMEOUT_MS } from '../../extras/docker-networks.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
 import type { RangeInUse } from '../networks/network-ranges.ts';
-import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
+import { type AgentParts, type LocalParts, nodeRef, type Operation } from '../operation.ts';
 import { queryAll, queryHost } from './query-host.ts';
 
 const FLUSH_MS = 800;
 
 /** The state of a network on this host, and its containers. */
 export async function localNetworkState(
-  agent: RunningAgent,
+  agent: AgentParts,
   { id, applied }: QueryOf<'network-state'>,
 ): Promise<ResponseTo<'network-state'>> {
-  const { dataPlane } = agent;
+  const { dataPlane } = agent.network;
   const lagging = applied === undefined ? null : await unappliedState(agent, id, applied);
   if (lagging !== null) return lagging;
+  const { networks } = agent.extras;
+  if (!networks)
+    return { state: 'failed', reason: 'The feature "named networks" has failed.', containers: null };
   const placed = (): NetworkOnHost | undefined =>
     dataPlane.networks.list.find(({ network }) => network.id === id);
   // Without Docker nothing else waits for the firewall, which may refuse the network.
-  if (agent.networks.states.get(id) === 'no-docker' && (placed()?.state ?? 'pending') === 'pending')
+  if (networks.states.get(id) === 'no-docker' && (placed()?.state ?? 'pending') === 'pending')
     await untilAborted(dataPlane.flush(), deadline(DOCKER_TIMEOUT_MS));
-  const local = await agent.networks.inspect(id);
+  const local = await networks.inspect(id);
   if (local === undefined) return { state: 'unknown', reason: null, containers: [] };
   const containers = local.containers?.toSorted((a, b) => Number(b.running) - Number(a.running));
   const here = local.state === 'failed' ? placed() : undefined;
@@ -54,39 +57,42 @@ export async function localNetworkState(
 }
 
 function findingsOn(
-  agent: RunningAgent,
+  agent: LocalParts,
   id: string,
 ): Pick<NetworkHost, 'bypasses' | 'nameClashes' | 'projects'> {
-  const network = containerNetworks(agent.dataPlane.snapshot).named.find((each) => each.id === id);
+  const network = containerNetworks(agent.network.dataPlane.snapshot).named.find((each) => each.id === id);
   const topology = hostTopology(agent);
   if (network === undefined || topology === null) return {};
+  const hosts = agent.extras.services?.catalog.hosts ?? [];
   return {
     bypasses: bypassesOf(topology, network).slice(0, FINDINGS_MAX),
     ...(limitsEgress(network) && {
-      projects: projectFindings(topology, network, agent.services?.catalog.hosts ?? []),
+      projects: projectFindings(topology, network, hosts),
     }),
-    nameClashes: nameClashes(topology, network, agent.services?.catalog.hosts ?? []).slice(0, FINDINGS_MAX),
+    nameClashes: nameClashes(topology, network, hosts).slice(0, FINDINGS_MAX),
   };
 }
 
 /** The state of a network whose rules do not follow the log up to `index`; null if they do. */
 async function unappliedState(
-  agent: RunningAgent,
+  agent: AgentParts,
   id: string,
   index: number,
 ): Promise<ResponseTo<'network-state'> | null> {
-  const { dataPlane, services, replica } = agent;
+  const { dataPlane } = agent.network;
+  const { services } = agent.extras;
+  const { replica } = agent.cluster;
   const needsPolicy = hasPolicy(replica?.state?.networks.find((network) => network.id === id) ?? {});
   const flush = async (): Promise<boolean> => {
-    await Promise.all([dataPlane.flush(), agent.egress.flush()]);
+    await Promise.all([dataPlane.flush(), agent.extras.egress.flush()]);
     return !needsPolicy || (await services?.flushPolicies()) === true;
   };
   if ((replica?.state?.index ?? 0) < index || !(await untilAborted(flush(), deadline(FLUSH_MS))))
     return { state: 'pending', reason: null, containers: null };
   const refused =
     dataPlane.networkRulesFailure ??
-    agent.egress.failureOn(id) ??
-    (needsPolicy ? services?.enforcer.failureOn([id]) : null);
+    agent.extras.egress.failureOn(id) ??
+    (needsPolicy ? agent.extras.enforcer?.failureOn([id]) : null);
   return refused ? { state: 'failed', reason: refused.text, rulesRefused: true, containers: null } : null;
 }
 
@@ -96,10 +102,11 @@ function placementReason(state: NetworkOnHost['state'] | undefined): string | nu
 }
 
 /** The named networks for this host's status, ordered by name. */
-export function networkStatuses({ dataPlane, networks, nodeId }: RunningAgent): readonly NetworkStatus[] {
+export function networkStatuses(agent: LocalParts): readonly NetworkStatus[] {
+  const { dataPlane, nodeId } = agent.network;
   const { list = [], slots = [] } = dataPlane.snapshot?.networks ?? {};
   const slot = slots.find((one) => one.nodeId === nodeId)?.slot;
-  const { states } = networks;
+  const states = agent.extras.read('networks', (networks) => networks.states);
   return list
     .map(({ id, name, range, internal, policy = 'open', egress = 'all' }) => ({
       id,
@@ -107,7 +114,7 @@ export function networkStatuses({ dataPlane, networks, nodeId }: RunningAgent): 
       subnet: range,
       internal,
       ...addressesOf(range, slot),
-      state: states.get(id) ?? 'pending',
+      state: states ? (states.get(id) ?? 'pending') : 'failed',
       policy,
       egress,
     }))
@@ -125,8 +132,8 @@ export async function queryRangesInUse(
   state: ClusterState,
   within: Cidr,
 ): Promise<readonly RangeInUse[]> {
-  const used = await queryAll(agent, [...state.members.values()], async ({ nodeId, name }) => {
-    const { response } = await queryHost(agent, nodeId, { method: 'ranges-in-use', within }, signal);
+  const used = await queryAll(agent.cluster, [...state.members.values()], async ({ nodeId, name }) => {
+    const { response } = await queryHost(agent.cluster, nodeId, { method: 'ranges-in-use', within }, signal);
     return (response?.ranges ?? []).map(({ range, by }) => ({ range, by: `${by} on host ${name}` }));
   });
   return used.flat();
@@ -142,7 +149,7 @@ export async function queryNetworkHost(
 ): Promise<NetworkHost> {
   const host = { node: nodeRef(replica, nodeId), ...addressesOf(network.range, state.slots.get(nodeId)) };
   const { failure, response } = await queryHost(
-    agent,
+    agent.cluster,
     nodeId,
     { method: 'network-state', id: network.id, ...(applied && { applied }) },
     signal,

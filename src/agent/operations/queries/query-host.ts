@@ -1,4 +1,6 @@
 /** Sends a host query to one host or to many, and says why a host gave no response. See src/cluster/rpc/queries/registry.ts. */
+
+import type { Replica } from '../../../cluster/replica/replica.ts';
 import {
   HOST_QUERIES,
   type HostQuery,
@@ -10,7 +12,6 @@ import { deadline } from '../../../lib/deadline.ts';
 import type { UserError } from '../../../lib/errors.ts';
 import { mapLimited } from '../../../lib/map-limited.ts';
 import { type Parser, unlessMalformed } from '../../../lib/strict-json.ts';
-import type { RunningAgent } from '../operation.ts';
 import { askMember, askOverOpenSessions } from './query-route.ts';
 
 /**
@@ -24,6 +25,15 @@ export type QueryResult<T> =
   | { readonly failure: null; readonly response: T }
   | { readonly failure: QueryFailure; readonly response?: undefined; readonly error?: UserError };
 
+/** The member that sends a query. */
+export interface Querier {
+  readonly nodeId: NodeId;
+  /** The replica that has the sessions with other members, even if a disk fault has halted it. */
+  readonly connectedReplica: Replica | null;
+  /** Responds to a query about this host; see responders.ts. Throws TsflannelError. */
+  readonly respond: (query: HostQuery) => Promise<object>;
+}
+
 const FAILURES: ReadonlyMap<string, QueryFailure> = new Map([
   ['no-answer', 'unreachable'],
   ['not-understood', 'old'],
@@ -36,16 +46,16 @@ const FORWARDED_AT_ONCE = 48;
 
 /** Queries any host. This host responds without the network and to every query, and throws its errors. */
 export async function queryHost<Q extends HostQuery>(
-  agent: RunningAgent,
+  cluster: Querier,
   host: NodeId,
   query: Q,
   signal?: AbortSignal,
 ): Promise<QueryResult<ResponseTo<Q['method']>>> {
   const definition: QueryDefinition = HOST_QUERIES[query.method];
   const parse = definition.response as Parser<ResponseTo<Q['method']>>;
-  if (host === agent.nodeId) return { failure: null, response: parse(await agent.respond(query)) };
-  if (definition.allowed === 'voter' && !isVoter(agent)) return { failure: 'voters-only' };
-  const { connectedReplica: replica } = agent;
+  if (host === cluster.nodeId) return { failure: null, response: parse(await cluster.respond(query)) };
+  if (definition.allowed === 'voter' && !isVoter(cluster)) return { failure: 'voters-only' };
+  const { connectedReplica: replica } = cluster;
   const target = replica?.state?.members.get(host)?.replicaId;
   if (replica === null || target === undefined) return { failure: 'unreachable' };
   const ask = definition.needsOpenSession ? askOverOpenSessions : askMember;
@@ -58,13 +68,13 @@ export async function queryHost<Q extends HostQuery>(
 
 /** Runs `query` for all these hosts, as many at a time as the voters allow. The results are in the order of the hosts. */
 export async function queryAll<H, T>(
-  agent: RunningAgent,
+  cluster: Querier,
   hosts: readonly H[],
   query: (host: H) => Promise<T>,
 ): Promise<T[]> {
-  return await mapLimited(hosts, isVoter(agent) ? hosts.length : FORWARDED_AT_ONCE, query);
+  return await mapLimited(hosts, isVoter(cluster) ? hosts.length : FORWARDED_AT_ONCE, query);
 }
 
-function isVoter({ connectedReplica: replica }: RunningAgent): boolean {
+function isVoter({ connectedReplica: replica }: Querier): boolean {
   return replica?.isVoter() === true;
 }

@@ -1,27 +1,31 @@
 /** The function that responds to each host query. The RPC server has checked before that the sender may make it. */
 import type { HostQuery, QueryMethod, QueryOf } from '../../../cluster/rpc/queries/registry.ts';
+import { TsflannelError } from '../../../lib/errors.ts';
+import { isBug } from '../../../lib/supervisor.ts';
 import type { Directories } from '../../control/local-api.ts';
+import { userErrorOf } from '../../control/server.ts';
 import { checkWireguard } from '../../membership/host-conflicts.ts';
 import { confirmCatalog } from '../cluster/drain.ts';
 import { rangesInUseHere } from '../networks/network-ranges.ts';
-import type { RunningAgent } from '../operation.ts';
+import { type RunningAgent, reportsOf } from '../operation.ts';
 import { checkPorts, reportPorts } from '../ports/port-queries.ts';
 import { checksResponder, whyResponder } from './diagnoses.ts';
 import { answerStatus } from './host-status.ts';
 import { packetViewer } from './host-view.ts';
 import { localNetworkState } from './network-queries.ts';
+import type { Querier } from './query-host.ts';
 import { rateLimit } from './rate-limit.ts';
 
 type Responders = { readonly [M in QueryMethod]: (query: QueryOf<M>) => Promise<object> };
 
-export function queryResponder(agent: RunningAgent, directories: Directories): RunningAgent['respond'] {
+export function queryResponder(agent: RunningAgent, directories: Directories): Querier['respond'] {
   const admitLearner = rateLimit({ burst: 50, intervalMs: 20 });
   const admitConfirmation = rateLimit({ burst: 50, intervalMs: 20 });
   const admitCatchUp = rateLimit({ burst: 50, intervalMs: 20 });
   const responders: Responders = {
     'host-view': packetViewer(agent),
     status: (query) => answerStatus(agent, query),
-    'wireguard-check': ({ port }) => checkWireguard(agent.system, agent.kernel, port),
+    'wireguard-check': ({ port }) => checkWireguard(agent.network.system, agent.network.kernel, port),
     'ranges-in-use': async ({ within }) => ({ ranges: await rangesInUseHere(agent, within) }),
     'network-state': (query) => localNetworkState(agent, query),
     'catalog-applied': async (query) => {
@@ -30,30 +34,34 @@ export function queryResponder(agent: RunningAgent, directories: Directories): R
     },
     'catch-up': async () => {
       admitCatchUp();
-      return { version: (await agent.services?.catchUp()) ?? null };
+      return { version: (await agent.extras.services?.catchUp()) ?? null };
     },
     'port-faults': async () => ({
-      runtime: agent.engine.runtime.name,
-      faults: agent.services?.forwarder.faults ?? [],
+      runtime: agent.extras.engine.runtime.name,
+      faults: agent.extras.forwarder?.faults ?? [],
     }),
     'port-check': (query) => checkPorts(agent, query),
     ports: async (query) => {
       admitConfirmation();
       return await reportPorts(agent, query);
     },
-    'bond-macs': async () => ({ macs: agent.bondAnnouncer.macs }),
+    'bond-macs': async () => ({ macs: agent.cluster.bondAnnouncer.macs }),
     'bond-changed': async ({ host }) => {
-      await agent.bondRecords.fetch(host);
+      await agent.cluster.bondRecords.fetch(host);
       return {};
     },
     containers: async ({ known }) => {
       admitLearner();
-      return agent.containers.report('learner', known);
+      return reportsOf(agent.extras).containers.report('learner', known);
     },
-    'all-containers': async ({ known }) => agent.containers.report('voter', known),
-    flows: async ({ max }) => (await agent.flows.get()).report(max),
+    'all-containers': async ({ known }) => reportsOf(agent.extras).containers.report('voter', known),
+    flows: async ({ max }) => (await reportsOf(agent.extras).flows.get()).report(max),
     why: whyResponder(agent),
     checks: checksResponder(directories),
   };
-  return (query) => (responders[query.method] as (query: HostQuery) => Promise<object>)(query);
+  // Without a response, a bug in an extra would make the whole agent count as unreachable.
+  return (query) =>
+    (responders[query.method] as (query: HostQuery) => Promise<object>)(query).catch((error: unknown) => {
+      throw isBug(error) ? new TsflannelError(userErrorOf(agent.log, error)) : error;
+    });
 }

@@ -1,14 +1,12 @@
 /** Where a container of this host listens, to explain why it refuses connections. */
 import { LISTENERS_MAX, type Listeners } from '../../../api/why.ts';
 import { type Ip, isLoopback } from '../../../lib/net/ip.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { LocalParts } from '../operation.ts';
 
 /** The sockets on the `refused` ports come first. Undefined unless a visible container has the address. */
-export function listenersAt(
-  { system, engine }: RunningAgent,
-  ip: Ip,
-  refused: readonly number[],
-): Listeners | undefined {
+export function listenersAt(agent: LocalParts, ip: Ip, refused: readonly number[]): Listeners | undefined {
+  const { system } = agent.network;
+  const { engine } = agent.extras;
   const container = engine.containers.find(({ endpoints }) =>
     endpoints.some(({ addresses }) => addresses.includes(ip)),
   );

@@ -22,8 +22,9 @@ import type { RunningAgent } from '../operation.ts';
 import { agentState } from './status.ts';
 
 export async function scrape(agent: RunningAgent): Promise<string> {
-  const backupAgeMs = agent.backups?.ageMs ?? null;
-  const { replica, dataPlane } = agent;
+  const backupAgeMs = agent.cluster.backups?.ageMs ?? null;
+  const { replica } = agent.cluster;
+  const { dataPlane } = agent.network;
   const { passes, passSeconds, repairs } = dataPlane.reconciler.stats;
   const { firewallCounters: firewall, paths } = dataPlane;
   const inputs: MetricInputs = {
@@ -36,8 +37,8 @@ export async function scrape(agent: RunningAgent): Promise<string> {
     passes: { count: passes, seconds: passSeconds },
     repairs,
     firewall: { count: firewall.passes, seconds: firewall.seconds, repairs: firewall.repairs },
-    conntrack: agent.system.readConntrackUsage(),
-    questions: agent.names?.questions ?? { answered: 0, passedOn: 0 },
+    conntrack: agent.network.system.readConntrackUsage(),
+    questions: agent.extras.names?.questions ?? { answered: 0, passedOn: 0 },
     process: await processMetrics(),
   };
   return metricsText(inputs);

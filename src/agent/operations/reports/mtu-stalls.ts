@@ -11,14 +11,13 @@ import { connectTo } from '../../../diagnose/doctor/probe-agents.ts';
 import { cidrFamily } from '../../../lib/net/cidr.ts';
 import { parseIp } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { CoreParts } from '../operation.ts';
 
 const EXAMINED_MAX = 4;
 
-export async function mtuStalls({
-  connectedReplica: replica,
-  dataPlane,
-}: RunningAgent): Promise<readonly Problem[]> {
+export async function mtuStalls(agent: CoreParts): Promise<readonly Problem[]> {
+  const { connectedReplica: replica } = agent.cluster;
+  const { dataPlane } = agent.network;
   const { snapshot, host } = dataPlane;
   const apart = new Set(replica?.peers().flatMap((peer) => (peer.connected ? [] : peer.replica)));
   if (replica === null || snapshot === null || host === null || apart.size === 0) return [];

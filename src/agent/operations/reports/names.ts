@@ -15,7 +15,7 @@ import {
   namesOf,
   type Target,
 } from '../../../services/dns/resolve/target.ts';
-import type { RunningAgent } from '../operation.ts';
+import { type AgentParts, requireExtra } from '../operation.ts';
 import { listServices } from './services.ts';
 
 /**
@@ -23,12 +23,13 @@ import { listServices } from './services.ts';
  * Targets on unreachable hosts are left out, or with `withUnreachable` listed last.
  */
 export async function listNames(
-  agent: RunningAgent,
+  agent: AgentParts,
   { name, withUnreachable }: Params<'names'>,
   signal: AbortSignal,
 ): Promise<readonly NameEntry[]> {
-  const { names, connectedReplica: replica } = agent;
-  if (names === null) return [];
+  const names = agent.extras.services && requireExtra(agent.extras.names, 'DNS');
+  const { connectedReplica: replica } = agent.cluster;
+  if (names === undefined) return [];
   const { directory } = names.scope;
   // A script may wait for a name to be listed, and then use it.
   await names.flush();

@@ -15,7 +15,7 @@ import { diagnoseOutage, type PathEnd, type PeerEvidence } from '../../../diagno
 import { deadline, untilAborted } from '../../../lib/deadline.ts';
 import { type Cidr, cidrBase, cidrFamily } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, parseIp } from '../../../lib/net/ip.ts';
-import { type DeadSubnet, nodeRef, type RunningAgent } from '../operation.ts';
+import { type CoreParts, type DeadSubnet, nodeRef } from '../operation.ts';
 import { viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 import { firstHop } from '../queries/query-route.ts';
 
@@ -34,11 +34,11 @@ interface Examination {
 }
 
 export class Outages {
-  readonly #agent: RunningAgent;
+  readonly #agent: CoreParts;
   readonly #done = new Map<Cidr, Examination>();
   readonly #running = new Map<Cidr, Promise<void>>();
 
-  constructor(agent: RunningAgent) {
+  constructor(agent: CoreParts) {
     this.#agent = agent;
   }
 
@@ -53,7 +53,8 @@ export class Outages {
 
   /** The diagnosis from what is known now. */
   diagnose({ lease, subnet, paths }: DeadSubnet): PeerFault {
-    const { dataPlane, options, connectedReplica: replica } = this.#agent;
+    const { dataPlane, options } = this.#agent.network;
+    const { connectedReplica: replica } = this.#agent.cluster;
     const tunnel = dataPlane.snapshot && tunnelOf(dataPlane.snapshot.config);
     const family = tunnel?.outerFamily(cidrFamily(subnet)) ?? cidrFamily(subnet);
     const states = subnetsOf(lease).map((each) =>
@@ -89,7 +90,7 @@ export class Outages {
   }
 
   #since(subnet: Cidr): Date | undefined {
-    return this.#agent.dataPlane.paths.current.get(subnet)?.since;
+    return this.#agent.network.dataPlane.paths.current.get(subnet)?.since;
   }
 }
 
@@ -101,10 +102,9 @@ function pathEnd(host: string, lease: Lease | null, family: Family): PathEnd {
 }
 
 /** The other hosts that accept connections. A voter does so even behind NAT, as on a cloud's floating address. */
-function relayCandidates(
-  { dataPlane, connectedReplica: replica }: RunningAgent,
-  target: Lease,
-): readonly RelayCandidate[] {
+function relayCandidates(agent: CoreParts, target: Lease): readonly RelayCandidate[] {
+  const { dataPlane } = agent.network;
+  const { connectedReplica: replica } = agent.cluster;
   const voters = replica?.raft.configuration.voters ?? [];
   return (dataPlane.snapshot?.peers ?? []).flatMap((lease): RelayCandidate | [] => {
     const { nodeId, attributes, state } = lease;
@@ -122,18 +122,22 @@ function relayCandidates(
 
 /** Traces a probe on both hosts. Null if there is nothing to trace, or the peer is rate-limiting such requests. */
 async function collectEvidence(
-  agent: RunningAgent,
+  agent: CoreParts,
   { lease, subnet, paths }: DeadSubnet,
   signal: AbortSignal,
 ): Promise<PeerEvidence | null> {
-  const { snapshot } = agent.dataPlane;
+  const { snapshot } = agent.network.dataPlane;
   const own = snapshot?.own && subnetOf(snapshot.own, cidrFamily(subnet));
   if (snapshot === null || own == null) return null;
   const isTunnelled = tunnelStatus(paths).path?.state !== 'impossible';
   const probe = { src: cidrBase(own), dst: cidrBase(subnet), isTunnelled };
-  const { agentResponds, ownAt, peerAt } = await lookUpAddresses(agent.connectedReplica, lease, signal);
+  const { agentResponds, ownAt, peerAt } = await lookUpAddresses(
+    agent.cluster.connectedReplica,
+    lease,
+    signal,
+  );
   const [view, response] = await Promise.all([
-    viewOfThisHost(agent, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
+    viewOfThisHost(agent.network, snapshot, { ...probe, ...(ownAt && { seenAt: ownAt }) }, signal),
     agentResponds ? viewOfPeer(agent, lease, { ...probe, ...(peerAt && { seenAt: peerAt }) }, signal) : null,
   ]);
   if (response?.kind === 'busy') return null;

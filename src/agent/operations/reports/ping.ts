@@ -18,7 +18,7 @@ import { FAMILIES, type Ip, ipFamily, parseIp } from '../../../lib/net/ip.ts';
 import { requireOneOwner } from '../../../services/dns/resolve/ambiguous-name.ts';
 import { targetsOfTypedName } from '../../../services/dns/resolve/network-lookup.ts';
 import { addressesOf, announcedProject, isReachable } from '../../../services/dns/resolve/target.ts';
-import { nodeRef, type RunningAgent } from '../operation.ts';
+import { type AgentParts, type CoreParts, type LocalParts, nodeRef } from '../operation.ts';
 import { holderOf } from '../queries/host-view.ts';
 import { listServices } from './services.ts';
 import { pathsToSubnet } from './why-address.ts';
@@ -29,7 +29,7 @@ const WAIT_MS = 1_000;
 const HEADERS_BYTES = { 4: 28, 6: 48 } as const;
 
 export async function ping(
-  agent: RunningAgent,
+  agent: AgentParts,
   { target, size }: { readonly target: string; readonly size: number | null },
   signal: AbortSignal,
 ): Promise<PingAnswer> {
@@ -37,22 +37,22 @@ export async function ping(
   const family = ipFamily(ip);
   const subnet = own === null ? null : subnetOf(own, family);
   if (own === null || subnet === null) throw new TsflannelError(noLease(family));
-  const named = networkAt(agent.dataPlane.networks.list, ip);
+  const named = networkAt(agent.network.dataPlane.networks.list, ip);
   const command = named && lease !== own && hostAccessCommand(agent, named.network);
   if (command) throw new TsflannelError(isolated(ip, named.network.name, refOf(agent, lease).name, command));
   const source = named?.slice && lease === own ? gatewayOf(named.slice) : cidrBase(subnet);
   const length = size === null ? null : size + HEADERS_BYTES[family];
-  const echo = await agent.system.pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
+  const echo = await agent.network.system.pingOnce({ source, to: ip, length, waitMs: WAIT_MS, signal });
   if (echo.kind === 'unable') throw new TsflannelError(noSocket(source));
   const to = subnetOf(lease, family);
-  const path = lease === own || to === null ? null : pathsToSubnet(agent, to);
+  const path = lease === own || to === null ? null : pathsToSubnet(agent.network, to);
   const relay = path && relayInUse(path);
   return {
     ip,
     source,
     node: refOf(agent, lease),
     result: echo.kind,
-    name: agent.names?.scope.directory.fullNameOf(ip) ?? null,
+    name: agent.extras.names?.scope.directory.fullNameOf(ip) ?? null,
     rttMs: echo.kind === 'answered' ? Number(echo.rttMs.toFixed(3)) : null,
     path: lease === own ? 'local' : (path?.path ?? 'unproven'),
     ...(relay !== null && { relay }),
@@ -70,8 +70,8 @@ interface Destination {
  * Resolves `target` to an address. The target is an address of the network, the name of a host (which stands for the
  * first address of its lease), or the name of a container or service.
  */
-function destination(agent: RunningAgent, target: string): Destination {
-  const { snapshot, networks } = agent.dataPlane;
+function destination(agent: AgentParts, target: string): Destination {
+  const { snapshot, networks } = agent.network.dataPlane;
   const { own = null, peers = [] } = snapshot ?? {};
   const leases = own === null ? peers : [own, ...peers];
   const ip = replicaBehind(agent, parseIp(target) ?? containerAddress(agent, target));
@@ -98,12 +98,11 @@ function destination(agent: RunningAgent, target: string): Destination {
 }
 
 /** The address of the named container; undefined if there is none, or if a host has that name: hosts come first. */
-function containerAddress(
-  { names, connectedReplica: replica }: RunningAgent,
-  target: string,
-): Ip | undefined {
+function containerAddress(agent: Pick<AgentParts, 'cluster' | 'extras'>, target: string): Ip | undefined {
+  const { names } = agent.extras;
+  const { connectedReplica: replica } = agent.cluster;
   const isHost = [...(replica?.state?.members.values() ?? [])].some(({ name }) => name === target);
-  if (isHost || names === null) return undefined;
+  if (isHost || names === undefined) return undefined;
   const { directory } = names.scope;
   const holders = targetsOfTypedName(directory, target);
   requireOneOwner(
@@ -115,7 +114,7 @@ function containerAddress(
 }
 
 /** A service's address stands for that of a replica which gets connections; any other for itself. */
-function replicaBehind(agent: RunningAgent, ip: Ip | undefined): Ip | undefined {
+function replicaBehind(agent: LocalParts, ip: Ip | undefined): Ip | undefined {
   const service = listServices(agent).find(({ address }) => address === ip);
   const replica = service?.replicas.find(({ active }) => active);
   if (service === undefined || replica !== undefined) return replica?.address ?? ip;
@@ -123,7 +122,9 @@ function replicaBehind(agent: RunningAgent, ip: Ip | undefined): Ip | undefined 
   throw TsflannelError.of('no-replica', EXIT.failed, text, fix);
 }
 
-function refOf({ connectedReplica: replica, nodeId, options }: RunningAgent, lease: Lease): NodeRef {
+function refOf(agent: CoreParts, lease: Lease): NodeRef {
+  const { connectedReplica: replica, nodeId } = agent.cluster;
+  const { options } = agent.network;
   return lease.nodeId === nodeId ? { id: nodeId, name: options.name } : nodeRef(replica, lease.nodeId);
 }
 

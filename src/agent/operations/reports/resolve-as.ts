@@ -13,13 +13,13 @@ import { isInDomain } from '../../../services/catalog/name-grammar.ts';
 import { decide, type Facts, type Route } from '../../../services/dns/resolve/decide.ts';
 import { TYPE } from '../../../services/dns/resolve/message.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
-import type { RunningAgent } from '../operation.ts';
+import { type LocalParts, type RunningExtras, requireExtra } from '../operation.ts';
 
 const LOOPBACK: Ip = toIp('127.0.0.1');
 
 /** The IPv4 addresses from the runtime or the cluster; none if the name would go to the upstream resolver. */
 export function resolveAs(
-  agent: RunningAgent,
+  agent: LocalParts,
   { addresses: [from] }: LocalContainer,
   name: string,
 ): readonly Ip[] {
@@ -27,31 +27,32 @@ export function resolveAs(
   const container = from && topology?.endpointAt(from)?.container;
   if (!topology || !container) return [];
   const neighbours = topology.resolve(container, name).flatMap(({ addresses }) => addresses);
-  const client = clientOf(agent, topology, container);
-  const isServed = client !== undefined && agent.names?.obstacleFor(client, name) === null;
+  const client = clientOf(agent.extras, topology, container);
+  const isServed = client !== undefined && agent.extras.names?.obstacleFor(client, name) === null;
   const addresses = neighbours.length === 0 && isServed ? clusterAddresses(agent, client, name) : neighbours;
   return addresses.filter((ip) => ipFamily(ip) === 4);
 }
 
-export function observeQuery(agent: RunningAgent, host: HostState, sender: Sender, name: string): Query {
+export function observeQuery(agent: LocalParts, host: HostState, sender: Sender, name: string): Query {
   const { topology, container } = sender;
+  const names = agent.extras.services && requireExtra(agent.extras.names, 'DNS');
   // The queries of a sidecar are its owner's.
   const owner = topology.endpointsOf(container)[0]?.container ?? container;
-  const described = clientOf(agent, topology, owner);
+  const described = clientOf(agent.extras, topology, owner);
   const client = described && { ...described, dnsServers: upstreamServers(host, sender) };
   const dnsOff = dnsOffCause(agent);
-  const obstacle = (client && agent.names?.obstacleFor(client, name)) ?? null;
+  const obstacle = (client && names?.obstacleFor(client, name)) ?? null;
   const addresses =
     client && obstacle === null && dnsOff === null ? clusterAddresses(agent, client, name) : [];
-  const harmlessDomains = agent.names?.harmlessDomainsFor(name) ?? [];
+  const harmlessDomains = names?.harmlessDomainsFor(name) ?? [];
   const clash = clashOf(host, topology, owner, name);
   return { name, isFromHost: false, addresses, dnsOff, obstacle, harmlessDomains, clash };
 }
 
 /** Null unless it is a full name of containers or a service. What other names mean to a host depends on its resolver. */
-export function observeQueryOfHost(agent: RunningAgent, name: string, family: Family): Query | null {
-  const { names } = agent;
-  if (names === null || !isInDomain(name)) return null;
+export function observeQueryOfHost(agent: LocalParts, name: string, family: Family): Query | null {
+  const { names } = agent.extras;
+  if (names === undefined || !isInDomain(name)) return null;
   const route = { origin: 'host-local', from: LOOPBACK, to: LOOPBACK } as const;
   const addresses = answerTo(agent, route, { kind: 'host', isUnsure: false }, name).filter(
     (ip) => ipFamily(ip) === family && names.scope.directory.targetAt(ip)?.kind !== 'host',
@@ -70,7 +71,9 @@ export function observeQueryOfHost(agent: RunningAgent, name: string, family: Fa
   };
 }
 
-function dnsOffCause({ services, options, dataPlane }: RunningAgent): Query['dnsOff'] {
+function dnsOffCause(agent: LocalParts): Query['dnsOff'] {
+  const { services } = agent.extras;
+  const { options, dataPlane } = agent.network;
   if (services?.catalog.settings.hasDns !== false) return null;
   const isAlloc = dataPlane.snapshot?.config.Backend.Type === 'alloc';
   return isAlloc ? NETWORK_CAUSES.allocWithoutDns() : NETWORK_CAUSES.dnsOff(options.name);
@@ -92,7 +95,7 @@ function clashOf(
 
 /** The catalog does not know that a project's own network is internal too. */
 function clientOf(
-  { names }: RunningAgent,
+  { names }: RunningExtras,
   topology: Topology,
   container: EngineContainer,
 ): LocalContainer | undefined {
@@ -101,20 +104,17 @@ function clientOf(
   return client && { ...client, isInternal };
 }
 
-function clusterAddresses(agent: RunningAgent, client: LocalContainer, name: string): readonly Ip[] {
+function clusterAddresses(agent: LocalParts, client: LocalContainer, name: string): readonly Ip[] {
   const [from] = client.addresses;
-  if (agent.names === null || from === undefined) return [];
-  const sender = { kind: 'container', clients: [agent.names.asClient(client)] } as const;
+  if (agent.extras.names === undefined || from === undefined) return [];
+  const sender = { kind: 'container', clients: [agent.extras.names.asClient(client)] } as const;
   return answerTo(agent, { origin: 'container', from, to: from }, sender, name);
 }
 
-function answerTo(
-  { names, dataPlane }: RunningAgent,
-  route: Route,
-  sender: Facts['sender'],
-  name: string,
-): readonly Ip[] {
-  if (names === null) return [];
+function answerTo(agent: LocalParts, route: Route, sender: Facts['sender'], name: string): readonly Ip[] {
+  const { names } = agent.extras;
+  const { dataPlane } = agent.network;
+  if (names === undefined) return [];
   const { scope, containers } = names;
   const outcome = decide(
     route,

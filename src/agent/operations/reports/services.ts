@@ -3,9 +3,11 @@
 import type { ServiceEntry } from '../../../api/networks.ts';
 import type { Service } from '../../../services/catalog/catalog.ts';
 import { activeReplicas } from '../../../services/catalog/services.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { LocalParts } from '../operation.ts';
 
-export function listServices({ services, dataPlane }: RunningAgent): readonly ServiceEntry[] {
+export function listServices(agent: LocalParts): readonly ServiceEntry[] {
+  const { services } = agent.extras;
+  const { dataPlane } = agent.network;
   const networks = new Map(dataPlane.snapshot?.networks?.list.map(({ id, name }) => [id, name]));
   return (services?.catalog.services ?? []).map((service) => {
     const { name, network, address, project } = service;

@@ -5,7 +5,7 @@
 
 import type { RouteEntry } from '../../../api/answers.ts';
 import type { PathKind } from '../../../api/path-kinds.ts';
-import { inTermsOf, problem, problemFromError } from '../../../api/problems/catalogue.ts';
+import { inTermsOf, problem } from '../../../api/problems/catalogue.ts';
 import type { LeaseStatus, NodeStatus, Problem, Status } from '../../../api/status.ts';
 import type { PathsToPeer } from '../../../api/why.ts';
 import type { Replica } from '../../../cluster/replica/replica.ts';
@@ -14,7 +14,6 @@ import { type Lease, subnetsOf } from '../../../cluster/state/leases/lease.ts';
 import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 import { memberByReplica } from '../../../cluster/state/state.ts';
 import { formatAddress } from '../../../config/user-input.ts';
-import type { InterfaceWatcher } from '../../../dataplane/interface/interface-watcher.ts';
 import { containerMtu } from '../../../dataplane/mtu.ts';
 import {
   type DetailedPath,
@@ -30,8 +29,17 @@ import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/er
 import type { Cidr } from '../../../lib/net/cidr.ts';
 import { pause } from '../../../lib/poll.ts';
 import { programVersion } from '../../../lib/version.ts';
+import type { ClusterMember } from '../../cluster/cluster-member.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
 import { votingState } from '../cluster/voting.ts';
-import { type DeadSubnet, nodeRef, type RunningAgent, wallClock } from '../operation.ts';
+import {
+  type AgentParts,
+  type CoreParts,
+  type DeadSubnet,
+  nodeRef,
+  type RunningAgent,
+  wallClock,
+} from '../operation.ts';
 import { networkStatuses } from '../queries/network-queries.ts';
 import { mtuStalls } from './mtu-stalls.ts';
 
@@ -43,19 +51,18 @@ const EXAMINATION_WAIT_MS = 1_000;
 /** How long a learner may be disconnected before that is reported, so that a restart is not. */
 const LEARNER_GRACE_MS = 10_000;
 
-type PathSource = Pick<RunningAgent, 'dataPlane' | 'connectedReplica'>;
-
 /** The status, after a brief examination of the peers to which no path works. */
 export async function examinedStatus(agent: RunningAgent): Promise<Status> {
-  const { dataPlane, outages } = agent;
+  const { dataPlane } = agent.network;
+  const { outages } = agent;
   const { detailed } = dataPlane.paths;
   const inService = (dataPlane.snapshot?.peers ?? []).filter(
-    ({ nodeId }) => !isDrained(agent.connectedReplica, nodeId),
+    ({ nodeId }) => !isDrained(agent.cluster.connectedReplica, nodeId),
   );
-  const dead = inService.flatMap((lease) => deadSubnet(agent, detailed, lease) ?? []);
+  const dead = inService.flatMap((lease) => deadSubnet(agent.network, detailed, lease) ?? []);
   const signal = deadline(EXAMINATION_WAIT_MS);
   const [voting, stalls] = await Promise.all([
-    votingState(agent.replica),
+    votingState(agent.cluster.replica),
     mtuStalls(agent),
     ...dead.slice(0, EXAMINED_MAX).map((each) => outages.examine(each, signal)),
   ]);
@@ -64,12 +71,13 @@ export async function examinedStatus(agent: RunningAgent): Promise<Status> {
 }
 
 export function agentState(agent: RunningAgent): AgentState {
-  const { dataPlane, replica, membership, watcher } = agent;
+  const { dataPlane, watcher } = agent.network;
+  const { replica, membership } = agent.cluster;
   const config = dataPlane.snapshot?.config;
   const [node, peers] = [nodeStatus(agent), peerStates(agent)];
   const { stats } = dataPlane.reconciler;
   const { relayedBytes, fastPath } = dataPlane;
-  const ports = agent.services?.forwarder.statuses ?? [];
+  const ports = agent.extras.read('forwarder', ({ statuses }) => statuses) ?? [];
   return {
     version: programVersion(),
     clusterId: membership.clusterId,
@@ -92,17 +100,18 @@ export function agentState(agent: RunningAgent): AgentState {
     isTrafficExposed: config !== undefined && isTrafficExposed(config, watcher.link, node, peers),
     ...(relayedBytes !== null && { relayedBytes }),
     peers,
-    problems: [
-      ...agent.problems,
-      ...dataPlane.problems.map((one) => inTermsOf(agent.engine.runtime, one)),
-      ...interfaceProblems(agent.watcher),
-      ...peerDiskProblems(agent.connectedReplica),
-    ],
+    problems: [...agentProblems(agent), ...peerDiskProblems(agent.cluster.connectedReplica)],
   };
 }
 
-export function nodeStatus(agent: RunningAgent): NodeStatus {
-  const { options, nodeId, watcher, dataPlane } = agent;
+export function agentProblems(agent: AgentParts): readonly Problem[] {
+  const all = [...agent.cluster.problems, ...agent.extras.problems(), ...agent.network.problems];
+  const { runtime } = agent.extras.engine;
+  return all.map((each) => inTermsOf(runtime, each));
+}
+
+export function nodeStatus(agent: CoreParts): NodeStatus {
+  const { options, watcher, dataPlane, nodeId } = agent.network;
   const { selection } = watcher;
   const leased = dataPlane.snapshot?.own?.attributes;
   // Behind NAT the interface does not have the public address.
@@ -114,7 +123,7 @@ export function nodeStatus(agent: RunningAgent): NodeStatus {
     publicIpv6: announced?.publicIpv6 ?? selection?.publicIpv6 ?? null,
     ...(leased?.behindNat && { behindNat: true }),
     iface: selection?.host.iface ?? null,
-    ...(isDrained(agent.connectedReplica, nodeId) && { drained: true }),
+    ...(isDrained(agent.cluster.connectedReplica, nodeId) && { drained: true }),
   };
 }
 
@@ -122,7 +131,9 @@ function isDrained(replica: Replica | null, host: NodeId): boolean {
   return replica?.state?.members.get(host)?.drained === true;
 }
 
-export function leaseStatus({ dataPlane, replica, watcher }: RunningAgent): LeaseStatus | null {
+export function leaseStatus(agent: CoreParts): LeaseStatus | null {
+  const { dataPlane, watcher } = agent.network;
+  const { replica } = agent.cluster;
   const { snapshot } = dataPlane;
   const linkMtu = watcher.selection?.host.mtu ?? snapshot?.own?.attributes.linkMtu;
   if (snapshot === null || snapshot.own === null || linkMtu === undefined) return null;
@@ -154,10 +165,10 @@ function raftState(replica: Replica): AgentRaftState {
 }
 
 function peerStates(agent: RunningAgent): readonly AgentPeerState[] {
-  const { dataPlane } = agent;
+  const { dataPlane } = agent.network;
   const { peers = [], config, own = null } = dataPlane.snapshot ?? {};
   const paths = dataPlane.paths.detailed;
-  const disconnected = disconnectedLearners(agent.replica);
+  const disconnected = disconnectedLearners(agent.cluster.replica);
   const current = peers.map((lease) => peerState(agent, paths, lease, disconnected.get(lease.nodeId)));
   // All paths show as `unproven` with the alloc backend, where other programs make the routes, and on a host without a
   // subnet, which probes no paths.
@@ -180,11 +191,11 @@ function disconnectedLearners(replica: Replica | null): ReadonlyMap<string, numb
 
 /** A subnet of the peer whose paths are down or have never worked; null if there is none. */
 function deadSubnet(
-  agent: PathSource,
+  network: HostNetwork,
   paths: ReadonlyMap<Cidr, DetailedPath>,
   lease: Lease,
 ): DeadSubnet | null {
-  const { config, own = null } = agent.dataPlane.snapshot ?? {};
+  const { config, own = null } = network.dataPlane.snapshot ?? {};
   if (config?.Backend.Type === 'alloc' || own === null) return null;
   for (const subnet of subnetsOf(lease)) {
     const path = paths.get(subnet);
@@ -193,7 +204,7 @@ function deadSubnet(
       path?.state === 'down' ||
       (path !== undefined && hasNeverResponded(path) && awaitedAddress(lease) === null)
     )
-      return { lease, subnet, paths: pathsToPeer(agent, lease, path) };
+      return { lease, subnet, paths: pathsToPeer(network, lease, path) };
   }
   return null;
 }
@@ -204,7 +215,9 @@ function peerState(
   lease: Lease,
   disconnectedMs = 0,
 ): AgentPeerState {
-  const { dataPlane, connectedReplica: replica, outages } = agent;
+  const { dataPlane } = agent.network;
+  const { connectedReplica: replica } = agent.cluster;
+  const { outages } = agent;
   const subnets = subnetsOf(lease);
   // A peer with two subnets is described by its IPv4 path, unless only its IPv6 path is down.
   const known = subnets.map((subnet) => paths.get(subnet)).filter((one) => one !== undefined);
@@ -212,7 +225,7 @@ function peerState(
   const used = path === undefined || path.kind === null ? null : path.byKind[path.kind];
   const family = path === known[0] ? '' : ' (in IPv6 only)';
   const awaited = awaitedAddress(lease);
-  const dead = deadSubnet(agent, paths, lease);
+  const dead = deadSubnet(agent.network, paths, lease);
   const isMember = replica === null || replica.state === null || replica.state.members.has(lease.nodeId);
   return {
     id: lease.nodeId,
@@ -235,19 +248,19 @@ function peerState(
     loss: used?.loss ?? null,
     mtu: path === undefined || path.kind === null ? null : (path.mtus[path.kind] ?? null),
     reason: path?.reason == null ? null : path.reason + family,
-    ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(agent, lease, path)),
+    ...(path === undefined ? { direct: null, vxlan: null } : pathStatuses(agent.network, lease, path)),
   };
 }
 
-export function pathsToPeer(agent: PathSource, lease: Lease, path: DetailedPath): PathsToPeer {
+export function pathsToPeer(network: HostNetwork, lease: Lease, path: DetailedPath): PathsToPeer {
   const { state, reason, kind, mtus } = path;
   const mtu = kind === null ? null : (mtus[kind] ?? null);
-  return { path: state, reason, mtu, ...pathStatuses(agent, lease, path) };
+  return { path: state, reason, mtu, ...pathStatuses(network, lease, path) };
 }
 
 /** The status of each path to the host of a lease, as the fields of `status --json`. */
 function pathStatuses(
-  { dataPlane: { snapshot, endpoints }, connectedReplica: replica }: PathSource,
+  { dataPlane: { snapshot, endpoints }, nameOf }: HostNetwork,
   lease: Lease,
   { byKind }: DetailedPath,
 ): Pick<PathsToPeer, PathKind> {
@@ -258,7 +271,7 @@ function pathStatuses(
   const endpoint = used && {
     endpoint: formatAddress(used.endpoint.ip, used.endpoint.port),
     via: used.kind,
-    relay: used.relay && nodeRef(replica, used.relay.nodeId).name,
+    relay: used.relay && nameOf(used.relay.nodeId),
   };
   return {
     direct: byKind.direct ?? null,
@@ -276,22 +289,15 @@ function peerDiskProblems(replica: Replica | null): readonly Problem[] {
   });
 }
 
-function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): readonly Problem[] {
-  if (selection !== null)
-    return missing.map((family) => problem('no-address', { iface: selection.host.iface, family }));
-  if (refusal === null) return [];
-  return [problemFromError(refusal)];
-}
-
 /** `status --wait`: resolves with the status once the target is reached. Throws TsflannelError when the signal aborts. */
 export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: AbortSignal): Promise<Status> {
   for (;;) {
     const current = agentState(agent);
     // Docker waits for the lease and then reads subnet.env, so that file has to be there.
-    const hasFile = target !== 'lease' || agent.dataPlane.subnetFileWritten;
-    const isProven = target !== 'quorum' || (await provesQuorum(agent, signal));
+    const hasFile = target !== 'lease' || agent.network.dataPlane.subnetFileWritten;
+    const isProven = target !== 'quorum' || (await provesQuorum(agent.cluster, signal));
     if (hasFile && isProven && isReached(target, current))
-      return buildStatus({ ...current, voting: await votingState(agent.replica) });
+      return buildStatus({ ...current, voting: await votingState(agent.cluster.replica) });
     if (signal.aborted) throw new TsflannelError(notReached(agent, target));
     await pause(POLL_MS, signal);
   }
@@ -301,7 +307,7 @@ export async function waitFor(agent: RunningAgent, target: WaitTarget, signal: A
  * True if a quorum answers now. Checking the Raft role would not be enough: a leader that is cut off still believes for
  * a while that it is the leader.
  */
-async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Promise<boolean> {
+async function provesQuorum({ replica }: ClusterMember, signal: AbortSignal): Promise<boolean> {
   if (replica === null) return false;
   return await replica.readBarrier(signal).then(
     () => true,
@@ -313,7 +319,9 @@ async function provesQuorum({ replica }: RunningAgent, signal: AbortSignal): Pro
 }
 
 /** The refusal when `status --wait` times out. Names the agent's failure, if that is known. */
-function notReached({ replica, watcher, dataPlane, problems }: RunningAgent, target: WaitTarget): UserError {
+function notReached(agent: CoreParts, target: WaitTarget): UserError {
+  const { replica, problems } = agent.cluster;
+  const { watcher, dataPlane } = agent.network;
   if (replica !== null && (target === 'quorum' || replica.raft.leader === null)) return replica.noQuorum();
   const fault = [...(replica === null ? problems : []), ...dataPlane.problems].find(
     ({ severity }) => severity === 'error',
@@ -331,13 +339,10 @@ function notReached({ replica, watcher, dataPlane, problems }: RunningAgent, tar
 }
 
 /** `routes`: our routes as they are in the kernel now, each with the name of the host that it leads to. */
-export async function listRoutes({
-  dataPlane,
-  connectedReplica: replica,
-}: RunningAgent): Promise<readonly RouteEntry[]> {
+export async function listRoutes({ dataPlane, nameOf }: HostNetwork): Promise<readonly RouteEntry[]> {
   const peers = dataPlane.snapshot?.peers ?? [];
   const names = new Map<string, string>(
-    peers.flatMap((peer) => subnetsOf(peer).map((subnet) => [subnet, nodeRef(replica, peer.nodeId).name])),
+    peers.flatMap((peer) => subnetsOf(peer).map((subnet) => [subnet, nameOf(peer.nodeId)])),
   );
   return (await dataPlane.routes()).map((route) => ({ ...route, peer: names.get(route.dst) ?? null }));
 }

@@ -23,13 +23,15 @@ import { tracePassage } from '../../../diagnose/why/trace-passage.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../../lib/errors.ts';
 import { type Cidr, cidrContains, cidrOf } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipFamily, maskIp } from '../../../lib/net/ip.ts';
-import { nodeRef, type RunningAgent } from '../operation.ts';
+import type { ClusterMember } from '../../cluster/cluster-member.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
+import { type AgentParts, nodeRef } from '../operation.ts';
 import { type HostLeases, holderOf, leasesForPacket } from '../queries/host-view.ts';
 import { pathsToPeer } from './status.ts';
 
 /** Throws TsflannelError. */
 export async function survey(
-  agent: RunningAgent,
+  agent: AgentParts,
   { host, sender }: Vantage,
   asked: Connection,
 ): Promise<Attempt> {
@@ -47,13 +49,13 @@ export async function survey(
   if (isClusterTraffic(host, route, ip))
     return onNetwork(name, surveyCluster(agent, host, connection, route));
   const passage =
-    bridge === null ? null : await tracePassage(agent.system, topology, { route, bridge, ip, port });
+    bridge === null ? null : await tracePassage(agent.network.system, topology, { route, bridge, ip, port });
   const way = { kind: 'passage', topology, route, passage } as const;
   return onNetwork(name, unprobed(locate(agent, connection), connection, way));
 }
 
 function surveyCluster(
-  agent: RunningAgent,
+  agent: AgentParts,
   host: HostState,
   connection: Connection,
   route: Route | null,
@@ -62,7 +64,7 @@ function surveyCluster(
   // Without a sender, a network's policy needs one that it permits.
   const verdict = restrictionVerdict(host, connection);
   const from = verdict.kind === 'passes' ? verdict.from : connection.from;
-  const { own } = leasesFor(agent, { ip, from });
+  const { own } = leasesFor(agent.network, { ip, from });
   const ownPartAt = (address: Ip | null): Cidr | null => {
     const named = networkAt(host.networks, address);
     return named === undefined ? own && subnetOf(own, ipFamily(ip)) : named.slice;
@@ -81,32 +83,34 @@ function onNetwork(network: string | null, attempt: Attempt): Attempt {
   return { ...attempt, facts: { ...attempt.facts, network } };
 }
 
-export function locate(agent: RunningAgent, params: Connection): Location {
+export function locate(agent: AgentParts, params: Connection): Location {
   const { ip, from } = params;
-  const snapshot = leasesFor(agent, params);
-  const target = networkAt(agent.dataPlane.networks.list, ip);
-  const owner = target ? sliceOwner(agent, snapshot, target, ip) : ownerOf(agent, snapshot, ip);
+  const snapshot = leasesFor(agent.network, params);
+  const target = networkAt(agent.network.dataPlane.networks.list, ip);
+  const owner = target
+    ? sliceOwner(agent.cluster, snapshot, target, ip)
+    : ownerOf(agent.cluster, snapshot, ip);
   const facts = {
     ip,
     from,
-    host: agent.options.name,
+    host: agent.network.options.name,
     owner,
     path: null,
     here: null,
     there: null,
     ping: null,
   };
-  return { facts, name: agent.names?.scope.directory.fullNameOf(ip) ?? null };
+  return { facts, name: agent.extras.names?.scope.directory.fullNameOf(ip) ?? null };
 }
 
-export function leasesFor(agent: RunningAgent, { ip, from }: Connection): HostLeases {
-  const snapshot = leasesForPacket(agent, ip, from ?? ip);
+export function leasesFor(network: HostNetwork, { ip, from }: Connection): HostLeases {
+  const snapshot = leasesForPacket(network, ip, from ?? ip);
   if (snapshot === null) throw new TsflannelError(noNetwork());
   return snapshot;
 }
 
 function ownerOf(
-  { connectedReplica: replica }: RunningAgent,
+  { connectedReplica: replica }: ClusterMember,
   { config, own, peers }: HostLeases,
   ip: Ip,
 ): Owner {
@@ -130,7 +134,7 @@ function ownerOf(
 
 /** The host whose slice of a named network contains the address. */
 function sliceOwner(
-  { connectedReplica: replica }: RunningAgent,
+  { connectedReplica: replica }: ClusterMember,
   snapshot: HostLeases,
   on: NetworkOnHost,
   ip: Ip,
@@ -150,15 +154,11 @@ function peerOwner(replica: Replica | null, lease: Lease, subnet: Cidr, family: 
   return { kind: 'peer', id, name: nodeRef(replica, id).name, publicIp, ...nat, subnet, state, reserved };
 }
 
-export function pathsToSubnet(
-  { dataPlane, connectedReplica: replica }: RunningAgent,
-  subnet: Cidr,
-): PathsToPeer | null {
+export function pathsToSubnet(network: HostNetwork, subnet: Cidr): PathsToPeer | null {
+  const { dataPlane } = network;
   const path = dataPlane.paths.detailed.get(subnet);
   const lease = dataPlane.snapshot?.peers.find((peer) => subnetsOf(peer).includes(subnet));
-  return path === undefined || lease === undefined
-    ? null
-    : pathsToPeer({ dataPlane, connectedReplica: replica }, lease, path);
+  return path === undefined || lease === undefined ? null : pathsToPeer(network, lease, path);
 }
 
 function noNetwork(): UserError {

@@ -6,15 +6,16 @@ import type { Enforcement, HostState } from '../../../diagnose/why/observations.
 import { BRIDGE_FILTER } from '../../../diagnose/why/trace-passage.ts';
 import { containerNetworks } from '../../../services/catalog/container-networks.ts';
 import { hostSurroundings } from '../../extras/host-egress.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { AgentParts, CoreParts, LocalParts } from '../operation.ts';
 
-export async function observeHost(agent: RunningAgent): Promise<HostState> {
-  const { dataPlane, services, kernel, system, options } = agent;
+export async function observeHost(agent: AgentParts): Promise<HostState> {
+  const { dataPlane, kernel, system, options } = agent.network;
+  const { services, firewalld } = agent.extras;
   const [{ addresses }, surroundings, bridgeFilter] = await Promise.all([
     kernel.interfaces(),
     hostSurroundings(agent),
     system.sysctls.read(BRIDGE_FILTER[4]),
-    services?.firewalld.catchUp(),
+    firewalld?.catchUp(),
   ]);
   const named = dataPlane.snapshot?.networks?.list ?? [];
   return {
@@ -24,26 +25,27 @@ export async function observeHost(agent: RunningAgent): Promise<HostState> {
     catalog: services?.catalog ?? null,
     addresses,
     surroundings,
-    firewalld: services?.firewalld.current ?? NOT_STRICT,
+    firewalld: firewalld?.current ?? NOT_STRICT,
     filtersBridges: bridgeFilter === '1',
     enforcement: new Map(named.map(({ id }) => [id, enforcementOn(agent, id)])),
     accessCommands: new Map(named.map((network) => [network.id, hostAccessCommand(agent, network)])),
   };
 }
 
-function enforcementOn({ services, dataPlane, egress }: RunningAgent, id: string): Enforcement {
+function enforcementOn(agent: LocalParts, id: string): Enforcement {
+  const { enforcer, egress } = agent.extras;
+  const { dataPlane } = agent.network;
   return {
-    policy: services?.enforcer.failureOn([id]) ?? null,
+    policy: enforcer?.failureOn([id]) ?? null,
     egress: dataPlane.networkRulesFailure,
     projectEgress: egress.failureOn(id),
   };
 }
 
 /** The command that gives this host access to a network; null if it has access. */
-export function hostAccessCommand(
-  { connectedReplica: replica, nodeId, options }: RunningAgent,
-  network: NamedNetwork,
-): string | null {
+export function hostAccessCommand(agent: CoreParts, network: NamedNetwork): string | null {
+  const { connectedReplica: replica, nodeId } = agent.cluster;
+  const { options } = agent.network;
   const { hostAccess = [], name } = network;
   if (hostAccess === 'all' || hasHostAccess(network, nodeId)) return null;
   // The option replaces the list, so the present members in it are repeated.

@@ -16,7 +16,7 @@ import { type Cidr, cidrBase, cidrContains, cidrOf } from '../../../lib/net/cidr
 import { type Ip, ipAdd, ipFamily } from '../../../lib/net/ip.ts';
 import { nextProbePort } from '../../../linux/probe-ports.ts';
 import type { System } from '../../../linux/system.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { AgentParts, CoreParts, RunningAgent } from '../operation.ts';
 import { type HostLeases, holderOf, ownPart, viewOfPeer, viewOfThisHost } from '../queries/host-view.ts';
 import { listenersAt } from './listeners.ts';
 import { leasesFor, pathsToSubnet } from './why-address.ts';
@@ -31,7 +31,7 @@ interface Probe extends Connection {
 
 /** A probe of an address in a subnet that some host holds. */
 interface Inquiry extends Probe {
-  readonly agent: RunningAgent;
+  readonly agent: CoreParts;
   readonly snapshot: HostLeases;
   /** This host's subnet in the family of the address, or its slice of the address's named network. */
   readonly own: Cidr;
@@ -50,10 +50,10 @@ export async function probe(
   const { way, facts, connection } = attempt;
   const target = { ...connection, from: facts.from, signal };
   if (way.kind === 'passage')
-    return withResults(attempt, await probePassage(agent.system, host, way, target));
+    return withResults(attempt, await probePassage(agent.network.system, host, way, target));
   if (way.kind !== 'cluster' || way.subnet === null) return attempt;
 
-  const snapshot = leasesFor(agent, target);
+  const snapshot = leasesFor(agent.network, target);
   const isNamed = networkAt(host.networks, facts.ip) !== undefined;
   const inquiry = { ...target, agent, snapshot, own: way.subnet, isNamed };
   const lease = holderOf(snapshot, facts.ip);
@@ -62,7 +62,7 @@ export async function probe(
 
   // A slice takes the path of its holder's subnet.
   const subnet = (isNamed ? lease.subnet : null) ?? facts.owner.subnet;
-  const paths = pathsToSubnet(agent, subnet);
+  const paths = pathsToSubnet(agent.network, subnet);
   const dead = paths !== null && isCutOff(paths) ? { lease, subnet, paths } : null;
   const [results] = await Promise.all([
     probeRemote(inquiry, lease),
@@ -74,16 +74,16 @@ export async function probe(
 
 /** Where the container at the address listens, according to its host. Undefined without a TCP port, or if that is not known. */
 export async function listenersOfServer(
-  agent: RunningAgent,
+  agent: AgentParts,
   { facts, connection }: Attempt,
   signal: AbortSignal,
 ): Promise<Listeners | undefined> {
   const { ip, port } = connection;
   if (port === undefined) return undefined;
   if (facts.owner.kind !== 'peer') return listenersAt(agent, ip, [port]);
-  const snapshot = leasesFor(agent, connection);
+  const snapshot = leasesFor(agent.network, connection);
   const peer = holderOf(snapshot, ip);
-  const own = ownPart(agent, snapshot, ip);
+  const own = ownPart(agent.network, snapshot, ip);
   if (peer === undefined || own === null) return undefined;
   const query = { src: firstContainerOf(own), dst: ip, port, isTunnelled: false };
   const there = await viewOfPeer(agent, peer, query, signal);
@@ -120,12 +120,12 @@ async function probePassage(
 
 async function probeLocal(inquiry: Inquiry): Promise<Results> {
   const { agent, snapshot, own, ip, port, isNamed, signal } = inquiry;
-  if (isNamed) return await probeAsHost(agent.system, gatewayOf(own), inquiry);
+  if (isNamed) return await probeAsHost(agent.network.system, gatewayOf(own), inquiry);
   // Traces packets that arrive from an arbitrary address outside this host's subnet.
   const query = { src: ipAdd(cidrBase(own), -1), dst: ip, isTunnelled: false, ...(port && { port }) };
   const [here, tried] = await Promise.all([
-    viewOfThisHost(agent, snapshot, query, signal),
-    tryPort(agent.system, inquiry),
+    viewOfThisHost(agent.network, snapshot, query, signal),
+    tryPort(agent.network.system, inquiry),
   ]);
   return { here, ...tried };
 }
@@ -136,8 +136,8 @@ async function probeRemote(inquiry: Inquiry, peer: Lease): Promise<Results | nul
   const [views, probed] = await Promise.all([
     viewsOfBoth(inquiry, peer),
     isNamed
-      ? probeFromSlice(agent.system, from ?? cidrBase(own), inquiry)
-      : probeAsHost(agent.system, cidrBase(own), inquiry),
+      ? probeFromSlice(agent.network.system, from ?? cidrBase(own), inquiry)
+      : probeAsHost(agent.network.system, cidrBase(own), inquiry),
   ]);
   return probed && { ...views, ...probed };
 }
@@ -191,7 +191,7 @@ async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObser
   const device = tunnelOf(snapshot.config)?.device(ipFamily(ip));
   const usesTunnel = (view: HostView | null): boolean =>
     device !== undefined && view?.out.route?.iface === device;
-  const direct = await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled: false }, signal);
+  const direct = await viewOfThisHost(agent.network, snapshot, { ...packet, isTunnelled: false }, signal);
   const response = await viewOfPeer(agent, peer, { ...packet, isTunnelled: usesTunnel(direct) }, signal);
   // An older agent ignores the port, and evaluates its firewall for a ping.
   const there: PeerAnswer =
@@ -201,6 +201,8 @@ async function viewsOfBoth(inquiry: Inquiry, peer: Lease): Promise<Pick<WhyObser
   );
   return {
     there,
-    here: isTunnelled ? await viewOfThisHost(agent, snapshot, { ...packet, isTunnelled }, signal) : direct,
+    here: isTunnelled
+      ? await viewOfThisHost(agent.network, snapshot, { ...packet, isTunnelled }, signal)
+      : direct,
   };
 }

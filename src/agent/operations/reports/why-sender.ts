@@ -12,7 +12,7 @@ import { type EngineContainer, parseInspection } from '../../../runtime/containe
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
 import { readDaemonResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { LocalParts, RunningExtras } from '../operation.ts';
 
 /** An inspection hangs while its container does, and so does a file on a dead network file system. */
 const READ_MS = 4_000;
@@ -20,7 +20,7 @@ const NEIGHBOURS_MAX = 64;
 
 /** The running container of this host with the id `client`, or else the one that has the address `from`. */
 export async function observeSender(
-  agent: RunningAgent,
+  agent: LocalParts,
   { client, from, name }: Params<'why'>,
   signal: AbortSignal,
 ): Promise<Sender | null> {
@@ -32,33 +32,35 @@ export async function observeSender(
   const limit = deadline(READ_MS, signal);
   const { id, networkOwner } = container;
   const inspect = (of: string): Promise<ClientSettings | undefined> =>
-    askRuntime(agent, limit, (engine) => engine.get(`/containers/${of}/json`, parseClientSettings));
+    askRuntime(agent.extras, limit, (engine) => engine.get(`/containers/${of}/json`, parseClientSettings));
   const own = await inspect(id);
   const owner = networkOwner === null ? own : await inspect(networkOwner);
-  const stack = own ? agent.system.readNetworkStack({ id, pid: own.pid }) : null;
+  const stack = own ? agent.network.system.readNetworkStack({ id, pid: own.pid }) : null;
   const unread = { topology, container, stack, hostsFile: null, resolvConf: null, dnsServers: [] };
   if (own === undefined || owner === undefined || name === undefined) return unread;
 
-  const outdated = agent.system.outdatedMounts({ id, pid: own.pid });
+  const outdated = agent.network.system.outdatedMounts({ id, pid: own.pid });
   const read = async (path: string, onHost: string): Promise<string | null> =>
     outdated.includes(path) ? null : await readFile(agent, { container: id, path }, onHost, limit);
   const hostsFile = await read('/etc/hosts', own.hostsPath);
   const resolvConf = await read('/etc/resolv.conf', own.resolvConfPath);
   const usesDaemonServers = owner.dnsServers.length === 0 && topology.isDocker;
-  const complete = topology.withInspections(await inspectNeighbours(agent, topology, container, limit));
+  const complete = topology.withInspections(
+    await inspectNeighbours(agent.extras, topology, container, limit),
+  );
   return {
     ...unread,
     topology: complete,
     container: complete.containers.find((each) => each.id === id) ?? container,
     hostsFile,
     resolvConf: resolvConf === null ? null : parseResolvConf(resolvConf),
-    dnsServers: usesDaemonServers ? readDaemonResolvers(agent.system.root) : owner.dnsServers,
+    dnsServers: usesDaemonServers ? readDaemonResolvers(agent.network.system.root) : owner.dnsServers,
   };
 }
 
 /** The agent does not keep the aliases of containers that have nothing to do with the cluster. */
 async function inspectNeighbours(
-  agent: RunningAgent,
+  extras: RunningExtras,
   topology: Topology,
   container: EngineContainer,
   signal: AbortSignal,
@@ -66,7 +68,7 @@ async function inspectNeighbours(
   const inspected: EngineContainer[] = [];
   for (const listed of topology.uninspectedNeighbours(container).slice(0, NEIGHBOURS_MAX)) {
     const parse = (value: unknown): EngineContainer => parseInspection(listed, value);
-    const result = await askRuntime(agent, signal, (engine) =>
+    const result = await askRuntime(extras, signal, (engine) =>
       engine.get(`/containers/${listed.id}/json`, parse),
     );
     if (result !== undefined) inspected.push(result);
@@ -76,14 +78,16 @@ async function inspectNeighbours(
 
 /** `onHost` is the file that is mounted at `path`. An agent in a container does not see it. */
 async function readFile(
-  agent: RunningAgent,
+  agent: LocalParts,
   file: { readonly container: string; readonly path: string },
   onHost: string,
   signal: AbortSignal,
 ): Promise<string | null> {
-  const text = onHost ? await untilAborted(readContainerFile(join(agent.system.root, onHost)), signal) : null;
+  const text = onHost
+    ? await untilAborted(readContainerFile(join(agent.network.system.root, onHost)), signal)
+    : null;
   if (typeof text === 'string') return text;
-  const archived = await askRuntime(agent, signal, (engine) =>
+  const archived = await askRuntime(agent.extras, signal, (engine) =>
     readArchivedFile(engine, file, CONTAINER_FILE_BYTES_MAX, signal),
   );
   return archived ?? null;
@@ -91,7 +95,7 @@ async function readFile(
 
 /** Undefined if the runtime fails, or does not respond in time. */
 async function askRuntime<T>(
-  { engine: { client } }: RunningAgent,
+  { engine: { client } }: RunningExtras,
   signal: AbortSignal,
   request: (engine: EngineClient) => Promise<T>,
 ): Promise<T | undefined> {

@@ -14,7 +14,7 @@ import type {
 } from '../../../diagnose/why/observations.ts';
 import { hostsFileAddresses, resolve } from '../../../diagnose/why/sender-lookup.ts';
 import { type Ip, ipFamily } from '../../../lib/net/ip.ts';
-import type { RunningAgent } from '../operation.ts';
+import type { LocalParts, RunningAgent } from '../operation.ts';
 import { listenersAt } from './listeners.ts';
 import { observeQuery, observeQueryOfHost } from './resolve-as.ts';
 import { listServices } from './services.ts';
@@ -54,7 +54,7 @@ async function observe(
 }
 
 function queryOf(
-  agent: RunningAgent,
+  agent: LocalParts,
   { host, sender }: Vantage,
   { ip, from, name }: Params<'why'>,
 ): Query | null {

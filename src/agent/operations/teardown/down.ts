@@ -38,7 +38,8 @@ import { readSubnetFile } from '../../../runtime/startup/subnet-file.ts';
 import { isForeignSubnetFile } from '../../../runtime/startup/subnet-file-owner.ts';
 import { usesTransit } from '../../../services/ports/stale-flows.ts';
 import type { TeardownOptions, TeardownResult } from '../../control/local-api.ts';
-import { dataFiles, foundFile, lockDirectory } from '../../membership/data-directory.ts';
+import { dataFiles, lockDirectory } from '../../membership/data-directory.ts';
+import { foundFile } from '../../network/resources.ts';
 import { removeDockerNetworks } from './network-teardown.ts';
 import { purgeDataDirectory } from './purge.ts';
 

@@ -22,20 +22,25 @@ import {
   leaseContainersText,
   namedNetworkContainers,
 } from '../../../runtime/containers/lease-containers.ts';
-import { nodeRef, type Operation, type RunningAgent } from '../operation.ts';
+import type { HostNetwork } from '../../network/host-network.ts';
+import { nodeRef, type Operation } from '../operation.ts';
 
 /** The timeout for a removed host to release its lease. */
 const RETURN_MS = 5_000;
 
-export async function leaveCluster({ agent, replica, signal }: Operation, yes: boolean): Promise<Left> {
-  const { nodeId, dataPlane } = agent;
-  const refusal = (await containersError(agent, yes)) ?? (await leaveError(nodeId, replica, signal));
+export async function leaveCluster(
+  { agent, replica, signal }: Operation<'network'>,
+  yes: boolean,
+): Promise<Left> {
+  const { dataPlane, nodeId } = agent.network;
+  const refusal = (await containersError(agent.network, yes)) ?? (await leaveError(nodeId, replica, signal));
   if (refusal !== null) throw new TsflannelError(refusal);
   const node = nodeRef(replica, nodeId);
-  if (replica.removedBy !== null) return { node, subnet: await returnKeptLease(agent, replica, signal) };
+  if (replica.removedBy !== null)
+    return { node, subnet: await returnKeptLease(agent.network, replica, signal) };
   const own = dataPlane.snapshot?.own ?? null;
   const subnet = own && leaseKey(own);
-  if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(agent, replica, signal);
+  if (!(await removeSelf(nodeId, replica, signal))) await returnKeptLease(agent.network, replica, signal);
   return { node, subnet };
 }
 
@@ -69,7 +74,7 @@ async function removeSelf(nodeId: NodeId, replica: Replica, signal: AbortSignal)
  * same, and `tsflannel status` on the other hosts tells how to free the subnet.
  */
 async function returnKeptLease(
-  { watcher: { selection } }: RunningAgent,
+  { watcher: { selection } }: HostNetwork,
   replica: Replica,
   signal: AbortSignal,
 ): Promise<Cidr | null> {
@@ -112,13 +117,13 @@ function lastMember(): UserError {
   );
 }
 
-async function containersError(agent: RunningAgent, yes: boolean): Promise<UserError | null> {
-  const { system, dataPlane } = agent;
+async function containersError(hostNetwork: HostNetwork, yes: boolean): Promise<UserError | null> {
+  const { system, dataPlane } = hostNetwork;
   const { own = null, draining = [], config } = dataPlane.snapshot ?? {};
   if (yes || own === null || config === undefined) return null;
   const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
   const containers = await leaseContainers(system, [...networks, ...draining.flatMap(subnetsOf)]);
-  const users = [containers && leaseContainersText(containers), await namedNetworkUsers(agent)];
+  const users = [containers && leaseContainersText(containers), await namedNetworkUsers(hostNetwork)];
   const sentences = users.filter((each) => each !== null).map((each) => `${each} and would be disconnected.`);
   if (sentences.length === 0) return null;
   return userError(
@@ -130,7 +135,7 @@ async function containersError(agent: RunningAgent, yes: boolean): Promise<UserE
 }
 
 /** The named networks that have containers on this host, as the beginning of a sentence; null if there are none. */
-async function namedNetworkUsers({ system, dataPlane }: RunningAgent): Promise<string | null> {
+async function namedNetworkUsers({ system, dataPlane }: HostNetwork): Promise<string | null> {
   const used = new Set((await namedNetworkContainers(system)).map(({ bridge }) => bridge));
   const names = (dataPlane.snapshot?.networks?.list ?? [])
     .filter((one) => used.has(bridgeOf(one)))

@@ -31,7 +31,7 @@ useCluster(['a', 'b', 'c'], async (hosts) => {
   for (const { system, agent } of [a, c]) {
     const neighbours = lan.map(([ip, address]) => ({ iface: 'eth0', ip, mac: address }));
     system.kernel.neighboursOn = async () => new Map(neighbours.map((one) => [one.ip, one.mac]));
-    await agent.dataPlane.flush();
+    await agent.network.dataPlane.flush();
   }
 });
 
@@ -81,12 +81,12 @@ test('the MAC of another host or of the router is ignored, and that host stays a
 test('a response with too many MACs changes nothing', async () => {
   const macs = Array.from({ length: BOND_MACS_MAX + 1 }, (_, place) => mac(100 + place));
   using _ = respondWith(b, 'bond-macs', () => ({ macs }));
-  const { failure } = await queryHost(a.agent, c.agent.nodeId, {
+  const { failure } = await queryHost(a.agent.cluster, c.agent.cluster.nodeId, {
     method: 'bond-changed',
-    host: b.agent.nodeId,
+    host: b.agent.cluster.nodeId,
   });
   expect(failure).toBe('unreachable');
-  expect(c.agent.bondRecords.get(b.agent.nodeId)).toEqual([OF_A, OF_B, OF_ROUTER, THIRD]);
+  expect(c.agent.cluster.bondRecords.get(b.agent.cluster.nodeId)).toEqual([OF_A, OF_B, OF_ROUTER, THIRD]);
 });
 
 test('a peer that does not know the announcement gets it after its upgrade', async () => {
@@ -103,7 +103,10 @@ test('a peer that does not know the announcement gets it after its upgrade', asy
 });
 
 test("a restarted peer knows the cards while the bond's agent is stopped", async () => {
-  await queryHost(b.agent, c.agent.nodeId, { method: 'bond-changed', host: b.agent.nodeId });
+  await queryHost(b.agent.cluster, c.agent.cluster.nodeId, {
+    method: 'bond-changed',
+    host: b.agent.cluster.nodeId,
+  });
   await b.stop();
   await c.restart();
   expect(accepted(c, b)).toEqual([OF_B, SECOND]);

@@ -163,8 +163,8 @@ function damaged(at: HostResources = resources()): DamagedDatabase {
 }
 
 function leave(replica: Replica) {
-  const agent = { ...resources(), nodeId: host.identity.nodeId, dataPlane: { snapshot: null } };
-  return leaveCluster({ agent: agent as unknown as RunningAgent, replica, signal: soon() }, true);
+  const network = { ...resources(), nodeId: host.identity.nodeId, dataPlane: { snapshot: null } };
+  return leaveCluster({ agent: { network } as unknown as RunningAgent, replica, signal: soon() }, true);
 }
 
 const leaseOf = ({ identity }: Host): string | null | undefined =>

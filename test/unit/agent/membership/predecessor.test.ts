@@ -47,8 +47,8 @@ test('a server that is restored under its name gets its free ports back, and wor
     { port: '25565/tcp', entries: [{ name: 'vps', state: 'served' }] },
   ]);
   expect((await server.ask('networkInspect', { network: 'shop' })).hostAccess).toEqual(['nas', 'vps']);
-  expect([...(server.agent.replica?.state?.reservations ?? [])]).toEqual([
-    ['10.5.77.0/24', server.agent.nodeId],
+  expect([...(server.agent.cluster.replica?.state?.reservations ?? [])]).toEqual([
+    ['10.5.77.0/24', server.agent.cluster.nodeId],
   ]);
 });
 

@@ -50,13 +50,13 @@ test.each<[string, (api: AgentApi) => Promise<unknown>]>([
   ['member rm', (api) => api.memberRemove({ node: 'nobody', yes: false }, CALL)],
 ])('%s saves a backup first', async (_, call) => {
   const take = vi.fn(async () => undefined);
-  await errorOf(call(agentApi(operationOn(vps, { agent: { backups: { ageMs: null, take } } }).agent)));
+  await errorOf(call(agentApi(operationOn(vps, { cluster: { backups: { ageMs: null, take } } }).agent)));
   expect(take).toHaveBeenCalledOnce();
 });
 
 test('with a disk that takes no writes, reads work, and changes repeat the advice of status', async () => {
   const problems = [problem('removed', { by: 'vps' })];
-  const api = agentApi(operationOn(vps, { agent: { replica: null, problems } }).agent);
+  const api = agentApi(operationOn(vps, { cluster: { replica: null, problems } }).agent);
   expect((await api.members({}, CALL)).data).toHaveLength(2);
   expect(await api.portList({}, CALL)).toBeDefined();
   expect(await errorOf(api.tokenRevoke({ id: 'any' }, CALL))).toEqual(
@@ -65,7 +65,7 @@ test('with a disk that takes no writes, reads work, and changes repeat the advic
 });
 
 test('with a damaged database, reads fail too', async () => {
-  const api = agentApi(operationOn(vps, { agent: { connectedReplica: null, problems: [] } }).agent);
+  const api = agentApi(operationOn(vps, { cluster: { connectedReplica: null, problems: [] } }).agent);
   expect(await errorOf(api.members({}, CALL))).toEqual(errorWith('raft-not-running', 1, '', 'status'));
 });
 
@@ -81,7 +81,7 @@ test('a read says how long the host has been without a leader', async () => {
 
 test('a result of an unexpected kind is a bug, and not an error of the user', async () => {
   const operation = operationOn(vps);
-  const proposal = { kind: 'renew', nodeId: operation.agent.nodeId, subnet: vps.subnet } as const;
+  const proposal = { kind: 'renew', nodeId: operation.agent.cluster.nodeId, subnet: vps.subnet } as const;
   await expect(change(operation, proposal, 'released')).rejects.toThrow('a renew gave renewed');
 });
 
@@ -99,7 +99,7 @@ test('a snapshot has the state with the current cluster time, the term and the v
   const { time, clusterId } = localState(replica);
   await until('the cluster time has advanced', () => replica.clusterTime > time);
   expect((await vps.ask('snapshotSave', {})).data).toMatchObject({
-    nodeId: agent.nodeId,
+    nodeId: agent.cluster.nodeId,
     term: replica.raft.term,
     voters: [replica.id],
     state: { state: { clusterId, time: expect.toSatisfy((saved) => saved > time) } },

@@ -42,7 +42,7 @@ export function useSpiedCluster<const Name extends string>(
   afterEach(() => {
     vi.restoreAllMocks();
     // The catalog may have been built from planted leases.
-    for (const host of present(started).cluster.hosts) host.agent.services?.refresh();
+    for (const host of present(started).cluster.hosts) void host.agent.extras.services?.catchUp();
   });
 }
 
@@ -56,7 +56,7 @@ export function applyRateLimits(): void {
 }
 
 export function snapshotOf(host: TestHost): Snapshot {
-  return present(host.agent.dataPlane.snapshot);
+  return present(host.agent.network.dataPlane.snapshot);
 }
 
 export function leaseOf(host: TestHost): Lease {
@@ -64,7 +64,7 @@ export function leaseOf(host: TestHost): Lease {
 }
 
 export function pathOf(host: TestHost, subnet: Cidr): DetailedPath {
-  return present(host.agent.dataPlane.paths.detailed.get(subnet));
+  return present(host.agent.network.dataPlane.paths.detailed.get(subnet));
 }
 
 export function withAttributes(lease: Lease, attributes: Partial<Lease['attributes']>): Lease {
@@ -74,12 +74,12 @@ export function withAttributes(lease: Lease, attributes: Partial<Lease['attribut
 /** Changes the leases and the configuration that the reports of a host see. Its routes and rules stay. */
 export function plantSnapshot(host: TestHost, change: Partial<Snapshot> | null): void {
   const snapshot = change && { ...snapshotOf(host), ...change };
-  vi.spyOn(host.agent.dataPlane, 'snapshot', 'get').mockReturnValue(snapshot);
+  vi.spyOn(host.agent.network.dataPlane, 'snapshot', 'get').mockReturnValue(snapshot);
 }
 
 /** Changes what the reports of a host know of the path to a subnet. A new subnet starts with the path to another. */
 export function plantPath(host: TestHost, subnet: Cidr, change: Partial<DetailedPath>): void {
-  const { paths } = host.agent.dataPlane;
+  const { paths } = host.agent.network.dataPlane;
   const known = paths.detailed;
   const before = present(known.get(subnet) ?? [...known.values()][0]);
   const planted = new Map(known).set(subnet, { ...before, ...change });
@@ -133,5 +133,5 @@ export function plantRelay(host: TestHost, peer: TestHost, relay: TestHost): voi
     isDead: false,
     provedAddress: null,
   };
-  vi.spyOn(host.agent.dataPlane.endpoints, 'of').mockReturnValue(endpoint);
+  vi.spyOn(host.agent.network.dataPlane.endpoints, 'of').mockReturnValue(endpoint);
 }

@@ -8,7 +8,7 @@ const BOTH = /nftables table ip tsflannel.*chains in iptables/;
 test('status names the tables and iptables chains that were repaired five times, but not for new bridges', async () => {
   const { a } = await testCluster(['a']);
   const iptables = a.system.iptables[4];
-  const repair = (): Promise<void> => a.agent.dataPlane.flush();
+  const repair = (): Promise<void> => a.agent.network.dataPlane.flush();
   for (let network = 0; network < 5; network++) {
     await repair();
     a.docker.createNetwork(`project${network}`, `172.${20 + network}.0.0/16`);
@@ -17,7 +17,7 @@ test('status names the tables and iptables chains that were repaired five times,
   }
   await becomes('the status', () => a.status(), { problems: [] });
 
-  const isReported = (): boolean => a.agent.dataPlane.problems.some(({ text }) => BOTH.test(text));
+  const isReported = (): boolean => a.agent.network.dataPlane.problems.some(({ text }) => BOTH.test(text));
   for (let round = 0; round < 10 && !isReported(); round++) {
     a.nftables.load('insert rule ip tsflannel tsf-prerouting iifname "wt0" accept');
     iptables.change('filter', '-I TSFLANNEL-FORWARD 1 -j ACCEPT');
@@ -29,7 +29,8 @@ test('status names the tables and iptables chains that were repaired five times,
   });
 
   // Constant repairs are an error.
-  const isError = (): boolean => a.agent.dataPlane.problems.some(({ severity }) => severity === 'error');
+  const isError = (): boolean =>
+    a.agent.network.dataPlane.problems.some(({ severity }) => severity === 'error');
   for (let round = 0; round < 40 && !isError(); round++) {
     a.nftables.load('insert rule ip tsflannel tsf-prerouting iifname "wt0" accept');
     await repair();

@@ -121,7 +121,7 @@ describe('when nft refuses a table', () => {
     b.nftables.refuses = /tsflannel-restricted/;
     await b.start();
     await reports('Cannot update the rules of restricted networks');
-    await b.agent.dataPlane.resync();
+    await b.agent.network.dataPlane.resync();
     expect(routedSlices().sort()).toEqual([SHOP_SLICE, BLOG_SLICE]);
     b.nftables.refuses = null;
     await b.restart();

@@ -59,12 +59,13 @@ function cluster() {
     ask,
   } as unknown as Replica;
   const agent = {
-    engine: { containers: [], state: { networks: [] }, failure: null },
-    dataPlane: { snapshot: null },
-    options: { names: false },
-    connectedReplica: replica,
-    nodeId: nodeIdOf(1),
-    respond: async () => reader.report('voter', null),
+    extras: { engine: { containers: [], state: { networks: [] }, failure: null } },
+    network: { dataPlane: { snapshot: null } },
+    cluster: {
+      connectedReplica: replica,
+      nodeId: nodeIdOf(1),
+      respond: async () => reader.report('voter', null),
+    },
   } as unknown as RunningAgent;
   const reader: ContainerReader = new ContainerReader(agent);
   const survey = new OnDemand(async () => new ApplicationSurvey(agent), 10_000);

@@ -120,8 +120,8 @@ describe('firewall rules that this host refuses', () => {
 
   /** An operation on a host whose data plane has these problems. */
   function operationWith(problems: readonly Problem[], failures: readonly Problem[] = []) {
-    const dataPlane = overriding(operationOn(vps).agent.dataPlane, { problems, failures });
-    return operationOn(vps, { agent: { dataPlane, names: null } });
+    const dataPlane = overriding(operationOn(vps).agent.network.dataPlane, { problems, failures });
+    return operationOn(vps, { network: { dataPlane }, extras: { names: undefined } });
   }
 
   test('are the failures, and the warnings about features', () => {
@@ -133,10 +133,12 @@ describe('firewall rules that this host refuses', () => {
 
   test('do not include the fast path of an encrypted network', () => {
     const { agent } = operationWith([RELAY, problemOf('fast-path-unavailable', '')]);
-    const { snapshot: plain } = agent.dataPlane;
+    const { snapshot: plain } = agent.network.dataPlane;
     const snapshot = plain && { ...plain, config: { ...plain.config, Encryption: 'wireguard' as const } };
-    const dataPlane = overriding(agent.dataPlane, { snapshot });
-    expect(refusedRuleProblems(overriding(agent, { dataPlane }))).toEqual([RELAY]);
+    const dataPlane = overriding(agent.network.dataPlane, { snapshot });
+    expect(
+      refusedRuleProblems(overriding(agent, { network: overriding(agent.network, { dataPlane }) })),
+    ).toEqual([RELAY]);
   });
 
   test("fail a change only if they are new, whatever the tool's message", async () => {

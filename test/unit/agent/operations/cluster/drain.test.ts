@@ -2,9 +2,10 @@
 import { describe, expect, test, vi } from 'vitest';
 import { toReplicaId } from '../../../../../raft/core/types.ts';
 import { confirmCatalog, setDrained } from '../../../../../src/agent/operations/cluster/drain.ts';
-import { localState, type RunningAgent } from '../../../../../src/agent/operations/operation.ts';
+import { localState, type RunningExtras } from '../../../../../src/agent/operations/operation.ts';
 import { becomes } from '../../../../lab/eventually.ts';
 import {
+  type Overrides,
   operationOn,
   outdated,
   overriding,
@@ -25,15 +26,17 @@ const drain = (host: TestHost, node: string | null) => host.ask('memberDrain', {
 const resume = (host: TestHost, node: string | null) => host.ask('memberDrain', { node, drained: false });
 
 /** The services of vps, with some replaced. */
-function servicesWith(overrides: Partial<RunningAgent['services'] & object>): Partial<RunningAgent> {
-  const { services } = operationOn(vps).agent;
+function servicesWith(
+  overrides: Partial<RunningExtras['services'] & object>,
+): NonNullable<Overrides['extras']> {
+  const { services } = operationOn(vps).agent.extras;
   return { services: services && overriding(services, overrides) };
 }
 
 /** The services of vps once it has given up on nas. */
-function withNasLost(): Partial<RunningAgent> {
-  const catalog = operationOn(vps).agent.services?.catalog ?? expect.unreachable();
-  const { nodeId } = operationOn(nas).agent;
+function withNasLost(): NonNullable<Overrides['extras']> {
+  const catalog = operationOn(vps).agent.extras.services?.catalog ?? expect.unreachable();
+  const { nodeId } = operationOn(nas).agent.cluster;
   const hosts = catalog.hosts.map((host) =>
     host.nodeId === nodeId ? { ...host, liveness: 'lost' as const } : host,
   );
@@ -95,11 +98,11 @@ describe('a host with containers', () => {
     const drained = await drain(nas, null);
     expect(drained).toMatchObject({ node: { name: 'nas' }, changed: true });
     expect(drained).not.toHaveProperty('forwardedPorts');
-    const agent = servicesWith({ lastLists: { get: () => undefined, remember: () => undefined } });
-    expect(await setDrained(operationOn(vps, { agent }), 'nas', false)).toMatchObject({ notRunning: null });
+    const extras = { lastLists: undefined };
+    expect(await setDrained(operationOn(vps, { extras }), 'nas', false)).toMatchObject({ notRunning: null });
     await drain(vps, 'nas');
-    const survey = surveyWith(vps, { containers: [] });
-    const empty = operationOn(vps, { agent: { ...agent, survey } });
+    const reports = surveyWith(vps, { containers: [] });
+    const empty = operationOn(vps, { extras: { ...extras, reports } });
     expect(await setDrained(empty, 'nas', false)).toMatchObject({ notRunning: [] });
   });
 });
@@ -109,12 +112,12 @@ test.each([
   ['an unreachable host', {}, { state: 'unreachable' }],
   ['a warning of the host', {}, { warnings: ['Cannot read Docker.'] }],
 ] as const)('the findings are incomplete with %s', async (_, ofAll, ofHost) => {
-  const agent = { survey: surveyWith(vps, ofAll, { nas: ofHost }) };
-  expect(await setDrained(operationOn(vps, { agent }), 'nas', true)).toMatchObject({ incomplete: true });
+  const extras = { reports: surveyWith(vps, ofAll, { nas: ofHost }) };
+  expect(await setDrained(operationOn(vps, { extras }), 'nas', true)).toMatchObject({ incomplete: true });
 });
 
 test('the findings are incomplete before this host has a catalog', async () => {
-  const operation = operationOn(vps, { agent: { services: null } });
+  const operation = operationOn(vps, { extras: { services: undefined } });
   expect(await setDrained(operation, 'nas', true)).toMatchObject({ withdrawn: [], incomplete: true });
 });
 
@@ -143,22 +146,22 @@ describe('the confirmation', () => {
 
   test('is missing from a lost host, unless that is drained', async () => {
     using _ = respondWith(nas, 'catalog-applied', unreachable);
-    const operation = operationOn(vps, { agent: withNasLost() });
+    const operation = operationOn(vps, { extras: withNasLost() });
     expect((await setDrained(operation, 'nas', true)).unconfirmed).toEqual([]);
     expect((await setDrained(operation, 'nas', false)).unconfirmed).toMatchObject([{ name: 'nas' }]);
   });
 
   test('is given only with the log entry applied and the tables written', async () => {
     const { index } = localState(operationOn(vps).replica);
-    const confirm = async (wanted: number, agent: Partial<RunningAgent> = {}) => {
-      const operation = operationOn(vps, { agent, replica: { until: async (find) => find() } });
+    const confirm = async (wanted: number, overrides: Overrides = {}) => {
+      const operation = operationOn(vps, { ...overrides, replica: { until: async (find) => find() } });
       return (await confirmCatalog(operation.agent, { method: 'catalog-applied', index: wanted })).isApplied;
     };
     expect(await confirm(index)).toBe(true);
     expect(await confirm(index + 100)).toBe(false);
-    expect(await confirm(index, servicesWith({ flush: async () => false }))).toBe(false);
-    expect(await confirm(index, { services: null })).toBe(false);
-    expect(await confirm(index, { replica: null })).toBe(false);
+    expect(await confirm(index, { extras: servicesWith({ flush: async () => false }) })).toBe(false);
+    expect(await confirm(index, { extras: { services: undefined } })).toBe(false);
+    expect(await confirm(index, { cluster: { replica: null } })).toBe(false);
   });
 });
 

@@ -26,7 +26,7 @@ useCluster(['vps', 'nas'], (hosts) => ({ vps, nas } = hosts));
 
 /** Checks a change on vps, which itself can have WireGuard. */
 function check(from: NetworkConfig, to: NetworkConfig, yes = false): Promise<void> {
-  const operation = operationOn(vps, { agent: { respond: async () => ({ obstacle: null }) } });
+  const operation = operationOn(vps, { cluster: { respond: async () => ({ obstacle: null }) } });
   return checkEncryptionChange(operation, { ...localState(operation.replica), config: from }, to, yes);
 }
 
@@ -86,7 +86,7 @@ test('rekey exits 1 without encryption, also on a learner', async () => {
 
 test('rekey publishes a new key, and needs --yes if a host would miss it', async () => {
   const { agent, replica } = operationOn(vps);
-  const wireguard = agent.keys.create();
+  const wireguard = agent.cluster.keys.create();
   const real = localState(replica);
   const leases = new Map(
     [...real.leases].map(([key, lease]) => [
@@ -108,6 +108,6 @@ test('rekey publishes a new key, and needs --yes if a host would miss it', async
   expect(publicKey).not.toBe(wireguard.publicKey);
   const attributes = { ...lease.attributes, wireguard: { publicKey } };
   expect(propose.mock.calls).toMatchObject([
-    [{ kind: 'update-attributes', nodeId: agent.nodeId, attributes }, {}],
+    [{ kind: 'update-attributes', nodeId: agent.cluster.nodeId, attributes }, {}],
   ]);
 });

@@ -27,7 +27,7 @@ describe('the leases of two hosts', () => {
       [vps, nas].map((host) => ({
         subnet: host.subnet,
         ipv6Subnet: null,
-        nodeId: operationOn(host).agent.nodeId,
+        nodeId: operationOn(host).agent.cluster.nodeId,
         nodeName: host.name,
         publicIp: host.address,
         publicIpv6: null,
@@ -73,7 +73,7 @@ describe('the leases of two hosts', () => {
   test('an IPv6 reservation is listed as such, unless a lease has that subnet', () => {
     const { agent, replica } = operationOn(vps);
     const ipv6Subnet = toCidr('fd00:5:0:7::/64');
-    const state = { ...localState(replica), reservations: new Map([[ipv6Subnet, agent.nodeId]]) };
+    const state = { ...localState(replica), reservations: new Map([[ipv6Subnet, agent.cluster.nodeId]]) };
     expect(listLeases(replica, state).slice(2)).toMatchObject([{ subnet: null, ipv6Subnet }]);
     const leases = new Map([...state.leases].map(([key, lease]) => [key, { ...lease, ipv6Subnet }]));
     expect(listLeases(replica, { ...state, leases })).toMatchObject([

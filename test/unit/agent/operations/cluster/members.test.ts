@@ -26,7 +26,7 @@ const membersOn = async (host: TestHost) => (await host.ask('members', {})).data
 test('the leader lists each host with its address, role, last contact and progress', async () => {
   const known = { lastContactMs: expect.any(Number), matchIndex: expect.any(Number) };
   const entry = (host: TestHost) => ({
-    id: operationOn(host).agent.nodeId,
+    id: operationOn(host).agent.cluster.nodeId,
     name: host.name,
     publicIp: host.address,
     publicIpv6: null,
@@ -50,7 +50,7 @@ test('a learner knows only its own progress, and has no contact with other learn
 
 test('a host behind NAT is listed with both addresses, and one that joined over IPv6 with that of its lease', () => {
   const { agent, replica } = operationOn(a);
-  const { nodeId } = agent;
+  const { nodeId } = agent.cluster;
   const location = { behindNat: true, localAddress: toIp('fd00::5') } as const;
   const members = new Map([[nodeId, member(1, { nodeId, address: toIp('2001:db8::5'), ...location })]]);
   expect(listMembers(replica, { ...localState(replica), members })).toMatchObject([

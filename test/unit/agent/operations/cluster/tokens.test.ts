@@ -106,7 +106,7 @@ test('a binding token names the outdated hosts that vote or may vote', async () 
 /** The join command of vps while the cluster has this record of it. */
 function joinCommandWith(record: Partial<Member>): string {
   const { agent, replica } = operationOn(vps);
-  const state = { ...localState(replica), members: new Map([[agent.nodeId, member(1, record)]]) };
+  const state = { ...localState(replica), members: new Map([[agent.cluster.nodeId, member(1, record)]]) };
   return joinCommand(operationOn(vps, { replica: { state } }).agent, 'TOKEN');
 }
 
@@ -118,7 +118,11 @@ test('the join command has the current address, or behind NAT the recorded one',
 
 test("the join command has the host's DNS name, or a placeholder while no address is known", () => {
   const { agent } = operationOn(vps);
-  const options = { ...agent.options, dnsName: 'vps.example.com' };
-  expect(joinCommand(overriding(agent, { options }), 'TOKEN')).toContain('TOKEN vps.example.com:');
-  expect(joinCommand(overriding(agent, { replica: null }), 'TOKEN')).toBe('tsflannel join TOKEN ADDRESS');
+  const options = { ...agent.network.options, dnsName: 'vps.example.com' };
+  expect(joinCommand(operationOn(vps, { network: { options } }).agent, 'TOKEN')).toContain(
+    'TOKEN vps.example.com:',
+  );
+  expect(joinCommand(operationOn(vps, { cluster: { replica: null } }).agent, 'TOKEN')).toBe(
+    'tsflannel join TOKEN ADDRESS',
+  );
 });

@@ -16,8 +16,8 @@ useCluster(['vps'], (hosts) => ({ vps } = hosts));
 /** The ranges in use while a VPN has these routes in a table of its own. */
 function rangesIn(within: string, vpnRoutes: readonly string[] = []) {
   const policyRoutes = async () => vpnRoutes.map((dst) => foreignRoute(dst, { iface: 'vpn0' }));
-  const kernel = overriding(operationOn(vps).agent.kernel, { policyRoutes });
-  return rangesInUseHere(operationOn(vps, { agent: { kernel } }).agent, toCidr(within));
+  const kernel = overriding(operationOn(vps).agent.network.kernel, { policyRoutes });
+  return rangesInUseHere(operationOn(vps, { network: { kernel } }).agent, toCidr(within));
 }
 
 test('Docker networks, addresses, routes, DNS servers and peers of connections are in use', async () => {

@@ -61,7 +61,7 @@ test('a service with a running or stopped container is not removed, even with --
   const remove = (overrides = {}) =>
     errorOf(removeService(operationOn(vps, overrides), { service: 'api.shop', yes: true }));
   const inUse = { exitCode: 7, text: expect.stringContaining('shop-api on vps') };
-  expect(await remove({ agent: { survey: surveyWith(vps, { containers: [] }) } })).toMatchObject(inUse);
+  expect(await remove({ extras: { reports: surveyWith(vps, { containers: [] }) } })).toMatchObject(inUse);
   vps.docker.stopContainer('shop-api');
   await becomes('the service', () => inspect('api.shop'), { replicas: [] });
   expect(await remove()).toMatchObject(inUse);
@@ -74,7 +74,7 @@ test.each([
   [{}, { truncated: true }, 'on vps'],
   [{ truncated: true }, {}, 'of the cluster'],
 ] as const)('rm needs --yes with a list %j and a host %j', async (ofAll, ofHost, where) => {
-  const operation = operationOn(vps, { agent: { survey: surveyWith(vps, ofAll, { vps: ofHost }) } });
+  const operation = operationOn(vps, { extras: { reports: surveyWith(vps, ofAll, { vps: ofHost }) } });
   expect(await errorOf(removeService(operation, { service: 'api.shop', yes: false }))).toEqual(
     errorWith('needs-yes', 9, `Cannot list all containers ${where}`, '--yes'),
   );
@@ -89,7 +89,7 @@ test('rm --yes frees an address despite the last known containers of an unreacha
   const { containers } = await vps.ask('applications', { withConnections: false });
   await removeContainer('shop-web');
   const lastKnown = { containers: containers.map((each) => ({ ...each, stale: true as const })) };
-  const survey = surveyWith(vps, lastKnown, { vps: { state: 'unreachable' } });
-  await removeService(operationOn(vps, { agent: { survey } }), { service: 'web', yes: true });
+  const reports = surveyWith(vps, lastKnown, { vps: { state: 'unreachable' } });
+  await removeService(operationOn(vps, { extras: { reports } }), { service: 'web', yes: true });
   await becomes('the services', services, [{ network: 'My.Blog' }]);
 });

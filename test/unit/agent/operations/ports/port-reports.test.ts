@@ -105,7 +105,7 @@ describe('why HOST:PORT', () => {
   });
 
   test('makes no connection while the entry has no address', async () => {
-    using _ = vi.spyOn(vps.agent.dataPlane, 'host', 'get').mockReturnValue(null);
+    using _ = vi.spyOn(vps.agent.network.dataPlane, 'host', 'get').mockReturnValue(null);
     expect(await examine('vps', 2222)).toMatchObject({ connection: null });
   });
 

@@ -1,6 +1,7 @@
 /** Queries between the agents of a voter and two learners: status, packet traces and remote diagnoses. */
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { reportsOf } from '../../../../../src/agent/operations/operation.ts';
 import { checksResponder } from '../../../../../src/agent/operations/queries/diagnoses.ts';
 import { queryAll, queryHost } from '../../../../../src/agent/operations/queries/query-host.ts';
 import { queryResponder } from '../../../../../src/agent/operations/queries/responders.ts';
@@ -35,7 +36,7 @@ useSpiedCluster(['a', 'b', 'c'], async (hosts) => {
   await c.runContainer('db', { listens: [5432] });
 });
 
-const statusOf = (host: TestHost, from = a) => from.ask('hostStatus', { id: host.agent.nodeId });
+const statusOf = (host: TestHost, from = a) => from.ask('hostStatus', { id: host.agent.cluster.nodeId });
 const failsWith = (code: string) => ({ refusal: { code } });
 
 function viewQuery(src: string, dst: string): QueryOf<'host-view'> {
@@ -83,20 +84,20 @@ describe('the status of a host', () => {
 describe('the query of an older learner', () => {
   test('for a status is passed on, but only by a voter and to a learner', async () => {
     const query = { method: 'status', of: replicaOf(c).id } as const;
-    expect(await a.agent.respond(query)).toMatchObject({ node: { name: 'c' } });
-    await expect(b.agent.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
-    await expect(b.agent.respond({ ...query, of: replicaOf(a).id })).rejects.toMatchObject(
+    expect(await a.agent.cluster.respond(query)).toMatchObject({ node: { name: 'c' } });
+    await expect(b.agent.cluster.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
+    await expect(b.agent.cluster.respond({ ...query, of: replicaOf(a).id })).rejects.toMatchObject(
       failsWith('no-answer'),
     );
   });
 
   test("for a trace is passed on to the holder of the address, and gets that host's error", async () => {
     const query = viewQuery(addressOn(b, 2), addressOn(c, 2));
-    expect(await a.agent.respond(query)).toMatchObject({ host: 'c' });
+    expect(await a.agent.cluster.respond(query)).toMatchObject({ host: 'c' });
     plantResponse(a, 'host-view', errorResponse('asked-too-often'));
-    await expect(a.agent.respond(query)).rejects.toMatchObject(failsWith('asked-too-often'));
+    await expect(a.agent.cluster.respond(query)).rejects.toMatchObject(failsWith('asked-too-often'));
     plantResponse(a, 'host-view', undefined);
-    await expect(a.agent.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
+    await expect(a.agent.cluster.respond(query)).rejects.toMatchObject(failsWith('no-answer'));
   });
 });
 
@@ -104,7 +105,7 @@ describe('a host traces packets', () => {
   test('only between one of its containers and one of a peer', async () => {
     const [own, peer, third] = [addressOn(c, 2), addressOn(b, 2), addressOn(a, 2)];
     for (const query of [viewQuery(own, peer), viewQuery(peer, own)])
-      expect(await c.agent.respond(query)).toMatchObject({ host: 'c', presence: 'answers' });
+      expect(await c.agent.cluster.respond(query)).toMatchObject({ host: 'c', presence: 'answers' });
     const others = [
       viewQuery(own, addressOn(c, 3)),
       viewQuery('192.168.1.5', own),
@@ -112,15 +113,19 @@ describe('a host traces packets', () => {
       viewQuery(third, peer),
     ];
     for (const query of others)
-      await expect(c.agent.respond(query)).rejects.toMatchObject(failsWith('not-concerned'));
+      await expect(c.agent.cluster.respond(query)).rejects.toMatchObject(failsWith('not-concerned'));
     plantSnapshot(c, null);
-    await expect(c.agent.respond(viewQuery(peer, own))).rejects.toMatchObject(failsWith('not-concerned'));
+    await expect(c.agent.cluster.respond(viewQuery(peer, own))).rejects.toMatchObject(
+      failsWith('not-concerned'),
+    );
   });
 
   test('and lists sockets only for a port', async () => {
     const query = viewQuery(addressOn(b, 2), addressOn(c, 2));
-    expect(await c.agent.respond(query)).not.toHaveProperty('listeners');
-    expect(await c.agent.respond({ ...query, port: 80 })).toMatchObject({ listeners: [{ port: 5432 }] });
+    expect(await c.agent.cluster.respond(query)).not.toHaveProperty('listeners');
+    expect(await c.agent.cluster.respond({ ...query, port: 80 })).toMatchObject({
+      listeners: [{ port: 5432 }],
+    });
   });
 
   test.each([
@@ -229,25 +234,27 @@ test('concurrent queries for the checks of doctor share one run, of which three 
 });
 
 test('only a voter gets the details of containers', async () => {
-  const report = vi.spyOn(c.agent.containers, 'report');
-  await c.agent.respond({ method: 'containers', known: 'x' });
-  await c.agent.respond({ method: 'all-containers', known: 'y' });
+  const report = vi.spyOn(reportsOf(c.agent.extras).containers, 'report');
+  await c.agent.cluster.respond({ method: 'containers', known: 'x' });
+  await c.agent.cluster.respond({ method: 'all-containers', known: 'y' });
   expect(report.mock.calls).toEqual([
     ['learner', 'x'],
     ['voter', 'y'],
   ]);
-  expect(await queryHost(b.agent, c.agent.nodeId, { method: 'all-containers', known: null })).toEqual({
+  expect(
+    await queryHost(b.agent.cluster, c.agent.cluster.nodeId, { method: 'all-containers', known: null }),
+  ).toEqual({
     failure: 'voters-only',
   });
 });
 
 test('a voter gets the flows of a host', async () => {
-  const { response } = await queryHost(a.agent, c.agent.nodeId, { method: 'flows', max: 10 });
+  const { response } = await queryHost(a.agent.cluster, c.agent.cluster.nodeId, { method: 'flows', max: 10 });
   expect(response).toMatchObject({ flows: [] });
 });
 
 test('a voter learns whether a host could use WireGuard', async () => {
-  const { response } = await queryHost(a.agent, b.agent.nodeId, {
+  const { response } = await queryHost(a.agent.cluster, b.agent.cluster.nodeId, {
     method: 'wireguard-check',
     port: 51_820,
   });
@@ -258,7 +265,7 @@ test('a voter queries all hosts at once, and a learner as many as a voter forwar
   const hosts = Array.from({ length: 60 }, (_, at) => at);
   const startedAtOnce = async (host: TestHost): Promise<number> => {
     let started = 0;
-    const counts = await queryAll(host.agent, hosts, async () => {
+    const counts = await queryAll(host.agent.cluster, hosts, async () => {
       started += 1;
       await new Promise(setImmediate);
       return started;
@@ -270,7 +277,7 @@ test('a voter queries all hosts at once, and a learner as many as a voter forwar
 
 test('a query that needs an open session is forwarded, and does not wait for a host that is down', async () => {
   const query = { method: 'catalog-applied', index: 0 } as const;
-  expect(await queryHost(b.agent, c.agent.nodeId, query)).toEqual({
+  expect(await queryHost(b.agent.cluster, c.agent.cluster.nodeId, query)).toEqual({
     failure: null,
     response: { isApplied: true },
   });
@@ -279,7 +286,7 @@ test('a query that needs an open session is forwarded, and does not wait for a h
   onTestFinished(async () => void (await c.start()));
   await becomes('the session', () => replicaOf(a).reachesAgent(id), false);
   const requests = plantResponse(a, query.method, undefined);
-  expect(await queryHost(a.agent, c.agent.nodeId, query)).toEqual({ failure: 'unreachable' });
+  expect(await queryHost(a.agent.cluster, c.agent.cluster.nodeId, query)).toEqual({ failure: 'unreachable' });
   expect(requests).toEqual([]);
-  expect(await queryHost(a.agent, node(9), query)).toEqual({ failure: 'unreachable' });
+  expect(await queryHost(a.agent.cluster, node(9), query)).toEqual({ failure: 'unreachable' });
 });

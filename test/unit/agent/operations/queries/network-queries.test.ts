@@ -90,7 +90,7 @@ describe('network inspect', () => {
   });
 
   test('tells a host that does not respond from one that has not received the network', async () => {
-    vi.spyOn(b.agent.networks, 'inspect').mockResolvedValue(undefined);
+    vi.spyOn(present(b.agent.extras.networks), 'inspect').mockResolvedValue(undefined);
     await inspects(a, 'blog', [{ state: 'ready' }, { state: 'pending', containers: [] }]);
     plantResponse(a, 'network-state', undefined);
     await inspects(a, 'blog', [{ state: 'ready' }, { state: 'unreachable', containers: null }]);
@@ -107,21 +107,23 @@ describe('network inspect', () => {
       { reason: FAILURE.text, rulesRefused: true },
     ],
   ])('gives the reason for a failed network with the placement %j', async (placement, reason, expected) => {
-    const { networks, dataPlane } = a.agent;
+    const { networks } = a.agent.extras;
+    const { dataPlane } = a.agent.network;
     const list = dataPlane.networks.list.map((each) =>
       each.network.name === 'blog' ? { ...each, ...placement } : each,
     );
     vi.spyOn(dataPlane.networks, 'list', 'get').mockReturnValue(list);
-    vi.spyOn(networks, 'inspect').mockResolvedValue({ state: 'failed', reason, containers: [] });
+    vi.spyOn(present(networks), 'inspect').mockResolvedValue({ state: 'failed', reason, containers: [] });
     await inspects(a, 'blog', [{ ...expected, state: 'failed' }, { state: 'ready' }]);
   });
 
   test('waits for the firewall on a host without Docker only while the network is pending', async () => {
-    const { networks, dataPlane } = a.agent;
+    const { networks } = a.agent.extras;
+    const { dataPlane } = a.agent.network;
     const flush = vi.spyOn(dataPlane, 'flush');
-    const respond = () => a.agent.respond({ method: 'network-state', id: idOf('blog') });
+    const respond = () => a.agent.cluster.respond({ method: 'network-state', id: idOf('blog') });
     const states = vi
-      .spyOn(networks, 'states', 'get')
+      .spyOn(present(networks), 'states', 'get')
       .mockReturnValue(new Map([[idOf('blog'), 'no-docker']]));
     await respond();
     const pending = dataPlane.networks.list.map((each) => ({ ...each, state: 'pending' as const }));
@@ -136,33 +138,35 @@ describe('network inspect', () => {
 describe('after a change, a network is', () => {
   function stateOf(name: string, entriesAhead = 0): Promise<object> {
     const applied = present(replicaOf(a).state).index + entriesAhead;
-    return a.agent.respond({ method: 'network-state', id: idOf(name), applied });
+    return a.agent.cluster.respond({ method: 'network-state', id: idOf(name), applied });
   }
   const becomesReady = (name: string) => becomes(name, () => stateOf(name), { state: 'ready' });
   const failed = { state: 'failed', reason: FAILURE.text, rulesRefused: true, containers: null };
   const becomesFailed = (name: string) => becomes(name, () => stateOf(name), failed);
 
   test('pending until the host has applied the log and written its rules', async () => {
-    const flushes = [vi.spyOn(a.agent.dataPlane, 'flush'), vi.spyOn(a.agent.egress, 'flush')];
+    const flushes = [vi.spyOn(a.agent.network.dataPlane, 'flush'), vi.spyOn(a.agent.extras.egress, 'flush')];
     await becomesReady('shop');
     for (const flush of flushes) expect(flush).toHaveBeenCalled();
     expect(await stateOf('shop', 1)).toEqual({ state: 'pending', reason: null, containers: null });
-    vi.spyOn(present(a.agent.services), 'flushPolicies').mockResolvedValue(false);
+    vi.spyOn(present(a.agent.extras.services), 'flushPolicies').mockResolvedValue(false);
     expect(await stateOf('shop')).toMatchObject({ state: 'pending' });
     await becomesReady('blog');
   });
 
   test('failed if its policy is refused, which spares networks without one', async () => {
-    vi.spyOn(present(a.agent.services).enforcer, 'failureOn').mockReturnValue(FAILURE);
+    vi.spyOn(present(a.agent.extras.enforcer), 'failureOn').mockReturnValue(FAILURE);
     await becomesFailed('shop');
     await becomesReady('blog');
   });
 
   test('failed if the rules for its projects or for all networks are refused', async () => {
-    vi.spyOn(a.agent.egress, 'failureOn').mockImplementation((id) => (id === idOf('shop') ? FAILURE : null));
+    vi.spyOn(a.agent.extras.egress, 'failureOn').mockImplementation((id) =>
+      id === idOf('shop') ? FAILURE : null,
+    );
     await becomesFailed('shop');
     await becomesReady('blog');
-    vi.spyOn(a.agent.dataPlane, 'networkRulesFailure', 'get').mockReturnValue(FAILURE);
+    vi.spyOn(a.agent.network.dataPlane, 'networkRulesFailure', 'get').mockReturnValue(FAILURE);
     await becomesFailed('blog');
   });
 });

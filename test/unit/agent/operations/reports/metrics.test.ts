@@ -25,7 +25,7 @@ async function samples(): Promise<Record<string, number | undefined>> {
 }
 
 const shows = (expected: Record<string, number | undefined>) => becomes('the metrics', samples, expected);
-const lagOfB = (): string => `raft_peer_lag_entries{node="${b.agent.nodeId}",peer="b"}`;
+const lagOfB = (): string => `raft_peer_lag_entries{node="${b.agent.cluster.nodeId}",peer="b"}`;
 
 test('count the members, leases, free subnets and conntrack entries', async () => {
   await shows({
@@ -74,7 +74,9 @@ test('show how many entries a follower lacks', async () => {
 });
 
 test("pass on the counters of the agent's parts, with times in seconds", async () => {
-  const { dataPlane, backups, names } = a.agent;
+  const { dataPlane } = a.agent.network;
+  const { backups } = a.agent.cluster;
+  const { names } = a.agent.extras;
   const { stats } = dataPlane.reconciler;
   const repairs = new Map([['route', 8]]);
   vi.spyOn(present(backups), 'ageMs', 'get').mockReturnValue(1_500);
@@ -120,9 +122,9 @@ test('describe the process in base units', async () => {
 });
 
 test('leave out what is unknown without a replica or a backup', async () => {
-  vi.spyOn(a.agent, 'replica', 'get').mockReturnValue(null);
-  vi.spyOn(a.agent, 'names', 'get').mockReturnValue(null);
-  vi.spyOn(present(a.agent.backups), 'ageMs', 'get').mockReturnValue(null);
+  vi.spyOn(a.agent.cluster, 'replica', 'get').mockReturnValue(null);
+  vi.spyOn(a.agent.extras, 'names', 'get').mockReturnValue(undefined);
+  vi.spyOn(present(a.agent.cluster.backups), 'ageMs', 'get').mockReturnValue(null);
   const values = await shows({
     raft_running: 0,
     raft_last_index: undefined,

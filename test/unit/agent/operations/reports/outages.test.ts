@@ -74,7 +74,7 @@ describe('the examination', () => {
 
   test('blames the network only if both agents probe the path', async () => {
     for (const host of [a, b])
-      vi.spyOn(host.agent.dataPlane.paths, 'agentProbes', 'get').mockReturnValue({
+      vi.spyOn(host.agent.network.dataPlane.paths, 'agentProbes', 'get').mockReturnValue({
         isListening: true,
         worksOn: () => true,
       });

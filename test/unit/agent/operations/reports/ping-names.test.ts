@@ -27,7 +27,7 @@ describe('ping', () => {
   test("goes from this host's subnet to that of a host, and names the path", async () => {
     const pingOnce = vi.spyOn(a.system, 'pingOnce').mockResolvedValue({ kind: 'answered', rttMs: 1.23456 });
     const [source, ip] = [addressOn(a, 0), addressOn(b, 0)];
-    const node = { id: b.agent.nodeId, name: 'b' };
+    const node = { id: b.agent.cluster.nodeId, name: 'b' };
     const answer = { source, ip, node, result: 'answered', rttMs: 1.235, path: 'direct', mtu: 1500 };
     for (const target of ['b', b.address]) expect(await ping(target)).toMatchObject(answer);
     expect(pingOnce).toHaveBeenCalledWith(
@@ -41,7 +41,7 @@ describe('ping', () => {
     const name = expect.stringMatching(/^db\./);
     for (const target of ['db', at.db])
       expect(await ping(target)).toMatchObject({ ip: at.db, name, node: { name: 'b' } });
-    const local = { node: { id: a.agent.nodeId, name: 'a' }, path: 'local', mtu: null };
+    const local = { node: { id: a.agent.cluster.nodeId, name: 'a' }, path: 'local', mtu: null };
     expect(await ping('web')).toMatchObject({ ...local, ip: at.web });
     expect(await ping('a')).toMatchObject({ ...local, ip: addressOn(a, 0) });
   });
@@ -78,7 +78,7 @@ describe('ping', () => {
     const [service] = await becomes('the services', () => a.ask('serviceList', {}), [{ replicas: [{}] }]);
     const { address } = present(service);
     expect(await ping(address)).toMatchObject({ ip: at.cart });
-    const services = present(a.agent.services);
+    const services = present(a.agent.extras.services);
     const catalog = {
       ...services.catalog,
       services: services.catalog.services.map((each) => ({ ...each, replicas: [] })),
@@ -150,12 +150,12 @@ describe('names', () => {
 
   test('responds only once the kernel hands over the queries for the listed names', async () => {
     const failure = new Error('not flushed');
-    vi.spyOn(present(a.agent.names), 'flush').mockRejectedValue(failure);
+    vi.spyOn(present(a.agent.extras.names), 'flush').mockRejectedValue(failure);
     expect((await a.run('names')).code).toBe(1);
   });
 
   test('leaves out the containers of an unreachable host, unless they are requested', async () => {
-    const names = present(a.agent.names);
+    const names = present(a.agent.extras.names);
     const { scope } = names;
     vi.spyOn(names, 'scope', 'get').mockReturnValue(scope);
     const targets = scope.directory.targets.map((target) =>

@@ -23,7 +23,7 @@ test.each(['lease', 'ready', 'quorum', 'direct'])('status --wait %s returns the 
 });
 
 test('status --wait lease also waits for subnet.env', async () => {
-  const isWritten = vi.spyOn(a.agent.dataPlane, 'subnetFileWritten', 'get').mockReturnValue(false);
+  const isWritten = vi.spyOn(a.agent.network.dataPlane, 'subnetFileWritten', 'get').mockReturnValue(false);
   expect(await timesOut('lease')).toMatchObject({ code: 'not-reached', exitCode: 8 });
   await a.text('status --wait ready');
   isWritten.mockReturnValueOnce(false).mockReturnValue(true);
@@ -37,14 +37,14 @@ test('status --wait quorum needs a response of the voters, not only a leader', a
 });
 
 test('status --wait direct waits for the route, but not for a peer without a direct path', async () => {
-  vi.spyOn(a.agent.dataPlane.reconciler, 'isInstalled').mockReturnValue(false);
+  vi.spyOn(a.agent.network.dataPlane.reconciler, 'isInstalled').mockReturnValue(false);
   expect((await timesOut('direct')).text).toMatch(/"direct"\.$/);
   plantPath(a, b.subnet, { state: 'vxlan', byKind: { direct: DEAD } });
   await a.text('status --wait direct');
 });
 
 test('status --wait names the error that keeps the agent from the state', async () => {
-  const { dataPlane, watcher } = a.agent;
+  const { dataPlane, watcher } = a.agent.network;
   const error = problem('policy-not-applied', { reason: 'no nft' });
   vi.spyOn(dataPlane, 'ready', 'get').mockReturnValue(false);
   vi.spyOn(dataPlane, 'problems', 'get').mockReturnValue([problem('host-drained', { name: 'a' }), error]);
@@ -58,7 +58,7 @@ test('status --wait names the error that keeps the agent from the state', async 
 
 test('status --wait quorum fails without a replica, and names the reason', async () => {
   const error = problem('policy-not-applied', { reason: 'no nft' });
-  vi.spyOn(a.agent, 'replica', 'get').mockReturnValue(null);
-  vi.spyOn(a.agent, 'problems', 'get').mockReturnValue([error]);
+  vi.spyOn(a.agent.cluster, 'replica', 'get').mockReturnValue(null);
+  vi.spyOn(a.agent.cluster, 'problems', 'get').mockReturnValue([error]);
   expect(await timesOut('quorum')).toMatchObject({ code: 'not-reached', fix: error.fix });
 });

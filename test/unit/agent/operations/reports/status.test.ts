@@ -53,14 +53,14 @@ function plantSession(
 
 describe('status', () => {
   test('describes the host, its replica, its lease and its peers', async () => {
-    const leader = { id: a.agent.nodeId, name: 'a' };
+    const leader = { id: a.agent.cluster.nodeId, name: 'a' };
     const addresses = { publicIpv6: null, behindNat: undefined, drained: undefined };
     const { lease } = await shows({
       version: programVersion(),
       health: 'healthy',
       ready: true,
       problems: [],
-      cluster: { id: a.agent.membership.clusterId },
+      cluster: { id: a.agent.cluster.membership.clusterId },
       node: { ...leader, ...addresses, publicIp: a.address, iface: 'eth0' },
       raft: { role: 'leader', leader, voters: 1, learners: 1, failureTolerance: 0 },
       lease: { subnet: a.subnet, ipv6Subnet: null, mtu: 1500 },
@@ -73,7 +73,7 @@ describe('status', () => {
       peers: [
         {
           ...addresses,
-          id: b.agent.nodeId,
+          id: b.agent.cluster.nodeId,
           name: 'b',
           publicIp: b.address,
           subnet: b.subnet,
@@ -122,8 +122,8 @@ describe('status', () => {
   test('shows the relay of a peer, and what this host has relayed or sent on the fast path', async () => {
     plantRelay(a, b, a);
     const fastPath = { fastPackets: 3, ordinaryPackets: 1, interfaces: [], skipped: [] };
-    vi.spyOn(a.agent.dataPlane, 'relayedBytes', 'get').mockReturnValue(7);
-    vi.spyOn(a.agent.dataPlane, 'fastPath', 'get').mockReturnValue(fastPath);
+    vi.spyOn(a.agent.network.dataPlane, 'relayedBytes', 'get').mockReturnValue(7);
+    vi.spyOn(a.agent.network.dataPlane, 'fastPath', 'get').mockReturnValue(fastPath);
     const wireguard = { state: 'proven', via: 'relay', relay: 'a', endpoint: `${a.address}:40000` };
     const peer = {
       path: 'wireguard',
@@ -143,12 +143,12 @@ describe('status', () => {
   });
 
   test('has no quorum and no expiry of the lease without a replica', async () => {
-    vi.spyOn(a.agent, 'replica', 'get').mockReturnValue(null);
+    vi.spyOn(a.agent.cluster, 'replica', 'get').mockReturnValue(null);
     await shows({ health: 'no-quorum', raft: { role: null }, lease: { expiresAt: null } });
   });
 
   test('reports a missing address family or interface', async () => {
-    const { watcher } = a.agent;
+    const { watcher } = a.agent.network;
     vi.spyOn(watcher, 'missing', 'get').mockReturnValue([6]);
     await shows({ problems: [{ code: 'no-address', text: /eth0.*IPv6/ }] });
     vi.spyOn(watcher, 'selection', 'get').mockReturnValue(null);
@@ -158,8 +158,10 @@ describe('status', () => {
   });
 
   test("reports the problems of the agent's parts and of its data plane", async () => {
-    vi.spyOn(a.agent, 'problems', 'get').mockReturnValue([problem('egress-not-saved', { reason: 'full' })]);
-    vi.spyOn(a.agent.dataPlane, 'problems', 'get').mockReturnValue([
+    vi.spyOn(a.agent.cluster, 'problems', 'get').mockReturnValue([
+      problem('egress-not-saved', { reason: 'full' }),
+    ]);
+    vi.spyOn(a.agent.network.dataPlane, 'problems', 'get').mockReturnValue([
       problem('policy-not-applied', { reason: 'no nft' }),
     ]);
     await shows({ problems: [{ code: 'egress-not-saved' }, { code: 'policy-not-applied' }] });
@@ -229,7 +231,7 @@ describe('a peer', () => {
 
   test('is unverified with the alloc backend, and on a host without a subnet', async () => {
     plantPath(a, b.subnet, DOWN);
-    const { config } = present(a.agent.dataPlane.snapshot);
+    const { config } = present(a.agent.network.dataPlane.snapshot);
     plantSnapshot(a, { config: configOf('{"Network": "10.5.0.0/16", "Backend": {"Type": "alloc"}}') });
     await shows({ peers: [{ path: 'unproven' }], problems: [] });
     plantSnapshot(a, { config, own: null });

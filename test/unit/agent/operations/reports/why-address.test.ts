@@ -120,7 +120,7 @@ describe('a container of another host', () => {
     const view = { in: { iface: 'eth0' }, tunnel: null, port: 5432, hasAgentProbes: false };
     await whyShows(a, `${db}:5432`, {
       facts: {
-        owner: { kind: 'peer', id: b.agent.nodeId, name: 'b', publicIp: b.address, subnet: b.subnet },
+        owner: { kind: 'peer', id: b.agent.cluster.nodeId, name: 'b', publicIp: b.address, subnet: b.subnet },
         path: { path: 'direct', mtu: 1500, direct: { state: 'proven' } },
         here: { ...view, host: 'a', presence: 'answers', isReachedThroughNat: undefined },
         there: { kind: 'view', view: { ...view, host: 'b', uplink: { name: 'eth0' } } },

@@ -431,7 +431,7 @@ test("queries about a host's own containers do not count against the rate limit"
 test('with the backend alloc, which has no DNS, turning DNS on is not advised', async () => {
   await a.text('network update mail --host-access');
   plantSnapshot(b, { config: { ...snapshotOf(b).config, Backend: { Type: 'alloc' } } });
-  b.agent.services?.refresh();
+  void b.agent.extras.services?.catchUp();
   runOnHostNetwork(b, 'backup');
   await whyShows(a, 'resolver.mail.tsflannel.internal:80 --from backup', {
     conclusion: { code: 'name-unresolved', text: /backend alloc/, fix: /^Use an address/ },

@@ -191,7 +191,7 @@ describe('a name', () => {
 
   test('is resolved in the same way for the failed lookups of connections', () => {
     const client = present(
-      a.agent.names?.containers.find(({ addresses }) => addresses.includes(toIp(at.web))),
+      a.agent.extras.names?.containers.find(({ addresses }) => addresses.includes(toIp(at.web))),
     );
     expect(resolveAs(a.agent, client, 'db')).toEqual([at.db]);
     expect(resolveAs(a.agent, client, 'mysql')).toEqual([]);
@@ -218,7 +218,7 @@ describe('a name', () => {
 
   test("does not resolve if the sender's queries miss the agent", async () => {
     const obstacle = { text: 'Its queries go elsewhere.', fix: 'Recreate it.' };
-    const obstacleFor = vi.spyOn(present(a.agent.names), 'obstacleFor').mockReturnValue(obstacle);
+    const obstacleFor = vi.spyOn(present(a.agent.extras.names), 'obstacleFor').mockReturnValue(obstacle);
     const unresolved = {
       facts: { lookup: { addresses: [] } },
       conclusion: { code: 'name-unresolved', ...obstacle },
@@ -237,7 +237,7 @@ describe('a name', () => {
 describe('a service', () => {
   test('is examined at its replicas', async () => {
     const replicas = [
-      { name: 'api-1', address: at.api1, node: { id: b.agent.nodeId, name: 'b' }, active: true },
+      { name: 'api-1', address: at.api1, node: { id: b.agent.cluster.nodeId, name: 'b' }, active: true },
       { name: 'api-2', address: at.api2, active: true },
     ];
     await whyShows(a, 'api:80 --from web', {

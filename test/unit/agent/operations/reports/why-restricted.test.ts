@@ -39,7 +39,7 @@ const works = { conclusion: { kind: 'works' } };
 const egressDenied = { facts: { ping: null }, conclusion: { code: 'egress-denied' } };
 
 function failPolicy(failure: typeof NOT_APPLIED): void {
-  vi.spyOn(present(a.agent.services).enforcer, 'failureOn').mockReturnValue(failure);
+  vi.spyOn(present(a.agent.extras.enforcer), 'failureOn').mockReturnValue(failure);
 }
 
 describe('an enforced policy', () => {
@@ -81,8 +81,8 @@ test('an audited policy adds what it would deny to the result of the probes', as
 describe('a host that has not confirmed the containers of this one', () => {
   async function plantDoubt(addresses: readonly string[], hasList: boolean): Promise<void> {
     await whyShows(a, `${at.db} --from ${at.web}`, works);
-    const services = present(a.agent.services);
-    const unconfirmed = new Map([[b.agent.nodeId, { addresses: addresses.map(toIp), hasList }]]);
+    const services = present(a.agent.extras.services);
+    const unconfirmed = new Map([[b.agent.cluster.nodeId, { addresses: addresses.map(toIp), hasList }]]);
     const catalog = { ...services.catalog, unconfirmed };
     vi.spyOn(services, 'catalog', 'get').mockReturnValue(catalog);
   }
@@ -213,11 +213,11 @@ describe('--egress internet', () => {
       conclusion: { kind: 'unknown', text: /apps should not reach .*, but may\. .*nft has failed/ },
     };
     const failure = problem('egress-not-applied', { network: 'apps', reason: 'nft has failed' });
-    const ofProjects = vi.spyOn(a.agent.egress, 'failureOn').mockReturnValue(failure);
+    const ofProjects = vi.spyOn(a.agent.extras.egress, 'failureOn').mockReturnValue(failure);
     await whyShows(a, `${NAS} --from ${WIKI}`, doubt);
     await whyShows(a, `${NAS} --from ${at.web}`, egressDenied);
     ofProjects.mockRestore();
-    vi.spyOn(a.agent.dataPlane, 'networkRulesFailure', 'get').mockReturnValue(failure);
+    vi.spyOn(a.agent.network.dataPlane, 'networkRulesFailure', 'get').mockReturnValue(failure);
     await whyShows(a, `${NAS} --from ${at.web}`, doubt);
     await whyShows(a, `${NAS} --from ${WIKI}`, egressDenied);
   });

@@ -67,7 +67,7 @@ describe('a neighbour', () => {
   });
 
   test('that cannot be inspected may have any alias', async () => {
-    const client = present(a.agent.engine.client);
+    const client = present(a.agent.extras.engine.client);
     const get = client.get.bind(client);
     const { id } = present(a.docker.running.find(({ name }) => name === 'shop-db-1'));
     vi.spyOn(client, 'get').mockImplementation((path, ...rest) => get(path.replace(id, 'gone'), ...rest));

@@ -46,8 +46,8 @@ test('an error of the cluster fails the command, unless it says that this host i
   );
 
   const propose = () => Promise.reject(new TsflannelError({ ...refusal, code: 'not-a-member' }));
-  const watcher = overriding(operationOn(nas).agent.watcher, { selection: null });
-  const operation = operationOn(nas, { replica: { propose }, agent: { watcher } });
+  const watcher = overriding(operationOn(nas).agent.network.watcher, { selection: null });
+  const operation = operationOn(nas, { replica: { propose }, network: { watcher } });
   expect(await leaveCluster(operation, true)).toMatchObject({ subnet: nas.subnet });
 });
 

@@ -1,0 +1,265 @@
+/**
+ * This host as a member of its cluster: runs the replica, keeps the host's lease, and supplies all leases to the host's
+ * network. The first leases come from the disk, so that routes are right before the cluster has responded.
+ */
+
+import { problem, problemFromError } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import type { WireguardKeys } from '../../cluster/certificates/wireguard-keys.ts';
+import type { Membership } from '../../cluster/cluster-file.ts';
+import { startLeaderDuties } from '../../cluster/leader/leader.ts';
+import { LeaseHolder } from '../../cluster/lease-holder.ts';
+import { ListExchange } from '../../cluster/lists/list-exchange.ts';
+import { keepVoterAddresses } from '../../cluster/peers/member-addresses.ts';
+import { EpochWatch } from '../../cluster/recovery/epoch-watch.ts';
+import { restoreFormerMembers } from '../../cluster/recovery/former-members.ts';
+import { startCaRotation } from '../../cluster/renewal/ca-rotation.ts';
+import { startCertificateRenewal } from '../../cluster/renewal/certificate-renewal.ts';
+import { Replica } from '../../cluster/replica/replica.ts';
+import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { view } from '../../cluster/state/state.ts';
+import type { NetworkConfig } from '../../config/network-config.ts';
+import type { UserError } from '../../lib/errors.ts';
+import { reportTo } from '../../lib/log.ts';
+import { CopyCheck } from '../membership/copy-check.ts';
+import { DamagedDatabase } from '../membership/damaged-database.ts';
+import { dataFiles } from '../membership/data-directory.ts';
+import type { HostResources } from '../membership/host-resources.ts';
+import { type LifeState, runningState } from '../membership/life.ts';
+import { leaseHolderOptions } from '../membership/own-lease.ts';
+import { type StartedMember, startHalted } from '../membership/replica-start.ts';
+import { Sightings } from '../membership/sightings.ts';
+import type { HostNetwork } from '../network/host-network.ts';
+import type { Querier } from '../operations/queries/query-host.ts';
+import { Parts } from '../parts.ts';
+import { Backups } from './backups.ts';
+import { BondAnnouncer } from './bonds/bond-announcer.ts';
+import { BondRecords } from './bonds/bond-records.ts';
+import { CacheWriter } from './cache-writer.ts';
+import { keepClock } from './clock-keeper.ts';
+import { DiskFault } from './disk-fault.ts';
+import { DiskRecovery } from './disk-recovery.ts';
+import { startInterfaceRecovery } from './interface-recovery.ts';
+
+export interface ClusterMemberOptions {
+  readonly network: HostNetwork;
+  readonly keys: WireguardKeys;
+  readonly respond: Querier['respond'];
+  /** Called after a change of the replicated state, of the leases in that state, and of other hosts' container lists. */
+  readonly onLog: () => void;
+  readonly onLeases: () => void;
+  readonly onLists: () => void;
+  /** Called when the lease cannot be used until a missing interface returns. */
+  readonly onInterfaceGone: () => void;
+}
+
+export class ClusterMember implements Querier {
+  readonly nodeId: NodeId;
+  readonly keys: WireguardKeys;
+  readonly respond: Querier['respond'];
+  readonly lists: ListExchange;
+  readonly bondRecords: BondRecords;
+  readonly bondAnnouncer: BondAnnouncer;
+  membership: Membership;
+  connectedReplica: Replica | null = null;
+  /** Null while there is no replica. */
+  backups: Pick<Backups, 'ageMs' | 'take'> | null = null;
+  /** Set when this host has left its cluster, so that the agent deletes the membership when it stops. */
+  hasLeft = false;
+  readonly #options: ClusterMemberOptions;
+  readonly #resources: HostResources;
+  readonly #parts = new Parts();
+  /** The parts that end with the replica. */
+  readonly #replicaParts = new Parts();
+  readonly #cache: CacheWriter;
+  readonly #copyCheck: CopyCheck;
+  readonly #diskRecovery: DiskRecovery;
+  #damagedDatabase: DamagedDatabase | null = null;
+  #holder: LeaseHolder | null = null;
+  #isClosed = false;
+
+  constructor(resources: HostResources, member: StartedMember, options: ClusterMemberOptions) {
+    const { dataDir, log } = resources.start;
+    const { network } = options;
+    const { nodeId, dataPlane } = network;
+    this.#options = options;
+    this.#resources = resources;
+    this.nodeId = nodeId;
+    this.keys = options.keys;
+    this.respond = options.respond;
+    this.membership = member.membership;
+    // The reasons for a missing replica come first, because commands that need one show the first problem.
+    this.#parts.report(() => this.#diskRecovery.problem);
+    this.#parts.report(() => this.#membershipProblem());
+    this.#parts.report(() => this.leaseError && problemFromError(this.leaseError));
+    const files = dataFiles(dataDir);
+    this.#cache = this.#parts.add(new CacheWriter(files.leaseCache, member.membership, nodeId, log));
+    this.#parts.add({ close: () => this.connectedReplica?.close() });
+    if (member.replica instanceof Replica) this.connectedReplica = member.replica;
+    this.lists = this.#parts.add(
+      new ListExchange({
+        nodeId,
+        onChange: options.onLists,
+        onError: reportTo(log, 'names-not-shared', 'Cannot exchange lists of containers with other hosts.'),
+      }),
+    );
+    this.bondRecords = new BondRecords(dataPlane, this, member.membership, dataDir);
+    this.bondAnnouncer = this.#parts.add(new BondAnnouncer(network, this, this.bondRecords, log));
+    this.#parts.add(this.#replicaParts);
+    this.#parts.add({ close: () => this.#damagedDatabase?.close() });
+    this.#diskRecovery = new DiskRecovery({
+      resources,
+      contacts: member.contacts,
+      replica: () => this.connectedReplica,
+      detach: () => this.#detach(),
+      attach: (restarted) => this.#adopt(restarted),
+    });
+    this.#parts.add({ close: () => this.#diskRecovery.close() });
+    this.#copyCheck = this.#parts.add(
+      new CopyCheck({
+        resources,
+        member,
+        replica: () => this.connectedReplica,
+        leases: () => dataPlane.snapshot,
+        onChange: () => this.#followInterface(),
+      }),
+    );
+  }
+
+  /** This host's replica; null while its database is damaged or its disk takes no writes. */
+  get replica(): Replica | null {
+    return this.connectedReplica?.diskFault === null ? this.connectedReplica : null;
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#parts.problems;
+  }
+
+  /** Why the cluster gives this host no lease; null if it does. */
+  get leaseError(): UserError | null {
+    return this.#holder?.refusal ?? null;
+  }
+
+  get life(): LifeState {
+    return runningState(this.connectedReplica, this.hasLeft);
+  }
+
+  async start(member: StartedMember): Promise<void> {
+    const { watcher } = this.#resources;
+    if (member.replica instanceof DiskFault) {
+      const halted = await startHalted(this.#resources, member, member.replica);
+      if (halted !== null) this.#connect(halted);
+    }
+    const cached = await this.#cache.read();
+    if (cached !== null) this.#setLeases(cached);
+    this.#resources.onDiskFault = (fault) => this.#diskRecovery.begin(fault);
+    this.#adopt(member);
+    watcher.onChange(() => {
+      this.connectedReplica?.sessions.readdress(watcher.addresses);
+      this.#followInterface();
+    });
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true;
+    return this.#parts.close();
+  }
+
+  /** Continues with the result of starting the replica. */
+  #adopt({ replica, ...member }: StartedMember): void {
+    if (replica instanceof Replica) this.#attach(replica, member.membership);
+    else if (replica instanceof DiskFault) this.#diskRecovery.begin(replica);
+    else {
+      this.connectedReplica = null;
+      this.#damagedDatabase = new DamagedDatabase(this.#resources, member, replica);
+    }
+    if (this.replica === null && !this.#isClosed) this.#followInterface();
+  }
+
+  /** Closes the parts that need a running replica. */
+  async #detach(): Promise<void> {
+    this.backups = this.#holder = null;
+    this.#damagedDatabase = null;
+    await this.#replicaParts.close();
+  }
+
+  /** Passes the interface on to the parts that use it, as far as the copy check allows. */
+  #followInterface(): void {
+    this.#copyCheck.update();
+    const { state } = this.#copyCheck;
+    // The tunnels of a copy would draw packets away from the original.
+    this.#options.network.setEnabled(state !== 'checking');
+    if (state === 'unconfirmed' && this.#resources.watcher.isGone) this.#options.onInterfaceGone();
+    if (state !== 'passed') return;
+    this.#holder?.wake();
+    this.bondAnnouncer.wake();
+    if (this.connectedReplica === null)
+      this.#damagedDatabase?.start((replica, membership) => this.#attach(replica, membership));
+  }
+
+  /** Serves other members through this replica, which may be halted. Called once for each replica. */
+  #connect(replica: Replica): void {
+    this.connectedReplica = replica;
+    replica.hostViewer = this.respond;
+    this.lists.attach(replica);
+  }
+
+  /** Starts the parts that need a replica. */
+  #attach(replica: Replica, membership: Membership): void {
+    this.connectedReplica = replica;
+    this.membership = membership;
+    if (this.#isClosed) return; // the stop closes the replica as well
+    const { nodeId, watcher, dataPlane } = this.#options.network;
+    const { dataDir, log } = this.#resources.start;
+    this.#connect(replica);
+    replica.onChange(() => this.#followLog(replica));
+    this.#followLog(replica);
+    this.#options.onLeases();
+    const parts = this.#replicaParts;
+    parts.add(startCaRotation(replica, dataDir, membership.epoch, log));
+    parts.add(new EpochWatch(replica, membership, log));
+    this.backups = parts.add(new Backups({ directory: dataFiles(dataDir).backups, replica, nodeId, log }));
+    parts.add(keepVoterAddresses(replica, dataDir, log));
+    parts.add(replica.levels.keep(dataDir, log));
+    parts.add(startCertificateRenewal(replica, dataDir, log));
+    parts.add(keepClock(replica, dataDir, membership.clusterId, log));
+    parts.add(restoreFormerMembers(replica, dataDir, log));
+    parts.add(startLeaderDuties(replica, log));
+    if (watcher.isDetected) parts.add(startInterfaceRecovery({ replica, watcher, dataPlane, log }));
+    const seen = new Sightings(replica, this.#resources, () => this.#holder?.wake());
+    const sightings = seen.update.bind(seen);
+    parts.report(() => seen.problem);
+    parts.report(() => replica.presence.problems);
+    this.#holder = parts.add(
+      new LeaseHolder(leaseHolderOptions(this.#resources, nodeId, replica, this.keys, { sightings })),
+    );
+    this.#followInterface();
+  }
+
+  /** Passes the leases of the replicated state on to the data plane, and to the disk for a start without a quorum. */
+  #followLog({ state }: Replica): void {
+    this.#options.onLog();
+    this.bondAnnouncer.wake();
+    // After a start without a quorum, the cache may be newer than the part of the log that is known to be committed.
+    if (state === null || state.index <= (this.#options.network.dataPlane.snapshot?.index ?? -1)) return;
+    const snapshot = view(state, this.nodeId);
+    const hasChanged = this.#setLeases(snapshot);
+    // The cache keeps the last lease of a host that has lost it, because containers may still use that subnet.
+    if (hasChanged && snapshot.own !== null) this.#cache.write(snapshot);
+  }
+
+  /** Gives the host's network these leases. Returns true if they have changed. */
+  #setLeases(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
+    const hasChanged = this.#options.network.setLeases(snapshot);
+    if (hasChanged) this.#options.onLeases();
+    return hasChanged;
+  }
+
+  /** The problem of a damaged database, or of a host that was removed from the cluster; null for a working member. */
+  #membershipProblem(): Problem | null {
+    if (this.life === 'damaged') return this.#damagedDatabase?.problem ?? null;
+    const removedBy = this.connectedReplica?.removedBy ?? null;
+    return removedBy === null ? null : problem('removed', { by: removedBy });
+  }
+}

@@ -1,0 +1,315 @@
+/** The extras: all that an agent does beyond leases, routes and subnet.env, and how each extra is connected to its inputs. */
+
+import { sharesLabels } from '../../cluster/state/networks/named-network.ts';
+import { NOT_STRICT } from '../../dataplane/firewall/strict-forwarding.ts';
+import { messageOf } from '../../lib/errors.ts';
+import type { Log } from '../../lib/log.ts';
+import { OnDemand } from '../../lib/on-demand.ts';
+import { engineSocket } from '../../runtime/engine/engine-socket.ts';
+import { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
+import { DockerUnit } from '../../runtime/startup/docker-unit.ts';
+import { Balancer } from '../../services/addresses/balancer.ts';
+import { type Announcement, Announcer } from '../../services/announce/announcer.ts';
+import { IDENTITY_ANNOUNCEMENT } from '../../services/announce/identity-announcement.ts';
+import { LABEL_ANNOUNCEMENT } from '../../services/announce/label-announcement.ts';
+import { lacksAddress, NAME_ANNOUNCEMENT } from '../../services/announce/name-announcement.ts';
+import { PORT_ANNOUNCEMENT } from '../../services/announce/port-announcement.ts';
+import type { Feature } from '../../services/catalog/catalog.ts';
+import { Discovery } from '../../services/discovery/discovery.ts';
+import { cancelHandover } from '../../services/dns/intercept/interceptor.ts';
+import { NameService } from '../../services/dns/name-service.ts';
+import { Enforcer } from '../../services/policy/enforcer.ts';
+import { Forwarder } from '../../services/ports/forwarder.ts';
+import { NatWatch } from '../../services/ports/nat-watch.ts';
+import { dataFiles } from '../membership/data-directory.ts';
+import type { HostResources } from '../membership/host-resources.ts';
+import { type AgentParts, type ProvidedExtras, requireExtra } from '../operations/operation.ts';
+import { queryHost } from '../operations/queries/query-host.ts';
+import type { Parts } from '../parts.ts';
+import { ContainerReader } from './applications/container-reader.ts';
+import { LastListKeeper } from './applications/last-list-keeper.ts';
+import { ContainerServices } from './container-services.ts';
+import { DockerNetworks, wantedNetworks } from './docker-networks.ts';
+import type { Hooks, Notify } from './extra.ts';
+import { FirewalldWatch } from './firewalld-watch.ts';
+import { hostBridgeProblems, runtimeProblems } from './host-bridges.ts';
+import { startEgressKeeper } from './host-egress.ts';
+import { hostTopologyProblems } from './host-topology.ts';
+import { ManagedNetworkKeeper, managedNetworkSpec } from './managed-network-keeper.ts';
+
+export interface ExtraContext extends AgentParts {
+  readonly resources: HostResources;
+  readonly log: Log;
+  /** Takes whatever has to be closed or reports problems. */
+  readonly parts: Parts;
+  /** Offers a value to operations and to other extras for as long as this extra runs, and returns the value. */
+  readonly provide: <K extends keyof ProvidedExtras, T extends ProvidedExtras[K]>(field: K, value: T) => T;
+  readonly notify: Notify;
+}
+
+export interface ExtraDefinition {
+  /** The name in `status`. */
+  readonly name: string;
+  readonly start: (context: ExtraContext) => Hooks | undefined;
+  /** Whether an exception ends the agent, because policies or egress limits would silently stop following the containers. */
+  readonly isFatal?: true;
+}
+
+const announceIdentities = announcing(IDENTITY_ANNOUNCEMENT, (log, text) =>
+  log.warn('identities-not-stored', text),
+);
+const announceNames = announcing(NAME_ANNOUNCEMENT, (log, text) => log.warn('names-not-shared', text));
+const announceLabels = announcing(LABEL_ANNOUNCEMENT, (log, text) => log.warn('discovery-failed', text));
+const announcePorts = announcing(PORT_ANNOUNCEMENT, (log, text) => log.warn('ports-not-stored', text));
+
+/** Extras start and get events in this order, and stop in reverse. An extra may rely only on earlier fatal extras. */
+export const EXTRAS: Readonly<Record<'before routes' | 'after routes', readonly ExtraDefinition[]>> = {
+  'before routes': [
+    { name: 'container tracking', start: startEngine, isFatal: true },
+    { name: 'egress limits', start: startEgress, isFatal: true },
+    { name: 'container checks', start: startChecks },
+    { name: 'named networks', start: startNamedNetworks },
+    { name: 'default network', start: startManagedNetwork },
+    { name: 'container reports', start: startReports },
+  ],
+  'after routes': [
+    { name: 'container catalog', start: startCatalog, isFatal: true },
+    // Permissions come first, so that the other extras rarely lead a client to a container that still drops it.
+    { name: 'policies', start: startPolicies, isFatal: true },
+    { name: 'identities', start: announceIdentities, isFatal: true },
+    { name: 'name announcements', start: announceNames },
+    { name: 'label announcements', start: announceLabels },
+    { name: 'port announcements', start: announcePorts },
+    { name: 'service addresses', start: startBalancer },
+    { name: 'firewalld checks', start: startFirewalld },
+    { name: 'forwarded ports', start: startPorts },
+    { name: 'DNS', start: startDns },
+    { name: 'discovery for proxies', start: startDiscovery },
+    { name: 'last known containers', start: startLastLists },
+    { name: 'withdrawal at shutdown', start: startWithdrawal },
+  ],
+};
+
+/** How long after the last request the agent keeps what it needs to list containers and connections. */
+const VIEWER_IDLE_MS = 10_000;
+
+function startEngine({ network, resources, log, parts, provide, notify }: ExtraContext): Hooks {
+  const { system, dataPlane } = network;
+  const engine = new EngineWatcher({
+    socket: () => engineSocket(system.environment, system.root),
+    log,
+    onChange: () => notify((hooks) => hooks.onEngine?.()),
+    onEvent: (event) => notify((hooks) => hooks.onEngineEvent?.(event)),
+    keepsLabels: () => dataPlane.snapshot?.networks?.list.some(sharesLabels) === true,
+    inspectsPublishers: () => dataPlane.snapshot?.ports !== undefined,
+  });
+  resources.sockets.includeContainersOf(engine);
+  provide('engine', parts.add(engine));
+  return { onEngine: () => dataPlane.setEngine(engine.state) };
+}
+
+function startEgress(context: ExtraContext): Hooks {
+  const { network, extras, resources, parts, provide } = context;
+  const resolvers = provide('resolvers', resources.resolvers);
+  const egress = provide('egress', parts.add(startEgressKeeper(context, resources)));
+  resolvers.follow({
+    engine: extras.engine,
+    networks: () => network.dataPlane.snapshot?.networks?.list ?? [],
+    catalog: () => extras.services?.catalog,
+    onChange: () => network.dataPlane.setEngine(extras.engine.state),
+  });
+  return {
+    onNetwork: () => egress.wake(),
+    onLeases: () => egress.wake(),
+    onEngine: () => {
+      resolvers.wake();
+      egress.wake();
+    },
+    onEngineEvent: (event) => egress.noteEvent(event),
+  };
+}
+
+function startChecks(context: ExtraContext): undefined {
+  const { extras, parts } = context;
+  parts.report(() => hostBridgeProblems(context));
+  parts.report(() => runtimeProblems(context));
+  parts.report(() => extras.services && hostTopologyProblems(context, extras.services.catalog));
+}
+
+function startNamedNetworks(context: ExtraContext): Hooks {
+  const { network, cluster, extras, resources, log, parts, provide } = context;
+  const networks = new DockerNetworks({
+    nodeId: cluster.nodeId,
+    clusterId: cluster.membership.clusterId,
+    engine: extras.engine,
+    wanted: () => wantedNetworks(network.dataPlane),
+    replica: () => cluster.connectedReplica,
+    markerPath: dataFiles(resources.start.dataDir).dockerNetworks,
+    log,
+  });
+  provide('networks', parts.add(networks));
+  return { onEngine: () => networks.wake(), onLeases: () => networks.wake() };
+}
+
+function startManagedNetwork({ network, extras, resources, log, parts }: ExtraContext): Hooks {
+  const keeper = new ManagedNetworkKeeper({
+    engine: extras.engine,
+    spec: () => managedNetworkSpec(network.dataPlane, network.options.ipMasq),
+    unit: () => new DockerUnit(network.system.root),
+    markerPath: dataFiles(resources.start.dataDir).managedNetwork,
+    log,
+  });
+  parts.add(keeper);
+  return { onEngine: () => keeper.wake(), onEngineEvent: (event) => keeper.noteEvent(event) };
+}
+
+function startReports(context: ExtraContext): Hooks {
+  const { parts, provide } = context;
+  const flows = async () => new (await import('./applications/flow-reader.ts')).FlowReader(context);
+  const survey = async () => new (await import('./applications/survey.ts')).ApplicationSurvey(context);
+  const { containers } = provide('reports', {
+    containers: new ContainerReader(context),
+    flows: parts.add(new OnDemand(flows, VIEWER_IDLE_MS)),
+    survey: parts.add(new OnDemand(survey, VIEWER_IDLE_MS)),
+  });
+  return { onEngine: () => containers.update() };
+}
+
+function startCatalog(context: ExtraContext): Hooks {
+  const { log, parts, provide, notify } = context;
+  return provide('services', parts.add(new ContainerServices(context, notify, log))).hooks;
+}
+
+function startPolicies({ resources, log, parts, provide }: ExtraContext): Hooks {
+  const { system, urgentTables: tables, start } = resources;
+  const enforcer = new Enforcer({ tables, system, denialFile: dataFiles(start.dataDir).denials, log });
+  return follow(provide('enforcer', parts.add(enforcer)));
+}
+
+function startBalancer({ resources: { urgentTables, system }, log, parts, provide }: ExtraContext): Hooks {
+  return follow(provide('balancer', parts.add(new Balancer({ tables: urgentTables, system, log }))));
+}
+
+function startFirewalld({ network, resources, log, parts, provide, notify }: ExtraContext): Hooks {
+  const firewalld = new FirewalldWatch({
+    nodeId: network.nodeId,
+    exec: network.system.exec,
+    rules: resources.ruleChanges,
+    onChange: () => notify((hooks) => hooks.onNetwork?.()),
+    onError: (error) => log.warn('firewalld-unreadable', messageOf(error)),
+  });
+  return follow(provide('firewalld', parts.add(firewalld)));
+}
+
+function startPorts(context: ExtraContext): Hooks {
+  const { network, cluster, extras, resources, log, parts, provide, notify } = context;
+  const { nodeId, system, kernel, dataPlane, options } = network;
+  const nat = new NatWatch({
+    nodeId,
+    exec: system.exec,
+    rules: resources.ruleChanges,
+    kernel,
+    onChange: () => notify((hooks) => hooks.onNetwork?.()),
+    onError: (error) => log.warn('ports-not-forwarded', messageOf(error)),
+  });
+  provide('nat', parts.add(nat));
+  const forwarder = new Forwarder({
+    nodeId,
+    agentPort: options.port,
+    dataPlane,
+    kernel,
+    system,
+    tables: resources.urgentTables,
+    nat,
+    firewalld: {
+      get current() {
+        return extras.firewalld?.current ?? NOT_STRICT;
+      },
+    },
+    engine: extras.engine,
+    queryFaults: async (host, signal) => {
+      const { response } = await queryHost(cluster, host, { method: 'port-faults' }, signal);
+      return response?.faults.map((fault) => ({ ...fault, runtime: response.runtime })) ?? [];
+    },
+    log,
+  });
+  provide('forwarder', parts.add(forwarder));
+  return {
+    onCatalog: (catalog) => {
+      nat.update(catalog);
+      forwarder.update(catalog);
+    },
+    onNetwork: () => forwarder.followHost(),
+    onLeases: () => forwarder.followHost(),
+  };
+}
+
+function startDns({ cluster, extras, resources, log, parts, provide }: ExtraContext): Hooks {
+  const services = requireExtra(extras.services, 'container catalog');
+  const names = new NameService({
+    catalog: services.catalog,
+    announced: cluster.connectedReplica?.state?.names.get(cluster.nodeId) ?? [],
+    engine: extras.engine,
+    tables: resources.tables,
+    system: resources.system,
+    awaitsAddress: (name) => {
+      const { replica } = cluster;
+      if (!replica?.state || extras.nameAnnouncer?.isWithholding !== false) return false;
+      return lacksAddress(services.catalog, { ...replica.state, time: replica.clusterTime }, name);
+    },
+    log,
+  });
+  return {
+    ...follow(provide('names', parts.add(names))),
+    onEngine: () => names.retryQueries(),
+    beforeReady: () => names.flush(),
+    onReady: () => names.recordSenders(),
+    onFailure: cancelHandover,
+  };
+}
+
+function startDiscovery({ resources, log, parts, provide }: ExtraContext): Hooks {
+  const onError = (error: unknown): void => log.warn('discovery-failed', messageOf(error));
+  const discovery = parts.add(new Discovery({ runDir: resources.start.runDir, onError }));
+  return { ...follow(provide('discovery', discovery)), beforeReady: () => discovery.flush() };
+}
+
+function startLastLists({ cluster, resources: { start }, log, parts, provide }: ExtraContext): Hooks {
+  const lastLists = new LastListKeeper({
+    nodeId: cluster.nodeId,
+    directory: dataFiles(start.dataDir).lastLists,
+    isVoter: () => cluster.connectedReplica?.isVoter(),
+    query: async (host, query, signal) => (await queryHost(cluster, host, query, signal)).response,
+    onError: (error) =>
+      log.warn('containers-not-kept', `Cannot keep the hosts' last containers: ${messageOf(error)}`),
+  });
+  return follow(provide('lastLists', parts.add(lastLists)));
+}
+
+/** The extra that writes one part of this host's list into the log. */
+function announcing(
+  announcement: Announcement,
+  warn: (log: Log, text: string) => void,
+): ExtraDefinition['start'] {
+  return ({ cluster, extras, log, parts, provide }) => {
+    const onError = (error: unknown): void => warn(log, messageOf(error));
+    const { nodeId } = cluster;
+    const announcer = parts.add(
+      new Announcer({ nodeId, replica: () => cluster.replica, announcement, onError }),
+    );
+    if (announcement === NAME_ANNOUNCEMENT) provide('nameAnnouncer', announcer);
+    return {
+      ...follow(announcer),
+      onLog: () => extras.services && announcer.update(extras.services.catalog),
+    };
+  };
+}
+
+/** Last in the list, so that it closes while the other extras still run. */
+function startWithdrawal({ extras, parts }: ExtraContext): undefined {
+  parts.add({ close: () => extras.services?.withdrawAtShutdown() });
+}
+
+function follow(feature: Feature): Hooks {
+  return { onCatalog: (catalog) => feature.update(catalog), onBridgePorts: () => feature.followPorts?.() };
+}

@@ -1,0 +1,101 @@
+/**
+ * The host's network: turns leases into routes, firewall rules and subnet.env, and reports what harms them. It runs alone,
+ * and knows neither where the leases come from nor which extras follow it.
+ */
+
+import { problem, problemFromError } from '../../api/problems/catalogue.ts';
+import type { Problem } from '../../api/status.ts';
+import type { LeaseSnapshot } from '../../cluster/state/leases/lease.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import type { AgentOptions } from '../../config/agent-options.ts';
+import { type NetworkConfig, networkFamilies } from '../../config/network-config.ts';
+import { DataPlane, type DataPlaneOptions } from '../../dataplane/data-plane.ts';
+import type { InterfaceWatcher } from '../../dataplane/interface/interface-watcher.ts';
+import { peerAddresses } from '../../dataplane/interface/last-interface.ts';
+import { agentProbeSockets } from '../../dataplane/paths/agent-probes.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
+import { Parts } from '../parts.ts';
+import { HostChecks } from './host-checks.ts';
+import { RangeWatch } from './range-watch.ts';
+import type { NetworkResources } from './resources.ts';
+import { RouteWatch } from './route-watch.ts';
+
+export interface HostNetworkOptions
+  extends Pick<
+    DataPlaneOptions,
+    'nodeId' | 'keys' | 'log' | 'onChange' | 'subnetFileCopy' | 'awaitOtherTables'
+  > {
+  /** The name of a host in reports. */
+  readonly nameOf: (host: NodeId) => string;
+}
+
+export class HostNetwork {
+  readonly nodeId: NodeId;
+  readonly nameOf: HostNetworkOptions['nameOf'];
+  readonly options: AgentOptions;
+  readonly system: System;
+  readonly kernel: HostKernel;
+  readonly watcher: InterfaceWatcher;
+  readonly dataPlane: DataPlane;
+  readonly #parts = new Parts();
+  #isEnabled = false;
+
+  /** Changes nothing before `setLeases` and `setEnabled`. The caller closes the resources after the network. */
+  constructor(resources: NetworkResources, settings: HostNetworkOptions) {
+    const { system, options, kernel, watcher } = resources;
+    const { nameOf, log } = settings;
+    this.nodeId = settings.nodeId;
+    this.nameOf = nameOf;
+    this.options = options;
+    this.system = system;
+    this.kernel = kernel;
+    this.watcher = watcher;
+    const dataPlane: DataPlane = new DataPlane({
+      ...resources,
+      ...settings,
+      agent: options,
+      openProbeSocket: system.openProbeSocket,
+      agentProbeSockets: agentProbeSockets(system),
+      onChange: () => {
+        if (this.#isEnabled && dataPlane.ready) checks.check();
+        settings.onChange();
+      },
+    });
+    this.dataPlane = this.#parts.add(dataPlane);
+    this.#parts.report(() => interfaceProblems(watcher));
+    const checks = this.#parts.add(new HostChecks({ system, dataPlane, port: options.port, log }));
+    this.#parts.add(new RangeWatch(system, kernel, dataPlane, log));
+    this.#parts.add(new RouteWatch({ kernel, sysctls: system.sysctls, dataPlane, nameOf, log }));
+    watcher.onChange(() => this.setEnabled(this.#isEnabled));
+  }
+
+  get problems(): readonly Problem[] {
+    return this.#parts.problems;
+  }
+
+  /** Returns true if these leases differ from the previous leases. */
+  setLeases(snapshot: LeaseSnapshot<NetworkConfig>): boolean {
+    this.watcher.setFamilies(networkFamilies(snapshot.config));
+    this.watcher.setPeers(peerAddresses(snapshot.peers));
+    return this.dataPlane.setSnapshot(snapshot);
+  }
+
+  /** Says whether this host may use its lease. While the network is disabled, the kernel stays as it is. */
+  setEnabled(isEnabled: boolean): void {
+    this.#isEnabled = isEnabled;
+    this.dataPlane.setHost(isEnabled ? (this.watcher.selection?.host ?? null) : null);
+  }
+
+  /** Routes and firewall rules stay in the kernel. */
+  close(): Promise<void> {
+    this.#isEnabled = false;
+    return this.#parts.close();
+  }
+}
+
+function interfaceProblems({ refusal, missing, selection }: InterfaceWatcher): readonly Problem[] {
+  if (selection !== null)
+    return missing.map((family) => problem('no-address', { iface: selection.host.iface, family }));
+  if (refusal === null) return [];
+  return [problemFromError(refusal)];
+}

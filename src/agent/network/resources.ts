@@ -1,0 +1,124 @@
+/** Opens what the host's network needs: the kernel, the firewall and the interface. That leaves the host as it was. */
+
+import { join } from 'node:path';
+import type { AgentOptions } from '../../config/agent-options.ts';
+import { FastPath } from '../../dataplane/fast-path/fast-path.ts';
+import { NetworksBootFilter } from '../../dataplane/firewall/drivers/boot-filter.ts';
+import { Rechecker } from '../../dataplane/firewall/drivers/rechecker.ts';
+import { Records } from '../../dataplane/firewall/drivers/records.ts';
+import type { Firewall } from '../../dataplane/firewall/firewall.ts';
+import { HostFirewall } from '../../dataplane/firewall/host-firewall.ts';
+import type { MacStore } from '../../dataplane/firewall/peer-macs.ts';
+import { LocalSockets } from '../../dataplane/firewall/pickups/local-sockets.ts';
+import { PickupKeeper } from '../../dataplane/firewall/pickups/pickup-keeper.ts';
+import {
+  InterfaceWatcher,
+  type InterfaceWatcherOptions,
+} from '../../dataplane/interface/interface-watcher.ts';
+import type { Cleanup } from '../../lib/cleanup.ts';
+import type { Log } from '../../lib/log.ts';
+import type { Ip } from '../../lib/net/ip.ts';
+import type { Exec } from '../../linux/firewall/exec.ts';
+import type { NftTables } from '../../linux/firewall/nft-tables.ts';
+import type { RuleChanges } from '../../linux/firewall/ruleset-watch.ts';
+import type { HostKernel, System } from '../../linux/system.ts';
+import { serviceRuntime } from '../../runtime/engine/engine-socket.ts';
+
+export interface NetworkResources {
+  readonly system: System;
+  readonly options: AgentOptions;
+  readonly kernel: HostKernel;
+  readonly watcher: InterfaceWatcher;
+  readonly firewall: Firewall;
+  readonly ruleChanges: RuleChanges;
+  readonly tables: NftTables;
+  /** For policies, projects and services, so that withdrawing a permission or a replica does not wait for DNS. */
+  readonly urgentTables: NftTables;
+  readonly sockets: LocalSockets;
+  readonly fastPath: FastPath;
+  readonly macStore: MacStore;
+}
+
+export interface NetworkSettings extends Omit<InterfaceWatcherOptions, 'kernel'> {
+  readonly options: AgentOptions;
+  readonly runDir: string;
+  /** The names of the tables in `urgentTables`. */
+  readonly urgentNames?: readonly string[];
+  /** The DNS servers that networks with limited egress may reach. */
+  readonly resolvers?: () => readonly Ip[];
+}
+
+/** Adds all that has to be closed to `cleanup`. Throws TsflannelError. */
+export async function openNetworkResources(
+  system: System,
+  settings: NetworkSettings,
+  cleanup: Cleanup,
+): Promise<NetworkResources> {
+  const { options, runDir, log, urgentNames = [], resolvers = () => [] } = settings;
+  const kernel = cleanup.add(system.openKernel());
+  const watch = cleanup.add(system.openRulesetWatch());
+  const onFailure = (reason: string): void =>
+    log.warn('nft-session-failed', `Running a separate process for each firewall command: ${reason}.`);
+  const runtime = serviceRuntime(system.environment);
+  const usual = cleanup.add(system.openNftSession(onFailure));
+  // Its process starts with the first policy or service.
+  const urgent = cleanup.add(system.openNftSession(onFailure));
+  const inSession: Exec = (argv, input) => {
+    const subject = input?.split('\n', 1)[0] ?? argv.join(' ');
+    const isUrgent = urgentNames.some((table) => subject.includes(table));
+    return (isUrgent ? urgent : usual).exec(argv, input);
+  };
+  const firewall = new HostFirewall({
+    foundFile: foundFile(runDir),
+    watch,
+    counters: cleanup.add(system.openCounters()),
+    exec: inSession,
+    sysctls: system.sysctls,
+    broadcastArp: system.broadcastArp,
+    interfaces: () => kernel.interfaces(),
+    resolvers,
+    adoptsFlannel: options.adoptFlannel,
+    ...(runtime !== null && { bootFilter: new NetworksBootFilter(system.root, runtime) }),
+  });
+  // The tools start while the agent does other work. A failed check is reported where the firewall is used.
+  const checked = firewall.check().catch(() => undefined);
+  cleanup.add({ close: () => checked });
+  const sockets = new LocalSockets(system, kernel);
+  keepRepaired(system, firewall, sockets, log, cleanup);
+  return {
+    system,
+    sockets,
+    options,
+    kernel,
+    watcher: cleanup.add(await InterfaceWatcher.start({ ...settings, kernel })),
+    firewall,
+    ruleChanges: watch,
+    tables: firewall.tables,
+    urgentTables: firewall.urgentTables,
+    fastPath: new FastPath(firewall.tables, watch, runDir, system),
+    macStore: new Records(foundFile(runDir), system.sysctls),
+  };
+}
+
+/** Repairs the firewall's tables, and checks the connections whose start they have not seen. */
+function keepRepaired(
+  system: System,
+  firewall: HostFirewall,
+  sockets: LocalSockets,
+  log: Log,
+  cleanup: Cleanup,
+): void {
+  const owners = [firewall.tables, firewall.urgentTables];
+  const sets = cleanup.add(system.openCounters());
+  cleanup.add(new PickupKeeper({ system, owners, sets, sockets, log }));
+  const rechecker = cleanup.add(new Rechecker(system, sockets, log));
+  for (const owner of owners) cleanup.add(owner.keepRepaired((table) => rechecker.noteRewrite(table)));
+}
+
+/**
+ * The path of the file that records the firewall settings and sysctls from before the agent changed them. The file is
+ * in the run directory, because a reboot resets those settings too.
+ */
+export function foundFile(runDir: string): string {
+  return join(runDir, 'found.json');
+}

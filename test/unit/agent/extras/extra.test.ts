@@ -1,0 +1,82 @@
+/** The backoff of an extra, and what its failed starts leave behind. */
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { Extra, type ExtraOptions } from '../../../../src/agent/extras/extra.ts';
+import { HostError } from '../../../../src/lib/errors.ts';
+import { createLog } from '../../../../src/lib/log.ts';
+import { OnDemand } from '../../../../src/lib/on-demand.ts';
+import { Worker } from '../../../../src/lib/worker.ts';
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+const ignore = (): undefined => undefined;
+
+function started(start: ExtraOptions['start']): Extra {
+  const log = createLog({ level: 'error', format: 'json', colours: false }, { write: ignore });
+  const extra = new Extra({ name: 'sample', start, onFatal: null, onRestart: ignore, log });
+  onTestFinished(() => extra.close());
+  extra.start();
+  return extra;
+}
+
+/** A function that throws, and the seconds at which it was called. */
+function thrower(error: Error = new TypeError('planted')) {
+  const startMs = performance.now();
+  const seconds: number[] = [];
+  const fail = (): never => {
+    seconds.push(Math.round((performance.now() - startMs) / 1000));
+    throw error;
+  };
+  return { seconds, fail };
+}
+
+test('a start is repeated after doubling pauses until the extra is closed, and leaves no worker running', async () => {
+  const { seconds, fail } = thrower();
+  const run = vi.fn(async () => undefined);
+  const extra = started(() => {
+    new Worker({ run, intervalMs: 100, onError: ignore });
+    return fail();
+  });
+  await vi.advanceTimersByTimeAsync(100_000);
+  await extra.close();
+  await vi.advanceTimersByTimeAsync(100_000);
+  expect(seconds).toEqual([0, 1, 3, 7, 15, 31, 61, 91]);
+  expect(run).not.toHaveBeenCalled();
+});
+
+test('a rejection restarts the extra even if it cannot be closed, and a stable run resets the backoff', async () => {
+  const { fail } = thrower();
+  const extra = started((parts) => void parts.add({ close: fail }));
+  for (let round = 0; round < 3; round += 1) {
+    extra.notify(async () => fail());
+    await vi.advanceTimersByTimeAsync(900);
+    expect(extra.problems).toMatchObject([{ code: 'feature-failed' }]);
+    await vi.advanceTimersByTimeAsync(200);
+    expect(extra.problems).toEqual([]);
+    await vi.advanceTimersByTimeAsync(60_000);
+  }
+});
+
+test.each([
+  ['backs off after a bug, which is reported', new Error('planted'), [0, 1, 3], 1],
+  ['keeps its pace after a fault of the host', new HostError('no socket'), [0, 1, 2, 3], 0],
+  [
+    'keeps its pace after a system error',
+    Object.assign(new Error('full'), { code: 'ENOSPC' }),
+    [0, 1, 2, 3],
+    0,
+  ],
+])('a worker %s', async (_, error, expected, problems) => {
+  const { seconds, fail } = thrower(error);
+  const extra = started(() => void new Worker({ run: async () => fail(), onError: ignore }).wake());
+  await vi.advanceTimersByTimeAsync(3_500);
+  expect(seconds).toEqual(expected);
+  expect(extra.problems).toHaveLength(problems);
+});
+
+test('a resource on demand whose constructor throws is a failure of its extra', async () => {
+  const { fail } = thrower();
+  const extra = started((parts) => void parts.add(new OnDemand(async () => fail(), 100)).get());
+  await vi.advanceTimersByTimeAsync(0);
+  expect(extra.problems).toMatchObject([{ code: 'feature-failed' }]);
+});

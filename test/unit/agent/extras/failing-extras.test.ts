@@ -1,0 +1,250 @@
+/** An extra that throws takes nothing else with it, and opens nothing. */
+import { readFileSync, rmSync } from 'node:fs';
+import { afterEach, describe, expect, test, vi } from 'vitest';
+import { EXTRAS, type ExtraDefinition } from '../../../../src/agent/extras/extra-list.ts';
+import { reportsOf } from '../../../../src/agent/operations/operation.ts';
+import { queryHost } from '../../../../src/agent/operations/queries/query-host.ts';
+import { ISOLATION_TABLE } from '../../../../src/dataplane/firewall/rules/bridge-filter.ts';
+import { RESTRICTION_TABLE } from '../../../../src/dataplane/firewall/rules/restriction-tables.ts';
+import { writeDatagram } from '../../../../src/lib/net/datagram.ts';
+import { createGuard } from '../../../../src/lib/supervisor.ts';
+import { Worker } from '../../../../src/lib/worker.ts';
+import { LOG_GROUP } from '../../../../src/services/dns/intercept/ruleset.ts';
+import { LocalProjectNames } from '../../../../src/services/dns/local-project-names.ts';
+import { Responder } from '../../../../src/services/dns/resolve/responder.ts';
+import { POLICY_TABLE } from '../../../../src/services/policy/attempt-record.ts';
+import { Forwarder } from '../../../../src/services/ports/forwarder.ts';
+import { becomes, eventually, until } from '../../../lab/eventually.ts';
+import { type Hosts, testCluster, useCluster } from '../../../support/in-process/test-cluster.ts';
+import type { TestHost } from '../../../support/in-process/test-host.ts';
+
+const ALL = Object.values(EXTRAS).flat();
+const CONTAINED = ALL.filter(({ isFatal }) => !isFatal);
+const FATAL = ALL.filter(({ isFatal }) => isFatal);
+
+type Place = 'start' | 'event' | 'timer' | 'worker' | 'report';
+
+afterEach(() => void vi.restoreAllMocks());
+
+function bug(): never {
+  throw new TypeError('planted');
+}
+
+const hostNameFor = ({ name }: ExtraDefinition): string => name.toLowerCase().replaceAll(' ', '-');
+
+/** Runs the real extra, and makes it throw wherever `placeOn` says for a host's name. */
+function plant(extra: ExtraDefinition, placeOn: (host: string) => Place | null): void {
+  const { start } = extra;
+  vi.spyOn(extra, 'start').mockImplementation((context) => {
+    const pass = (place: Place): undefined =>
+      placeOn(context.network.options.name) === place ? bug() : undefined;
+    const hooks = start(context);
+    pass('start');
+    const guard = createGuard();
+    const worker = new Worker({ run: async () => pass('worker'), retryMs: 50, onError: () => undefined });
+    context.parts.report(() => pass('report'));
+    const onNetwork = (): unknown => {
+      pass('event');
+      setTimeout(() => guard(() => pass('timer')));
+      worker.wake();
+      return hooks?.onNetwork?.();
+    };
+    // The timer also fails a restarted extra, so that a slow test cannot miss the failure.
+    setTimeout(() => guard(() => pass('timer')));
+    return { ...hooks, onNetwork };
+  });
+}
+
+/** Waits until `status` has an error for exactly these features. */
+async function failing(host: TestHost, ...names: readonly string[]): Promise<void> {
+  const read = async () => (await host.problems()).filter(({ code }) => code === 'feature-failed');
+  const textOf = (name: string): string => `The feature "${name}" has failed on this host: planted.`;
+  await becomes(
+    `the failures on ${host.name}`,
+    read,
+    names.map((name) => ({ severity: 'error' as const, text: textOf(name) })),
+  );
+}
+
+async function hasNetwork(host: TestHost, peer: TestHost): Promise<void> {
+  expect(readFileSync(host.subnetFile, 'utf8')).toContain(
+    `FLANNEL_SUBNET=${host.subnet.replace('.0/', '.1/')}`,
+  );
+  await until(`${host.name} has a route to ${peer.name}`, async () =>
+    (await host.ask('routes', {})).some(({ dst }) => dst === peer.subnet),
+  );
+}
+
+test('init and a restart succeed while every extra that is not fatal throws', async () => {
+  for (const extra of CONTAINED) plant(extra, () => 'start');
+  const { a, b } = await testCluster(['a', 'b']);
+  await a.stop();
+  expect((await a.start()).failures).toHaveLength(CONTAINED.length);
+  await failing(a, ...CONTAINED.map(({ name }) => name));
+  await hasNetwork(a, b);
+});
+
+describe('a host gets its lease, routes and subnet.env while an extra throws, at its start and later:', () => {
+  let hosts: Hosts<'a'>;
+  useCluster(['a'], (started) => {
+    hosts = started;
+  });
+
+  test.each(CONTAINED)('$name', async (extra) => {
+    let place: Place | null = 'start';
+    plant(extra, () => place);
+    const host = await hosts.cluster.join(hostNameFor(extra));
+    await failing(host, extra.name);
+    await hasNetwork(host, hosts.a);
+    place = null;
+    await host.restart();
+    for (const later of ['report', 'worker', 'timer'] as const) {
+      await failing(host);
+      place = later;
+      rmSync(host.subnetFile);
+      await host.ask('resync', {});
+      await failing(host, extra.name);
+      await hasNetwork(host, hosts.a);
+      place = null;
+    }
+    await host.stop();
+  });
+});
+
+test('extras that have failed return by themselves, and catch up with what they have missed', async () => {
+  let place: Place | null = null;
+  for (const extra of CONTAINED) plant(extra, (host) => (host === 'b' ? place : null));
+  const { a, b, cluster } = await testCluster(['a', 'b']);
+  place = 'event';
+  await b.ask('resync', {});
+  place = 'start';
+  await hasNetwork(b, await cluster.join('c'));
+  await a.run('network create shop');
+  await a.docker.run('web');
+  expect(await b.error('names')).toMatchObject({
+    code: 'feature-failed',
+    text: expect.stringContaining('DNS'),
+  });
+  await becomes('the networks of b', () => b.status(), { networks: [{ state: 'failed' }] });
+  place = null;
+  await failing(b);
+  await becomes('the networks of b', () => b.status(), { networks: [{ state: 'ready' }] });
+  await until('b knows web', async () => (await b.ask('names', { name: 'web' })).length === 1);
+});
+
+test('while forwarded ports fail, their rules stay, and neither a removal nor a drain is confirmed', async () => {
+  const { nas, vps } = await testCluster(['nas', 'vps']);
+  await nas.runContainer('web', { publish: ['80:80', '81:81'] });
+  await nas.text('port add 80 81 --on vps --to nas');
+  const update = vi.spyOn(Forwarder.prototype, 'update');
+  update.mockImplementation(function (this: Forwarder) {
+    if (this === vps.agent.extras.forwarder) bug();
+  });
+  expect(await nas.ask('portRemove', { ports: ['80'] })).toMatchObject({
+    unconfirmed: expect.arrayContaining(['vps']),
+  });
+  await failing(vps, 'forwarded ports');
+  expect(await vps.agent.cluster.respond({ method: 'catalog-applied', index: 1 })).toEqual({
+    isApplied: false,
+  });
+  expect(await nas.error('port add 82 --on vps --to nas')).toMatchObject({ code: 'port-unchecked' });
+  expect(vps.nftables.text('tsflannel-ports')).toContain('dport 81');
+
+  update.mockRestore();
+  await until('the rule is gone', () => !vps.nftables.text('tsflannel-ports').includes('dport 80'));
+});
+
+test('a constructor that throws, and then a query that throws, cost only DNS', async () => {
+  const { a } = await testCluster(['a']);
+  await a.stop();
+  const close = vi.fn();
+  const openLog = vi.spyOn(a.system, 'openPacketLog').mockReturnValue({ close });
+  const inConstructor = vi.spyOn(LocalProjectNames.prototype, 'update').mockImplementation(bug);
+  await a.start();
+  await failing(a, 'DNS');
+  inConstructor.mockRestore();
+
+  const deliver = await eventually(
+    'DNS reads queries',
+    () => openLog.mock.calls.find(([group]) => group === LOG_GROUP)?.[1],
+  );
+  vi.spyOn(Responder.prototype, 'handle').mockImplementation(bug);
+  const query = { from: a.address, fromPort: 5353, to: a.address, toPort: 53, payload: Buffer.alloc(12) };
+  deliver({ bytes: writeDatagram(query), inputIndex: 2, outputIndex: null });
+  expect(a.agent.extras.problems()).toContainEqual(expect.objectContaining({ code: 'feature-failed' }));
+  await until('DNS takes no more queries', () => close.mock.calls.length > 0);
+});
+
+test('an exception in the response to another host fails only that query', async () => {
+  const { a, b } = await testCluster(['a', 'b']);
+  vi.spyOn(reportsOf(b.agent.extras).containers, 'report').mockImplementation(bug);
+  const query = { method: 'containers', known: null } as const;
+  // A host that counted as unreachable would lose its containers' names.
+  expect(await queryHost(a.agent.cluster, b.agent.cluster.nodeId, query)).toMatchObject({
+    failure: 'refused',
+  });
+});
+
+describe('an extra that protects containers', () => {
+  const fatalError = (name: string) => ({
+    refusal: { code: 'feature-failed', text: expect.stringContaining(`"${name}": planted`) },
+  });
+
+  test('ends the agent, at its start and later, and the rules stay', async () => {
+    expect(FATAL.map(({ name }) => name)).toEqual([
+      'container tracking',
+      'egress limits',
+      'container catalog',
+      'policies',
+      'identities',
+    ]);
+    const places = new Map<string, Place>();
+    for (const extra of FATAL) plant(extra, () => places.get(extra.name) ?? null);
+    const { a } = await testCluster(['a']);
+    await a.text('network create shop --policy enforce --egress internet');
+    await a.runContainer('web', { networks: ['shop'], compose: 'shop/web' });
+    await a.agent.extras.services?.flushPolicies();
+    const rules = () =>
+      [POLICY_TABLE, RESTRICTION_TABLE, ISOLATION_TABLE].map((table) => a.nftables.text(table));
+    const before = rules();
+    for (const { name } of FATAL) {
+      places.set(name, 'event');
+      await a.ask('resync', {});
+      await expect(a.agent.stopped).rejects.toMatchObject(fatalError(name));
+      places.set(name, 'start');
+      await expect(a.restart()).rejects.toMatchObject(fatalError(name));
+      expect(rules()).toEqual(before);
+      places.clear();
+      await a.restart();
+    }
+  });
+
+  test.each([
+    ['policies', (host: TestHost) => vi.spyOn(host.system, 'findBridgePorts').mockImplementation(bug)],
+    [
+      'container catalog',
+      (host: TestHost) => vi.spyOn(host.agent.cluster.lists, 'newerThanLog').mockImplementation(bug),
+    ],
+  ])('confirms no address after a bug in a worker of: %s', async (name, plantOn) => {
+    const { a, b } = await testCluster(['a', 'b']);
+    await a.text('network create shop --policy enforce');
+    await b.runContainer('db', { networks: ['shop'], compose: 'shop/db' });
+    plantOn(b);
+    await b.ask('resync', {});
+    await b.docker.run('cache', { networks: ['shop'], compose: 'shop/cache' });
+    await expect(b.agent.stopped).rejects.toMatchObject(fatalError(name));
+
+    const { address } = await a.docker.run('web', { networks: ['shop'], compose: 'shop/web' });
+    await a.ask('catchUp', { scope: 'cluster' });
+    const { nodeId } = b.agent.cluster;
+    await until(
+      'the log has the container',
+      async () => (await a.agent.extras.services?.flushPolicies()) === true,
+    );
+    await becomes(
+      'the unconfirmed addresses',
+      () => a.agent.extras.services?.catalog.unconfirmed?.get(nodeId)?.addresses,
+      [address],
+    );
+  });
+});
