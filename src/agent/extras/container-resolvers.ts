@@ -14,6 +14,7 @@ import { StateFile, type StateFormat } from '../../lib/state-file.ts';
 import { canonicalJson } from '../../lib/strict-json.ts';
 import { Worker } from '../../lib/worker.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
+import { readAllResolvers } from '../../runtime/containers/resolver-settings.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import { readDaemonArguments } from '../../runtime/startup/daemon-arguments.ts';
 import type { Catalog } from '../../services/catalog/catalog.ts';
@@ -25,7 +26,6 @@ import {
   resolversOf,
   withObservation,
 } from '../../services/dns/upstream/resolver-history.ts';
-import { readAllResolvers } from '../../services/dns/upstream/resolver-settings.ts';
 import { listingNetwork, ownerOf } from '../../services/policy/egress/project-bridges.ts';
 
 interface Sources {

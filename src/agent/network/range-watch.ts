@@ -22,7 +22,7 @@ import { peersOf } from '../../linux/connection-peers.ts';
 import type { ActualRoute } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
 import type { HostKernel, System } from '../../linux/system.ts';
-import { readAllResolvers } from '../../services/dns/upstream/resolver-settings.ts';
+import { readAllResolvers } from '../../runtime/containers/resolver-settings.ts';
 
 /** The kernel sends no events for a VPN's own routing table, and none exist for DNS servers. */
 const INTERVAL_MS = 30_000;

@@ -1,6 +1,6 @@
 /** A container's /etc/resolv.conf, as its C library reads it. Pure. */
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
-import { parseResolverSettings } from '../../services/dns/upstream/resolver-settings.ts';
+import { parseResolverSettings } from '../../runtime/containers/resolver-settings.ts';
 
 export interface ResolvConf {
   readonly nameservers: readonly Ip[];

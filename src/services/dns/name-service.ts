@@ -12,6 +12,12 @@ import { createGuard } from '../../lib/supervisor.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { NftTables } from '../../linux/firewall/nft-tables.ts';
 import type { System } from '../../linux/system.ts';
+import {
+  type ResolverSettings,
+  readAllResolvers,
+  readResolverSettings,
+  usableSearchDomains,
+} from '../../runtime/containers/resolver-settings.ts';
 import type { EngineWatcher } from '../../runtime/engine/engine-watcher.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
 import { projectOfContainer } from '../catalog/local/compose.ts';
@@ -30,12 +36,6 @@ import { Responder } from './resolve/responder.ts';
 import { Attribution } from './senders/attribution.ts';
 import { UnknownNames } from './unknown-names.ts';
 import { LanNames } from './upstream/lan-names.ts';
-import {
-  type ResolverSettings,
-  readAllResolvers,
-  readResolverSettings,
-  usableSearchDomains,
-} from './upstream/resolver-settings.ts';
 import { type Resolver, Upstream } from './upstream/upstream.ts';
 import { type FailedLookup, Usage } from './usage.ts';
 

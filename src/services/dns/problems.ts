@@ -7,13 +7,13 @@ import { CONTAINER_NAMES_MAX, NAMES_PER_CONTAINER_MAX } from '../../config/limit
 import { errorFacts, shortList } from '../../lib/errors.ts';
 import { groupBy } from '../../lib/group-by.ts';
 import type { Ip } from '../../lib/net/ip.ts';
+import { findNdots, type ResolverSettings } from '../../runtime/containers/resolver-settings.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import type { Directory } from './resolve/directory.ts';
 import type { Scope } from './resolve/lookup.ts';
 import { isVisible, resolveShort } from './resolve/network-lookup.ts';
 import { containerOf, projectOf } from './resolve/target.ts';
 import type { Shadow } from './upstream/lan-names.ts';
-import { findNdots, type ResolverSettings } from './upstream/resolver-settings.ts';
 import type { Obstacle } from './upstream/upstream.ts';
 import type { Usage } from './usage.ts';
 

@@ -7,9 +7,9 @@ import { FAILURE_SECONDS } from '../../api/applications.ts';
 import { LOOKUPS_MAX } from '../../cluster/rpc/queries/reports.ts';
 import { ExpiringMap } from '../../lib/expiring-map.ts';
 import { createGuard } from '../../lib/supervisor.ts';
+import { usableSearchDomains } from '../../runtime/containers/resolver-settings.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';
 import { hasRecords, writeQuery } from './resolve/message.ts';
-import { usableSearchDomains } from './upstream/resolver-settings.ts';
 import type { Resolver, Upstream } from './upstream/upstream.ts';
 import type { FailedLookup } from './usage.ts';
 

@@ -5,6 +5,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { readDatagram, writeDatagram } from '../../../src/lib/net/datagram.ts';
 import { ipAdd, parseIp, toIp } from '../../../src/lib/net/ip.ts';
+import { parseResolverSettings } from '../../../src/runtime/containers/resolver-settings.ts';
 import {
   type Answer,
   readQuestion,
@@ -12,7 +13,6 @@ import {
   reverseName,
   writeAnswer,
 } from '../../../src/services/dns/resolve/message.ts';
-import { parseResolverSettings } from '../../../src/services/dns/upstream/resolver-settings.ts';
 import { query } from './query.ts';
 
 const WEB: Answer = { kind: 'addresses', addresses: ['10.2.1.2', 'fd00:2::2', '10.2.2.2'].map(toIp) };

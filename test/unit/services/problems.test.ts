@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
 import { parseContainer, parseInspection } from '../../../src/runtime/containers/containers.ts';
+import { parseResolverSettings } from '../../../src/runtime/containers/resolver-settings.ts';
 import type { CatalogHost } from '../../../src/services/catalog/catalog.ts';
 import { published } from '../../../src/services/catalog/local/published.ts';
 import { hasTooManyNames } from '../../../src/services/dns/intercept/name-selection.ts';
 import { namingProblems, resolverProblems } from '../../../src/services/dns/problems.ts';
 import { Directory } from '../../../src/services/dns/resolve/directory.ts';
-import { parseResolverSettings } from '../../../src/services/dns/upstream/resolver-settings.ts';
 import { Usage } from '../../../src/services/dns/usage.ts';
 import { interceptedNames } from './intercepted-names.ts';
 import { host, locals, named, type Sample } from './samples.ts';

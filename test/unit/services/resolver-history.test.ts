@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
 import { toIp } from '../../../src/lib/net/ip.ts';
+import { readAllResolvers } from '../../../src/runtime/containers/resolver-settings.ts';
 import {
   NO_HISTORY,
   resolversOf,
   withObservation,
 } from '../../../src/services/dns/upstream/resolver-history.ts';
-import { readAllResolvers } from '../../../src/services/dns/upstream/resolver-settings.ts';
 
 const ROUTER = toIp('192.168.1.1');
 const VPN = toIp('100.100.100.100');

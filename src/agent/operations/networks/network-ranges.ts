@@ -13,7 +13,7 @@ import {
   hostCidr,
 } from '../../../lib/net/cidr.ts';
 import { peersOf } from '../../../linux/connection-peers.ts';
-import { readAllResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
+import { readAllResolvers } from '../../../runtime/containers/resolver-settings.ts';
 import type { LocalParts } from '../operation.ts';
 
 export interface RangeInUse {

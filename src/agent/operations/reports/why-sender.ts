@@ -9,8 +9,8 @@ import { CONTAINER_FILE_BYTES_MAX, readContainerFile } from '../../../linux/cont
 import { type ClientSettings, parseClientSettings } from '../../../runtime/containers/client-settings.ts';
 import { readArchivedFile } from '../../../runtime/containers/container-archive.ts';
 import { type EngineContainer, parseInspection } from '../../../runtime/containers/containers.ts';
+import { readDaemonResolvers } from '../../../runtime/containers/resolver-settings.ts';
 import { type EngineClient, EngineError } from '../../../runtime/engine/engine-client.ts';
-import { readDaemonResolvers } from '../../../services/dns/upstream/resolver-settings.ts';
 import { hostTopology } from '../../extras/host-topology.ts';
 import type { LocalParts, RunningExtras } from '../operation.ts';
 

@@ -2,10 +2,10 @@
 
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { DOCKER_TERMS } from '../../../api/problems/runtime-terms.ts';
-import { type Ip, parseIp } from '../../../lib/net/ip.ts';
-import { optionValues } from '../../../runtime/startup/daemon-arguments.ts';
-import { daemonJsonPath } from '../../../runtime/startup/snap.ts';
+import { DOCKER_TERMS } from '../../api/problems/runtime-terms.ts';
+import { type Ip, parseIp } from '../../lib/net/ip.ts';
+import { optionValues } from '../startup/daemon-arguments.ts';
+import { daemonJsonPath } from '../startup/snap.ts';
 
 export interface ResolverSettings {
   /** The resolvers in /etc/resolv.conf. */
