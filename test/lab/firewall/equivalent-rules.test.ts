@@ -97,6 +97,13 @@ const FILTERS: readonly Row[] = [
   ],
   ['-6 -j REJECT', 'meta nfproto ipv6 reject with icmpv6 admin-prohibited', 'syn6 ping6'],
   ['-6 -j REJECT', 'meta nfproto ipv6 reject', 'syn6 ping6'],
+  ['-6 -j DROP', 'meta protocol ip6 drop', 'syn6 ping6'],
+  ['-i docker0 -j empty; ! -i docker0 -j DROP', 'iifname vmap { "docker0" : jump empty, * : drop }', 'reply'],
+  [
+    '-p tcp --dport 80 -j DROP; -p udp --dport 53 -j DROP',
+    'meta l4proto . th dport { tcp . 80, udp . 53 } drop',
+    'syn dnat syn6',
+  ],
   ['-4 -j REJECT', 'reject with icmp port-unreachable', 'syn reply dnat ping'],
   ['-p tcp -j REJECT --reject-with tcp-reset', 'reject with tcp reset', 'syn reply dnat syn6'],
   ['-i docker0 -j ACCEPT; -i eth0 -j DROP', 'iifname vmap { "docker0" : accept, "eth0" : drop }', 'reply'],

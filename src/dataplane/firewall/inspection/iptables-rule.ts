@@ -1,5 +1,12 @@
 /** Parses a rule in the output of iptables-save. Pure. */
-import { type Action, type Condition, dnatTo, type Field, type ForeignRule } from './foreign-rule.ts';
+import {
+  type Action,
+  type Condition,
+  dnatTo,
+  type Field,
+  type ForeignRule,
+  UNKNOWN,
+} from './foreign-rule.ts';
 
 /** An option with its `!` and its arguments. Only a comment may begin with a dash and have no quotes. */
 const OPTION = /(! )?(-\S+)((?: (?:"(?:[^"\\]|\\.)*"|[^-!\s]\S*|(?<=--comment )\S+))*)/g;
@@ -43,7 +50,8 @@ export function parseIptablesRule(text: string): ForeignRule {
       const [, destination] = /.* --to-destination (\S+)/y.exec(text) ?? [];
       return { conditions, action: targetAction(argument, destination), text };
     }
-    // `-m MODULE` tests nothing by itself: the module's options, which follow, decide.
+    // Other modules test nothing by themselves: their options, which follow, decide.
+    if (option === '-m' && (argument === 'rpfilter' || argument === 'socket')) conditions.push(UNKNOWN);
     if (option === '-m') module = argument;
     else if (option !== '-A' && option !== '--comment')
       conditions.push(parseCondition(module, option, argument, not !== undefined));

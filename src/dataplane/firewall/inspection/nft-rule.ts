@@ -11,7 +11,7 @@ import { targetAction } from './iptables-rule.ts';
 
 /** The field that each key tests. */
 const FIELDS: readonly (readonly [key: RegExp, field: Field])[] = [
-  [/^meta nfproto$/, 'family'],
+  [/^(meta nfproto|meta protocol|ether type)$/, 'family'],
   [/^(meta l4proto|ip protocol|ip6 nexthdr)$/, 'protocol'],
   [/^(meta )?iif(name)?$/, 'in'],
   [/^(meta )?oif(name)?$/, 'out'],
@@ -29,6 +29,7 @@ const FIELDS: readonly (readonly [key: RegExp, field: Field])[] = [
   [/^(ether saddr|iifgroup|meta ibrname)$/, 'sender'],
 ];
 
+const ETHER_TYPES: Readonly<Record<string, string>> = { ip: 'ipv4', ip6: 'ipv6' };
 const PROTOCOLS = ['tcp', 'udp', 'udplite', 'sctp', 'dccp', 'esp', 'ah', 'igmp', 'icmp', 'icmpv6'];
 /** A string and a list in braces each count as one word. */
 const WORD = String.raw`(?:"[^"]*"|\{[^}]*\}|\S+)`;
@@ -56,26 +57,52 @@ const ACTION = /^(accept|drop|reject|return|continue|jump|goto|queue|synproxy|dn
 /** After these words, `dnat` and `redirect` are values. */
 const BEFORE_VALUE = /^(status|type|[!=&|/.]+)$/;
 
-/** Returns one rule, or one for each entry of an inline verdict map. */
+/** Returns one rule, or one for each entry of an inline verdict map or set of concatenations. */
 export function parseNftRule(text: string): readonly ForeignRule[] {
   const essence = NEUTRAL.reduce((rule, statement) => rule.replace(statement, ''), ` ${text}`);
   const { tests, verdict } = splitAtVerdict(essence);
   const [, entries] = /^vmap \{ ([^{}]*) \}$/.exec(verdict) ?? [];
-  if (entries !== undefined)
-    return entries.split(', ').map((entry) => {
-      const [value, entryVerdict = ''] = entry.split(' : ');
-      return {
-        conditions: parseConditions(`${tests} { ${value} }`),
-        action: parseAction(entryVerdict),
-        text,
-      };
-    });
-  return [
-    { conditions: parseConditions(`${tests} ${impliedTests(verdict)}`), action: parseAction(verdict), text },
-  ];
+  const branches =
+    entries === undefined
+      ? [{ tests: `${tests} ${impliedTests(verdict)}`, verdict }]
+      : mapBranches(tests, entries);
+  return branches.flatMap((branch) => {
+    const action = parseAction(branch.verdict);
+    return alternatives(branch.tests).map((each) => ({ conditions: parseConditions(each), action, text }));
+  });
 }
 
-function splitAtVerdict(rule: string): { readonly tests: string; readonly verdict: string } {
+interface Branch {
+  readonly tests: string;
+  readonly verdict: string;
+}
+
+/** A branch for each entry of a verdict map. The entry `*` matches what no other entry does. */
+function mapBranches(tests: string, entries: string): readonly Branch[] {
+  const pairs = entries.split(', ').map((entry) => entry.split(' : '));
+  const values = pairs.map(([value]) => value).filter((value) => value !== '*');
+  return pairs.map(([value, verdict = '']) => ({
+    tests: value === '*' ? `${tests} != { ${values.join(', ')} }` : `${tests} { ${value} }`,
+    verdict,
+  }));
+}
+
+/** Rewrites `a . b { 1 . 2, 3 . 4 }` as `a 1 b 2` and `a 3 b 4`. */
+function alternatives(tests: string): readonly string[] {
+  if (!tests.includes(' . ')) return [tests];
+  for (const { 0: expression, groups = {} } of tests.matchAll(EXPRESSION)) {
+    const keys = groups['keys']?.match(EACH_KEY) ?? [];
+    const [, tuples] = /^\{ (.*) \}$/.exec(groups['operand'] ?? '') ?? [];
+    if (keys.length < 2 || tuples === undefined || groups['operator'] || groups['mask']) continue;
+    return tuples.split(', ').map((tuple) => {
+      const comparisons = tuple.split(' . ').map((value, at) => `${keys[at]} ${value}`);
+      return tests.replace(expression, () => comparisons.join(' '));
+    });
+  }
+  return [tests];
+}
+
+function splitAtVerdict(rule: string): Branch {
   const words = rule.match(WORDS) ?? [];
   const start = words.findIndex((word, at) => {
     if (word === 'xt') return words[at + 1] === 'target';
@@ -150,5 +177,6 @@ function parseValues(
   const isSet = operand.startsWith('{');
   if (key === 'ct status' && (isSet || operator.endsWith('='))) return null;
   if (key === 'ct state' && !isSet && operator.endsWith('=') && operand.includes(',')) return null;
-  return operand.replace(/^\{ | \}$|"/g, '').split(/, ?/);
+  const values = operand.replace(/^\{ | \}$|"/g, '').split(/, ?/);
+  return fieldOf(key) === 'family' ? values.map((value) => ETHER_TYPES[value] ?? value) : values;
 }

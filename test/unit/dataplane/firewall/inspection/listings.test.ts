@@ -107,7 +107,7 @@ test.each([
   ['iifname vmap @zones', 'unsure'],
   ['iifname vmap @zones\ndrop', 'unsure'],
   ['tcp dport vmap @ports', 'pass'],
-  ['iifname . oifname { "eth0" . "docker0" } drop', 'unsure'],
+  ['iifname . oifname { "eth0" . "docker0" } drop', 'drop'],
   ['ct state ! established,related drop', 'drop'],
   ['ct state != new,related drop', 'unsure'],
   ['ct status != dnat drop', 'unsure'],
