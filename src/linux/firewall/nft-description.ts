@@ -71,6 +71,8 @@ export interface NamedSet {
    * whenever its table is written whole, and its content is never compared. A `SetUnion` is compared only in its changed parts.
    */
   readonly elements: Iterable<string>;
+  /** Set if the elements that packets have added are copied into a table that replaces this set's table. */
+  readonly isCarriedOver?: true;
 }
 
 export interface Chain {

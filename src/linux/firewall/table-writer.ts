@@ -63,7 +63,8 @@ type Write =
       readonly commands: readonly string[];
       readonly hooks: Known['hooks'];
     }
-  | { readonly kind: 'replace'; readonly table: Table };
+  /** `carryOver` is the script that restores what packets have recorded. */
+  | { readonly kind: 'replace'; readonly table: Table; readonly carryOver?: string };
 
 /** Equals no version, not even itself. */
 const NO_VERSION = Number.NaN;
@@ -109,7 +110,8 @@ export class TableWriter {
     const planned: Write[] = [];
     for (const table of wanted) {
       const write = await this.#plan(table);
-      if (write !== null) planned.push(write);
+      if (write?.kind === 'replace') planned.push({ ...write, carryOver: await this.#carryOver(table) });
+      else if (write !== null) planned.push(write);
     }
     const removals = await this.#removals(wanted);
     if (planned.length === 0 && removals === '') return true;
@@ -165,6 +167,20 @@ export class TableWriter {
     return { kind: 'change', table, commands, version: intact.version + 1, hooks: intact.hooks };
   }
 
+  /** The script that adds the kernel's present elements to the sets that are carried over. */
+  async #carryOver({ family, sets }: Table): Promise<string> {
+    const { name, exec, watch } = this.#options;
+    let script = '';
+    for (const set of sets.filter(({ isCarriedOver }) => isCarriedOver)) {
+      if (watch?.lacksTable(family, name)) break;
+      const { stdout } = await exec(['nft', 'list', 'set', family, name, set.name]);
+      const elements = parseListing(stdout, { sets: [] }).elements.get(set.name);
+      if (elements !== undefined)
+        script += `add element ${family} ${name} ${set.name} { ${elements.join(', ')} }\n`;
+    }
+    return script;
+  }
+
   /** The script that deletes the tables of other families, and what an interrupted stepwise load has left. */
   async #removals(wanted: readonly Table[]): Promise<string> {
     const { name, families, watch, list } = this.#options;
@@ -192,8 +208,8 @@ export class TableWriter {
       return writes;
     } catch (error) {
       if (isTooLong(error)) return await this.#runStepwise(wanted);
-      if (writes.every(({ kind }) => kind === 'replace')) throw error;
-      // Another program may have just damaged a table.
+      if (writes.every((write) => write.kind === 'replace' && !write.carryOver)) throw error;
+      // Another program may have just damaged a table, or nft may refuse the elements that are carried over.
       return await this.#run(replacements(writes.map(({ table }) => table)), removals, wanted);
     }
   }
@@ -254,6 +270,7 @@ function replacements(tables: readonly Table[]): readonly Write[] {
 /** The session and the cache of listings recognise a table by the first line. */
 function scriptOf(name: TableName, write: Write): string {
   const { family } = write.table;
-  if (write.kind === 'replace') return dropTable(family, name) + tableText(name, write.table);
+  if (write.kind === 'replace')
+    return dropTable(family, name) + tableText(name, write.table) + (write.carryOver ?? '');
   return `table ${family} ${name}\n${write.commands.join('\n')}\n`;
 }

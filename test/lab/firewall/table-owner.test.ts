@@ -1,11 +1,13 @@
 /** The owner of nftables tables on a real kernel, with keys and rules that nft lists differently from how they are written. */
 
 import { beforeEach, expect, onTestFinished, test } from 'vitest';
+import { clientCheck, SYN_SET } from '../../../src/dataplane/firewall/rules/pickups.ts';
 import type { Exec } from '../../../src/linux/firewall/exec.ts';
 import { OUTPUT } from '../../../src/linux/firewall/hooks.ts';
 import { baseChain, type Table } from '../../../src/linux/firewall/nft-description.ts';
 import { NftSession } from '../../../src/linux/firewall/nft-session.ts';
 import { NftTables } from '../../../src/linux/firewall/nft-tables.ts';
+import { hashSet } from '../../../src/linux/firewall/nft-text.ts';
 import { RulesetWatch } from '../../../src/linux/firewall/ruleset-watch.ts';
 import { cachingExec } from '../../../src/linux/firewall/tool-cache.ts';
 import { inNamespace } from '../../support/in-namespace.ts';
@@ -171,4 +173,22 @@ test('removal spares foreign tables, whatever their name', async () => {
   await nft(`add table inet ${NAME}; add table netdev tsflannel-fast6; add table ip tsflannel-mine`);
   await start().removeUnwanted('tsflannel');
   expect(await nft('list tables')).toBe('table ip tsflannel-mine\n');
+});
+
+test('a set that is carried over keeps its elements when its table is replaced', async () => {
+  const withMembers = (members: readonly string[]): Table => {
+    const { sets, chains } = clientCheck(4);
+    return { family: 'ip', sets: [hashSet('tsf-members', 'ipv4_addr', members), ...sets], chains };
+  };
+  const claim = start().claim(NAME);
+  await claim.set([withMembers(['10.0.0.1'])]);
+  await nft(
+    `add element ip ${NAME} ${SYN_SET} { 10.5.1.2 . 10.0.0.9 . 2049 expires 2h, 10.5.1.2 . 10.0.0.9 . 50051 }`,
+  );
+  replaced = [];
+  await claim.set([withMembers(['10.0.0.1', '10.0.0.2'])]);
+  expect(replaced).toEqual([`ip ${NAME}`]);
+  const listed = await nft(`list set ip ${NAME} ${SYN_SET}`);
+  expect(listed).toMatch(/ 2049 .*expires [12]h/);
+  expect(listed).toContain('10.5.1.2 . 10.0.0.9 . 50051');
 });

@@ -15,9 +15,8 @@ import {
   type Tuple,
 } from '../../../linux/netlink/conntrack.ts';
 import type { System } from '../../../linux/system.ts';
-import { provenClient, type SocketsByAddress } from '../pickups/client-evidence.ts';
+import { isFromClient, type SocketsByAddress } from '../pickups/client-evidence.ts';
 import type { LocalSockets } from '../pickups/local-sockets.ts';
-import { CLIENT_PORT_MIN } from '../rules/pickups.ts';
 
 /** One read of conntrack serves the tables that return together. */
 const DELAY_MS = 250;
@@ -103,11 +102,4 @@ function isProtectedPickup(
     (recheck) =>
       recheck.kind === 'pickups' && (cidrContains(recheck.range, src) || cidrContains(recheck.range, dst)),
   );
-}
-
-/** The sockets decide where they prove who the client is, and otherwise the ports. */
-function isFromClient(packet: Tuple, sockets: SocketsByAddress): boolean {
-  const client = provenClient(packet, sockets);
-  if (client !== null) return client === 'sender';
-  return packet.srcPort >= CLIENT_PORT_MIN && packet.dstPort < CLIENT_PORT_MIN;
 }

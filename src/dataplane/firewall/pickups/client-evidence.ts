@@ -3,6 +3,7 @@ import type { Ip } from '../../../lib/net/ip.ts';
 import { CONNECTION_MARKS } from '../../../linux/firewall/marks.ts';
 import { type ConntrackEntry, isTranslated, reversed, type Tuple } from '../../../linux/netlink/conntrack.ts';
 import type { TcpSockets } from '../../../linux/tcp-sockets.ts';
+import { CLIENT_PORT_MIN } from '../rules/pickups.ts';
 
 /** The sockets behind the addresses of this host and its containers. */
 export type SocketsByAddress = ReadonlyMap<Ip, TcpSockets>;
@@ -23,8 +24,20 @@ type Side = 'sender' | 'recipient';
  */
 type EndState = 'listening' | 'connected' | 'absent' | 'unseen';
 
+/** Whether a packet's sender is the client. The sockets decide where they can, and otherwise the ports. */
+export function isFromClient(packet: Tuple, sockets: SocketsByAddress): boolean {
+  // A forbidden client can listen on its own port. That alone must not turn its remote server into the client.
+  if (hasUsualPorts(reversed(packet)) && senderState(packet, sockets) === 'unseen') return false;
+  const client = provenClient(packet, sockets);
+  return client === null ? hasUsualPorts(packet) : client === 'sender';
+}
+
+function hasUsualPorts({ srcPort, dstPort }: Tuple): boolean {
+  return srcPort >= CLIENT_PORT_MIN && dstPort < CLIENT_PORT_MIN;
+}
+
 /** The client, if exactly one end is seen to listen on its port. Otherwise null. */
-export function provenClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
+function provenClient(packet: Tuple, sockets: SocketsByAddress): Side | null {
   const sender = senderState(packet, sockets);
   const recipient = senderState(reversed(packet), sockets);
   if (recipient === 'listening' && mayBeClient(sender)) return 'sender';
@@ -46,7 +59,7 @@ export function neededEntry(
   const client = provenClient(packet, sockets);
   if (isUnderPolicy) return directionOf(client ?? presumedClient(packet, sockets), packet);
   // Without a policy, an entry would let the server of a forbidden connection send.
-  return client === 'sender' ? packet : null;
+  return client !== null && isFromClient(packet, sockets) ? packet : null;
 }
 
 /** The client's direction, if the rules have taken the server for the client. */

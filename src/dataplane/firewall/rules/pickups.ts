@@ -14,6 +14,7 @@ import type { Stage } from '../../../linux/firewall/hooks.ts';
 import {
   baseChain,
   type Chain,
+  type NamedSet,
   type ObjectName,
   type Recheck,
   regularChain,
@@ -58,8 +59,8 @@ export function clientCheck(family: Family): Pick<Table, 'sets' | 'chains'> {
   const synKey = `${ip} saddr . ${ip} daddr . tcp dport`;
   const synType = `${type} . ${type} . inet_service`;
   const pickupExpiry = [`timeout ${PICKUP_SECONDS}s`, `gc-interval ${PICKUP_SECONDS / 2}s`];
-  const sets = [
-    expiringSet(SYN_SET, synType, PICKUPS_MAX, 'timeout 30d', 'gc-interval 1h'),
+  const sets: readonly NamedSet[] = [
+    { ...expiringSet(SYN_SET, synType, PICKUPS_MAX, 'timeout 30d', 'gc-interval 1h'), isCarriedOver: true },
     expiringSet(PICKUP_SET, `${synType} . inet_service`, PICKUPS_MAX, ...pickupExpiry),
   ];
   const chain = regularChain(CHECK_CHAIN, [

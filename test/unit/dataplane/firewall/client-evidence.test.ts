@@ -1,0 +1,51 @@
+/** Which connection gets a conntrack entry after the rules have dropped its packet, by the sockets of its ends. */
+import { expect, test } from 'vitest';
+import { neededEntry } from '../../../../src/dataplane/firewall/pickups/client-evidence.ts';
+import { toIp } from '../../../../src/lib/net/ip.ts';
+import { IP_PROTOCOL } from '../../../../src/linux/netlink/conntrack.ts';
+import { TcpSockets } from '../../../../src/linux/tcp-sockets.ts';
+
+/** Its ports suggest that the sender is the server. */
+const packet = {
+  protocol: IP_PROTOCOL.tcp,
+  src: toIp('10.0.0.1'),
+  dst: toIp('10.0.0.2'),
+  srcPort: 0x320,
+  dstPort: 0xc383,
+};
+const SENDER = '0100000A:0320';
+const RECIPIENT = '0200000A:C383';
+
+function socketsOf(state: string, local: string, remote: string): TcpSockets {
+  const sockets = new TcpSockets();
+  sockets.add(`   0: ${local} ${remote} ${state === 'connecting' ? '02' : '01'} `);
+  if (state === 'listening') sockets.add(`   1: ${local} 00000000:0000 0A `);
+  if (state === 'listening on loopback') sockets.add(`   1: 0100007F${local.slice(8)} 00000000:0000 0A `);
+  return sockets;
+}
+
+test.each([
+  ['connected', 'listening', 'sender', 'sender'],
+  ['listening on loopback', 'listening', 'sender', 'sender'],
+  ['listening', 'connected', 'nobody', 'recipient'],
+  ['listening', 'listening', 'nobody', 'nobody'],
+  ['connected', 'connected', 'nobody', 'nobody'],
+  ['connecting', 'listening', 'nobody', 'nobody'],
+  ['connected', 'remote', 'nobody', 'sender'],
+  ['remote', 'connected', 'nobody', 'recipient'],
+  ['remote', 'listening', 'nobody', 'sender'],
+  ['remote', 'remote', 'nobody', 'nobody'],
+])(
+  'with a sender that is %s and a recipient that is %s, the client is: %s, and under a policy: %s',
+  (sender, recipient, ...expected) => {
+    const sockets = new Map();
+    if (sender !== 'remote') sockets.set(packet.src, socketsOf(sender, SENDER, RECIPIENT));
+    if (recipient !== 'remote') sockets.set(packet.dst, socketsOf(recipient, RECIPIENT, SENDER));
+    const clients = [false, true].map((isUnderPolicy) => {
+      const entry = neededEntry({ packet, isUnderPolicy }, null, sockets);
+      if (entry === null) return 'nobody';
+      return entry.src === packet.src ? 'sender' : 'recipient';
+    });
+    expect(clients).toEqual(expected);
+  },
+);
