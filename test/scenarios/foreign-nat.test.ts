@@ -16,6 +16,8 @@ import {
   routed,
   routeHas,
 } from '../lab/cluster.ts';
+import { Echo } from '../lab/echo.ts';
+import { until } from '../lab/eventually.ts';
 import { arrives, listen, seenAs } from '../lab/firewall/sockets.ts';
 import type { Container, Host } from '../lab/lab.ts';
 import type { Namespace } from '../lab/namespace.ts';
@@ -112,6 +114,13 @@ function firstPacketArrives(from: Namespace, destination: string): Promise<boole
   return arrives({ from, to: box('d'), destination }, true);
 }
 
+async function forgetTunnelFlows(host: Host): Promise<void> {
+  const module = new URL('../../dist/src/linux/netlink/conntrack-table.js', import.meta.url);
+  const script = `const { deleteConntrackEntries } = await import('${module}');
+    await deleteConntrackEntries(({ original }) => original.dstPort === 8472, new AbortController().signal);`;
+  await host.run([process.execPath, '--input-type=module', '--eval', script]);
+}
+
 describe.each(['a', 'c'])('the tunnel of host %s', (name) => {
   test.each(['0x4000', '0x1000'])('carries connections to a service with the mark %s', async (mark) => {
     await using _ = await withRules(name, service(mark));
@@ -170,4 +179,16 @@ describe("kube-proxy's mark", () => {
     });
     expect(await seenAs(box('a'), box('d').address)).toBe(box('a').address);
   });
+});
+
+test('a busy flow that was translated before the agent started recovers', async () => {
+  await agent('c').stop();
+  await hosts.c.run(['nft', 'flush chain ip tsflannel tsf-tunnel-nat']);
+  await using _ = await withRules('c', { sourceNat: 'udp dport 8472 masquerade' });
+  // Without this, the flow could share its source port, and so its entry, with an earlier flow.
+  await forgetTunnelFlows(hosts.c);
+  using echo = await Echo.open(box('c'), box('d'), box('d').address, { protocol: 'udp' });
+  expect(await echo.echoes()).toBe(false);
+  await agent('c').agent();
+  await until('the flow passes', () => echo.echoes());
 });

@@ -49,15 +49,17 @@ export interface Table {
   readonly family: TableFamily;
   readonly sets: readonly NamedSet[];
   readonly chains: readonly Chain[];
-  /** The TCP connections whose first packet its rules must see, also if they began while the table was missing. */
+  /** The connections whose first packet its rules must see, also if they began while the table was missing. */
   readonly rechecks?: readonly Recheck[];
 }
 
 export type Recheck =
-  /** Those with an end in the range, whose client conntrack may have mistaken. */
+  /** The TCP connections with an end in the range, whose client conntrack may have mistaken. */
   | { readonly kind: 'pickups'; readonly range: Cidr }
-  /** All from one address to a range, apart from a part of it. */
-  | { readonly kind: 'forbidden'; readonly from: Ip; readonly to: Cidr; readonly except: Cidr };
+  /** All TCP connections from one address to a range, apart from a part of it. */
+  | { readonly kind: 'forbidden'; readonly from: Ip; readonly to: Cidr; readonly except: Cidr }
+  /** The VXLAN flows to this port whose source was translated. */
+  | { readonly kind: 'tunnel'; readonly port: number };
 
 export interface NamedSet {
   readonly name: ObjectName;

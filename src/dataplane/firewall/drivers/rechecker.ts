@@ -10,6 +10,7 @@ import { Worker } from '../../../lib/worker.ts';
 import type { Recheck, Table } from '../../../linux/firewall/nft-description.ts';
 import {
   type ConntrackEntry,
+  CT_STATUS,
   IP_PROTOCOL,
   isTranslated,
   type Tuple,
@@ -81,6 +82,7 @@ export function isUnchecked(
   sockets: SocketsByAddress,
 ): boolean {
   const { protocol, src, dst } = entry.original;
+  if (isTranslatedTunnel(entry, rechecks)) return true;
   // Rules have seen such an entry, and its translation would be lost with it.
   if (protocol !== IP_PROTOCOL.tcp || isTranslated(entry)) return false;
   if (isProtectedPickup(entry, rechecks) && !isFromClient(entry.original, sockets)) return true;
@@ -91,6 +93,13 @@ export function isUnchecked(
       cidrContains(recheck.to, dst) &&
       !cidrContains(recheck.except, dst),
   );
+}
+
+/** A VXLAN flow never gets a reply, so it loses nothing with its entry, even if it is another program's. */
+function isTranslatedTunnel({ original, status }: ConntrackEntry, rechecks: readonly Recheck[]): boolean {
+  if (original.protocol !== IP_PROTOCOL.udp) return false;
+  if ((status & CT_STATUS.srcNat) === 0 || (status & CT_STATUS.seenReply) !== 0) return false;
+  return rechecks.some((recheck) => recheck.kind === 'tunnel' && recheck.port === original.dstPort);
 }
 
 function isProtectedPickup(

@@ -48,7 +48,7 @@ import {
 } from './config.ts';
 import { crossing } from './ingress-filter.ts';
 import { CLIENTS_ONLY, clientCheck, pickupChain, pickupsIn } from './pickups.ts';
-import { tunnelNatChain } from './tunnel-nat.ts';
+import { tunnelNatChain, tunnelRechecks } from './tunnel-nat.ts';
 
 /** The length of the IP and TCP headers together. */
 const TCP_HEADERS_BYTES = { 4: 40, 6: 60 } as const;
@@ -125,7 +125,7 @@ export function mainTable(config: FirewallConfig, family: FirewallFamily, needs:
     family: ip,
     sets: [...sets, ...bridged.sets, ...ingress.sets],
     chains,
-    rechecks: ingress.rechecks,
+    rechecks: [...ingress.rechecks, ...tunnelRechecks(family)],
   };
 }
 

@@ -5,7 +5,7 @@
 
 import { POSTROUTING } from '../../../linux/firewall/hooks.ts';
 import { clearMark, INHERITED } from '../../../linux/firewall/marks.ts';
-import { baseChain, type Chain } from '../../../linux/firewall/nft-description.ts';
+import { baseChain, type Chain, type Recheck } from '../../../linux/firewall/nft-description.ts';
 import { FAMILY_WORDS } from '../../../linux/firewall/nft-text.ts';
 import { type FirewallFamily, familyOf } from './config.ts';
 import { vxlanPacket } from './tunnel-filter.ts';
@@ -25,4 +25,9 @@ export function tunnelNatChain(family: FirewallFamily): readonly Chain[] {
       `${ownPacket} ${clearMark(INHERITED)}`,
     ]),
   ];
+}
+
+/** A flow that was translated while the chain was missing stays translated as long as it is busy, and probes never pause. */
+export function tunnelRechecks({ tunnel }: FirewallFamily): readonly Recheck[] {
+  return tunnel?.membersOnly ? [{ kind: 'tunnel', port: tunnel.membersOnly.port }] : [];
 }

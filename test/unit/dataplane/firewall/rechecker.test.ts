@@ -10,6 +10,7 @@ import { flow } from '../../../support/conntrack-samples.ts';
 const RANGE = toCidr('10.6.0.0/16');
 const RECHECKS: readonly Recheck[] = [
   { kind: 'pickups', range: RANGE },
+  { kind: 'tunnel', port: 8472 },
   { kind: 'forbidden', from: toIp('10.6.1.1'), to: RANGE, except: toCidr('10.6.1.0/24') },
 ];
 const TABLE: Table = { family: 'ip', sets: [], chains: [], rechecks: RECHECKS };
@@ -50,6 +51,26 @@ test.each([
   {
     kind: "the host's connection to its own container",
     entry: flow('tcp', '10.6.1.2:80', { from: '10.6.1.1' }),
+    fate: 'kept',
+  },
+  {
+    kind: 'a masqueraded VXLAN flow',
+    entry: masqueraded(flow('udp', '192.0.2.9:8472', { hasReply: false })),
+    fate: 'deleted',
+  },
+  {
+    kind: 'a VXLAN flow without NAT',
+    entry: flow('udp', '192.0.2.9:8472', { hasReply: false }),
+    fate: 'kept',
+  },
+  {
+    kind: "another protocol on VXLAN's port",
+    entry: masqueraded(flow('udp', '192.0.2.9:8472')),
+    fate: 'kept',
+  },
+  {
+    kind: 'a masqueraded DNS query',
+    entry: masqueraded(flow('udp', '192.0.2.9:53', { hasReply: false })),
     fate: 'kept',
   },
 ])('the entry of $kind is $fate', ({ entry, fate }) => {
