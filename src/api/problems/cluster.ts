@@ -232,7 +232,7 @@ export const CLUSTER_PROBLEMS = {
     ] as ClockSkew[],
     text: clockSkewText,
     fix: () =>
-      'Synchronise it with NTP ("timedatectl"). Only times in logs are wrong; leases and membership do not depend on it.',
+      'Find the wrong clock with "timedatectl", and synchronise it with NTP. Only times in logs are wrong; leases and membership do not depend on it.',
   }),
   'voters-even': define({
     title: 'Even number of voters',

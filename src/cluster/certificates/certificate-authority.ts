@@ -130,6 +130,11 @@ export function renewalMs(pem: string): number {
   return endMs - (endMs - Date.parse(validFrom)) * RENEWAL_PART;
 }
 
+/** The wall clock time at which a certificate's validity begins. */
+export function validFromMs(pem: string): number {
+  return Date.parse(new X509Certificate(pem).validFrom);
+}
+
 /** Creates a CA that is signed by `issuer`, or by itself if that is null. */
 function createCa(name: string, issuer: KeyObject | null, nowMs: number): Authority {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');

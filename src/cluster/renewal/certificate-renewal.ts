@@ -1,14 +1,14 @@
 /**
- * Renews the certificate of this host well before it expires, and when the CA was replaced. The leader signs the new
- * one for the key in the member record. The certificate is stored first, and then presented on new connections. Open
- * sessions continue, and a late renewal disconnects no host.
+ * Renews the certificate of this host well before it expires, when the CA was replaced, and when it is dated in
+ * the future. The leader signs the new certificate for the key in the member record. It is stored first, and then
+ * presented on new connections. Open sessions continue, and a late renewal disconnects no host.
  */
 import { randomInt, X509Certificate } from 'node:crypto';
 import type { RaftStatus } from '../../../raft/index.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import { Worker } from '../../lib/worker.ts';
-import { renewalMs } from '../certificates/certificate-authority.ts';
+import { renewalMs, validFromMs } from '../certificates/certificate-authority.ts';
 import { keyOf, type ShownCertificates } from '../certificates/credentials.ts';
 import { changeMembership } from '../cluster-file.ts';
 import type { Replica } from '../replica/replica.ts';
@@ -22,6 +22,9 @@ const TURN_MS = 5;
  * certificates that it signs are due for renewal at once.
  */
 const RENEWAL_MS_MIN = 60 * 60 * 1_000;
+/** The pause between requests while the leader's clock is still ahead. It grows with the cluster, because all hosts ask. */
+const POSTDATED_PAUSE_MS = 10_000;
+const POSTDATED_PAUSE_MS_PER_MEMBER = 100;
 
 interface CertifiedReplica
   extends Pick<Replica, 'id' | 'state' | 'credentials' | 'ask' | 'show' | 'onChange'> {
@@ -33,14 +36,24 @@ export function startCertificateRenewal(replica: CertifiedReplica, dataDir: stri
   const { credentials } = replica;
   /** The wall clock time at which the certificate is due for renewal by its age. */
   let renewAtMs = renewalMs(credentials.shown.nodeCert);
+  let renewedAtMs = Number.NEGATIVE_INFINITY;
+  let startsAtMs = validFromMs(credentials.shown.nodeCert);
+  /** The monotonic time from which a certificate that is dated in the future may be renewed. */
+  let redateAtMs = 0;
   /** The current CA, and the monotonic time from which this host may ask for a certificate signed by it. */
   let turn = { caCert: '', atMs: 0 };
+
+  /** The wall clock may have been set back since the last renewal, which also ends the pause. */
+  function isDueByAge(): boolean {
+    return Date.now() >= renewAtMs && Math.abs(Date.now() - renewedAtMs) >= RENEWAL_MS_MIN;
+  }
 
   function isDue(): boolean {
     const caCert = credentials.caCert(replica.state);
     if (caCert !== turn.caCert) turn = { caCert, atMs: performance.now() + jitterMs(replica) };
     const isOfOldCa = credentials.shown.caCert !== caCert;
-    return (isOfOldCa && performance.now() >= turn.atMs) || Date.now() >= renewAtMs;
+    if (Date.now() < startsAtMs && performance.now() >= redateAtMs) return true;
+    return (isOfOldCa && performance.now() >= turn.atMs) || isDueByAge();
   }
 
   async function renewIfDue(signal: AbortSignal): Promise<void> {
@@ -48,9 +61,18 @@ export function startCertificateRenewal(replica: CertifiedReplica, dataDir: stri
     const certificates = await requestCertificate(replica, signal);
     if (certificates === null || !isValid(replica, certificates) || signal.aborted) return;
     const { nodeCert, caCert } = certificates;
+    const isPostdated = Date.now() < Math.min(startsAtMs, validFromMs(nodeCert));
+    if (isPostdated && caCert === credentials.shown.caCert) {
+      // The new certificate is no better, so it is not worth a write.
+      const members = replica.state?.members.size ?? 0;
+      redateAtMs = performance.now() + POSTDATED_PAUSE_MS + members * POSTDATED_PAUSE_MS_PER_MEMBER;
+      return;
+    }
     await changeMembership(dataDir, (membership) => ({ ...membership, nodeCert, caCert }));
     replica.show({ nodeCert, caCert });
-    renewAtMs = Math.max(Date.now() + RENEWAL_MS_MIN, renewalMs(nodeCert));
+    renewAtMs = renewalMs(nodeCert);
+    renewedAtMs = Date.now();
+    startsAtMs = validFromMs(nodeCert);
     const until = new X509Certificate(nodeCert).validTo;
     log.info('certificate-renewed', 'Renewed the certificate of this host.', { until });
   }

@@ -30,7 +30,7 @@ export interface PreconditionFacts {
 }
 
 /** A clock that is earlier than this has never been set. */
-const EARLIEST_TIME = '2025-01-01';
+export const EARLIEST_TIME = '2025-01-01';
 const FREE_BYTES_MIN: number = 64 << 20;
 
 interface Precondition extends Pick<CheckResult, 'code' | 'title' | 'looksAt'> {

@@ -3,6 +3,7 @@ import { problem } from '../../../api/problems/catalogue.ts';
 import { isPathUp, type Problem } from '../../../api/status.ts';
 import { FEATURE_LEVEL } from '../../../cluster/state/command.ts';
 import type { Contact, HostRecord } from '../host-record.ts';
+import { EARLIEST_TIME } from '../preconditions.ts';
 import { NO_AGENT, NO_CLUSTER, type Verdict } from './verdict.ts';
 
 /**
@@ -58,11 +59,16 @@ export function evaluateClock({ contacts, membership, takenAt }: HostRecord): Ve
   const answers = contacts.flatMap(({ name, clockAheadMs }) =>
     clockAheadMs === null ? [] : [{ name, clockAheadMs }],
   );
-  const isEarly = membership.state === 'member' && Date.parse(membership.certifiedFrom) > Date.parse(takenAt);
+  // A certificate from the future proves nothing by itself, because the clock that dated it may have been ahead.
+  const isUnset = Date.parse(takenAt) < Date.parse(EARLIEST_TIME);
+  const isEarly =
+    isUnset && membership.state === 'member' && Date.parse(membership.certifiedFrom) > Date.parse(takenAt);
   if (answers.length === 0 && !isEarly) return { skipped: 'no other host has reported its time' };
   const off = answers.filter(({ clockAheadMs }) => Math.abs(clockAheadMs) > CLOCK_MS_MAX);
   if (isEarly) return [problem('clock-skew', { against: 'certificate', now: takenAt })];
-  if (off.length === answers.length && answers.length > 1)
+  const offsets = off.map(({ clockAheadMs }) => clockAheadMs);
+  const doOthersAgree = Math.max(...offsets) - Math.min(...offsets) <= CLOCK_MS_MAX;
+  if (off.length === answers.length && answers.length > 1 && doOthersAgree)
     return [problem('clock-skew', { against: 'all', aheadMs: off[0]?.clockAheadMs ?? 0 })];
   return off.map(({ name, clockAheadMs }) =>
     problem('clock-skew', { against: 'peer', name, aheadMs: clockAheadMs }),

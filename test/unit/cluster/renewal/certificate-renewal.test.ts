@@ -107,3 +107,18 @@ it('a renewed certificate for another key is rejected', async () => {
   expect(host.asked).toBeGreaterThan(1);
   expect(host.shown).toEqual([]);
 });
+
+it('a certificate from a clock that was ahead is renewed once that clock is right', async () => {
+  const host = await Host.start();
+  const aheadMs = Date.now();
+  host.make = (identity) => certificateOf(identity, first, 2, aheadMs);
+  await host.runAfter(-900 * DAY_MS);
+  expect([host.asked, host.shown.length]).toEqual([1, 0]);
+
+  host.make = (identity) => certificateOf(identity, first, 2);
+  await vi.advanceTimersByTimeAsync(10_000);
+  await host.runAfter(0);
+  expect([host.asked, host.shown.length]).toEqual([2, 1]);
+  const { validFrom } = new X509Certificate(host.shown[0]?.nodeCert ?? '');
+  expect(Date.parse(validFrom)).toBeLessThan(Date.now());
+});
