@@ -12,9 +12,10 @@ import { serviceRuntime } from '../runtime/engine/engine-socket.ts';
 import { ClusterMember } from './cluster/cluster-member.ts';
 import { serveControl } from './control/server.ts';
 import { ExtraRunner } from './extras/extra-runner.ts';
-import { dataFiles, forgetMembership } from './membership/data-directory.ts';
+import { dataFiles } from './membership/data-directory.ts';
 import type { HostResources } from './membership/host-resources.ts';
 import { loadKeys } from './membership/own-lease.ts';
+import { forgetAllButSubnets } from './membership/previous-subnets.ts';
 import type { StartedMember } from './membership/replica-start.ts';
 import { storeOptions } from './membership/store-options.ts';
 import { serveHealth } from './monitoring/health-server.ts';
@@ -130,7 +131,9 @@ export class Agent implements RunningAgent {
     const { options, dataPlane } = this.network;
     this.#parts.add(resources);
     // The membership is deleted late in the stop, when no part uses its files any more.
-    this.#parts.add({ close: () => (this.cluster.life === 'left' ? forgetMembership(dataDir) : undefined) });
+    this.#parts.add({
+      close: () => (this.cluster.life === 'left' ? forgetAllButSubnets(dataDir) : undefined),
+    });
     this.#parts.add(this.network);
     this.#parts.add(this.#runner.start('before routes'));
     this.#parts.add(this.cluster);

@@ -37,6 +37,8 @@ export function dataFiles(dataDir: string) {
     iface: join(dataDir, INTERFACE_FILE),
     /** The cached leases, from which the data plane starts when the database is not available. */
     leaseCache: join(dataDir, LEASE_CACHE_FILE),
+    /** The subnets that this host had when it left its cluster. */
+    formerSubnets: join(dataDir, 'former-subnets.json'),
     /** A copy of subnet.env that survives a reboot, for a Docker that starts without an agent. */
     subnetFileCopy: join(dataDir, SUBNET_FILE_COPY),
     /** The private WireGuard key of a host that was taken over from flannel. */

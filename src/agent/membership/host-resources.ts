@@ -69,7 +69,7 @@ export async function openHostResources(
     return {
       ...network,
       start,
-      previous: await readPreviousSubnets(own, options.subnetFile, addresses),
+      previous: await readPreviousSubnets(dataDir, own, options.subnetFile, addresses),
       lastLease: own,
       lastSlot: leases?.networks?.slots.find(({ nodeId }) => nodeId === own?.nodeId)?.slot ?? null,
       resolvers,

@@ -15,6 +15,7 @@ import {
   joinCluster,
   WRONG_CLUSTER,
 } from '../../cluster/admission/admission-request.ts';
+import { KEY_IN_USE } from '../../cluster/admission/copied-key.ts';
 import { certificateDigest, type JoinToken, parseToken } from '../../cluster/admission/token.ts';
 import { certificatesOf } from '../../cluster/certificates/certificate-authority.ts';
 import {
@@ -104,17 +105,25 @@ async function joinAsNew(
   resources.watcher.require();
   requireOtherHost(join);
   await resources.firewall.check();
-  const identity = stored ?? createIdentity();
+  let identity = stored ?? createIdentity();
   const requestId = interrupted ?? randomUUID();
   const undoJoin = async (): Promise<void> => {
     await forgetMembership(dataDir);
     if (stored === null) await removeIdentity(dataDir);
+    else if (identity !== stored) await saveIdentity(dataDir, stored);
   };
   await saveIdentity(dataDir, identity);
   await saveClusterFile(dataDir, { state: 'unfinished', command: 'join', clusterId: '', requestId });
+  const askWithNewKey = async (error: unknown): Promise<JoinAnswer> => {
+    if (!(error instanceof TsflannelError) || error.refusal.code !== KEY_IN_USE) throw error;
+    options.log.info('key-replaced', 'Another host has the same key, so this host joins with a new key.');
+    identity = createIdentity();
+    await saveIdentity(dataDir, identity);
+    return await askToJoin(join, identity, requestId, () => null);
+  };
   let answer: JoinAnswer;
   try {
-    answer = await askToJoin(join, identity, requestId, () => null);
+    answer = await askToJoin(join, identity, requestId, () => null).catch(askWithNewKey);
   } catch (error) {
     if (afterFailedJoin(error, interrupted !== null) === 'none') await undoJoin();
     throw error;

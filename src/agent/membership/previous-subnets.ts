@@ -1,22 +1,42 @@
 /**
  * The subnets that this host had before, best first: from the lease cache, from subnet.env (flannel's or ours), and from
- * the addresses of Docker's bridges. With them the cluster can give the host the same subnet again. Read once, before the
- * agent writes anything.
+ * the addresses of Docker's bridges. If none of these has a subnet, those that `leave` has noted count. With them the
+ * cluster can give the host the same subnet again. Read once, before the agent writes anything.
  */
 
 import { type Lease, subnetsOf } from '../../cluster/state/leases/lease.ts';
+import { readLeaseCache } from '../../cluster/state/leases/lease-cache.ts';
 import { PREVIOUS_SUBNETS_MAX } from '../../config/limits.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { type Cidr, cidrCovers, cidrOf } from '../../lib/net/cidr.ts';
 import type { LinkAddress } from '../../lib/net/link.ts';
+import { StateFile } from '../../lib/state-file.ts';
+import { cidr, list } from '../../lib/strict-json.ts';
 import { LEASE_BRIDGES } from '../../runtime/names.ts';
 import { parseSubnetFile, previousSubnets, readSubnetFile } from '../../runtime/startup/subnet-file.ts';
+import { dataFiles, forgetMembership } from './data-directory.ts';
 
 export interface PreviousSubnets {
   of(config: NetworkConfig): readonly Cidr[];
 }
 
+function formerSubnetsFile(dataDir: string): StateFile<readonly Cidr[]> {
+  const schema = list(cidr, PREVIOUS_SUBNETS_MAX);
+  return new StateFile(dataFiles(dataDir).formerSubnets, { schema, bytesMax: 1_024 });
+}
+
+/** Deletes the membership of a host that has left, and notes its subnets for a later join. */
+export async function forgetAllButSubnets(dataDir: string): Promise<void> {
+  const own = (await readLeaseCache(dataFiles(dataDir).leaseCache))?.snapshot.own ?? null;
+  await forgetMembership(dataDir);
+  // A full disk must not fail `leave` for the sake of a hint.
+  await formerSubnetsFile(dataDir)
+    .write(own && subnetsOf(own))
+    .catch(() => undefined);
+}
+
 export async function readPreviousSubnets(
+  dataDir: string,
   /** The last lease, from the cache on disk. */
   own: Lease | null,
   subnetFile: string,
@@ -24,14 +44,17 @@ export async function readPreviousSubnets(
 ): Promise<PreviousSubnets> {
   const text = await readSubnetFile(subnetFile);
   const file = parseSubnetFile(text ?? '');
+  const former = (await formerSubnetsFile(dataDir).read()) ?? [];
   const bridged = addresses
     .filter(({ iface }) => LEASE_BRIDGES.includes(iface))
     .map(({ ip, prefixLength }) => cidrOf(ip, prefixLength));
   return {
     of: (config) => {
       const networks = [config.Network, config.IPv6Network].filter((network) => network !== undefined);
+      const isInside = (hint: Cidr): boolean => networks.some((network) => cidrCovers(network, hint));
       const hints = [...(own === null ? [] : subnetsOf(own)), ...previousSubnets(file, config), ...bridged];
-      const inside = hints.filter((hint) => networks.some((network) => cidrCovers(network, hint)));
+      if (!hints.some(isInside)) hints.push(...former);
+      const inside = hints.filter(isInside);
       return [...new Set(inside)].slice(0, PREVIOUS_SUBNETS_MAX);
     },
   };

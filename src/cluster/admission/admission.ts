@@ -18,6 +18,7 @@ import { type Member, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
 import { checkToken, isBinding, secretMatches } from '../state/members/token.ts';
 import { type ClusterState, leasesHeldBy } from '../state/state.ts';
+import { copiedKeyError } from './copied-key.ts';
 import { addressError, joinLocation, natNeedsUpgrade } from './join-address.ts';
 
 /** The part of the leader's replica that admission uses. */
@@ -61,7 +62,10 @@ async function answerJoin(
   if (request.featureLevel < (replica.leadership.raisingTo ?? 0)) return { kind: 'uncertain' };
   const seenAt = caller.remoteAddress;
   const voters = replica.knownVoters().flatMap(({ nodeId }) => state.members.get(nodeId) ?? []);
-  const refusal = joinError(state, request, caller) ?? addressError(state, voters, request, seenAt);
+  const refusal =
+    joinError(state, request, caller) ??
+    copiedKeyError(state, request, (id) => replica.reachesAgent(id)) ??
+    addressError(state, voters, request, seenAt);
   if (refusal !== null) return refused(refusal);
   const { requestId, tokenId, publicKey, name } = request;
   const location = joinLocation(state, request, seenAt);

@@ -98,6 +98,8 @@ export class RpcServer {
   readonly #options: RpcServerOptions;
   readonly #joinAttempts: JoinAttempts;
   readonly #forwarder: Forwarder;
+  /** The public keys whose signed requests are being served. */
+  readonly #admitting = new Set<string>();
 
   constructor(replica: ServingReplica, options: RpcServerOptions) {
     this.#replica = replica;
@@ -220,7 +222,13 @@ export class RpcServer {
     const source = { address: caller.remoteAddress, subject: knownSubject(state, request) };
     const tooMany = this.#joinAttempts.refusal(source, performance.now());
     if (tooMany !== null) return refused(tooMany);
-    const answer = await answerSigned(replica, state, request, caller);
+    // Copies of one disk image may join at the same moment. The second must be checked against the record of the first.
+    const { publicKey } = request;
+    if (this.#admitting.has(publicKey)) return { kind: 'uncertain' };
+    this.#admitting.add(publicKey);
+    const answer = await answerSigned(replica, state, request, caller).finally(() =>
+      this.#admitting.delete(publicKey),
+    );
     // Conflicts (exit 7) do not count as failed attempts: a rejoining host retries until its old replica disconnects.
     if (answer.kind === 'refused' && answer.refusal.exitCode === EXIT.refused)
       this.#joinAttempts.noteRefused(source, answer.refusal, performance.now());

@@ -45,6 +45,14 @@ export function locationOf({ address, port, localAddress, behindNat, dnsName }: 
   return { address, port, ...nat, ...(dnsName && { dnsName }) };
 }
 
+/** Whether a host on record has the address of `location`. Behind NAT, where hosts share it, the local address counts too. */
+export function isAt(recorded: Location, location: Location): boolean {
+  const isShared = recorded.behindNat || location.behindNat;
+  return (
+    recorded.address === location.address && (!isShared || recorded.localAddress === location.localAddress)
+  );
+}
+
 /** The properties that a host announces when it joins. */
 export const PROFILE = {
   nodeId,

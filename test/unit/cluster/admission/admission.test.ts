@@ -101,7 +101,10 @@ describe('a join', () => {
 
   it('keeps the fixed learner role of a member that joins again with an ordinary token', async () => {
     const bound = cluster(1);
-    bound.expect('joined', joinCommand(2, { nodeId, publicKey, address, wantsVoter: false }));
+    bound.expect(
+      'joined',
+      joinCommand(2, { nodeId, publicKey, address, name: join.name, wantsVoter: false }),
+    );
     expect(await ask(join, { state: bound.state })).toMatchObject({ proposed: [{ wantsVoter: false }] });
   });
 
