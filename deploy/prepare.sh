@@ -183,7 +183,8 @@ need_keepalived() {
 # Unpacked only, because an installed firewalld would filter the machine's own traffic.
 need_firewalld() {
   need_tools dbus-daemon:dbus pkaction:polkitd python3:python3 && releases=bookworm need_unpacked /var/cache/tsflannel-firewalld firewalld \
-    python3-firewall python3-dbus python3-gi python3-nftables gir1.2-glib-2.0 libgirepository-1.0-1 libglib2.0-0
+    python3-firewall python3-dbus python3-gi python3-nftables gir1.2-glib-2.0 libgirepository-1.0-1 libglib2.0-0 &&
+    releases=trixie need_unpacked /var/cache/tsflannel-firewalld firewalld python3-firewall
 }
 
 need_prometheus() { releases=bookworm need_unpacked /var/cache/tsflannel-prometheus prometheus; }

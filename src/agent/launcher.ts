@@ -6,7 +6,6 @@
 import { type NewToken, newToken } from '../cluster/admission/token.ts';
 import { changeMembership } from '../cluster/cluster-file.ts';
 import { resolveEndpoints } from '../cluster/peers/dns-names.ts';
-import { subnetsOf } from '../cluster/state/leases/lease.ts';
 import { shownAddress } from '../cluster/state/members/address-claims.ts';
 import { endpointOf } from '../config/user-input.ts';
 import type { InterfaceHints } from '../dataplane/interface/interface-watcher.ts';
@@ -28,7 +27,6 @@ import { checkInit, FOUNDING_MS, initCluster, initHints } from './membership/ini
 import { joinExisting, requireToken } from './membership/join.ts';
 import { alreadyMember, requireMember } from './membership/life.ts';
 import { resumeMember } from './membership/replica-start.ts';
-import type { HostNetwork } from './network/host-network.ts';
 import { joinCommand } from './operations/cluster/tokens.ts';
 import { change } from './operations/operation.ts';
 import { leaseStatus, nodeStatus } from './operations/reports/status.ts';
@@ -48,7 +46,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         });
         return running(agent, async () =>
           withFirewallSteps(
-            agent.network,
+            agent,
             announce(agent, resources, founder.token ?? (await anotherToken(agent.cluster))),
           ),
         );
@@ -62,7 +60,7 @@ export function createLauncher(system: System = LINUX, start: typeof Agent.start
         { ...NO_HINTS, joins: parseIp(contacts[0]?.host ?? '') ?? null },
         async (resources) => {
           const agent = await start(resources, await joinExisting(resources, options, token, contacts));
-          return running(agent, () => withFirewallSteps(agent.network, ready(agent, resources)));
+          return running(agent, () => withFirewallSteps(agent, ready(agent, resources)));
         },
       );
     },
@@ -129,18 +127,21 @@ function ready(agent: Agent, { previous }: HostResources): Ready {
   };
 }
 
-async function withFirewallSteps<R extends Ready>(
-  { system, dataPlane, options }: HostNetwork,
-  report: R,
-): Promise<R> {
+async function withFirewallSteps<R extends Ready>({ network, extras }: Agent, report: R): Promise<R> {
+  const { system, dataPlane, options } = network;
   const { host, snapshot } = dataPlane;
   if (host === null || snapshot?.own == null) return report;
   const needs = hostNeeds(snapshot, host, [], options.port);
-  const [subnet] = subnetsOf(snapshot.own);
-  if (needs === null || subnet === undefined) return report;
+  if (needs === null) return report;
   return {
     ...report,
-    firewallSteps: await readFirewallSteps(needs, subnet, new HostFiles(system.root), system.exec),
+    firewallSteps: await readFirewallSteps(
+      needs,
+      dataPlane.firewallConfig,
+      extras.engine.runtime,
+      new HostFiles(system.root),
+      system.exec,
+    ),
   };
 }
 

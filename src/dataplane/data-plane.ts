@@ -31,7 +31,7 @@ import { KernelError } from '../linux/kernel.ts';
 import { PeerEndpoints } from './endpoints/peer-endpoints.ts';
 import type { AnnouncedMacs } from './firewall/peer-bonds.ts';
 import { isNetworkBridge } from './firewall/rules/bridge-filter.ts';
-import type { FirewallEngine } from './firewall/rules/config.ts';
+import type { FirewallConfig, FirewallEngine } from './firewall/rules/config.ts';
 import { type FirewallCounters, FirewallPass, type FirewallPassOptions } from './firewall-pass.ts';
 import type { HostState } from './host-state.ts';
 import type { HostInterface } from './interface/interface-selection.ts';
@@ -202,6 +202,11 @@ export class DataPlane implements AsyncDisposable {
     const [error] = [this.#routeWorker.error, this.#firewallWorker.error].filter((each) => each !== null);
     const own = error === undefined ? [] : [problemOf(error)];
     return [...own, ...this.#pass.problems, ...this.reconciler.problems, ...this.endpoints.problems];
+  }
+
+  /** The configuration that the firewall was given last; null if there is none. */
+  get firewallConfig(): FirewallConfig | null {
+    return this.#pass.config;
   }
 
   /** The features whose firewall rules or sysctls were refused. They are among `problems` too. */

@@ -137,6 +137,10 @@ export class FirewallPass {
     return [...this.#options.firewall.protection.failures, ...this.#fastPathFailures];
   }
 
+  get config(): FirewallConfig | null {
+    return this.#config ?? null;
+  }
+
   get problems(): readonly Problem[] {
     const { firewall, fastPath } = this.#options;
     return [

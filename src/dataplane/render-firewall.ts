@@ -57,6 +57,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
   // On a direct path, a peer's own programs send from its local address.
   const neighbours = [...(state.localAddresses?.values() ?? [])].filter((ip) => onLink.has(ip));
   const allowedSources = config.AllowedSources?.filter((range) => cidrFamily(range) === family) ?? [];
+  const senders = directSenders(state, tunnel, family);
   const relay = firewallRelay(leases, own, family);
   const transit = family === 4 ? transitOf(state) : null;
   return {
@@ -67,6 +68,7 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     base: cidrBase(subnet),
     ...(natAddresses.length > 0 && !tunnel?.isEncrypted && { natAddresses }),
     memberIps: [...new Set([...memberIps, ...neighbours])].filter((ip) => !isPlaceholder(ip)),
+    ...(senders.length > 0 && { directSenders: senders }),
     ...(allowedSources.length > 0 && { allowedSources }),
     tunnel: tunnel?.firewall(family) ?? null,
     ...(tunnel?.isEncrypted && {
@@ -78,6 +80,13 @@ function firewallFamily(state: HostState, tunnel: Tunnel | null, family: Family)
     ...(relay !== null && { relay }),
     ...(transit !== null && { transit: firewallTransit(transit) }),
   };
+}
+
+/** The peers with a direct path. Through a tunnel, and in an encrypted network, a host sends from its subnet's base address. */
+function directSenders({ leases, onLink }: HostState, tunnel: Tunnel | null, family: Family): readonly Ip[] {
+  const backend = leases.config.Backend;
+  if (tunnel?.isEncrypted || (backend.Type === 'vxlan' && !backend.DirectRouting)) return [];
+  return [...onLink].filter((ip) => ipFamily(ip) === family).sort(compareIp);
 }
 
 /** The named networks for the firewall. A peer's slices have the sources and the clamp of its subnet. */

@@ -126,6 +126,12 @@ export const PIECES: readonly Piece[] = [
     needs: ['need_lab', 'need_docker', 'need_debian_podman'],
   },
   {
+    name: 'firewalld',
+    description: 'the printed commands for firewalld 1.3 and 2.3, with Podman and with a CNI bridge',
+    longOnly: { 'docker/firewalld': ['unit/dataplane/firewall/inspection/foreign-drop'] },
+    needs: ['need_lab', 'need_docker', 'need_debian_podman', 'need_firewalld'],
+  },
+  {
     name: 'kubernetes',
     description: "real kubelets on two hosts, with kube-proxy's two modes, the policy DROP, ufw and a reboot",
     longOnly: { 'docker/kubernetes': ['lab/firewall/cni-accepts', 'scenarios/paths'] },

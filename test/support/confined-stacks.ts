@@ -1,10 +1,12 @@
 /** Compose projects with the networks of well-known applications, on a host with systemd. Their containers only sleep. */
+
 import { becomes } from '../lab/eventually.ts';
 import { Namespace } from '../lab/namespace.ts';
 import { serve } from '../lab/reachability.ts';
 import { CURRENT_COMPOSE } from './compose.ts';
-import { type DebianRoot, PROGRAM } from './debian-root.ts';
+import type { DebianRoot } from './debian-root.ts';
 import { type DebianEngine, pathOf } from './docker-engine.ts';
+import { startFirewalld } from './firewalld.ts';
 
 export const IDLE = {
   image: 'tools',
@@ -107,15 +109,10 @@ END
     tar -c -C /bin busybox | docker import - tools`);
 }
 
-/** From the packages that deploy/prepare.sh has unpacked. It admits the trials, so that only tsflannel stops them. */
+/** It admits the trials, so that only tsflannel stops them. */
 export async function installFirewalld(root: DebianRoot): Promise<void> {
+  await startFirewalld(root);
   await root.shell(`
-    tar --create --directory /var/cache/tsflannel-firewalld/bookworm etc lib usr |
-      tar --extract --keep-directory-symlink --skip-old-files --directory /
-    ldconfig
-    ln -sf org.fedoraproject.FirewallD1.server.policy.choice /usr/share/polkit-1/actions/org.fedoraproject.FirewallD1.policy
-    cp -r ${PROGRAM}/deploy/host/usr/lib/firewalld /usr/lib
-    systemctl --quiet enable --now firewalld
     firewall-cmd --permanent --add-service=tsflannel
     firewall-cmd --permanent --add-port=80/tcp --add-port=5432/tcp --add-port=5432/udp
     firewall-cmd --reload`);

@@ -31,7 +31,8 @@ export async function installPodman(root: DebianRoot, release: string): Promise<
   await root.shell(`
     rm -f /usr/sbin/dockerd /usr/bin/dockerd /usr/lib/systemd/system/docker.*
     cd ${files}
-    tar --create --exclude=usr/share/doc --exclude=usr/share/man --exclude=podman-testing $(ls -d etc lib usr 2>/dev/null) |
+    # Podman does not use libgio, and Debian 13's would keep firewalld from starting.
+    tar --create --exclude='libgio-*' --exclude=usr/share/doc --exclude=usr/share/man --exclude=podman-testing $(ls -d etc lib usr 2>/dev/null) |
       tar --extract --keep-directory-symlink --directory /
     ldconfig
     systemctl daemon-reload`);

@@ -2,8 +2,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Problem } from '../../api/status.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import { FIREWALLD_TABLE } from '../../dataplane/firewall/rules/firewalld-policy.ts';
 import {
-  FIREWALLD_TABLE,
   NOT_STRICT,
   type StrictForwarding,
   strictForwarding,

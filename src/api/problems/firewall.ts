@@ -1,22 +1,34 @@
 /** Problems of the firewall: tsflannel's own rules, and foreign rules that drop container traffic. */
 
 import { shortList } from '../../lib/errors.ts';
+import { toCidr } from '../../lib/net/cidr.ts';
 import { define, list } from './definition.ts';
-import { type Permit, permitAdvice, STRICT_FIREWALLD } from './firewalld.ts';
+import {
+  type FirewalldSteps,
+  forwardingAdvice,
+  isFirewalldRule,
+  type Permit,
+  permitAdvice,
+  type RangeSteps,
+  STRICT_FIREWALLD,
+} from './firewalld.ts';
 
 const RESTORE = 'Start the agent to restore the rules. If it is running, run "tsflannel doctor --fix".';
 const RULE = 'iptables -A FORWARD -j DROP';
 const RANGES: readonly string[] = ['10.5.0.0/16', '10.6.0.0/16'];
 const BLOCKED = { subnets: ['10.5.1.0/24', '10.6.0.0/16'] as readonly string[], ranges: RANGES };
+const NETWORK = toCidr('10.5.0.0/16');
+const NEW_POLICY: RangeSteps = {
+  kind: 'ranges',
+  policy: 'tsflannel-ranges',
+  isNew: true,
+  hasPods: false,
+  zone: null,
+  flows: [{ from: NETWORK, to: NETWORK }],
+};
 const RANGES_MAX = 16;
 const ALL_NAMED =
   'To cover all present and future named networks, accept packets from and to the interfaces "tsfl-*" ("tsfl-+" in iptables); tsflannel keeps them isolated.';
-
-export interface Firewalld {
-  readonly policy: string;
-  /** Docker before 25.0.3 does not add the bridges of internal networks to its zone, on which the policy depends. */
-  readonly internalBridges: readonly string[];
-}
 
 export const FIREWALL_PROBLEMS = {
   'forwarding-blocked': define({
@@ -24,14 +36,37 @@ export const FIREWALL_PROBLEMS = {
     severity: 'error',
     check: 'D04',
     examples: [
-      { ...BLOCKED, rule: RULE, firewalld: null as Firewalld | null },
-      { ...BLOCKED, rule: 'reject', firewalld: { policy: 'POLICY.xml', internalBridges: [] } },
+      { ...BLOCKED, rule: RULE, firewalld: null as FirewalldSteps | null },
+      {
+        ...BLOCKED,
+        rule: 'reject',
+        firewalld: { kind: 'docker-zone' as const, policyFile: 'POLICY.xml', missingBridges: [] },
+      },
+      {
+        ...BLOCKED,
+        rule: 'reject',
+        firewalld: NEW_POLICY,
+      },
     ],
     text: ({ subnets, rule, firewalld }) =>
       firewalld === null
         ? `A firewall rule (${rule}) drops traffic between other hosts and this host's containers in ${shortList(subnets, RANGES_MAX)}.`
         : `firewalld rejects traffic between other hosts and the containers in ${shortList(subnets, RANGES_MAX)}.`,
-    fix: ({ ranges, firewalld }) => (firewalld === null ? acceptAdvice(ranges) : firewalldAdvice(firewalld)),
+    fix: ({ rule, ranges, firewalld }, runtime) =>
+      firewalld === null ? acceptAdvice(rule, ranges) : forwardingAdvice(firewalld, runtime),
+  }),
+  'firewalld-policy-outdated': define<RangeSteps>({
+    title: 'firewalld policy lacks senders',
+    severity: 'warning',
+    check: 'D04',
+    examples: [{ ...NEW_POLICY, isNew: false, flows: [{ from: toCidr('10.0.0.14/32'), to: NETWORK }] }],
+    text: ({ policy, flows }) => {
+      const ways = flows.map(
+        ({ from, to }) => `from ${from} to ${to === null ? 'external networks' : 'containers'}`,
+      );
+      return `firewalld rejects connections that its policy ${policy} does not list: ${shortList(ways)}.`;
+    },
+    fix: forwardingAdvice,
   }),
   'firewalld-rejects-ports': define<Permit>({
     title: 'firewalld rejects forwarded ports',
@@ -51,8 +86,8 @@ export const FIREWALL_PROBLEMS = {
     ],
     text: ({ networks, isForHost, permitsSome }) =>
       `${STRICT_FIREWALLD}, and rejects connections from this host's ${isForHost ? 'programs' : 'containers'} to the service addresses of ${list(networks)}${permitsSome ? ', except on the ports that it forwards itself' : ''}.`,
-    fix: (facts) =>
-      `Permit each PORT on which a service listens. ${permitAdvice({ ...facts, ports: ['PORT/tcp'] })}`,
+    fix: (facts, runtime) =>
+      `Permit each PORT on which a service listens. ${permitAdvice({ ...facts, ports: ['PORT/tcp'] }, runtime)}`,
   }),
   'firewall-unreadable': define({
     title: 'Firewall rules cannot be evaluated',
@@ -148,7 +183,7 @@ export const FIREWALL_PROBLEMS = {
     examples: [{ rule: RULE, ranges: RANGES }],
     text: ({ rule }) =>
       `A firewall rule of another program drops packets between containers of different hosts: ${rule}.`,
-    fix: ({ ranges }) => acceptAdvice(ranges),
+    fix: ({ rule, ranges }) => acceptAdvice(rule, ranges),
   }),
   'foreign-drop-possible': define({
     title: 'Foreign rule may drop container traffic',
@@ -212,12 +247,8 @@ export const FIREWALL_PROBLEMS = {
   }),
 };
 
-function acceptAdvice(ranges: readonly string[]): string {
+function acceptAdvice(rule: string, ranges: readonly string[]): string {
+  if (isFirewalldRule(rule))
+    return `Permit ${shortList(ranges, RANGES_MAX)} in a firewalld policy, as docs/reference/host.md shows. If that policy exists, look for an earlier policy that rejects the packets: "firewall-cmd --list-all-policies".`;
   return `Remove the rule, or accept packets from and to ${shortList(ranges, RANGES_MAX)} before it. ${ALL_NAMED}`;
-}
-
-function firewalldAdvice({ policy, internalBridges }: Firewalld): string {
-  const interfaces = internalBridges.map((bridge) => `--add-interface=${bridge}`).join(' ');
-  const zone = interfaces === '' ? '' : `, "firewall-cmd --permanent --zone=docker ${interfaces}"`;
-  return `Run "firewall-cmd --permanent --new-policy-from-file=${policy}"${zone} and "firewall-cmd --reload".`;
 }

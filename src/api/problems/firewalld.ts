@@ -1,9 +1,54 @@
-/** The advice for firewalld's `StrictForwardPorts=yes`; see src/dataplane/firewall/strict-forwarding.ts. */
+/** The `firewall-cmd` commands that problems advise. */
+import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
+import { DOCKER_TERMS, type RuntimeTerms } from './runtime-terms.ts';
 
+/** See src/dataplane/firewall/strict-forwarding.ts. */
 export const STRICT_FIREWALLD = 'firewalld has StrictForwardPorts=yes';
 /** The advice for further ports follows when these are permitted. */
 const RULES_MAX = 4;
 const HOST_POLICY = 'tsflannel-host';
+/** The advice for further flows follows when these are permitted. */
+const FLOWS_MAX = 16;
+/** Late, so that the administrator's own policies come first. Only the zones' targets are overridden. */
+const RANGES_PRIORITY = 30_000;
+
+type Runtime = Pick<RuntimeTerms, 'name'>;
+
+/** Forwarded connections from one address range to another, or to anywhere if `to` is null. */
+export interface Flow {
+  readonly from: Cidr;
+  readonly to: Cidr | null;
+}
+
+interface DockerZoneSteps {
+  readonly kind: 'docker-zone';
+  /** Null if the policy exists. */
+  readonly policyFile: string | null;
+  /** Docker before 25.0.3 does not add the bridges of internal networks to its zone, on which the policy depends. */
+  readonly missingBridges: readonly string[];
+}
+
+/** The bridges to bind to a zone, without which firewalld 2 does not apply the policy to them. */
+export interface ZoneSteps {
+  readonly name: string;
+  readonly isNew: boolean;
+  readonly bridges: readonly string[];
+  /** The host's ports that pods reach through the default zone, and would lose. Each as `22/tcp`. */
+  readonly ports: readonly string[];
+}
+
+export interface RangeSteps {
+  readonly kind: 'ranges';
+  readonly policy: string;
+  readonly isNew: boolean;
+  /** Whether the host's subnet is on a CNI bridge. */
+  readonly hasPods: boolean;
+  readonly flows: readonly Flow[];
+  readonly zone: ZoneSteps | null;
+}
+
+/** What firewalld lacks to forward container traffic. */
+export type FirewalldSteps = DockerZoneSteps | RangeSteps;
 
 export interface Permit {
   /** An address that no packet is sent to, so that the forward port changes none. It tells what the rule is for. */
@@ -15,7 +60,7 @@ export interface Permit {
 }
 
 /** firewalld can only permit a port number, by way of a forward port of its own. */
-export function permitAdvice({ unused, ports, isForHost }: Permit): string {
+export function permitAdvice({ unused, ports, isForHost }: Permit, runtime: Runtime = DOCKER_TERMS): string {
   const rules = ports.slice(0, RULES_MAX).map((each) => {
     const [port, protocol] = each.split('/');
     return `--add-rich-rule='rule family=ipv4 destination address=${unused} forward-port port=${port} protocol=${protocol} to-addr=${unused}'`;
@@ -29,9 +74,81 @@ export function permitAdvice({ unused, ports, isForHost }: Permit): string {
         `${inPolicy} ${rules.join(' ')}`,
       ]
     : [rules.join(' ')];
-  const commands = calls.map((options) => `"firewall-cmd --permanent ${options}"`).join(', ');
   const effect = isForHost
-    ? ' If that policy exists, the last two suffice.'
+    ? ' If that policy exists, skip the first three commands.'
     : ' A container that publishes such a port on this host is then open too.';
-  return `Run ${commands} and "firewall-cmd --reload".${effect}`;
+  return `${changeAdvice(calls, runtime)}${effect}`;
+}
+
+export function forwardingAdvice(steps: FirewalldSteps, runtime: Runtime): string {
+  if (steps.kind === 'docker-zone') return changeAdvice(dockerZoneCalls(steps), runtime);
+  const { isNew, zone, hasPods } = steps;
+  if (!isNew && zone === null) {
+    // A policy that is in force takes further rules without a reload, which would remove the runtime's rules.
+    const commands = ruleCalls(steps).map(
+      (options) => `"firewall-cmd ${options}", "firewall-cmd --permanent ${options}"`,
+    );
+    return `Run ${commands.join(', ')}.`;
+  }
+  const calls = [
+    ...(isNew ? policyCalls(steps) : []),
+    ...ruleCalls(steps),
+    ...(zone === null ? [] : zoneCalls(zone)),
+  ];
+  const sentences = [changeAdvice(calls, runtime)];
+  if (hasPods) sentences.push('Then recreate the pods, because a reload can remove their NAT rules.');
+  if (hasPods && zone !== null)
+    sentences.push(`Pods then reach only those ports of this host that the zone ${zone.name} has.`);
+  return sentences.join(' ');
+}
+
+/** Whether a quoted rule is in firewalld's table. */
+export function isFirewalldRule(rule: string): boolean {
+  return rule.startsWith('nft inet firewalld:');
+}
+
+/** The sentence that makes permanent changes and loads them. Each call is the options of one `firewall-cmd`. */
+export function changeAdvice(calls: readonly string[], runtime: Runtime): string {
+  const commands = calls.map((options) => `"firewall-cmd --permanent ${options}"`).join(', ');
+  // A reload removes the runtime's rules. Docker restores them by itself.
+  const restore =
+    runtime.name === 'Podman' ? `, then "podman network reload --all" to restore Podman's rules` : '';
+  return `Run ${commands} and "firewall-cmd --reload"${restore}.`;
+}
+
+function dockerZoneCalls({ policyFile, missingBridges }: DockerZoneSteps): readonly string[] {
+  const interfaces = missingBridges.map((bridge) => `--add-interface=${bridge}`);
+  return [
+    ...(policyFile === null ? [] : [`--new-policy-from-file=${policyFile}`]),
+    ...(interfaces.length === 0 ? [] : [`--zone=docker ${interfaces.join(' ')}`]),
+  ];
+}
+
+/** firewalld's zone ANY excludes the host itself, so the policy opens none of the host's ports. */
+function policyCalls({ policy }: RangeSteps): readonly string[] {
+  return [
+    `--new-policy=${policy}`,
+    `--policy=${policy} --set-priority=${RANGES_PRIORITY}`,
+    `--policy=${policy} --add-ingress-zone=ANY`,
+    `--policy=${policy} --add-egress-zone=ANY`,
+  ];
+}
+
+function zoneCalls({ name, isNew, bridges, ports }: ZoneSteps): readonly string[] {
+  const interfaces = bridges.map((bridge) => `--add-interface=${bridge}`);
+  const openings = ports.map((port) => `--add-port=${port}`);
+  return [
+    ...(isNew ? [`--new-zone=${name}`] : []),
+    `--zone=${name} ${interfaces.join(' ')}`,
+    ...(openings.length === 0 ? [] : [`--zone=${name} ${openings.join(' ')}`]),
+  ];
+}
+
+function ruleCalls({ policy, flows }: RangeSteps): readonly string[] {
+  return flows.slice(0, FLOWS_MAX).map((flow) => `--policy=${policy} --add-rich-rule='${richRule(flow)}'`);
+}
+
+function richRule({ from, to }: Flow): string {
+  const destination = to === null ? '' : ` destination address=${to}`;
+  return `rule family=ipv${cidrFamily(from)} source address=${from}${destination} accept`;
 }

@@ -1,6 +1,7 @@
 /** Settings of the host that work against the container network. All are warnings, because the agent repairs the effects. */
 
 import { define } from './definition.ts';
+import { changeAdvice } from './firewalld.ts';
 
 /** The udev link file that makes udev choose the MAC of a device. */
 type UdevPolicy = { readonly linkFile: string | null; readonly policy: string } | null;
@@ -106,16 +107,26 @@ export const HOST_SETTING_PROBLEMS = {
       const names = ports.map(({ protocol, port }) => `${protocol.toUpperCase()} ${port}`);
       return `${program} is active and does not allow ${names.join(', ')} from other hosts.`;
     },
-    fix: ({ program, ports }) => `Run "${openingCommands(program, ports).join('" and "')}".`,
+    fix: ({ program, ports }, runtime) =>
+      program === 'firewalld' ? changeAdvice(firewalldCalls(ports), runtime) : ufwAdvice(ports),
   }),
 };
 
-function openingCommands(program: FirewallProgram, ports: Ports): readonly string[] {
-  const commands = ports.map(({ protocol, port }) => {
-    const isShipped = SHIPPED_PORTS.includes(`${port}/${protocol}`);
-    if (program === 'firewalld')
-      return `firewall-cmd --permanent ${isShipped ? '--add-service=tsflannel' : `--add-port=${port}/${protocol}`}`;
-    return `ufw allow from NETWORK-OF-THE-HOSTS to any ${isShipped ? 'app tsflannel' : `port ${port} proto ${protocol}`}`;
-  });
-  return [...new Set(commands), ...(program === 'firewalld' ? ['firewall-cmd --reload'] : [])];
+function firewalldCalls(ports: Ports): readonly string[] {
+  const calls = ports.map(({ protocol, port }) =>
+    SHIPPED_PORTS.includes(`${port}/${protocol}`)
+      ? '--add-service=tsflannel'
+      : `--add-port=${port}/${protocol}`,
+  );
+  return [...new Set(calls)];
+}
+
+function ufwAdvice(ports: Ports): string {
+  const targets = ports.map(({ protocol, port }) =>
+    SHIPPED_PORTS.includes(`${port}/${protocol}`) ? 'app tsflannel' : `port ${port} proto ${protocol}`,
+  );
+  const commands = [...new Set(targets)].map(
+    (target) => `"ufw allow from NETWORK-OF-THE-HOSTS to any ${target}"`,
+  );
+  return `Run ${commands.join(' and ')}.`;
 }

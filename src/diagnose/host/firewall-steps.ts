@@ -3,30 +3,35 @@
  * same, but only once the rules have settled and another host has joined.
  */
 
+import { inTermsOf } from '../../api/problems/catalogue.ts';
+import type { RuntimeTerms } from '../../api/problems/runtime-terms.ts';
 import type { Problem } from '../../api/status.ts';
 import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { missingFirewalldPolicy } from '../../dataplane/firewall/inspection/foreign-drop.ts';
+import { type FirewallConfig, familyOf } from '../../dataplane/firewall/rules/config.ts';
 import { TsflannelError } from '../../lib/errors.ts';
-import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
-import { firstUplink } from '../../lib/net/uplinks.ts';
 import { type Exec, exec } from '../../linux/firewall/exec.ts';
 import { HostFiles } from '../../linux/foreign-files.ts';
 import { checkFirewall } from './checks.ts';
 import { type HostNeeds, readHostSettings } from './host-settings.ts';
 
-/** `subnet` is that of this host. Starts no tool unless firewalld is active. */
+/** Starts no tool unless firewalld is active. */
 export async function readFirewallSteps(
   needs: HostNeeds,
-  subnet: Cidr,
+  config: FirewallConfig | null,
+  runtime: RuntimeTerms,
   files: HostFiles = new HostFiles(),
   run: Exec = exec,
 ): Promise<readonly Problem[]> {
   const { firewalls } = await readHostSettings(files, needs);
   const closedPorts = firewalls.flatMap((firewall) => checkFirewall(firewall, needs));
+  const family = config?.families[0];
+  if (config === null || family === undefined) return closedPorts;
   if (!firewalls.some(({ program }) => program === 'firewalld')) return closedPorts;
   try {
-    const rules = await readRuleset(run, cidrFamily(subnet));
-    return [...closedPorts, ...missingFirewalldPolicy(rules, firstUplink(needs), subnet)];
+    const rules = await readRuleset(run, familyOf(family));
+    const missingPolicy = missingFirewalldPolicy(rules, config, family, runtime.name);
+    return [...closedPorts, ...missingPolicy].map((found) => inTermsOf(runtime, found));
   } catch (error) {
     // The agent reports a failing tool itself.
     if (error instanceof TsflannelError) return closedPorts;

@@ -14,6 +14,7 @@ import {
   type StrictForwarding,
 } from '../../dataplane/firewall/strict-forwarding.ts';
 import { TRANSIT_DEVICE } from '../../linux/desired-state.ts';
+import type { RuntimeName } from '../../runtime/names.ts';
 import type { CatalogHost } from '../catalog/catalog.ts';
 import type { PortPlan } from './plan.ts';
 import { useText } from './port-uses.ts';
@@ -60,10 +61,10 @@ export function withRejected(
   };
 }
 
-function rejection(host: string, ports: readonly PortRange[]): Explanation {
+function rejection(host: string, ports: readonly PortRange[], runtime: RuntimeName = 'Docker'): Explanation {
   return {
     reason: `On ${host}, ${STRICT_FIREWALLD}, and rejects forwarded connections to ${list(ports.map(rangeText))}.`,
-    fix: `On ${host}: ${permitAdvice(portPermit(ports))}`,
+    fix: `On ${host}: ${permitAdvice(portPermit(ports), { name: runtime })}`,
   };
 }
 
@@ -136,7 +137,7 @@ function explainTarget(
   const range = targetRange(port);
   const container = `The container ${fault?.container ? `${fault.container} ` : ''}that publishes ${rangeText(range)} on ${name}`;
   const option = publishOption(range);
-  if (fault?.byFirewalld) return rejection(name, [range]);
+  if (fault?.byFirewalld) return rejection(name, [range], fault.runtime);
   const ofFault = fault && explainFault(fault, container, name);
   if (ofFault) return ofFault;
   const explanations: Record<TargetState, Explanation | null> = {

@@ -6,16 +6,14 @@
 import { lstatSync } from 'node:fs';
 import type { Exec } from '../../../linux/firewall/exec.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
-import { POLICY_NAME } from '../rules/firewalld-policy.ts';
+import { POLICY_NAME, policyChain } from '../rules/firewalld-policy.ts';
 
-/** The chain that firewalld creates for the policy. */
-const POLICY_CHAIN = `filter_FWD_policy_${POLICY_NAME}`;
 /** A dangling link that systemd keeps while firewalld runs. Our container sees it, because it mounts the host's /run. */
 const RUNNING_MARKER = '/run/systemd/units/invocation:firewalld.service';
 
 /** The bridges that our firewalld policy opens to any sender; empty if the policy is not in force. */
 export async function openedByPolicy(run: Exec): Promise<readonly string[]> {
   if (lstatSync(RUNNING_MARKER, { throwIfNoEntry: false }) === undefined) return [];
-  const { code } = await run(['nft', 'list', 'chain', 'inet', 'firewalld', POLICY_CHAIN]);
+  const { code } = await run(['nft', 'list', 'chain', 'inet', 'firewalld', policyChain(POLICY_NAME)]);
   return code === 0 ? LEASE_BRIDGES : [];
 }

@@ -5,6 +5,7 @@
  */
 
 import { problem } from '../../../api/problems/catalogue.ts';
+import { type FirewalldSteps, type Flow, isFirewalldRule } from '../../../api/problems/firewalld.ts';
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../../lib/group-by.ts';
@@ -13,21 +14,21 @@ import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
+import { NETWORK_DEVICE, type RuntimeName } from '../../../runtime/names.ts';
 import {
   type FirewallConfig,
   type FirewallFamily,
   type FirewallNetwork,
   peerSources,
 } from '../rules/config.ts';
-import { POLICY_FILE } from '../rules/firewalld-policy.ts';
+import { FIREWALLD_TABLE } from '../rules/firewalld-policy.ts';
 import { DOCKER_TABLE } from './docker-nftables.ts';
 import { evaluatePacket, type Ruleset } from './evaluator.ts';
+import { dockerZoneBridges, dockerZoneSteps, rangeSteps } from './firewalld-steps.ts';
 import type { Packet } from './packet-match.ts';
 
 /** Sample destinations on the internet, taken from the ranges reserved for documentation. */
 const EXTERNAL_HOST: Readonly<Record<Family, Ip>> = { 4: toIp('198.51.100.1'), 6: toIp('2001:db8::1') };
-/** The rule with which firewalld assigns a bridge to Docker's zone. */
-const DOCKER_ZONE = /^iifname "([^"]+)" (?:jump|goto) filter_FWD_docker$/;
 
 /** This host's part of the shared network or of a named one. */
 interface LocalPart {
@@ -68,9 +69,16 @@ export function foreignDrops(
   });
   if (blocked.length > 0)
     return [...groupBy(blocked, ({ rule }) => rule)].map(([rule, same]) =>
-      blockedProblem(rule, same, family),
+      problem('forwarding-blocked', {
+        rule,
+        subnets: same.map(({ named, subnet }) => named?.range ?? subnet),
+        ranges: same.map(({ named }) => named?.range ?? family.network),
+        firewalld: isFirewalldRule(rule) ? firewalldSteps(rules, config, same) : null,
+      }),
     );
   if (rules.unreadable !== undefined) return [problem('firewall-unreadable', { reason: rules.unreadable })];
+  const outdated = outdatedPolicy(rules, config, family);
+  if (outdated.length > 0) return outdated;
   for (const range of bridge === undefined ? [] : allowedSources) {
     // The interface is not known, so only rules that drop on every interface count.
     const rule = dropped({ src: cidrLast(range), dst: containerIn(subnet), in: null, out: bridge ?? null });
@@ -84,21 +92,24 @@ export function foreignDrops(
 }
 
 /**
- * The problem that firewalld rejects packets from `uplink` to Docker's zone, which needs neither a peer nor a
- * tsflannel bridge. None while that zone is not in use: firewalld does not start with a policy for a missing zone.
+ * The problem that firewalld rejects packets from the uplink to containers, which needs neither a peer nor a tsflannel
+ * bridge. None for Docker while its zone is not in use: firewalld does not start with a policy for a missing zone.
  */
-export function missingFirewalldPolicy(rules: Ruleset, uplink: string, subnet: Cidr): readonly Problem[] {
-  const nftables = rules.nftables.filter(({ table }) => table === 'firewalld');
-  const [bridge] = nftables
-    .flatMap((chain) => chain.rules)
-    .flatMap((rule) => DOCKER_ZONE.exec(rule)?.[1] ?? []);
+export function missingFirewalldPolicy(
+  rules: Ruleset,
+  config: FirewallConfig,
+  { network, subnet }: FirewallFamily,
+  runtime: RuntimeName,
+): readonly Problem[] {
+  const nftables = firewalldChains(rules);
+  const bridge = runtime === 'Docker' ? dockerZoneBridges(nftables)[0] : NETWORK_DEVICE;
   if (bridge === undefined) return [];
   const addresses = { src: cidrLast(subnet), dst: containerIn(subnet) };
-  const packet = { ...ping(cidrFamily(subnet)), ...addresses, in: uplink, out: bridge };
+  const packet = { ...ping(cidrFamily(subnet)), ...addresses, in: firstUplink(config), out: bridge };
   const { verdict, rule } = evaluatePacket({ iptables: [], nftables }, ['forward'], packet);
   if (verdict !== 'drop' || rule === null) return [];
-  const firewalld = { policy: POLICY_FILE, internalBridges: [] };
-  return [problem('forwarding-blocked', { rule, subnets: [subnet], ranges: [subnet], firewalld })];
+  const firewalld = runtime === 'Docker' ? dockerZoneSteps(nftables, []) : rangeSteps(nftables, config);
+  return [problem('forwarding-blocked', { rule, subnets: [subnet], ranges: [network], firewalld })];
 }
 
 function ping(family: Family): Pick<Packet, 'protocol' | 'port' | 'state'> {
@@ -126,14 +137,44 @@ function containerIn(subnet: Cidr): Ip {
   return ipAdd(cidrBase(subnet), 2);
 }
 
-function blockedProblem(rule: string, parts: readonly LocalPart[], { network }: FirewallFamily): Problem {
-  const internalBridges = parts.flatMap(({ named }) => (named?.internal ? named.bridge : []));
-  return problem('forwarding-blocked', {
-    rule,
-    subnets: parts.map(({ named, subnet }) => named?.range ?? subnet),
-    ranges: parts.map(({ named }) => named?.range ?? network),
-    firewalld: rule.startsWith('nft inet firewalld:') ? { policy: POLICY_FILE, internalBridges } : null,
-  });
+function firewalldSteps(
+  rules: Ruleset,
+  config: FirewallConfig,
+  blocked: readonly LocalPart[],
+): FirewalldSteps | null {
+  const chains = firewalldChains(rules);
+  const zone = dockerZoneBridges(chains);
+  const outside = blocked.filter(({ bridge }) => !zone.includes(bridge));
+  const areOfDocker = zone.length > 0 && outside.every(({ named }) => named?.internal);
+  if (!areOfDocker) return rangeSteps(chains, config);
+  const missingBridges = outside.map(({ bridge }) => bridge);
+  return dockerZoneSteps(chains, missingBridges);
+}
+
+/** The warning about senders that came after the policy by address, such as a new host on the LAN. */
+function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: FirewallFamily): readonly Problem[] {
+  const { network, subnet, bridge } = family;
+  const nftables = firewalldChains(rules);
+  if (bridge === undefined || nftables.length === 0) return [];
+  const steps = rangeSteps(nftables, { ...config, families: [family] });
+  if (steps === null || steps.isNew) return [];
+  const version = cidrFamily(subnet);
+  const uplink = firstUplink(config);
+  const isRejected = ({ from, to }: Flow): boolean => {
+    const way =
+      to === null
+        ? { src: containerIn(subnet), dst: EXTERNAL_HOST[version], in: bridge, out: uplink }
+        : { src: cidrLast(from), dst: containerIn(subnet), in: uplink, out: bridge };
+    return (
+      evaluatePacket({ iptables: [], nftables }, ['forward'], { ...ping(version), ...way }).verdict === 'drop'
+    );
+  };
+  const flows = steps.flows.filter(({ to }) => to === null || to === network).filter(isRejected);
+  return flows.length === 0 ? [] : [problem('firewalld-policy-outdated', { ...steps, flows })];
+}
+
+function firewalldChains({ nftables }: Ruleset): Ruleset['nftables'] {
+  return nftables.filter(({ table }) => table === FIREWALLD_TABLE);
 }
 
 /**

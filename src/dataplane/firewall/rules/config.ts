@@ -20,6 +20,8 @@ export interface FirewallFamily {
   readonly base: Ip;
   /** The public addresses of all members that have a lease. Those of the other family are ignored. */
   readonly memberIps: readonly Ip[];
+  /** The members whose own programs send to containers from these addresses, sorted. Left out if there are none. */
+  readonly directSenders?: readonly Ip[];
   /** The public addresses of peers behind NAT, sorted. Non-members may share them, so they may only send to the tunnel. */
   readonly natAddresses?: readonly Ip[];
   /** The ranges of external hosts that may connect to containers. Left out if there are none. */

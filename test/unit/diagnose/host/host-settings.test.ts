@@ -9,11 +9,13 @@ import {
   type HostSettings,
   readHostSettings,
 } from '../../../../src/diagnose/host/host-settings.ts';
-import { toCidr } from '../../../../src/lib/net/cidr.ts';
 import { macFromBytes } from '../../../../src/lib/net/mac.ts';
 import type { Exec } from '../../../../src/linux/firewall/exec.ts';
 import { HostFiles } from '../../../../src/linux/foreign-files.ts';
+import { PODMAN } from '../../../../src/runtime/podman.ts';
+import { DOCKER } from '../../../../src/runtime/runtimes.ts';
 import { FileTree } from '../../../support/file-tree.ts';
+import { firewallConfig } from '../../dataplane/firewall/config.ts';
 
 const deployed = fileURLToPath(new URL('../../../../deploy/host', import.meta.url));
 const needs: HostNeeds = {
@@ -318,12 +320,16 @@ test('init and join get the commands for the ports and the policy, but only whil
     stdout: tool === 'nft' ? readFileSync(listing, 'utf8') : '',
     stderr: '',
   });
-  const steps = () =>
-    readFirewallSteps({ ...needs, tunnelPort: 51_820 }, toCidr('10.5.1.0/24'), new HostFiles(root), run);
+  const steps = (runtime = DOCKER) =>
+    readFirewallSteps({ ...needs, tunnelPort: 51_820 }, firewallConfig(), runtime, new HostFiles(root), run);
   expect(await steps()).toEqual([]);
   runs('firewalld');
   expect((await steps()).map(({ fix }) => fix)).toEqual([
-    expect.stringMatching(/--add-service=tsflannel" .*--add-port=51820\/udp" .*--reload/),
+    expect.stringMatching(/--add-service=tsflannel", .*--add-port=51820\/udp" .*--reload/),
     expect.stringContaining('--new-policy-from-file='),
+  ]);
+  expect((await steps(PODMAN)).map(({ fix }) => fix)).toEqual([
+    expect.stringMatching(/--add-service=tsflannel.*podman network reload/),
+    expect.stringMatching(/--new-policy=tsflannel-ranges.*address=10.5.0.0\/16.*podman network reload/),
   ]);
 });

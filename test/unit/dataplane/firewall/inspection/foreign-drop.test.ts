@@ -4,6 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { foreignDrops } from '../../../../../src/dataplane/firewall/inspection/foreign-drop.ts';
 import type { FirewallConfig, FirewallEngine } from '../../../../../src/dataplane/firewall/rules/config.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
+import { toIp } from '../../../../../src/lib/net/ip.ts';
 import { parseTables } from '../../../../../src/linux/firewall/iptables-text.ts';
 import { hex, MARKS } from '../../../../../src/linux/firewall/marks.ts';
 import { parseNftRuleset } from '../../../../../src/linux/firewall/nft-chains.ts';
@@ -26,6 +27,7 @@ const firewalld = (...policies: readonly string[]): string => `table inet firewa
 	}
 	chain filter_FORWARD_ZONES {
 		iifname "docker0" goto filter_FWD_docker
+		iifname "tsfl-0000000006" goto filter_FWD_docker
 		goto filter_FWD_public
 	}
 	chain filter_FWD_public {
@@ -36,7 +38,7 @@ const firewalld = (...policies: readonly string[]): string => `table inet firewa
 		jump filter_FORWARD_POLICIES_pre
 		accept
 	}
-	chain filter_FWD_policy_tsflannel {
+	chain filter_FWD_policy_${policies.length > 0 ? 'tsflannel' : 'unused'} {
 		accept
 	}
 }`;
@@ -156,7 +158,7 @@ describe('with named networks', () => {
     [
       "firewalld's advice adds the bridge of an internal network to Docker's zone",
       firewalld('oifname "docker0" jump filter_FWD_policy_tsflannel'),
-      [/--zone=docker --add-interface=tsfl-0000000007" and/],
+      [/Run "firewall-cmd --permanent --zone=docker --add-interface=tsfl-0000000007" and/],
     ],
   ])('%s', (_, nft, expected) => {
     expect(problems(nft)).toEqual(expected.map((pattern) => expect.stringMatching(pattern)));
@@ -172,5 +174,62 @@ describe('with named networks', () => {
     expect(problems('', { saved, hasShared: false })).toEqual([
       expect.stringMatching(/^The FORWARD policy DROP/),
     ]);
+  });
+});
+
+describe("firewalld, for a bridge outside Docker's zone", () => {
+  const WITHIN = 'ip daddr 10.5.0.0/16 ip saddr 10.5.0.0/16 accept';
+  const MEMBER = 'ip daddr 10.5.0.0/16 ip saddr 10.0.0.12 accept';
+  const CHAIN = 'filter_FWD_policy_tsflannel-ranges_allow';
+  const withoutDocker = firewalld().replaceAll('_docker', '_work');
+  const withPolicy = (accepts: readonly string[], earlier = 'counter'): string =>
+    firewalld(earlier, `jump ${CHAIN}`).replace(
+      /}$/,
+      `chain ${CHAIN} {\nip saddr 10.5.1.0/24 accept\n${accepts.join('\n')}\n}\n}`,
+    );
+
+  function problems(nft: string, bridge = 'tsfl0') {
+    const family = firewallFamily({ bridge, directSenders: [toIp('10.0.0.12')] });
+    const peers = [{ subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
+    const config = firewallConfig({ peers, families: [family] });
+    return foreignDrops({ iptables: [], nftables: parseNftRuleset(nft) }, config, family);
+  }
+
+  test('gets a policy for the network and the hosts on the LAN, which needs no zone', () => {
+    const fix = problems(withoutDocker)[0]?.fix;
+    expect(fix).toContain('--new-policy=tsflannel-ranges');
+    expect(fix).not.toContain('--zone');
+    expect(fix?.match(/source [^']*/g)).toEqual([
+      'source address=10.5.0.0/16 destination address=10.5.0.0/16 accept',
+      'source address=10.5.1.0/24 accept',
+      'source address=10.0.0.12/32 destination address=10.5.0.0/16 accept',
+    ]);
+  });
+
+  test('also lets pods out, even where Docker has its zone', () => {
+    expect(problems(firewalld(), 'cni0')[0]?.fix).toMatch(
+      /source address=10.5.1.0\/24 accept.*recreate the pods/,
+    );
+  });
+
+  test('gets only the rule for a later host, without a reload', () => {
+    const [found] = problems(withPolicy([WITHIN]));
+    expect(found).toMatchObject({
+      code: 'firewalld-policy-outdated',
+      fix: expect.stringContaining('10.0.0.12'),
+    });
+    expect(found?.fix).not.toMatch(/--new-policy|--reload|source address=10.5/);
+  });
+
+  test.each([
+    ['its own rule', withPolicy([WITHIN, MEMBER])],
+    ['a rule for its LAN', withPolicy([WITHIN, MEMBER.replace('10.0.0.12', '10.0.0.0/24')])],
+    ['another policy', withPolicy([WITHIN], MEMBER)],
+  ])('has no problem once that host is permitted by %s', (_, nft) => {
+    expect(problems(nft)).toEqual([]);
+  });
+
+  test('does not get the same commands again if an earlier policy rejects the packets', () => {
+    expect(problems(withPolicy([WITHIN, MEMBER], 'reject'))[0]?.fix).toContain('look for an earlier policy');
   });
 });

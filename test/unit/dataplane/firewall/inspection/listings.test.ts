@@ -78,7 +78,22 @@ test.each([
     0,
   ],
 ])('the firewalld policy is advised only if it helps: %s', (_, text, count) => {
-  expect(missingFirewalldPolicy(parseRuleset(text, []), 'eth0', toCidr('10.5.1.0/24'))).toHaveLength(count);
+  expect(
+    missingFirewalldPolicy(parseRuleset(text, []), firewallConfig(), firewallFamily(), 'Docker'),
+  ).toHaveLength(count);
+});
+
+test('in firewalld 2, a CNI bridge gets a zone with the ports of the default zone', () => {
+  const family = firewallFamily({ bridge: 'cni0' });
+  const peers = [{ subnet: toCidr('10.5.2.0/24'), iface: 'eth0', mac: null }];
+  const [found] = foreignDrops(
+    parseRuleset(rejecting, []),
+    firewallConfig({ peers, families: [family] }),
+    family,
+  );
+  expect(found?.fix).toMatch(
+    /--new-zone=.*--add-interface=tsfl\+ --add-interface=cni0".*--add-port=22\/tcp"/,
+  );
 });
 
 test.each([

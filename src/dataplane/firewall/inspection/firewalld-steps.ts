@@ -1,0 +1,145 @@
+/**
+ * Works out what firewalld lacks to forward container traffic. Pure.
+ *
+ * Docker puts its bridges into a zone, which one policy opens. Other bridges get a policy by address range. A policy
+ * for a zone would miss them: Podman binds its subnets to the zone `trusted`, which takes precedence.
+ */
+
+import { commandWord } from '../../../api/problems/definition.ts';
+import type { FirewalldSteps, Flow, RangeSteps, ZoneSteps } from '../../../api/problems/firewalld.ts';
+import { type Cidr, cidrCovers, hostCidr, parseCidr } from '../../../lib/net/cidr.ts';
+import { parseIp } from '../../../lib/net/ip.ts';
+import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
+import { LEASE_BRIDGES } from '../../../runtime/names.ts';
+import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
+import {
+  BRIDGES_ZONE_NAME,
+  POLICY_FILE,
+  POLICY_NAME,
+  policyChain,
+  RANGES_POLICY_NAME,
+} from '../rules/firewalld-policy.ts';
+
+/** The rule with which firewalld assigns a bridge to Docker's zone. */
+const DOCKER_ZONE = /^iifname "([^"]+)" (?:jump|goto) filter_FWD_docker$/;
+const ADDRESS_RULE = /^(ip6? [sd]addr [\da-f.:/]+ )+accept$/;
+const PORT_RULE = /^(tcp|udp) dport ([\d-]+) accept$/;
+/** The chain in which firewalld 2 chooses zones and policies. Its only unconditional jump leads to the default zone. */
+const DISPATCH_CHAIN = 'filter_FORWARD_POLICIES';
+const DEFAULT_ZONE = /^jump filter_FWD_(?!policy_)(\S+)$/;
+/** The start of the names of all bridges that tsflannel has a runtime create. */
+const OWN_PREFIX = 'tsfl';
+
+/** The bridges in Docker's zone. Here and below, `chains` are those of firewalld's table. */
+export function dockerZoneBridges(chains: readonly NftChain[]): readonly string[] {
+  return chains.flatMap(({ rules }) => rules).flatMap((rule) => DOCKER_ZONE.exec(rule)?.[1] ?? []);
+}
+
+/** The steps that open Docker's zone; null if all are done. */
+export function dockerZoneSteps(
+  chains: readonly NftChain[],
+  missingBridges: readonly string[],
+): FirewalldSteps | null {
+  const hasPolicy = chains.some(({ name }) => name === policyChain(POLICY_NAME));
+  if (hasPolicy && missingBridges.length === 0) return null;
+  return { kind: 'docker-zone', policyFile: hasPolicy ? null : POLICY_FILE, missingBridges };
+}
+
+/**
+ * The steps that permit all of this host's flows; null if all are done. Flows that pass now are included, because
+ * the advised reload ends what Podman has permitted.
+ */
+export function rangeSteps(chains: readonly NftChain[], config: FirewallConfig): RangeSteps | null {
+  const { families } = config;
+  const accepts = chains.find(({ name }) => name === `${policyChain(RANGES_POLICY_NAME)}_allow`);
+  const permitted = accepts?.rules.flatMap((rule) => flowOfRule(rule) ?? []) ?? [];
+  const hasPods = families.some((family) => hasCniBridge(config, family));
+  const wanted = [
+    ...families.flatMap(containerFlows),
+    // Podman permits outbound connections only until a reload, and the CNI plugins never do.
+    ...families.map(({ subnet }) => ({ from: subnet, to: null })),
+    ...families.flatMap(inboundFlows),
+  ];
+  const flows = wanted.filter((flow) => !permitted.some((wider) => covers(wider, flow)));
+  const zone = zoneSteps(chains, families, hasPods);
+  if (flows.length === 0 && zone === null) return null;
+  return {
+    kind: 'ranges',
+    policy: RANGES_POLICY_NAME,
+    isNew: accepts === undefined,
+    hasPods,
+    zone,
+    flows,
+  };
+}
+
+/**
+ * The steps that bind the bridges to a zone; null if none are needed. firewalld 2 applies no policy between two
+ * interfaces that no zone lists. In the default zone, its option `forward` would open the bridges to the LAN.
+ */
+function zoneSteps(
+  chains: readonly NftChain[],
+  families: readonly FirewallFamily[],
+  hasPods: boolean,
+): ZoneSteps | null {
+  const dispatch = rulesOf(chains, DISPATCH_CHAIN);
+  if (dispatch.length === 0) return null;
+  const isBound = (name: string): boolean => dispatch.some((rule) => rule.startsWith(`iifname "${name}" `));
+  const bridges = new Set(isBound(`${OWN_PREFIX}*`) ? [] : [`${OWN_PREFIX}+`]);
+  for (const { bridge } of families)
+    if (bridge !== undefined && !bridge.startsWith(OWN_PREFIX) && !isBound(bridge))
+      bridges.add(commandWord(bridge, 'BRIDGE'));
+  if (bridges.size === 0) return null;
+  return {
+    name: BRIDGES_ZONE_NAME,
+    isNew: !chains.some(({ name }) => name === `filter_FWD_${BRIDGES_ZONE_NAME}`),
+    bridges: [...bridges],
+    ports: hasPods ? defaultZonePorts(chains) : [],
+  };
+}
+
+/** The ports that the default zone opens to every sender. */
+function defaultZonePorts(chains: readonly NftChain[]): readonly string[] {
+  const [zone] = rulesOf(chains, DISPATCH_CHAIN).flatMap((rule) => DEFAULT_ZONE.exec(rule)?.[1] ?? []);
+  return rulesOf(chains, `filter_IN_${zone}_allow`).flatMap((rule) => {
+    const [, protocol, port] = PORT_RULE.exec(rule) ?? [];
+    return port === undefined ? [] : `${port}/${protocol}`;
+  });
+}
+
+function rulesOf(chains: readonly NftChain[], chain: string): readonly string[] {
+  return chains.find(({ name }) => name === chain)?.rules ?? [];
+}
+
+function hasCniBridge({ engine }: FirewallConfig, { bridge }: FirewallFamily): boolean {
+  if (bridge === undefined || LEASE_BRIDGES.includes(bridge)) return false;
+  return !engine?.networks.some(({ device }) => device === bridge);
+}
+
+function containerFlows({ network, named }: FirewallFamily): readonly Flow[] {
+  const namedRanges = named?.local.map(({ range }) => range) ?? [];
+  return [network, ...namedRanges].map((range) => ({ from: range, to: range }));
+}
+
+/** Each sender is listed, so that containers stay closed to other machines while tsflannel's own rules are missing. */
+function inboundFlows({ network, allowedSources = [], directSenders = [] }: FirewallFamily): readonly Flow[] {
+  return [...allowedSources, ...directSenders.map(hostCidr)].map((from) => ({ from, to: network }));
+}
+
+function covers(wider: Flow, { from, to }: Flow): boolean {
+  const coversDestination = wider.to === null || (to !== null && cidrCovers(wider.to, to));
+  return coversDestination && cidrCovers(wider.from, from);
+}
+
+/** Null for a rule that has no source, or other conditions than addresses. */
+function flowOfRule(rule: string): Flow | null {
+  const from = ADDRESS_RULE.test(rule) ? rangeIn(rule, 'saddr') : null;
+  return from === null ? null : { from, to: rangeIn(rule, 'daddr') };
+}
+
+/** The range that a rule compares the field with. nft prints a single address without its prefix length. */
+function rangeIn(rule: string, field: 'saddr' | 'daddr'): Cidr | null {
+  const text = new RegExp(` ${field} (\\S+)`).exec(rule)?.[1] ?? '';
+  const single = parseIp(text);
+  return single === undefined ? (parseCidr(text) ?? null) : hostCidr(single);
+}
