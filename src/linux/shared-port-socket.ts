@@ -33,6 +33,8 @@ export interface SharedPortSocket {
   send(to: UdpEndpoint, payload: Buffer): boolean;
   /** The next datagram, whose checksum is not verified and whose bytes are valid until the next call; null if there is none. */
   receive(): { readonly from: UdpEndpoint; readonly payload: Buffer } | null;
+  /** Stops the calls of `onReadable` for a time. Datagrams wait in the kernel, as far as they fit. */
+  pause(durationMs: number): void;
   close(): void;
 }
 
@@ -45,14 +47,15 @@ export function openSharedPortSocket(options: SharedPortOptions): SharedPortSock
   const isSetUp =
     socket.setFilter(filter(family, options)) &&
     socket.setOption(FREEBIND[family].level, FREEBIND[family].option, 1) &&
-    socket.bind(socketAddress(local.ip)) &&
-    socket.listen(onReadable);
+    socket.bind(socketAddress(local.ip));
   if (!isSetUp) {
     socket.close();
     return null;
   }
+  socket.listen(onReadable);
   const buffer = Buffer.alloc(IPV4_HEADER_BYTES_MAX + UDP.payload + payloadBytes);
   const sender = socketAddress(local.ip);
+  let resumption: NodeJS.Timeout | undefined;
   return {
     send: (to, payload) => ipFamily(to.ip) === family && socket.sendTo(to.ip, datagram(local, to, payload)),
     receive() {
@@ -66,7 +69,15 @@ export function openSharedPortSocket(options: SharedPortOptions): SharedPortSock
         return { from, payload: buffer.subarray(start + UDP.payload, end) };
       }
     },
-    close: () => socket.close(),
+    pause(durationMs) {
+      clearTimeout(resumption);
+      socket.stopListening();
+      resumption = setTimeout(() => socket.listen(onReadable), durationMs);
+    },
+    close() {
+      clearTimeout(resumption);
+      socket.close();
+    },
   };
 }
 

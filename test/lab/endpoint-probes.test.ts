@@ -1,11 +1,13 @@
 /** The sockets of endpoint probes and the handover table on a real kernel. A UDP socket stands in for WireGuard. */
 import type { Socket } from 'node:dgram';
 import { once } from 'node:events';
-import { afterAll, describe, expect, test } from 'vitest';
+import { setImmediate as turn } from 'node:timers/promises';
+import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { HANDOVER_TABLE, handoverTables } from '../../src/dataplane/endpoints/handover-table.ts';
 import { type OnMessage, ProbeChannel } from '../../src/dataplane/endpoints/probe-channel.ts';
 import { type Family, type Ip, toIp } from '../../src/lib/net/ip.ts';
 import { tableText } from '../../src/linux/firewall/nft-text.ts';
+import { openSharedPortSocket, type SharedPortSocket } from '../../src/linux/shared-port-socket.ts';
 import { inNamespace } from '../support/in-namespace.ts';
 import { keyPair, PORT } from '../support/sites.ts';
 import { passes } from './eventually.ts';
@@ -60,6 +62,21 @@ describe.each<Family>([4, 6])('IPv%i', (family) => {
     channelA.send({ publicKey: keysB.publicKey, to: at(2), isRelayed: false, message });
     await copy;
     await passes('the probe', async () => expect(received).toEqual([[keysA.publicKey, at(1), message]]));
+  });
+
+  test('a paused socket leaves its listener alone, and then reports the datagram that has waited', async () => {
+    const payload = Buffer.from('wait');
+    const onReadable = vi.fn(() => socket?.receive()?.payload.toString());
+    const options = { local: at(2), magic: payload.readUInt32BE(), payloadBytes: payload.length, onReadable };
+    const socket: SharedPortSocket | null = inNamespace(b.netns, () => openSharedPortSocket(options));
+    onTestFinished(() => socket?.close());
+    socket?.pause(3_600_000);
+    await sourceOf(payload);
+    await turn();
+    await turn();
+    expect(onReadable).not.toHaveBeenCalled();
+    socket?.pause(0);
+    await passes('the datagram', async () => expect(onReadable).toHaveReturnedWith('wait'));
   });
 
   test('during a handover, data from the old endpoint seems to come from the new one, until the kernel ends that', async () => {

@@ -26,7 +26,6 @@ export class ProbeChannel implements Disposable {
   readonly #sockets = new Map<Ip, SharedPortSocket>();
   #setup: ChannelSetup | null = null;
   #keys: ProbeKeys | null = null;
-  #pause: NodeJS.Timeout | null = null;
 
   constructor(onMessage: OnMessage) {
     this.#onMessage = onMessage;
@@ -56,7 +55,6 @@ export class ProbeChannel implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    if (this.#pause !== null) clearTimeout(this.#pause);
     this.configure(null);
   }
 
@@ -67,30 +65,19 @@ export class ProbeChannel implements Disposable {
         local: { ip, port },
         magic: PROBE_MAGIC,
         payloadBytes: PROBE_BYTES,
-        onReadable: () => this.#read(),
+        onReadable: () => this.#readBatch(ip),
       });
     if (socket !== null) this.#sockets.set(ip, socket);
     return socket;
   }
 
-  #read(): void {
-    if (this.#pause !== null) return;
-    const drained = [...this.#sockets.values()].map((socket) => this.#readBatch(socket));
-    if (drained.every(Boolean)) return;
-    this.#pause = setTimeout(() => {
-      this.#pause = null;
-      this.#read();
-    }, BATCH.pauseMs);
-  }
-
-  /** Returns whether the socket is empty now. */
-  #readBatch(socket: SharedPortSocket): boolean {
+  #readBatch(ip: Ip): void {
     for (let count = 0; count < BATCH.packets; count++) {
-      const datagram = socket.receive();
-      if (datagram === null) return true;
+      const datagram = this.#sockets.get(ip)?.receive();
+      if (!datagram) return;
       const opened = this.#keys?.open(datagram.payload, performance.now());
       if (opened) this.#onMessage(opened.publicKey, datagram.from, opened.message);
     }
-    return false;
+    this.#sockets.get(ip)?.pause(BATCH.pauseMs);
   }
 }

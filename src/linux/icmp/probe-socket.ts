@@ -75,12 +75,12 @@ export function openProbeSocket({
     // For IPv4 the kernel can drop other ICMP types before it copies them for the filter.
     (family === 6 || socket.setOption(SOL_RAW, ICMP_FILTER, ~(1 << ECHO_REPLY[4]))) &&
     socket.setFilter(replyFilter(family, identifier)) &&
-    bindToPath(socket, source, routing) &&
-    socket.listen(onReadable);
+    bindToPath(socket, source, routing);
   if (!isSetUp) {
     socket.close();
     return null;
   }
+  socket.listen(onReadable);
   const buffer = Buffer.alloc(DATAGRAM_BYTES_MAX);
   const sender = socketAddress(source);
   return {

@@ -34,7 +34,6 @@ const OVERFLOW: MonitorEvent = { kind: 'overflow' };
 export class NetlinkMonitor {
   readonly #socket: NetlinkSocket;
   readonly #listener: (event: MonitorEvent) => void;
-  #more: NodeJS.Immediate | null = null;
 
   /** Opens a socket in the network namespace of the calling thread. Throws a NetlinkError. */
   constructor(filter: EventFilter, listener: (event: MonitorEvent) => void) {
@@ -51,23 +50,17 @@ export class NetlinkMonitor {
   }
 
   close(): void {
-    if (this.#more !== null) clearImmediate(this.#more);
     this.#socket.close();
   }
 
   #drain(): void {
     // The rest of a burst is read in the next turn of the event loop.
-    if (this.#more !== null) return;
     for (let count = 0; count < DATAGRAMS_PER_TURN; count++) {
       const datagram = this.#receive();
       if (datagram === 'again') return;
       if (datagram === 'overflow') this.#listener(OVERFLOW);
       else for (const event of eventsOf(datagram)) this.#listener(event);
     }
-    this.#more = setImmediate(() => {
-      this.#more = null;
-      this.#drain();
-    });
   }
 
   /** Receives the next datagram. A socket failure counts as an overflow, because events are lost either way. */

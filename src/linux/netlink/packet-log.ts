@@ -5,7 +5,6 @@
 
 import { readFileSync, readlinkSync } from 'node:fs';
 import { descriptorStore } from '../descriptor-store.ts';
-import { whileReadable } from '../syscalls/readable.ts';
 import { attributeEnd, attributeType, decodeError, type Request } from './codec.ts';
 import { AF, NFGENMSG_BYTES, NLM_F, NLMSG } from './constants.ts';
 import { errnoError, malformed } from './errors.ts';
@@ -37,7 +36,6 @@ export interface LoggedPacket {
 export class PacketLog {
   readonly #socket: NetlinkSocket;
   readonly #onPacket: (packet: LoggedPacket) => void;
-  readonly #watch: Disposable;
 
   /**
    * Opens a socket in the network namespace of the calling thread. The bytes of a packet are
@@ -55,11 +53,10 @@ export class PacketLog {
     this.#socket = new NetlinkSocket(NETLINK_NETFILTER, setUp, inherited);
     if (storedAs !== null) descriptorStore.put(storedAs, this.#socket.fd);
     // Other I/O comes first, such as the event of a container that has just started.
-    this.#watch = whileReadable(this.#socket.fd, () => this.#deliver());
+    this.#socket.listen([], () => this.#deliver());
   }
 
   close(): void {
-    this.#watch[Symbol.dispose]();
     this.#socket.close();
   }
 

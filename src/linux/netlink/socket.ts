@@ -78,13 +78,10 @@ export class NetlinkSocket {
     check(this.#socket.setFilter(program), 'filter kernel events');
   }
 
-  /**
-   * Joins multicast groups, and calls `onReadable` whenever messages may have arrived. That callback must call
-   * `receive` until it returns `again`.
-   */
+  /** Joins multicast groups, and calls `onReadable` in each turn of the event loop while messages are waiting. */
   listen(groups: readonly number[], onReadable: () => void): void {
     this.join(groups);
-    check(this.#socket.listen(onReadable), 'ask for SIGIO');
+    this.#socket.listen(onReadable);
   }
 
   /** Joins multicast groups, whose messages then wait until `receive` is called. */

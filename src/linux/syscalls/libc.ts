@@ -89,13 +89,6 @@ export const recvfrom: (
 ) => number = libc.func(
   'long recvfrom(int fd, _Out_ uint8_t *data, size_t length, int flags, _Out_ uint8_t *address, _Inout_ uint32_t *addressLength)',
 );
-/** `fds` is an array of `struct pollfd`, in which the kernel notes the events. */
-export const poll: (fds: Int32Array, count: number, timeoutMs: number) => number = libc.func(
-  'int poll(void *fds, unsigned long count, int timeout)',
-);
-export const fcntl: (fd: number, command: number, argument: number) => number = libc.func(
-  'int fcntl(int fd, int command, int argument)',
-);
 /** An ioctl for an interface. The kernel reads and overwrites `data`. */
 export function interfaceIoctl(fd: number, request: number, name: Uint8Array, data: Uint8Array): number {
   return ioctl(fd, request, { name, data, rest: IFREQ_REST });

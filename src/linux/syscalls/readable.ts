@@ -1,4 +1,4 @@
-/** Watches a busy descriptor in Node's event loop, which saves six system calls for each SIGIO of socket.ts. */
+/** Watches a descriptor in Node's event loop, which needs neither a thread nor a signal. */
 import koffi from 'koffi';
 
 /**

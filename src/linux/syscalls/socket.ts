@@ -1,14 +1,11 @@
 /**
  * A non-blocking socket of a kind that Node cannot open: netlink, raw IP, and UDP with a mark. Methods report a failure as system calls
  * do, by their result, and leave the reason in `libc.errno()`.
- *
- * Arrivals are signalled by SIGIO, because a poll in Node's thread pool would occupy a thread and keep the process from
- * ending. All sockets share the signal, so its handler asks the kernel which of them are readable. No further signal
- * comes for data that is already waiting, so a listener has to read until there is nothing more.
  */
 import { type Family, type Ip, ipBits, ipFamily, ipFromBytes, ipToBytes } from '../../lib/net/ip.ts';
 import { assemble, type Instruction } from './bpf.ts';
 import * as libc from './libc.ts';
+import { whileReadable } from './readable.ts';
 
 /** The kernel's numbers of the address families: AF_INET and AF_INET6. */
 export const ADDRESS_FAMILY: Readonly<Record<Family, number>> = { 4: 2, 6: 10 };
@@ -20,32 +17,13 @@ const SO_ATTACH_FILTER = 26;
 export const SOCK_DGRAM = 2;
 const SOCK_RAW = 3;
 const O_NONBLOCK = 0o4000;
-const O_ASYNC = 0o20000;
 const O_CLOEXEC = 0o2000000;
-const F_SETFL = 4;
-const F_SETOWN = 8;
-const POLLIN = 1;
 
 const senderLength = new Uint32Array(1);
-const listeners = new Map<Socket, () => void>();
-
-/** The signal handler. It is never removed, because a late SIGIO without a handler ends the process. */
-function onSigio(): void {
-  const waiting = [...listeners];
-  // A pollfd is a descriptor of 32 bits, then the wanted and the returned events of 16 bits each.
-  const fds = new Int32Array(2 * waiting.length);
-  const events = new Int16Array(fds.buffer);
-  for (const [place, [socket]] of waiting.entries()) {
-    fds[2 * place] = socket.fd;
-    events[4 * place + 2] = POLLIN;
-  }
-  const hasFailed = libc.poll(fds, waiting.length, 0) < 0;
-  for (const [place, [, listener]] of waiting.entries())
-    if (hasFailed || events[4 * place + 3] !== 0) listener();
-}
 
 export class Socket {
   #fd: number;
+  #watch: Disposable | null = null;
   /** The destination of the last `sendTo`, which is mostly that of the next. */
   #destination: { readonly to: Ip; readonly interfaceIndex: number; readonly address: Buffer } | null = null;
 
@@ -96,21 +74,21 @@ export class Socket {
     return libc.recvfrom(this.#fd, data, data.length, flags, sender, senderLength);
   }
 
-  /** Calls `onReadable` whenever something may have arrived, until the socket is closed. */
-  listen(onReadable: () => void): boolean {
-    listeners.set(this, onReadable);
-    // The handler has to be there before O_ASYNC is set.
-    if (!process.listeners('SIGIO').includes(onSigio)) process.on('SIGIO', onSigio);
-    return (
-      libc.fcntl(this.#fd, F_SETOWN, process.pid) >= 0 &&
-      libc.fcntl(this.#fd, F_SETFL, O_NONBLOCK | O_ASYNC) >= 0
-    );
+  /** Calls `onReadable` in each turn of the event loop while data or an error is waiting. */
+  listen(onReadable: () => void): void {
+    this.stopListening();
+    this.#watch = whileReadable(this.#fd, onReadable);
+  }
+
+  /** A listener that leaves data waiting for a while has to stop listening, or the event loop would spin. */
+  stopListening(): void {
+    this.#watch?.[Symbol.dispose]();
+    this.#watch = null;
   }
 
   /** Closes the socket. Idempotent. */
   close(): void {
-    // The socket may stay open in systemd, and a SIGIO while Node exits would kill the process.
-    if (listeners.delete(this)) libc.fcntl(this.#fd, F_SETFL, O_NONBLOCK);
+    this.stopListening();
     if (this.#fd >= 0) libc.close(this.#fd);
     this.#fd = -1;
   }

@@ -67,8 +67,8 @@ export class Upstream implements Disposable {
         const response = this.#read(socket, query);
         if (response !== undefined) end(response);
       };
+      socket.listen(() => this.#guard(onReadable));
       const isSent =
-        socket.listen(() => this.#guard(onReadable)) &&
         socket.connect(socketAddress(to, DNS_PORT, interfaceIndex)) &&
         libc.send(socket.fd, query, query.length, 0) >= 0;
       this.#noteObstacle(to, isSent ? 0 : libc.errno());
