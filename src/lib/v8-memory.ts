@@ -23,6 +23,8 @@ export function limitV8Memory(): void {
   setFlagsFromString(`--heap-growing-percent=${OLD_GROWTH_PERCENT}`);
   // The large compiler takes 5 to 12 MB. Where it is the only one, a DNS lookup would cost 70 % more without it.
   if (Number.parseInt(process.versions.node, 10) >= FIRST_NODE_WITH_MAGLEV) setFlagsFromString('--no-opt');
+  // Waking other threads costs more than collecting a small young generation.
+  setFlagsFromString('--no-parallel-scavenge');
   limitYoungGeneration();
   shrinkAfterStart();
 }
