@@ -31,8 +31,12 @@ const vm: typeof import('node:vm') = require('node:vm');
 
 const PROGRAM = `${import.meta.dirname}/program.cjs`;
 const CACHE_DIRECTORY = `${import.meta.dirname}/compile-cache`;
-/** The path of the cache file for this V8 version, V8 flags and processor. It holds V8's data, then a checksum. */
-const CACHE_FILE = `${CACHE_DIRECTORY}/${process.version}-${v8.cachedDataVersionTag()}`;
+/** The cache of every function, for this V8 version, V8 flags and processor. It holds V8's data, then a checksum. */
+const FULL_CACHE = `${CACHE_DIRECTORY}/${process.version}-${v8.cachedDataVersionTag()}`;
+/** The cache of the top level alone. Most commands call so few functions that compiling them beats reading all. */
+const LAZY_CACHE = `${FULL_CACHE}-lazy`;
+/** The commands that run the agent. An argument that only looks like such a command costs time, and nothing else. */
+const AGENT_COMMANDS = ['init', 'join', 'agent'];
 const CHECKSUM_BYTES = 4;
 
 // With source maps enabled, bypass the cache: Node applies source maps only to files that it has loaded itself.
@@ -40,8 +44,13 @@ if (process.sourceMapsEnabled) require(PROGRAM);
 else load(fs.readFileSync(PROGRAM)).runInThisContext()(require, PROGRAM, import.meta.dirname);
 
 function load(source: Buffer): Script {
-  const cachedData = readCache(source) ?? writeCache(source);
-  return compile(source, cachedData);
+  const path = process.argv.some((word) => AGENT_COMMANDS.includes(word)) ? FULL_CACHE : LAZY_CACHE;
+  const cachedData = readCache(path, source);
+  if (cachedData !== undefined) return compile(source, cachedData);
+  // Any command fills both caches, because the service may not write to the folder.
+  for (const each of [FULL_CACHE, LAZY_CACHE])
+    if (readCache(each, source) === undefined) writeCache(each, source);
+  return compile(source, readCache(path, source));
 }
 
 function compile(source: Buffer, cachedData?: Buffer): Script {
@@ -57,10 +66,10 @@ function checksum(source: Buffer, data: Buffer): Buffer {
   return Buffer.from(Uint32Array.of(crc32(data, crc32(source))).buffer);
 }
 
-/** Reads V8's data from the cache file; undefined if the file is missing, damaged, or from another build. */
-function readCache(source: Buffer): Buffer | undefined {
+/** Reads V8's data from a cache file; undefined if the file is missing, damaged, or from another build. */
+function readCache(path: string, source: Buffer): Buffer | undefined {
   try {
-    const file = fs.readFileSync(CACHE_FILE);
+    const file = fs.readFileSync(path);
     const data = file.subarray(0, -CHECKSUM_BYTES);
     return checksum(source, data).equals(file.subarray(-CHECKSUM_BYTES)) ? data : undefined;
   } catch {
@@ -69,21 +78,21 @@ function readCache(source: Buffer): Buffer | undefined {
 }
 
 /**
- * Compiles every function and writes the cache file. Returns undefined if the file cannot be written. A partly written
- * file does no harm, because `readCache` rejects it by its checksum.
+ * Compiles the program and writes a cache file, if possible. A partly written file does no harm, because `readCache`
+ * rejects it by its checksum.
  */
-function writeCache(source: Buffer): Buffer | undefined {
+function writeCache(path: string, source: Buffer): void {
   try {
     fs.mkdirSync(CACHE_DIRECTORY, { recursive: true, mode: 0o755 });
     // Write one byte first, so that a read-only or full disk fails before time is spent on compiling.
-    fs.writeFileSync(CACHE_FILE, '-', { mode: 0o644 });
-    v8.setFlagsFromString('--no-lazy');
+    fs.writeFileSync(path, '-', { mode: 0o644 });
+    // V8's cache in memory would return the first compilation for the second.
+    v8.setFlagsFromString(`--no-compilation-cache ${path === FULL_CACHE ? '--no-lazy' : '--lazy'}`);
     const script = compile(source);
-    v8.setFlagsFromString('--lazy');
+    v8.setFlagsFromString('--compilation-cache --lazy');
     const data = script.createCachedData();
-    fs.writeFileSync(CACHE_FILE, Buffer.concat([data, checksum(source, data)]));
-    return data;
+    fs.writeFileSync(path, Buffer.concat([data, checksum(source, data)]));
   } catch {
-    return undefined;
+    // The program runs without a cache too.
   }
 }

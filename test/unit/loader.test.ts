@@ -17,8 +17,10 @@ import { executable } from '../lab/agent.ts';
 let directory: string;
 const path = (...names: string[]) => join(directory, ...names);
 const install = (word: string) => writeFileSync(path('program.cjs'), `process.stdout.write('${word}')`);
-const run = () => execFileSync(process.execPath, [path('main.mjs')], { encoding: 'utf8' });
-const cacheFile = () => path('compile-cache', ...readdirSync(path('compile-cache')));
+const run = (...words: string[]) =>
+  execFileSync(process.execPath, [path('main.mjs'), ...words], { encoding: 'utf8' });
+const fullCache = () => path('compile-cache', readdirSync(path('compile-cache')).sort()[0] ?? '');
+const cacheFile = () => `${fullCache()}-lazy`;
 
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'tsflannel-loader-'));
@@ -32,6 +34,25 @@ test('the first run writes the code cache, and later runs only read it', () => {
   const { mtimeMs } = statSync(cacheFile());
   expect(run()).toBe('early');
   expect(statSync(cacheFile()).mtimeMs).toBe(mtimeMs);
+});
+
+test.each(['version', 'agent'])(
+  "%s fills both caches, and only the agent's has every function",
+  (command) => {
+    writeFileSync(path('program.cjs'), "globalThis.unused = function () { return 'inner text'; };");
+    run(command);
+    expect(readFileSync(fullCache(), 'latin1')).toContain('inner text');
+    expect(readFileSync(cacheFile(), 'latin1')).not.toContain('inner text');
+  },
+);
+
+test('only commands that run the agent read the cache of every function', () => {
+  run();
+  writeFileSync(fullCache(), '');
+  run('status');
+  expect(statSync(fullCache()).size).toBe(0);
+  run('--json', 'join');
+  expect(readFileSync(fullCache(), 'latin1')).toContain('early');
 });
 
 test('an upgraded program is not run from the old code cache, even if its size is unchanged', () => {
