@@ -148,8 +148,8 @@ export class DataPlane implements AsyncDisposable {
     const onError = (error: unknown): void => this.#report(error);
     this.#routeWorker = new Worker({ run: () => this.#findPaths(), onError });
     this.#firewallWorker = new Worker({
-      run: async () => {
-        await this.#cpu.charge(() => pass.run());
+      run: async (_, isPeriodic) => {
+        await this.#cpu.charge(() => (isPeriodic ? pass.poll() : pass.run()));
         // Call `onChange` even without a lease, because an agent whose subnet went to another host counts as ready.
         onChange();
       },

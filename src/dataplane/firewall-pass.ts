@@ -70,6 +70,8 @@ export interface FirewallCounters {
 
 /** The shortest pause before refused firewall rules are tried again. */
 const RETRY_MS_MIN = 1_000;
+/** For how long polls may reuse the configuration of a pass. Rendering it takes longer with each peer. */
+const REUSE_MS = { perPeer: 200, max: 60_000 } as const;
 
 export class FirewallPass {
   readonly counters: FirewallCounters = { passes: 0, seconds: 0, repairs: 0 };
@@ -91,6 +93,8 @@ export class FirewallPass {
   #unfiltered: readonly Family[] = [];
   /** Why the fast path's rules could not be removed in the last pass. */
   #fastPathFailures: readonly Problem[] = [];
+  /** Until when `poll` may reuse `#config`. */
+  #reuseUntilMs = 0;
   #hasInherited = false;
   #hasFinished = false;
 
@@ -188,6 +192,18 @@ export class FirewallPass {
     await this.subnetFile.update(render(state).subnetFile);
     this.#hasFinished = true;
     await this.macs.save();
+    this.#reuseUntilMs =
+      performance.now() + Math.min(state.leases.peers.length * REUSE_MS.perPeer, REUSE_MS.max);
+  }
+
+  /** Checks what changes without an event: sysctls, bridges and subnet.env. Skips the work for each peer if it can. */
+  async poll(): Promise<void> {
+    const state = this.#context.state();
+    const config = this.#config;
+    if (state === null || !config || performance.now() >= this.#reuseUntilMs) return await this.run();
+    if (!isDeepStrictEqual(await this.#findBridges(state.own), this.#bridges)) return await this.run();
+    await this.#applyConfig(config);
+    await this.subnetFile.update(render(state).subnetFile);
   }
 
   /** The devices that have waited for the main table need their sysctls and rules before the agent is ready. */
@@ -199,8 +215,12 @@ export class FirewallPass {
 
   async #applyRules(state: HostState): Promise<void> {
     const { firewall } = render(state);
-    await this.#applyFirewall(firewall && { ...firewall, hasAgentProbes: this.#context.hasAgentProbes() });
-    await this.#applyFastPath(firewall);
+    await this.#applyConfig(firewall && { ...firewall, hasAgentProbes: this.#context.hasAgentProbes() });
+  }
+
+  async #applyConfig(config: FirewallConfig | null): Promise<void> {
+    await this.#applyFirewall(config);
+    await this.#applyFastPath(config);
     this.#followProtection();
   }
 

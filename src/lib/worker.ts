@@ -16,8 +16,11 @@ import { backoffMs } from './backoff.ts';
 import { createGuard, currentSupervisor, isBug } from './supervisor.ts';
 
 export interface WorkerOptions {
-  /** Does the task once. Rejects when it failed; must end soon after the signal is aborted. */
-  readonly run: (signal: AbortSignal) => Promise<void>;
+  /**
+   * Does the task once. Rejects when it failed; must end soon after the signal is aborted. `isPeriodic` is true if the last
+   * run succeeded, and nothing but the interval has asked for this run.
+   */
+  readonly run: (signal: AbortSignal, isPeriodic: boolean) => Promise<void>;
   /**
    * The pause between a successful run and the next run, shortened to end on a tick. Without it the task runs only when
    * woken.
@@ -45,6 +48,8 @@ export class Worker implements AsyncDisposable {
   #error: unknown = null;
   /** True if the last run failed and its retry has not begun. */
   #isResting = false;
+  /** True if `wake` was called since the last run began. */
+  #isWoken = false;
   /** The resolve functions of the `finish` calls that are waiting for the next run to begin. */
   #waiting: (() => void)[] = [];
 
@@ -62,6 +67,7 @@ export class Worker implements AsyncDisposable {
 
   /** Schedules a run within `delayMs`, unless an earlier run is scheduled already or a failed run awaits its retry. */
   wake(delayMs = 0): void {
+    this.#isWoken = true;
     if (!this.#isResting) this.#plan(delayMs);
   }
 
@@ -111,18 +117,20 @@ export class Worker implements AsyncDisposable {
     this.#dueAtMs = Number.POSITIVE_INFINITY;
     this.#isResting = false;
     const served = this.#waiting.splice(0);
-    this.#running = this.#run().finally(() => {
+    const isPeriodic = !this.#isWoken && served.length === 0 && this.#error === null;
+    this.#isWoken = false;
+    this.#running = this.#run(isPeriodic).finally(() => {
       this.#running = null;
       for (const resolve of served) resolve();
       this.#arm();
     });
   }
 
-  async #run(): Promise<void> {
+  async #run(isPeriodic: boolean): Promise<void> {
     const { run, intervalMs, retryMs = RETRY_MS, onError } = this.#options;
     const before = this.#error;
     try {
-      await run(this.#closing.signal);
+      await run(this.#closing.signal, isPeriodic);
       this.#error = null;
       this.#bugsInRow = 0;
       if (intervalMs !== undefined) this.#plan(untilTick(intervalMs));

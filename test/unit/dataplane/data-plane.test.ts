@@ -373,3 +373,21 @@ test.each([
     expect(new Set(accepted.map(String))).toEqual(new Set(['eth0']));
   },
 );
+
+test('among many peers, polls check the firewall with the last configuration until an input changes', async () => {
+  const configs: FirewallConfig[] = [];
+  await using plane = dataPlane({
+    firewall: { ...firewall, apply: async (config) => configs.push(config) < 0 },
+    agent: { ...options(join(directory, 'subnet.env')), iptablesResyncMs: 5 },
+  });
+  const peers = Array.from({ length: 100 }, (_, place) => ({
+    number: place + 2,
+    address: `10.99.1.${place + 12}`,
+  }));
+  plane.setHost(host);
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'vxlan' }), own, [own, ...peers]));
+  await vi.waitUntil(() => configs.length > 1 && configs.at(-1) === configs.at(-2), 10_000);
+
+  plane.setSnapshot(snapshot(networkConfig({ Type: 'vxlan' }), own, [own]));
+  await vi.waitFor(() => expect(configs.at(-1)?.peers).toEqual([]), 10_000);
+});

@@ -146,3 +146,19 @@ it('closing a worker aborts and awaits the current run, and starts no other', as
   await vi.advanceTimersByTimeAsync(1_000);
   expect([task.runs.length, task.end]).toEqual([1, null]);
 });
+
+it('calls a run periodic only if no wake, finish or failure has asked for it', async () => {
+  const run = vi.fn(async (_: AbortSignal, _isPeriodic: boolean) => undefined);
+  await using worker = new Worker({ run, intervalMs: 100, onError: () => undefined });
+  const isNextPeriodic = async (): Promise<boolean | undefined> => {
+    await vi.advanceTimersToNextTimerAsync();
+    return run.mock.lastCall?.[1];
+  };
+  expect([await isNextPeriodic(), await isNextPeriodic()]).toEqual([false, true]);
+  worker.wake(500);
+  expect(await isNextPeriodic()).toBe(false);
+  run.mockRejectedValueOnce(new Error('failed'));
+  expect([await isNextPeriodic(), await isNextPeriodic()]).toEqual([true, false]);
+  await worker.finish();
+  expect(run.mock.lastCall?.[1]).toBe(false);
+});
