@@ -155,8 +155,9 @@ class SimulatedAgent {
     const replica = () => this as unknown as Replica;
     const onError = (error: unknown) => void (error instanceof TsflannelError || world.errors.push(error));
     this.#lists = new ListExchange({ nodeId, onChange: () => this.keeper.refresh(), onError });
+    const exchangesLists = (other: typeof nodeId) => this.#lists.versionOf(other) !== null;
     this.#announcers = [NAME_ANNOUNCEMENT, LABEL_ANNOUNCEMENT, IDENTITY_ANNOUNCEMENT].map(
-      (announcement) => new Announcer({ nodeId, replica, announcement, onError }),
+      (announcement) => new Announcer({ nodeId, replica, announcement, exchangesLists, onError }),
     );
     this.keeper = new CatalogKeeper({
       system: { root: '/', networkInterfaces: () => ({}) },

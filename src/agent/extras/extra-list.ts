@@ -295,7 +295,13 @@ function announcing(
     const onError = (error: unknown): void => warn(log, messageOf(error));
     const { nodeId } = cluster;
     const announcer = parts.add(
-      new Announcer({ nodeId, replica: () => cluster.replica, announcement, onError }),
+      new Announcer({
+        nodeId,
+        replica: () => cluster.replica,
+        announcement,
+        exchangesLists: (host) => cluster.lists.versionOf(host) !== null,
+        onError,
+      }),
     );
     if (announcement === NAME_ANNOUNCEMENT) provide('nameAnnouncer', announcer);
     return {

@@ -14,6 +14,7 @@ import { deadline } from '../../lib/deadline.ts';
 import { TsflannelError } from '../../lib/errors.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Catalog, Feature } from '../catalog/catalog.ts';
+import { RestartHold } from './restart-hold.ts';
 
 export interface Plan {
   /** What the log lacks, and the cluster's feature level allows. */
@@ -40,6 +41,8 @@ export interface AnnouncerOptions {
   /** This host's replica; null while its database is damaged or cannot be written. */
   readonly replica: () => Pick<Replica, 'state' | 'propose' | 'clusterTime'> | null;
   readonly announcement: Announcement;
+  /** Whether lists travel between this host and another without the log. */
+  readonly exchangesLists: (host: NodeId) => boolean;
   readonly onError: (error: unknown) => void;
 }
 
@@ -53,6 +56,7 @@ const CHECK_MS = 60_000;
 export class Announcer implements Feature, Progress {
   readonly #options: AnnouncerOptions;
   readonly #worker: Worker;
+  readonly #hold: RestartHold;
   #catalog: Catalog | null = null;
   /** The log index of the last announcement. Comparing with an older state would repeat that announcement. */
   #awaitedIndex = 0;
@@ -63,6 +67,7 @@ export class Announcer implements Feature, Progress {
   constructor(options: AnnouncerOptions) {
     const { onError } = options;
     this.#options = options;
+    this.#hold = new RestartHold(options.exchangesLists);
     this.#worker = new Worker({ run: (signal) => this.#announce(signal), intervalMs: CHECK_MS, onError });
   }
 
@@ -81,6 +86,7 @@ export class Announcer implements Feature, Progress {
   /** Compares the catalog with the log. Also needed when only the log has changed. */
   update(catalog: Catalog): void {
     this.#catalog = catalog;
+    this.#hold.update(catalog, performance.now());
     this.#worker.wake();
   }
 
@@ -91,13 +97,15 @@ export class Announcer implements Feature, Progress {
   async #announce(signal: AbortSignal): Promise<void> {
     const { nodeId, announcement } = this.#options;
     const replica = this.#options.replica();
-    if (!replica?.state || this.#catalog === null) return;
+    const held = this.#hold.take(performance.now());
+    if (!replica?.state || held === null) return;
+    this.#worker.wake(held.untilMs - performance.now());
     if (replica.state.index < this.#awaitedIndex) return this.#worker.wake(PAUSE_MS);
     const waitMs = this.#notBeforeMs - performance.now();
     if (waitMs > 0) return this.#worker.wake(waitMs);
 
     const state = { ...replica.state, time: replica.clusterTime };
-    const { proposals, withheld } = announcement.plan(nodeId, this.#catalog, state);
+    const { proposals, withheld } = announcement.plan(nodeId, held.catalog, state);
     for (const proposal of proposals) await this.#propose(proposal, signal);
     if (withheld === null) this.#raiseAtMs = null;
     else await this.#raiseLevel(withheld, signal);

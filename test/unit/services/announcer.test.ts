@@ -3,7 +3,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { checkedBytes } from '../../../src/cluster/leader/leader.ts';
 import { commandVersion, type Proposal } from '../../../src/cluster/state/command.ts';
-import type { HostNames } from '../../../src/cluster/state/containers/host-list.ts';
+import { EMPTY_LIST, type HostNames } from '../../../src/cluster/state/containers/host-list.ts';
 import { toClusterTime } from '../../../src/cluster/state/leases/lease.ts';
 import type { ServiceId } from '../../../src/cluster/state/networks/service-addresses.ts';
 import { toCidr } from '../../../src/lib/net/cidr.ts';
@@ -44,17 +44,31 @@ function announce(own: HostNames, supported: number, services: readonly ServiceI
     nodeId: node(1),
     replica: () => ({ state: replica.state, propose, clusterTime: time }),
     announcement: NAME_ANNOUNCEMENT,
+    exchangesLists: () => true,
     onError: (error) => expect.unreachable(String(error)),
   });
   onTestFinished(() => announcer[Symbol.asyncDispose]());
-  const local = services.map(({ name, network }) => ({ service: name, attachments: [{ network }] }));
-  const catalog = { own, local, settings: { hasDns: true } } as unknown as Catalog;
+  const local = services.map(({ name, network }) => ({
+    service: name,
+    addresses: [],
+    attachments: [{ network }],
+  }));
+  let catalog = {
+    own: { ...EMPTY_LIST, ...own },
+    local,
+    hosts: [],
+    settings: { hasDns: true },
+  } as unknown as Catalog;
   announcer.update(catalog);
   const recorded = () => {
     const { featureLevel, names, services } = replica.state;
     return { featureLevel, containers: names.get(node(1)), ownedNames: services.get(node(1)) };
   };
-  return { announcer, recorded, replica };
+  const change = (containers: HostNames['containers']): void => {
+    catalog = { ...catalog, own: { ...EMPTY_LIST, containers } };
+    announcer.update(catalog);
+  };
+  return { announcer, change, recorded, replica };
 }
 
 test('Compose projects are announced if all hosts support them', async () => {
@@ -110,3 +124,24 @@ test.each([7, 8])(
     }, 10_000);
   },
 );
+
+test('a crash loop writes no entries after its first restart, and its end is announced without an event', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const { change, recorded, replica } = announce({ containers: [DB], ownedNames: [] }, 7);
+  const restart = async (): Promise<void> => {
+    for (const containers of [[], [DB]]) {
+      change(containers);
+      await vi.advanceTimersByTimeAsync(1_000);
+    }
+  };
+  await restart();
+  const { index } = replica.state;
+  await restart();
+  await restart();
+  expect(replica.state.index).toBe(index);
+
+  change([]);
+  await vi.advanceTimersByTimeAsync(8_000);
+  expect(recorded().containers).toBeUndefined();
+});

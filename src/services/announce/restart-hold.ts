@@ -1,0 +1,164 @@
+/**
+ * Keeps a crash loop out of the log, where each entry costs every host several synced writes. While a container that has
+ * just returned is away again, the log keeps the earlier list, so the next return needs no entry either. Other agents
+ * learn of each change at once from the list exchange. No I/O.
+ *
+ * Only losses are held. Anything new ends the hold, so the log never keeps a name for an address that has changed hands.
+ */
+import { FEW_LEARNERS_MAX } from '../../cluster/lists/list-sources.ts';
+import { recordDigest } from '../../cluster/state/containers/digest.ts';
+import { type HostList, isWithinLimits } from '../../cluster/state/containers/host-list.ts';
+import { groupKey } from '../../cluster/state/containers/label-changes.ts';
+import type { NamedContainer } from '../../cluster/state/containers/names.ts';
+import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
+import type { NodeId } from '../../cluster/state/members/node-id.ts';
+import type { Publication } from '../../cluster/state/ports/forwarded-ports.ts';
+import { cached } from '../../lib/immutable.ts';
+import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
+import type { LocalContainer } from '../catalog/local/local-container.ts';
+
+/** The longest hold. Docker pauses for up to a minute between two restarts. */
+const HOLD_MS_MAX = 75_000;
+/** The longest hold while some host may depend on the log, and has to know of a change within two seconds. */
+const SHORT_HOLD_MS_MAX = 1_500;
+/** Docker doubles its pause, so a hold lasts twice as long as the last absence, plus this margin. */
+const MARGIN_MS = 5_000;
+/** A container that has run for this long is no longer in a crash loop. */
+const RECOVERED_MS = 300_000;
+
+/** One statement of a list, such as a container's record, or that the container is healthy. */
+type Fact = string;
+
+interface Absence {
+  readonly sinceMs: number;
+  /** When the fact returned; null while it is missing. */
+  readonly endedMs: number | null;
+  /** For how long the log may keep the missing fact. */
+  readonly holdMs: number;
+}
+
+interface Version {
+  readonly catalog: Catalog;
+  readonly facts: ReadonlySet<Fact>;
+}
+
+export interface Held {
+  /** The newest catalog, but with this host's containers as the log is to have them. */
+  readonly catalog: Catalog;
+  /** When the hold ends; infinite if nothing is held. */
+  readonly untilMs: number;
+}
+
+export class RestartHold {
+  readonly #exchangesLists: (host: NodeId) => boolean;
+  /** The last absence of each fact that was missing recently. */
+  readonly #absences = new Map<Fact, Absence>();
+  #newest: Version | null = null;
+  #announced: Version | null = null;
+
+  constructor(exchangesLists: (host: NodeId) => boolean) {
+    this.#exchangesLists = exchangesLists;
+  }
+
+  /** Takes each new catalog. */
+  update(catalog: Catalog, nowMs: number): void {
+    const before = this.#newest;
+    const isUnchanged = catalog.own === before?.catalog.own && catalog.local === before.catalog.local;
+    const facts = isUnchanged ? before.facts : factsOf(catalog);
+    this.#newest = { catalog, facts };
+    if (before !== null && !isUnchanged) this.#noteAbsences(before.facts, facts, nowMs);
+  }
+
+  /** Returns what to announce now; null before the first catalog. */
+  take(nowMs: number): Held | null {
+    const newest = this.#newest;
+    if (newest === null) return null;
+    const announced = this.#announced ?? newest;
+    const untilMs = this.#endOfHold(announced, newest);
+    if (untilMs === null || untilMs <= nowMs) {
+      this.#announced = newest;
+      return { catalog: newest.catalog, untilMs: Number.POSITIVE_INFINITY };
+    }
+    const { local, own, sharing } = announced.catalog;
+    return { catalog: { ...newest.catalog, local, own, sharing }, untilMs };
+  }
+
+  #noteAbsences(before: ReadonlySet<Fact>, after: ReadonlySet<Fact>, nowMs: number): void {
+    for (const [fact, absence] of this.#absences) {
+      const { sinceMs, endedMs } = absence;
+      const forgetAtMs = endedMs === null ? sinceMs + HOLD_MS_MAX : endedMs + RECOVERED_MS;
+      if (nowMs > forgetAtMs) this.#absences.delete(fact);
+      else if (endedMs === null && after.has(fact)) this.#absences.set(fact, { ...absence, endedMs: nowMs });
+    }
+    for (const fact of difference(before, after)) {
+      const last = this.#absences.get(fact);
+      const holdMs = last?.endedMs == null ? 0 : 2 * (last.endedMs - last.sinceMs) + MARGIN_MS;
+      this.#absences.set(fact, { sinceMs: nowMs, endedMs: null, holdMs });
+    }
+  }
+
+  /** Until when the log may keep the announced version; null if the change is not a mere loss. */
+  #endOfHold(announced: Version, { catalog, facts }: Version): number | null {
+    if (facts.size >= announced.facts.size || catalog.settings !== announced.catalog.settings) return null;
+    if (difference(facts, announced.facts).length > 0) return null;
+    const limitMs = this.#isLogNeeded(catalog) ? SHORT_HOLD_MS_MAX : HOLD_MS_MAX;
+    let untilMs = Number.POSITIVE_INFINITY;
+    for (const fact of difference(announced.facts, facts)) {
+      const absence = this.#absences.get(fact);
+      if (absence === undefined) return null;
+      untilMs = Math.min(untilMs, absence.sinceMs + Math.min(absence.holdMs, limitMs));
+    }
+    return untilMs;
+  }
+
+  /**
+   * Whether a running agent may learn of changes only from the log: the agent is too old, a list is too large, or the
+   * cluster is so large that a learner gets the lists from a single voter, which may have failed.
+   */
+  #isLogNeeded({ own, hosts }: Catalog): boolean {
+    const needsLog = ({ nodeId, isOwn, liveness }: CatalogHost): boolean =>
+      !isOwn && liveness !== 'lost' && liveness !== 'agent-gone' && !this.#exchangesLists(nodeId);
+    return hosts.length > FEW_LEARNERS_MAX || hosts.some(needsLog) || own === null || !isWithinLimits(own);
+  }
+}
+
+function difference(facts: ReadonlySet<Fact>, others: ReadonlySet<Fact>): readonly Fact[] {
+  return [...facts].filter((fact) => !others.has(fact));
+}
+
+/** The addresses of all local containers count, because a container without a record can take an address too. */
+const factsOf = cached(
+  ({ own, local }: Catalog): ReadonlySet<Fact> =>
+    new Set(own === null || local === null ? [] : [...listFacts(own), ...local.flatMap(addressFacts)]),
+);
+
+function listFacts({ containers, ownedNames, groups, identities, publications }: HostList): readonly Fact[] {
+  return [
+    recordDigest(ownedNames),
+    ...containers.flatMap(nameFacts),
+    ...groups.flatMap(labelFacts),
+    ...identities.map(recordDigest),
+    ...publications.flatMap(portFacts),
+  ];
+}
+
+const addressFacts = cached(({ id, addresses }: LocalContainer) => addresses.map((ip) => `${id} ${ip}`));
+
+const nameFacts = cached(({ healthy, ...record }: NamedContainer) =>
+  withHealth(recordDigest(record), healthy !== false),
+);
+
+const labelFacts = cached((group: LabelGroup) =>
+  group.containers.flatMap(({ health, ...container }) =>
+    withHealth(`${groupKey(group)} ${recordDigest(container)}`, health === null || health === 'healthy'),
+  ),
+);
+
+function portFacts({ port, state }: Publication): readonly Fact[] {
+  return withHealth(JSON.stringify(port), state === 'ready');
+}
+
+/** Health is a fact of its own, so that a container which returns as "starting" adds nothing new. */
+function withHealth(fact: Fact, isHealthy: boolean): readonly Fact[] {
+  return isHealthy ? [fact, `${fact} healthy`] : [fact];
+}
