@@ -4,7 +4,6 @@
  * The mode does not depend on the umask. A failed write leaves no temporary file, and its error names the target path,
  * not the temporary one.
  */
-import { randomBytes } from 'node:crypto';
 import { constants, type Stats } from 'node:fs';
 import { mkdir, open, rename, stat, unlink } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
@@ -41,6 +40,8 @@ export async function writeFileAtomic(
 }
 
 async function replaceFile(path: string, data: string | Uint8Array, mode: number): Promise<void> {
+  // Every command loads this file, and few of them need Node's large crypto module.
+  const { randomBytes } = await import('node:crypto');
   const directory = dirname(path);
   const temporary = join(directory, `.${basename(path)}.${randomBytes(6).toString('hex')}`);
   try {
