@@ -43,8 +43,8 @@ async function mistaken({ name, file, find, replace }: PathMistake): Promise<typ
 
 async function main(): Promise<void> {
   const [first = 1, count = 100] = process.argv.slice(2, 4).map(Number);
-  const fleet = process.argv[4] === 'fleet';
   const mistake = PATH_MISTAKES.find(({ name }) => name === process.argv[4]);
+  const fleet = process.argv[4] === 'fleet' || mistake?.needsFleet === true;
   const Table = mistake === undefined ? PathTable : await mistaken(mistake);
   const sums = { seeds: 0, violations: 0, leaves: 0, returns: 0, falseLeaves: 0, probes: 0 };
   for (let seed = first; seed < first + count; seed++) {

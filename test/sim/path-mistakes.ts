@@ -8,6 +8,8 @@ export interface PathMistake {
   readonly file: string;
   readonly find: string;
   readonly replace: string;
+  /** True if the mistake shows only among hundreds of peers. */
+  readonly needsFleet?: true;
 }
 
 export const PATH_MISTAKES: readonly PathMistake[] = [
@@ -70,6 +72,7 @@ export const PATH_MISTAKES: readonly PathMistake[] = [
     file: 'probe-rate.js',
     find: 'else\n            return false;',
     replace: '',
+    needsFleet: true,
   },
   {
     name: 'the length in use is never looked at again',

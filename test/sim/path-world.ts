@@ -38,6 +38,8 @@ const SEARCH_MS = 15 * SECOND;
 const ASKED_MS = 5 * SECOND;
 /** The interval at which the agent learns which peers carry packets. */
 const ACTIVITY_MS = 1_000;
+/** A peer's allowance of urgent probes, and what it regains meanwhile. */
+const ALLOWED_IN_TEN_SECONDS = 35;
 
 /** The real state of one path to one peer. */
 class Wire {
@@ -85,9 +87,22 @@ class SimulatedPeer {
   lookedAway = false;
   returnedAtMs = Number.NEGATIVE_INFINITY;
   changes = 0;
+  /** When a short probe or its reply was last lost. */
+  missedAtMs = 0;
+  /** When the probes of the last ten seconds were sent that count towards the peer's allowance. */
+  #allowedAtMs: readonly number[] = [];
 
   constructor(number: number) {
     this.subnet = toCidr(`10.${5 + (number >> 8)}.${number & 255}.0/24`);
+  }
+
+  /** Whether a short probe is outside the host's rate limit, as some are while a path is new or has just lost a probe. */
+  takeAllowance(nowMs: number): boolean {
+    if (nowMs - Math.max(this.missedAtMs, this.onLinkSinceMs) > ASKED_MS) return false;
+    const recent = this.#allowedAtMs.filter((atMs) => atMs > nowMs - 10 * SECOND);
+    if (recent.length >= ALLOWED_IN_TEN_SECONDS) return false;
+    this.#allowedAtMs = [...recent, nowMs];
+    return true;
   }
 
   target(): PathTarget {
@@ -366,16 +381,22 @@ export class PathWorld {
     const kind = simulated(probed);
     if (kind === null) throw new Error(`a probe on the path ${probed}, which no peer has`);
     this.#count.probes++;
-    this.#sentAtMs.push(this.#nowMs);
     const peer = this.#peers.find((each) => each.subnet === subnet);
-    const wire = peer?.wires[kind];
-    if (peer === undefined || wire === undefined || peer.mute) return;
-    if (kind === 'direct' && !peer.onLink) return;
+    if (peer === undefined) return;
+    if (length !== null || !peer.takeAllowance(this.#nowMs)) this.#sentAtMs.push(this.#nowMs);
+    const lose = (): void => {
+      if (length === null) peer.missedAtMs = this.#nowMs;
+    };
+    const wire = peer.wires[kind];
     const fits = length === null || length <= Math.min(wire.mtu, LINK_MTU[kind]);
-    if (!fits || wire.blocked.out || this.#random.chance(wire.loss)) return;
+    const isDropped = peer.mute || (kind === 'direct' && !peer.onLink) || !fits || wire.blocked.out;
+    if (isDropped || this.#random.chance(wire.loss)) {
+      lose();
+      return;
+    }
     const table = this.#table;
     this.#at(this.#nowMs + wire.delayMs, () => {
-      if (wire.blocked.in || this.#random.chance(wire.loss)) return;
+      if (wire.blocked.in || this.#random.chance(wire.loss)) return lose();
       this.#at(this.#nowMs + wire.delayMs, () => {
         if (!this.#running || table !== this.#table) return;
         wire.answeredAtMs = this.#nowMs;

@@ -6,6 +6,7 @@
  * mistake its own delay for lost probes.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { TokenBucket } from '../../../raft/token-bucket.ts';
 import type { PathKind } from '../../api/path-kinds.ts';
 import { type Cidr, cidrFamily } from '../../lib/net/cidr.ts';
 import { Evidence, type Responder } from './evidence.ts';
@@ -14,6 +15,7 @@ import { initialSelection, type PathSelection, selectPath } from './path-selecti
 import type { InheritedPath, PathSetup, PathTarget } from './path-setup.ts';
 import {
   fullLengthIntervalMs,
+  PEER_ALLOWANCE,
   ProbeBudget,
   type ProbeInterval,
   type ProbeNeed,
@@ -43,6 +45,10 @@ const FULL_LENGTH_PER_SECOND_MIN = 1;
 const STEP_MS_MIN = 20;
 /** The pause while the rate limit holds back probes that are due: about the time until it allows the next one. */
 const HELD_BACK_MS = 50;
+/** The interval of the steps that also visit idle peers. A longer one would let the budget's regular tokens overflow. */
+const SWEEP_MS = 500;
+/** A step stops at this many probes, so that they and their replies fit into the queues of devices and sockets. */
+const PROBES_PER_STEP_MAX = 128;
 
 export interface Probe {
   readonly id: number;
@@ -108,6 +114,7 @@ export class ProbedPath {
 
 interface Peer extends ProbedPeer {
   readonly subnet: Cidr;
+  readonly allowance: TokenBucket;
   selection: PathSelection;
   paths: readonly ProbedPath[];
   busy: boolean;
@@ -134,6 +141,9 @@ export class PathTable {
   readonly #random: () => number;
   readonly #budget: ProbeBudget;
   readonly #peers = new Map<Cidr, Peer>();
+  /** The peers that every step visits, because they are busy or have a probe that cannot wait for the next sweep. */
+  readonly #watched = new Set<Peer>();
+  #sweepAtMs = Number.NEGATIVE_INFINITY;
   readonly #outstanding = new Map<number, Outstanding>();
   #busy: ReadonlySet<Cidr> | null = null;
   #nextId = 0;
@@ -169,6 +179,7 @@ export class PathTable {
   ): void {
     const wanted = new Set(targets.map(({ subnet }) => subnet));
     for (const subnet of this.#peers.keys()) if (!wanted.has(subnet)) this.#peers.delete(subnet);
+    this.#watched.clear();
     for (const { subnet, paths } of targets) {
       const known = this.#peers.get(subnet);
       const route = known === undefined ? inherited.get(subnet) : undefined;
@@ -216,8 +227,8 @@ export class PathTable {
     this.#jitter = 1 + JITTER * (2 * this.#random() - 1);
     const probes: Probe[] = [];
     let isHeldBack = false;
-    for (const { path, peer, length } of this.#due(nowMs)) {
-      if (!this.#budget.take(needOf(path, length), nowMs)) {
+    for (const { path, peer, length } of this.#due(this.#peersToVisit(nowMs), nowMs)) {
+      if (probes.length >= PROBES_PER_STEP_MAX || !this.#takeToken(peer, needOf(path, length), nowMs)) {
         isHeldBack = true;
         continue;
       }
@@ -249,9 +260,22 @@ export class PathTable {
     this.#review(peer, nowMs);
   }
 
+  #peersToVisit(nowMs: number): Iterable<Peer> {
+    if (nowMs < this.#sweepAtMs) return this.#watched;
+    this.#sweepAtMs = (Math.floor(nowMs / SWEEP_MS) + 1) * SWEEP_MS;
+    return this.#peers.values();
+  }
+
+  #takeToken(peer: Peer, need: ProbeNeed, nowMs: number): boolean {
+    if (need === 'urgent' && peer.allowance.tryTake(nowMs)) return true;
+    return this.#budget.take(need, nowMs);
+  }
+
   #newPeer(subnet: Cidr, inherited: PathKind | null, nowMs: number): Peer {
     const busy = this.#busy?.has(subnet) ?? true;
-    const peer = { subnet, selection: initialSelection(inherited, nowMs), paths: [], busy, summary: '' };
+    const allowance = new TokenBucket(PEER_ALLOWANCE);
+    const selection = initialSelection(inherited, nowMs);
+    const peer = { subnet, allowance, selection, paths: [], busy, summary: '' };
     this.#peers.set(subnet, peer);
     return peer;
   }
@@ -300,20 +324,22 @@ export class PathTable {
       const stretch = urgent ? 1 : peer.busy ? this.#stretch.busy : this.#stretch.idle;
       path.dueMs = path.sentMs === null ? path.addedMs : path.sentMs + everyMs * stretch * path.jitter;
     }
+    if (peer.busy || peer.paths.some(isPressing)) this.#watched.add(peer);
+    else this.#watched.delete(peer);
   }
 
   /**
    * The probes to send now, by rank. If any is due, those that are nearly due go along: waking up costs a process more
    * than a probe does.
    */
-  #due(nowMs: number): readonly Due[] {
+  #due(peers: Iterable<Peer>, nowMs: number): readonly Due[] {
     const due: Due[] = [];
     const add = (peer: Peer, path: ProbedPath, length: number | null): void => {
       due.push({ peer, path, length, rank: rankOf(peer, path, length) });
     };
     const inStep = this.#pathsInStep();
     const isStepDue = [...inStep].some(({ dueMs }) => dueMs <= nowMs);
-    for (const peer of this.#peers.values())
+    for (const peer of peers)
       for (const path of peer.paths) {
         const early = isStepDue && inStep.has(path) ? EARLY_IN_STEP : EARLY;
         const isDue = path.dueMs - early * path.interval.everyMs <= nowMs;
@@ -333,7 +359,7 @@ export class PathTable {
   #pathsInStep(): ReadonlySet<ProbedPath> {
     const inStep = new Set<ProbedPath>();
     if (this.#stretch.busy > 1) return inStep;
-    for (const peer of this.#peers.values()) {
+    for (const peer of this.#watched) {
       const path = peer.busy ? pathOf(peer, peer.selection.kind) : undefined;
       if (path?.evidence.state === 'up' && !path.interval.urgent) inStep.add(path);
     }
@@ -379,10 +405,11 @@ export class PathTable {
   }
 
   #wakeAtMs(nowMs: number): number {
-    let wakeAtMs = nowMs + STRETCH_MS;
+    const needsSweep = this.#watched.size < this.#peers.size;
+    let wakeAtMs = needsSweep ? this.#sweepAtMs : nowMs + STRETCH_MS;
     for (const { lost, sentMs, evidence } of this.#outstanding.values())
       if (!lost) wakeAtMs = Math.min(wakeAtMs, sentMs + evidence.timeoutMs);
-    for (const { paths } of this.#peers.values())
+    for (const { paths } of this.#watched)
       for (const { dueMs } of paths) wakeAtMs = Math.min(wakeAtMs, dueMs);
     return wakeAtMs;
   }
@@ -390,6 +417,11 @@ export class PathTable {
 
 export function pathOf({ paths }: ProbedPeer, kind: PathKind | null): ProbedPath | undefined {
   return paths.find((path) => path.kind === kind);
+}
+
+/** Whether the path's next probe is urgent, or is due at once. */
+function isPressing({ setup, interval, sentMs }: ProbedPath): boolean {
+  return setup.possible && (interval.urgent || sentMs === null);
 }
 
 /**

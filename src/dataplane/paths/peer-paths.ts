@@ -6,6 +6,7 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { untilTick } from '../../../raft/tick.ts';
 import { type ByKind, type PathKind, pathStateText } from '../../api/path-kinds.ts';
 import type { PathState, PathStatus } from '../../api/status.ts';
 import { type LeaseSide, type LeaseSnapshot, leaseSide, subnetOf } from '../../cluster/state/leases/lease.ts';
@@ -266,7 +267,7 @@ export class PeerPaths implements AsyncDisposable {
     this.#prober.setBusy(
       isCounting ? this.#activity.update(this.#options.carried(), performance.now()) : null,
     );
-    if (isCounting) this.#counting.wake(ACTIVITY_MS);
+    if (isCounting) this.#counting.wake(untilTick(ACTIVITY_MS));
   }
 
   /** Updates `#current` from the prober. Returns whether any path or MTU has changed. */

@@ -18,7 +18,7 @@ const MINUTE = 60 * SECOND;
 
 /** The probe interval when the path in use has just stopped responding. */
 const SUSPECT_MS = 125;
-/** How long a path that stopped responding is probed quickly, to decide whether it is dead. Then it is probed less often. */
+/** How long even a dead spare path is probed quickly after the path in use has stopped responding. */
 const SUSPECT_FOR_MS = 4 * SECOND;
 /** The probe intervals of a new path: a few quick probes, then slower ones, as the other host may not be ready yet. */
 const NEW_MS = 200;
@@ -46,7 +46,7 @@ const FULL_LENGTH_IDLE_MS = 15 * MINUTE;
 
 export interface ProbeInterval {
   readonly everyMs: number;
-  /** An urgent probe may use the reserve of `ProbeBudget`, and its interval is not stretched to fit the rate limit. */
+  /** An urgent probe may use `PEER_ALLOWANCE` and the reserve of `ProbeBudget`, and its interval is not stretched. */
   readonly urgent: boolean;
 }
 
@@ -64,11 +64,11 @@ export function probeInterval(
   { paths, selection, busy }: PeerState,
   nowMs: number,
 ): ProbeInterval {
-  if (!own.everAnswered && nowMs - addedMs < NEW_FOR_MS)
-    return own.lossesInRow < NEW_QUICK_PROBES ? urgent(NEW_MS) : regular(NEW_SLOW_MS);
+  const isNew = own.state === 'unknown' || (!own.everAnswered && nowMs - addedMs < NEW_FOR_MS);
+  if (isNew) return urgent(own.lossesInRow < NEW_QUICK_PROBES ? NEW_MS : NEW_SLOW_MS);
   const used = paths.find((path) => path.kind === selection.kind);
   if (used === undefined || used.kind === kind) {
-    if (isSuspect(own, nowMs)) return urgent(busy ? SUSPECT_MS : REPLACEMENT_MS);
+    if (isSuspect(own)) return urgent(busy ? SUSPECT_MS : REPLACEMENT_MS);
     if (paths.some((other) => other.setup.possible && isAboutToBeLeft(own, other.evidence)))
       return urgent(SUSPECT_MS);
     if (!busy) return regular(IDLE_USED_MS);
@@ -89,8 +89,8 @@ export function fullLengthIntervalMs(used: boolean, busy: boolean): number {
 }
 
 /** Whether the path has just stopped responding, and is not known to be dead yet. */
-function isSuspect({ state, failingSinceMs }: Evidence, nowMs: number): boolean {
-  return failingSinceMs !== null && state !== 'dead' && nowMs - failingSinceMs < SUSPECT_FOR_MS;
+function isSuspect({ state, failingSinceMs }: Evidence): boolean {
+  return failingSinceMs !== null && state !== 'dead';
 }
 
 /** Whether the path in use is dead and the other path has replied since, so one more lost probe causes a switch. */
@@ -102,7 +102,8 @@ function isAboutToBeLeft({ state, failingSinceMs }: Evidence, other: Evidence): 
 /** Whether the path in use has lost two or more probes in a row, and the spare path (`own`) has not replied since. */
 function isReplacementWanted(own: Evidence, inUse: Evidence, nowMs: number): boolean {
   const { failingSinceMs, lossesInRow } = inUse;
-  if (failingSinceMs === null || lossesInRow < 2 || nowMs - failingSinceMs >= SUSPECT_FOR_MS) return false;
+  if (failingSinceMs === null || lossesInRow < 2) return false;
+  if (own.state === 'dead' && nowMs - failingSinceMs >= SUSPECT_FOR_MS) return false;
   return own.answeredSince(failingSinceMs) === null;
 }
 
@@ -122,7 +123,13 @@ function regular(everyMs: number): ProbeInterval {
   return { everyMs, urgent: false };
 }
 
-/** The rate limit for all probes of a host, on average over time. */
+/**
+ * The urgent probes that each peer gets outside `ProbeBudget`: enough to verify its paths or to find them dead, once a
+ * minute. A whole rack can then start or fail at once, and lossy peers cannot use up what the other peers need.
+ */
+export const PEER_ALLOWANCE = { burst: 30, intervalMs: 2 * SECOND } as const;
+
+/** The rate limit for all other probes of a host, on average over time. */
 const PROBES_PER_SECOND = 20;
 /** The part of `PROBES_PER_SECOND` that is for regular probes. The rest fills a reserve for urgent probes. */
 export const REGULAR_PER_SECOND = 15;

@@ -23,10 +23,10 @@ import { PathTable, type Probe, type ProbedPeer } from './path-table.ts';
 /** The pause before a socket that could not be opened is tried again. */
 const REOPEN_MS = 1_000;
 /**
- * The most probes that may await a reply; beyond that the oldest is forgotten. This is many times the number sent in
- * three seconds, the longest wait for a reply.
+ * The most probes that may await a reply; beyond that the oldest is forgotten. This is more than are sent within
+ * a probe's timeout while hundreds of peers fail.
  */
-const AWAITED_MAX = 1_000;
+const AWAITED_MAX = 4_096;
 
 export type OpenProbeSocket = typeof openProbeSocket;
 
