@@ -120,7 +120,7 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
   expect(await firewall.apply(wanted)).toBe(true);
   const carried = (): readonly (bigint | undefined)[] => {
     const counts = firewall.carried();
-    return [four, six, ...nobody].map((subnet) => counts?.get(subnet));
+    return [four, six, ...nobody].map((subnet) => (counts ? (counts.get(subnet) ?? 0n) : undefined));
   };
   expect(carried()).toEqual([0n, 0n, 0n, 0n]);
   const send = async (datagram: Datagram) => expect(await arrives(datagram, true)).toBe(true);
@@ -137,6 +137,11 @@ test('IPv4 and IPv6 traffic to a peer is counted, excluding probes and their rep
   expect(await ping(b, '10.5.1.0', { source: '10.5.2.0' })).toMatchObject({ received: 1 });
   expect(await ping(b, 'fd00:5:0:1::', { source: 'fd00:5:0:2::' })).toMatchObject({ received: 1 });
   expect(carried()).toEqual([2n, 1n, 0n, 0n]);
+  // Neither idle peers nor subnets without a host take up room.
+  await a.tryRun(['ping', '-nc1', '-W0.01', '-I', 'eth0', '10.5.99.2']);
+  expect([...(counters.read(4, 'tsflannel-traffic', 'tsf-peers-24-busy')?.keys() ?? [])]).toEqual([
+    '10.5.2.0',
+  ]);
   // A newly started agent leaves the table alone, so the counts stay.
   expect(await firewallOn(a).firewall.apply(wanted)).toBe(false);
   expect(carried()).toEqual([2n, 1n, 0n, 0n]);

@@ -139,9 +139,11 @@ export function clampLookups({ local, clamps }: FirewallNetworks): readonly SetL
   );
 }
 
-/** A set that counts the packets sent to each peer's slices. */
-export interface SlotCounter {
+/** A set that counts the packets sent to each peer's subnet or slices. */
+export interface PeerCounter {
   readonly name: ObjectName;
+  /** The range that has all these subnets or slices. */
+  readonly range: Cidr;
   /** The nft expression that gives a packet's key. */
   readonly key: string;
   /** The subnet of the peer that each element counts for. */
@@ -152,7 +154,7 @@ export interface SlotCounter {
 export function slotCounters(
   { local, holders }: FirewallNetworks,
   counted: readonly Cidr[],
-): readonly SlotCounter[] {
+): readonly PeerCounter[] {
   const isCounted = new Set(counted);
   return sizeClasses(local).flatMap((size) => {
     const peers = holders.filter(
@@ -161,7 +163,8 @@ export function slotCounters(
     if (peers.length === 0) return [];
     return {
       name: `tsf-slots-${size.length}`,
-      key: `ip daddr ${commonPrefix(size.networks.map(({ range }) => range))} ip daddr & ${slotMask(size)}`,
+      range: commonPrefix(size.networks.map(({ range }) => range)) ?? size.sample,
+      key: `ip daddr & ${slotMask(size)}`,
       subnets: new Map(peers.map(({ slot, subnet }) => [slotBits(size, slot), subnet])),
     };
   });

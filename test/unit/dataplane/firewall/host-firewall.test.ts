@@ -197,7 +197,7 @@ describe('the traffic counter table', () => {
   test('exists only while there is traffic to count, and a leftover one is removed', async () => {
     const firewall = newFirewall();
     expect(await firewall.apply(firewallConfig({ counted }))).toBe(true);
-    expect(host.traffic).toContain('elements = { 10.5.3.0 counter, 10.5.12.0 counter }');
+    expect(host.traffic).toContain('elements = { 10.5.3.0, 10.5.12.0 }');
     expect(await firewall.apply(firewallConfig({ counted }))).toBe(false);
     expect(await apply()).toBe(true);
     expect([host.traffic, host.nft === null]).toEqual([null, false]);
