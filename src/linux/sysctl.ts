@@ -14,7 +14,7 @@ export const FORWARDING: Readonly<Record<Family, string>> = {
 };
 /** The sysctl with the kernel's boot id, which shows whether found.json predates the last boot. Never written. */
 export const BOOT_ID = 'kernel/random/boot_id';
-/** Matches the sysctls that we may write. found.json, which keeps their old values, may name no others. */
+/** Matches the sysctls that we may restore. found.json, which keeps their old values, may name no others. */
 export const SYSCTL_KEY: RegExp =
   /^net\/(ipv4\/(ip_forward|fwmark_reflect|neigh\/default\/gc_thresh[23]|conf\/[^/\s]{1,15}\/(rp_filter|src_valid_mark))|ipv6\/(fwmark_reflect|conf\/(all\/forwarding|[^/\s]{1,15}\/accept_ra)))$/;
 
@@ -28,6 +28,13 @@ export const RETIRED_SYSCTL: RegExp = /^net\/ipv4\/(fwmark_reflect|.*\/src_valid
 export const NEIGHBOUR_LIMITS: Readonly<Record<string, string>> = {
   'net/ipv4/neigh/default/gc_thresh3': '32768',
   'net/ipv4/neigh/default/gc_thresh2': '16384',
+};
+
+/** The same limits in both families, for a cluster in which the hosts themselves would fill the table. */
+const LIMITS_FOR_MANY_HOSTS: Readonly<Record<string, string>> = {
+  ...NEIGHBOUR_LIMITS,
+  'net/ipv6/neigh/default/gc_thresh3': '32768',
+  'net/ipv6/neigh/default/gc_thresh2': '16384',
 };
 
 /** Access to sysctls. Keys are paths below /proc/sys, because names of interfaces may hold dots. */
@@ -75,6 +82,18 @@ export async function settingChanges(sysctls: Sysctls, needs: SysctlNeeds): Prom
   if (needs.families.includes(6)) for (const device of needs.devices) await set(acceptRaKey(device), '0');
   if (needs.hasProbes && needs.families.includes(6)) await set('net/ipv6/fwmark_reflect', '1');
   return changes;
+}
+
+/** Raises the neighbour limits that are too low for a large cluster. Resolves to whether any was raised. */
+export async function raiseNeighbourLimits(sysctls: Sysctls): Promise<boolean> {
+  let wrote = false;
+  for (const [key, least] of Object.entries(LIMITS_FOR_MANY_HOSTS)) {
+    const value = await sysctls.read(key);
+    if (value === null || Number(value) >= Number(least)) continue;
+    await sysctls.write(key, least);
+    wrote = true;
+  }
+  return wrote;
 }
 
 /**

@@ -343,7 +343,7 @@ export class HostFirewall implements Firewall {
       networkRulesFailure: isolation.failure,
     };
     this.#problems = distinct([...applied.values()].flatMap((one) => one.problems));
-    await this.#settings.restoreUnneeded(networks.length > 0);
+    await this.#settings.restoreUnneeded(config);
     return wrote.includes(true) || [isolation, ...applied.values()].some((one) => one.wrote);
   }
 

@@ -1,11 +1,16 @@
-/** Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down` can restore it. */
-import type { Family } from '../../../lib/net/ip.ts';
+/**
+ * Changes the sysctls that a firewall configuration needs. Each old value is recorded first, so that `down` can restore it.
+ * The neighbour limits of a large cluster are the exception, and stay until a reboot: below its present size, the
+ * table would refuse new neighbours of every program.
+ */
+import { FAMILIES, type Family, ipFamily } from '../../../lib/net/ip.ts';
 import { assumedUplinks, uplinksOf } from '../../../lib/net/uplinks.ts';
 import { TRANSIT_DEVICE } from '../../../linux/desired-state.ts';
 import {
   forwardingChanges,
   NEIGHBOUR_LIMITS,
   RETIRED_SYSCTL,
+  raiseNeighbourLimits,
   restoreSysctls,
   type Sysctls,
   settingChanges,
@@ -13,6 +18,9 @@ import {
 import { type FirewallConfig, familyOf, localNetworks, tunnelDevice, uplinks } from '../rules/config.ts';
 import type { Failures } from './failures.ts';
 import type { Records } from './records.ts';
+
+/** A peer takes up to two neighbour entries in a family, and by default the kernel starts to evict entries at 512. */
+const FEW_HOSTS_MAX = 256;
 
 export class KernelSettings {
   readonly #sysctls: Sysctls;
@@ -25,6 +33,11 @@ export class KernelSettings {
 
   /** Turns forwarding on only in the families `forwarded`. Resolves to whether anything was changed. */
   async apply(config: FirewallConfig, forwarded: readonly Family[], failures: Failures): Promise<boolean> {
+    let wrote = false;
+    if (hasManyHosts(config)) {
+      const effect = `Cannot raise the neighbour limits for more than ${FEW_HOSTS_MAX} hosts`;
+      wrote = await failures.attempt(effect, () => raiseNeighbourLimits(this.#sysctls));
+    }
     const transit = config.families.some((family) => family.transit) ? [TRANSIT_DEVICE] : [];
     const arrivals = new Set(config.families.flatMap((family) => uplinks(config, family)));
     for (const iface of assumedUplinks(config)) arrivals.delete(iface);
@@ -44,9 +57,8 @@ export class KernelSettings {
       const changes = [...(await forwardingChanges(this.#sysctls, f, uplinksOf(config)))];
       if (changes.length > 0) steps.push({ effect: `Cannot turn on IPv${f} forwarding`, changes });
     }
-    if (steps.length === 0) return false;
+    if (steps.length === 0) return wrote;
     await this.#record(steps.flatMap(({ changes }) => changes).map(({ key, from }) => [key, from]));
-    let wrote = false;
     for (const { effect, changes } of steps) {
       const write = async (): Promise<boolean> => {
         for (const { key, to } of changes) await this.#sysctls.write(key, to);
@@ -57,12 +69,13 @@ export class KernelSettings {
     return wrote;
   }
 
-  /** Restores what only an earlier version needed, and without named networks the limits that were raised for them. */
-  async restoreUnneeded(hasNetworks: boolean): Promise<void> {
+  /** Restores what only an earlier version needed, and the limits of former named networks unless the hosts need them. */
+  async restoreUnneeded(config: FirewallConfig): Promise<void> {
+    const needsLimits = localNetworks(config).length > 0 || hasManyHosts(config);
     const found = await this.#records.readFound();
     const entries = Object.entries(found.sysctls);
     const unneeded = entries.filter(
-      ([key]) => RETIRED_SYSCTL.test(key) || (!hasNetworks && key in NEIGHBOUR_LIMITS),
+      ([key]) => RETIRED_SYSCTL.test(key) || (!needsLimits && key in NEIGHBOUR_LIMITS),
     );
     if (unneeded.length === 0) return;
     await restoreSysctls(this.#sysctls, Object.fromEntries(unneeded));
@@ -76,4 +89,9 @@ export class KernelSettings {
     if (old.every(([key]) => key in found.sysctls)) return;
     await this.#records.storeFound({ ...found, sysctls: { ...Object.fromEntries(old), ...found.sysctls } });
   }
+}
+
+function hasManyHosts({ families }: FirewallConfig): boolean {
+  const addresses = [...new Set(families.flatMap(({ memberIps }) => memberIps))];
+  return FAMILIES.some((family) => addresses.filter((ip) => ipFamily(ip) === family).length > FEW_HOSTS_MAX);
 }
