@@ -141,3 +141,11 @@ export const NETWORK_LENGTH_MAX = 24;
 export const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
 /** A DNS name of up to 253 characters. Its last label begins with a letter, so that a mistyped address is none. */
 export const DNS_NAME_PATTERN = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*[A-Za-z][\w-]{0,62}\.?$/;
+
+/** A learner and its leader count as connected for this long after a heartbeat. Every release expects one within this time. */
+export const LEARNER_TIMEOUT_MS = 5_000;
+/**
+ * Up to this many learners each fetch lists from all voters, so that the silent loss of one voter delays nothing, and get
+ * Raft's messages as datagrams. Beyond the same number, Raft sends them fewer heartbeats.
+ */
+export const FEW_LEARNERS_MAX = 32;

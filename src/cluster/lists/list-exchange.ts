@@ -8,6 +8,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import type { ReplicaId } from '../../../raft/index.ts';
+import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ListsRequest, ListVersion, Offer, Update } from '../rpc/list-protocol.ts';
@@ -19,7 +20,7 @@ import { type ClusterState, memberByReplica } from '../state/state.ts';
 import { Confirmations, type Contact, type Unconfirmed } from './confirmations.ts';
 import { ListFeed } from './list-feed.ts';
 import { ListPoll } from './list-poll.ts';
-import { DirectSources, FEW_LEARNERS_MAX, peersToPoll } from './list-sources.ts';
+import { DirectSources, peersToPoll } from './list-sources.ts';
 import { OwnList } from './own-list.ts';
 import { Receipts } from './receipts.ts';
 import { ReceivedLists } from './received-lists.ts';

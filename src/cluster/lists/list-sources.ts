@@ -1,9 +1,8 @@
 /** Decides from which agents this one fetches lists. Reads no clock, and does no I/O. */
 import type { Configuration, ReplicaId } from '../../../raft/index.ts';
+import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import type { Replica } from '../replica/replica.ts';
 
-/** Up to this many learners each poll all voters, so that the silent loss of one voter delays nothing. */
-export const FEW_LEARNERS_MAX = 32;
 /** Up to this many learners connect to each other when no voter passes their lists on. */
 export const DIRECT_LEARNERS_MAX = 64;
 /** How long the voters get to offer a list before its owner is dialled. */

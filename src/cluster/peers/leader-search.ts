@@ -2,9 +2,13 @@
  * Finds the leader for a host that has none, because the voters or their addresses have changed. They cannot dial it if it
  * is behind NAT or a firewall. So it tries its contacts and the DNS names of the voters, and asks the members that it knows
  * where the leader is. All of these are only hints: the host at that address has to prove that it is a member.
+ *
+ * In a large cluster, hundreds of hosts lose the leader together. Each then asks the members in an order of its own, and
+ * only one at a time while they respond, so that a member gets about one request in each pause.
  */
-import { X509Certificate } from 'node:crypto';
+import { randomInt, X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../../raft/index.ts';
+import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import { backoffMs } from '../../lib/backoff.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
@@ -26,6 +30,8 @@ const PAUSE_MS_MAX = 10_000;
 const CONTACT_MS = 5_000;
 const ASKED_AT_ONCE = 8;
 const PROBE_MS = 2_000;
+/** Multiplying the replica ids by a number modulo this prime shuffles them. */
+const SHUFFLE_PRIME = 65_521;
 
 export interface LeaderlessReplica {
   readonly id: ReplicaId;
@@ -51,6 +57,9 @@ export class LeaderSearch implements AsyncDisposable {
   #found: ReplicaId | null = null;
   /** How many hosts have been asked since the leader was lost. */
   #asked = 0;
+  /** Whether any of the hosts that were asked last has responded. */
+  #hadResponse = true;
+  readonly #shuffleFactor = randomInt(1, SHUFFLE_PRIME);
 
   constructor(replica: LeaderlessReplica, options: LeaderSearchOptions) {
     this.#replica = replica;
@@ -75,6 +84,7 @@ export class LeaderSearch implements AsyncDisposable {
       return;
     }
     this.#asked = 0;
+    this.#hadResponse = true;
     if (leader !== this.#found) this.#found = null;
   }
 
@@ -115,7 +125,8 @@ export class LeaderSearch implements AsyncDisposable {
     const endpoints = this.#replica.raft.leader === null ? this.#endpoints() : [];
     if (endpoints.length === 0) return;
     const start = this.#asked % endpoints.length;
-    const batch = endpoints.slice(start, start + ASKED_AT_ONCE);
+    const count = this.#isLargeCluster && this.#hadResponse ? 1 : ASKED_AT_ONCE;
+    const batch = endpoints.slice(start, start + count);
     const rounds = Math.floor(this.#asked / endpoints.length);
     this.#asked += batch.length;
     const asked = batch.map(async ({ isInNetwork, ...endpoint }) => {
@@ -123,9 +134,14 @@ export class LeaderSearch implements AsyncDisposable {
       // A session must not run through the container network, which depends on it.
       if (member !== null)
         await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, signal);
+      return member !== null;
     });
-    await Promise.all(asked);
+    this.#hadResponse = (await Promise.all(asked)).includes(true);
     this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX));
+  }
+
+  get #isLargeCluster(): boolean {
+    return (this.#replica.state?.members.size ?? 0) > FEW_LEARNERS_MAX;
   }
 
   /**
@@ -134,9 +150,10 @@ export class LeaderSearch implements AsyncDisposable {
    */
   #endpoints(): readonly (Endpoint & { readonly isInNetwork?: true })[] {
     const { id, state } = this.#replica;
-    const members = [...(state?.members.values() ?? [])]
-      .filter(({ replicaId }) => replicaId !== id)
-      .toSorted((a, b) => Number(a.localAddress !== undefined) - Number(b.localAddress !== undefined));
+    const members = [...(state?.members.values() ?? [])].filter(({ replicaId }) => replicaId !== id);
+    const rankOf = (replica: ReplicaId): number => (replica * this.#shuffleFactor) % SHUFFLE_PRIME;
+    if (this.#isLargeCluster) members.sort((a, b) => rankOf(a.replicaId) - rankOf(b.replicaId));
+    members.sort((a, b) => Number(a.localAddress !== undefined) - Number(b.localAddress !== undefined));
     const own = memberByReplica(state, id);
     return members.flatMap((member) => {
       const lease = member.localAddress && state ? ownLease(state, member.nodeId) : undefined;
@@ -153,6 +170,7 @@ export class LeaderSearch implements AsyncDisposable {
   async #follow(hint: Endpoint | null, signal: AbortSignal): Promise<void> {
     // An address only, so that a response cannot make this host look up a name.
     if (hint === null || !hasAddress(hint)) return;
+    if (this.#replica.raft.leader !== null) return;
     const leader = await this.#identify(hint, signal);
     if (leader?.isLeader !== true) return;
     const isKnownVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === leader.id);

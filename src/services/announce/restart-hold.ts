@@ -5,7 +5,7 @@
  *
  * Only losses are held. Anything new ends the hold, so the log never keeps a name for an address that has changed hands.
  */
-import { FEW_LEARNERS_MAX } from '../../cluster/lists/list-sources.ts';
+
 import { recordDigest } from '../../cluster/state/containers/digest.ts';
 import { type HostList, isWithinLimits } from '../../cluster/state/containers/host-list.ts';
 import { groupKey } from '../../cluster/state/containers/label-changes.ts';
@@ -13,6 +13,7 @@ import type { NamedContainer } from '../../cluster/state/containers/names.ts';
 import type { LabelGroup } from '../../cluster/state/containers/shared-labels.ts';
 import type { NodeId } from '../../cluster/state/members/node-id.ts';
 import type { Publication } from '../../cluster/state/ports/forwarded-ports.ts';
+import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import { cached } from '../../lib/immutable.ts';
 import type { Catalog, CatalogHost } from '../catalog/catalog.ts';
 import type { LocalContainer } from '../catalog/local/local-container.ts';

@@ -1,0 +1,47 @@
+/** Whom the hosts of a cluster ask when they all lose the leader. */
+import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { toReplicaId } from '../../../../raft/core/types.ts';
+import { LeaderSearch } from '../../../../src/cluster/peers/leader-search.ts';
+import { probe } from '../../../../src/cluster/rpc/probe.ts';
+import type { ClusterState } from '../../../../src/cluster/state/state.ts';
+
+vi.mock('../../../../src/cluster/rpc/probe.ts');
+
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
+  vi.mocked(probe).mockResolvedValue(null);
+});
+afterEach(() => void vi.useRealTimers());
+
+function loseLeader(hosts: number): void {
+  const ids = Array.from({ length: hosts }, (_, place) => toReplicaId(place + 1));
+  const members = new Map(
+    ids.map((id) => [`${id}`, { replicaId: id, address: `192.0.2.${id}`, port: 6473 }]),
+  );
+  const state = { members } as unknown as ClusterState;
+  const credentials = { isReplica: () => true, caCert: () => '' };
+  const log = { error: vi.fn(), warn: vi.fn(), info: vi.fn(), debug: vi.fn() };
+  for (const id of ids) {
+    const replica = { id, raft: { leader: null }, state, credentials, knownVoters: () => [] };
+    new LeaderSearch(replica, { contacts: [], onFound: vi.fn(), log }).update();
+  }
+}
+
+async function askedInNextRound(): Promise<readonly string[]> {
+  vi.mocked(probe).mockClear();
+  await vi.advanceTimersByTimeAsync(3_001);
+  return vi.mocked(probe).mock.calls.map(([{ host }]) => host);
+}
+
+test('the hosts of a small cluster ask all other members at once', async () => {
+  loseLeader(5);
+  expect(await askedInNextRound()).toHaveLength(5 * 4);
+});
+
+test('the hosts of a large cluster ask different members, one each unless that member does not respond', async () => {
+  loseLeader(60);
+  const first = await askedInNextRound();
+  expect(first).toHaveLength(60);
+  expect(new Set(first).size).toBeGreaterThan(10);
+  expect(await askedInNextRound()).toHaveLength(60 * 8);
+});
