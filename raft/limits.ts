@@ -15,6 +15,8 @@ export const STALL_ELECTION_TIMEOUTS = 5;
  * and tells the leader that they are alive.
  */
 export const LEARNER_HEARTBEAT_MS = 1_000;
+/** Beyond this many learners, the option `manyLearnersHeartbeatMs` applies. */
+export const FEW_LEARNERS_MAX = 32;
 
 /**
  * Largest UDP payload that we send. 1,200 bytes is the minimum that QUIC requires of a path: it fits without IP
@@ -161,6 +163,8 @@ export const SETUP_MS = 3_000;
 export const DIAL_DELAY_MS = 1_000;
 export const DIAL_BACKOFF_MS_MIN = 50;
 export const DIAL_BACKOFF_MS_MAX = 2_000;
+/** The longest backoff for a peer that connects by itself. It waits this long only if it cannot find or reach us. */
+export const ABSENT_PEER_BACKOFF_MS_MAX = 60_000;
 /** The longest backoff for a peer that connects by itself and has never accepted a connection, as behind NAT. */
 export const INBOUND_PEER_BACKOFF_MS_MAX: number = 10 * 60 * 1_000;
 /**

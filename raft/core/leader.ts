@@ -3,7 +3,7 @@
  * changes, and steps down when no quorum answers or when it is no longer a voter.
  */
 import { STALL_ELECTION_TIMEOUTS } from '../limits.ts';
-import { sendRound } from './heartbeat.ts';
+import { sendRound, slowHeartbeatMs } from './heartbeat.ts';
 import { expireTransfer } from './leadership-transfer.ts';
 import { entryBytes } from './log.ts';
 import { isJoint, isVoter, leaveJoint, type Membership, members, planChange } from './membership.ts';
@@ -212,9 +212,14 @@ function sendHeartbeats(replica: ReplicaState, leader: LeaderRole): void {
   const due = [...leader.peers].filter(([, progress]) => now >= progress.heartbeatAt);
   if (due.length === 0) return;
   for (const [to, progress] of due) {
-    const interval = isVoter(log.configuration, to) ? options.heartbeatMs : options.learnerHeartbeatMs;
+    const usualMs = isVoter(log.configuration, to) ? options.heartbeatMs : options.learnerHeartbeatMs;
+    const slowMs = slowHeartbeatMs(replica, progress);
+    const interval = slowMs ?? usualMs;
+    // Many learners are spread over the voters' rounds, so that their responses never hold up those of the voters.
+    const offset = slowMs === undefined ? 0 : (to * options.heartbeatMs) % slowMs;
     // Align heartbeats to multiples of the interval, counted from the election, so that one timer serves all peers.
-    progress.heartbeatAt = leader.since + (Math.floor((now - leader.since) / interval) + 1) * interval;
+    const start = leader.since + offset;
+    progress.heartbeatAt = start + (Math.floor((now - start) / interval) + 1) * interval;
   }
   sendRound(replica, leader, due);
 }

@@ -29,6 +29,11 @@ export interface RaftOptions {
   readonly heartbeatMs: number;
   readonly learnerHeartbeatMs: number;
   /**
+   * Replaces `learnerHeartbeatMs` while there are more than 32 learners, which then get their heartbeats in turns. Keep it
+   * below every learner's `learnerTimeoutMs`, and below the `activeMs` of a PeerHealth. Off by default.
+   */
+  readonly manyLearnersHeartbeatMs?: number;
+  /**
    * Sends a learner committed entries only, in one request at a time. An entry then costs one request where it cost two,
    * and a busy leader sends larger requests instead of more. For clusters with hundreds of learners; off by default.
    */

@@ -39,6 +39,11 @@ export class DatagramPath {
     return this.#state;
   }
 
+  /** True if the path has worked, and no datagram awaits an acknowledgement. */
+  get isSettled(): boolean {
+    return this.#state === 'ok' && this.#unanswered === null;
+  }
+
   /** Starts over with new keys. The peer may not have them yet, so the first probe is sent at `probeAtMs`. */
   renew(probeAtMs: number): void {
     if (this.#state === 'ok') this.#state = 'unproven';

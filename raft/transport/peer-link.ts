@@ -39,6 +39,7 @@ export interface PeerLinkOptions {
   readonly datagrams: SealedDatagrams;
   /** The possible addresses of the other replica. */
   readonly endpoints: () => readonly Endpoint[];
+  readonly prefersSession?: () => boolean;
   /** Called whenever another session has become the current one. */
   readonly onReachable: () => void;
   /** Called when the current session has ended and no other takes its place. */
@@ -50,6 +51,8 @@ export interface PeerLinkOptions {
 
 export class PeerLink {
   readonly replica: ReplicaId;
+  /** Whether the peer's last heartbeat was a datagram, which only a datagram can acknowledge. */
+  getsDatagramHeartbeats = false;
   readonly #options: PeerLinkOptions;
   readonly #sessions: PairSessions;
   readonly #waiters: SessionWaiters;
@@ -83,6 +86,11 @@ export class PeerLink {
    */
   get isPeer(): boolean {
     return this.#redialer !== null;
+  }
+
+  /** True if no message to this peer is sent as a datagram. */
+  get isSessionOnly(): boolean {
+    return !this.getsDatagramHeartbeats && this.#options.prefersSession?.() === true;
   }
 
   status(nowMs: number): PeerStatus {
@@ -125,7 +133,7 @@ export class PeerLink {
     const bytes = encodeMessage(message);
     const { session } = this;
     if (message.kind === 'snapshot-chunk') session?.sendBulk(bytes);
-    else if (!this.#sendDatagram(message, bytes)) session?.sendMessage(bytes);
+    else if (this.isSessionOnly || !this.#sendDatagram(message, bytes)) session?.sendMessage(bytes);
   }
 
   sendHalted(reason: string | undefined): void {
@@ -194,6 +202,7 @@ export class PeerLink {
     const { replica } = this;
     const { datagrams, log, onReachable } = this.#options;
     this.#certificate = session.certificate;
+    this.getsDatagramHeartbeats = false;
     // If we dialled, the peer already has the keys, because it derives them when it sends its hello. If the peer
     // dialled, our hello may not have reached it yet, so the stream carries all messages until a datagram is acknowledged.
     datagrams.install(replica, keys, this.#datagramAddress(session), { peerHasKeys: session.dialled });

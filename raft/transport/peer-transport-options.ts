@@ -17,10 +17,15 @@ export interface PeerTransportOptions {
   /** The possible addresses of a replica. Called before each attempt; the addresses are tried in turn. */
   readonly endpointsOf: (replica: ReplicaId) => readonly Endpoint[];
   /**
-   * True for a replica that dials this one whenever it can; by default none does. As long as such a replica has never
-   * accepted a connection, as behind NAT, the pause between attempts grows to minutes instead of seconds.
+   * True for a replica that dials this one whenever it can; by default none does. The pause between attempts to
+   * dial such a replica grows to a minute, or to ten if it has never accepted a connection, as behind NAT.
    */
   readonly connectsByItself?: (replica: ReplicaId) => boolean;
+  /**
+   * True for a replica whose messages should all take the TLS session; by default they take datagrams. For rare messages
+   * that is cheaper than keeping both ways tested. A leader that sends its heartbeats as datagrams still gets datagrams.
+   */
+  readonly prefersSession?: (replica: ReplicaId) => boolean;
   /**
    * Decides whether the certificate belongs to the replica that the other side claims to be. Called for each new
    * session and by `reauthenticate`.

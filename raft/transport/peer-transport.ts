@@ -82,7 +82,8 @@ export class PeerTransport implements Transport {
     this.#datagrams = new SealedDatagrams({
       rekeyMs: options.rekeyMs,
       log: this.#log,
-      onMessage: (sender, bytes) => this.#deliver(sender, bytes),
+      onMessage: (sender, bytes) => this.#deliver(sender, bytes, 'datagram'),
+      isSessionOnly: (peer) => this.#links.get(peer)?.isSessionOnly === true,
       // Peers must not remember the position of a failing disk; connector.ts says why.
       writeSequence: () => (this.#isRunning ? this.position().writeSequence : 0),
       onSeen: (peer, writeSequence) => this.#seen.observe(peer, { ...NO_POSITION, writeSequence }),
@@ -275,10 +276,12 @@ export class PeerTransport implements Transport {
     return !this.#isClosed && this.#halted === undefined;
   }
 
-  #deliver(sender: ReplicaId, bytes: Uint8Array): void {
+  #deliver(sender: ReplicaId, bytes: Uint8Array, by: 'datagram' | 'session'): void {
     const message = decodeMessage(bytes);
     if (message.from !== sender || message.to !== this.#options.self)
       throw new DecodeError(`replica ${sender} sent a message from ${message.from} to ${message.to}`);
+    const link = this.#links.get(sender);
+    if (link && message.kind === 'heartbeat-request') link.getsDatagramHeartbeats = by === 'datagram';
     if (this.#isRunning && this.#options.heeds?.(sender, 'messages') !== false) this.onMessage(message);
   }
 
@@ -307,6 +310,7 @@ export class PeerTransport implements Transport {
       connector: this.#connector,
       datagrams: this.#datagrams,
       endpoints: () => this.#options.endpointsOf(replica),
+      prefersSession: () => this.#options.prefersSession?.(replica) === true,
       onReachable: () => {
         this.onReachable(replica);
         this.#options.onSession?.(replica);
@@ -353,7 +357,7 @@ export class PeerTransport implements Transport {
       certificate,
       dialled,
       onMessage: (bytes) => {
-        if (replica !== null) this.#deliver(replica, bytes);
+        if (replica !== null) this.#deliver(replica, bytes, 'session');
       },
       writeSequence: () => this.position().writeSequence,
       onSeen: (writeSequence) => {

@@ -27,6 +27,8 @@ interface PeerChannel {
   heardMs: number | null;
   /** The result of `path.isPeersTurn` at the last tick. */
   isPeersTurn: boolean;
+  /** The write sequence that the last probe carried. */
+  probedSequence: number;
   /** Messages to send at the end of this turn. */
   queue: Uint8Array[];
   /** The keys of a received datagram that asked for an acknowledgement and has not got one yet; otherwise null. */
@@ -46,6 +48,8 @@ export interface SealedDatagramsOptions {
   readonly writeSequence: () => number;
   /** Called with the number of durable writes that a peer reports for its disk. */
   readonly onSeen: (peer: ReplicaId, writeSequence: number) => void;
+  /** True for a peer that gets no messages as datagrams. */
+  readonly isSessionOnly?: (peer: ReplicaId) => boolean;
   /** Delivers a message. If it throws a DecodeError, the rest of the datagram is dropped. */
   readonly onMessage: (peer: ReplicaId, message: Uint8Array) => void;
 }
@@ -150,7 +154,11 @@ export class SealedDatagrams {
     const nowMs = performance.now();
     const readUpToMs = this.#backlog.readUpToMs(nowMs);
     this.#keys.sweep(nowMs);
+    const writeSequence = this.#options.writeSequence();
     for (const channel of this.#channels.values()) {
+      // An unused path is probed only after a write to our disk, which the peer must know of to detect a rollback.
+      const isInformed = channel.path.isSettled && channel.probedSequence === writeSequence;
+      if (isInformed && this.#options.isSessionOnly?.(channel.peer)) continue;
       const spoke = spokeMs(channel.peer);
       if (spoke === null) continue;
       const heardMs = channel.heardMs ?? 0;
@@ -171,6 +179,7 @@ export class SealedDatagrams {
       address: null,
       heardMs: null,
       isPeersTurn: false,
+      probedSequence: 0,
       queue: [],
       askedWith: null,
     };
@@ -221,6 +230,7 @@ export class SealedDatagrams {
     const writeSequence = this.#options.writeSequence();
     const frame = keys.seal(encodePacket({ asks, acknowledged, writeSequence, messages }));
     if (frame === null || channel.address === null) return;
+    if (asks) channel.probedSequence = writeSequence;
     if (asks || messages.length > 0) channel.path.sent(counter, nowMs);
     this.traffic.sentBytes += frame.length;
     this.#socket.send(frame, channel.address);

@@ -57,6 +57,23 @@ it(
   RANGE_TIMEOUT_MS,
 );
 
+it(
+  'all Raft invariants hold with 40 learners that get their heartbeats in turns',
+  () => {
+    const first = LONG ? randomInt(2 ** 40) : 1;
+    for (let seed = first; seed < first + (LONG ? 50 : 2); seed++) {
+      const drawn = drawSwarm(new Random(seed));
+      const options = {
+        ...drawn.cluster.options,
+        manyLearnersHeartbeatMs: 12 * drawn.cluster.options.heartbeatMs,
+      };
+      const swarm = { ...drawn, cluster: { ...drawn.cluster, learners: 40, options } };
+      expect(simulate({ seed, ticks: LONG ? 1_000 : 200, swarm }).violation, `seed ${seed}`).toBeNull();
+    }
+  },
+  RANGE_TIMEOUT_MS,
+);
+
 /** Renew the hash with `vitest -u` after an intended change of the core, but never for another version of Node. */
 it('the simulator produces the same traces on every Node version', async () => {
   const { traceHash } = await everydayRange();

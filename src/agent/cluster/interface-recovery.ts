@@ -12,6 +12,7 @@ import type { InterfaceWatcher } from '../../dataplane/interface/interface-watch
 import type { DetailedPath } from '../../dataplane/paths/peer-paths.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
+import type { Cidr } from '../../lib/net/cidr.ts';
 import { type Ip, parseIp } from '../../lib/net/ip.ts';
 import { Worker } from '../../lib/worker.ts';
 
@@ -64,16 +65,19 @@ function withoutPath(
   members: readonly ReplicaId[],
 ): readonly ReplicaId[] {
   const { state } = replica;
-  // `detailed` costs time for each peer, so it is read only if some path is not up.
-  const isSuspect = [...paths.current.values()].some(
-    (path) => path.state === 'down' || path.state === 'unproven',
-  );
-  if (state === null || !isSuspect) return [];
-  const { detailed } = paths;
+  if (state === null) return [];
+  const isSuspect = (subnet: Cidr): boolean => {
+    const path = paths.current.get(subnet);
+    return path?.state === 'down' || path?.state === 'unproven';
+  };
+  // `detailed` costs time for each peer, so it is read only if a path to one of these members is not up.
+  let detailed: typeof paths.detailed | undefined;
   return members.filter((id) => {
     const member = memberByReplica(state, id);
     const lease = member && ownLease(state, member.nodeId);
-    return lease !== undefined && subnetsOf(lease).every((subnet) => isDead(detailed.get(subnet)));
+    if (lease === undefined || !subnetsOf(lease).every(isSuspect)) return false;
+    detailed ??= paths.detailed;
+    return subnetsOf(lease).every((subnet) => isDead(detailed?.get(subnet)));
   });
 }
 

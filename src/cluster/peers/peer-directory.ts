@@ -1,5 +1,6 @@
 /** Decides which members this host connects to, at which addresses, and whose Raft messages it accepts. */
 import type { Endpoint, RaftSummary, ReplicaId } from '../../../raft/index.ts';
+import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
 import type { KnownMember } from '../cluster-file.ts';
@@ -74,6 +75,14 @@ export class PeerDirectory implements AsyncDisposable {
     if (role !== 'learner' || peer === leader || this.leaderSearch.found.includes(peer)) return false;
     // A new host that replays the log passes through configurations in which today's voters are learners.
     return configuration.learners.includes(this.#replica.id) && configuration.learners.includes(peer);
+  }
+
+  /** Whether Raft's messages to the peer take the TLS session. Among many learners, only two voters exchange datagrams. */
+  prefersSession(peer: ReplicaId): boolean {
+    const { role, configuration } = this.#replica.raft;
+    const { voters, outgoing, learners } = configuration;
+    if (learners.length <= FEW_LEARNERS_MAX) return false;
+    return role === 'learner' || !(voters.includes(peer) || outgoing.includes(peer));
   }
 
   /** A learner acts only for itself. One that has become the leader meanwhile proves that to `leaderSearch`. */

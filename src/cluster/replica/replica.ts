@@ -16,6 +16,7 @@ import {
   TransportError,
 } from '../../../raft/index.ts';
 import type { NodeRef } from '../../api/status.ts';
+import { LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
 import { untilAborted } from '../../lib/deadline.ts';
 import { TsflannelError, type UserError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/net/ip.ts';
@@ -69,7 +70,12 @@ export interface ReplicaOptions extends RpcServerOptions {
  */
 const MANY_HOSTS = {
   snapshots: { entries: 100, logRatio: 0.1 },
-  options: { trailingEntries: 100, batchesForLearners: true, learnerTimeoutMs: 5_000 },
+  options: {
+    trailingEntries: 100,
+    batchesForLearners: true,
+    manyLearnersHeartbeatMs: 3_000,
+    learnerTimeoutMs: LEARNER_TIMEOUT_MS,
+  },
 } as const;
 
 export class Replica implements AsyncDisposable {
@@ -116,6 +122,7 @@ export class Replica implements AsyncDisposable {
       connectsByItself: (peer) =>
         replica?.raft.configuration.learners.includes(peer) === true &&
         !replica.directory.isFellowLearner(peer),
+      prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
       heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),
       onDisowned: (by) => {
         if (replica !== undefined) replica.#disowned(by);

@@ -6,6 +6,7 @@ import {
   type ReplicaId,
   type Term,
 } from '../../../raft/index.ts';
+import { LEARNER_TIMEOUT_MS } from '../../config/limits.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
 import type { Ip } from '../../lib/net/ip.ts';
 import type { Member } from '../state/members/member.ts';
@@ -30,7 +31,7 @@ export class VoterChanges {
   readonly #replica: ObservingReplica;
   readonly #attempt: VoterChecksOptions['attempt'];
   readonly #log: Log;
-  readonly #health = new PeerHealth();
+  readonly #health = new PeerHealth({ activeMs: LEARNER_TIMEOUT_MS });
   #current: { readonly term: Term; readonly checks: VoterChecks } | null = null;
 
   constructor(replica: ObservingReplica, attempt: VoterChecksOptions['attempt'], log: Log) {

@@ -50,7 +50,7 @@ it('a waiting request skips the dial queue, and an already connected peer is not
   expect(dialled).toHaveLength(499);
 });
 
-it('a peer that connects by itself and has never accepted a connection is dialled ever less often', async () => {
+it('a peer that connects by itself is dialled about once a minute, or rarely if it never accepted a connection', async () => {
   const attemptsInAnHour = async (acceptsFirst: boolean): Promise<number> => {
     let attempts = 0;
     const dialler = new Redialer({
@@ -69,7 +69,9 @@ it('a peer that connects by itself and has never accepted a connection is dialle
     return attempts;
   };
   expect(await attemptsInAnHour(false)).toBeLessThan(30);
-  expect(await attemptsInAnHour(true)).toBeGreaterThan(1_000);
+  const attempts = await attemptsInAnHour(true);
+  expect(attempts).toBeGreaterThan(60);
+  expect(attempts).toBeLessThan(135);
 });
 
 it.each([
