@@ -20,7 +20,7 @@ export function usageMeter({ program: { pid } }: Agent): () => Usage {
   };
 }
 
-function usageSoFar(pid: number): Usage {
+export function usageSoFar(pid: number): Usage {
   const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean);
   const microseconds = sum(children.map(Number).map(childMicroseconds)) + processMicroseconds(pid);
   const received = /eth0:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/net/dev`, 'utf8'))?.[1];

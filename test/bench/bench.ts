@@ -15,6 +15,7 @@ import { measureDataPlane, SHORT_DATA_PLANE, WHOLE_DATA_PLANE } from './dataplan
 import { measureDiscovery } from './discovery.ts';
 import { compareWithEtcd } from './etcd-comparison.ts';
 import { measureFleet, SHORT_FLEET, WHOLE_FLEET } from './fleet.ts';
+import { fleetEventTable, measureFleetEvents } from './fleet-events.ts';
 import { measureMachine, measureNetwork } from './machine.ts';
 import { measureNames } from './names.ts';
 import { compareBuilds, comparisonTable } from './other-build.ts';
@@ -80,6 +81,8 @@ const fleetPlan = {
   ...(values.hosts && { sizes: values.hosts.split(',').map(Number) }),
 };
 const fleet = isAsked('fleet') && { fleet: await measureFleet(fleetPlan, progress) };
+// This part runs only when it is named, because it needs several gigabytes of memory.
+const fleetEvents = positionals.includes('fleet-events') ? await measureFleetEvents(values, progress) : [];
 // This part runs only when it is named, because it needs perf.
 const profiles = positionals.includes('profile') && { profiles: await measureProfiles(progress) };
 // A part that did not run is `false`. With `{}` in its place, each part would double the cases of this object's type.
@@ -102,6 +105,7 @@ const figures = {
   ...(changes.length > 0 && { changes }),
   ...(churn.length > 0 && { churn }),
   ...fleet,
+  ...(fleetEvents.length > 0 && { fleetEvents }),
   ...profiles,
 };
 process.stdout.write(`${JSON.stringify(figures, null, 2)}\n`);
@@ -112,5 +116,6 @@ process.stderr.write(
     applicationTable(applications) +
     changesTable(changes) +
     churnTable(churn) +
+    fleetEventTable(fleetEvents) +
     budgetTable(figures),
 );
