@@ -172,6 +172,8 @@ export const INBOUND_PEER_BACKOFF_MS_MAX: number = 10 * 60 * 1_000;
  * HANDSHAKE_TIMEOUT_MS, and again at every further attempt.
  */
 export const DIALS = { burst: 16, intervalMs: 20 } as const;
+/** While this many of our handshakes are under way, peers that connect by themselves are not dialled: DIALS may be too fast for a slow host. */
+export const HANDSHAKES_MAX = 16;
 /**
  * After an append request that was too large for a datagram, further append requests also take the TLS stream for this
  * long, so that they arrive in order.

@@ -5,7 +5,7 @@
 import type { X509Certificate } from 'node:crypto';
 import { createSecureContext, type SecureContext } from 'node:tls';
 import type { ReplicaId } from '../core/types.ts';
-import { DIAL_DELAY_MS, DIALS } from '../limits.ts';
+import { DIAL_DELAY_MS, DIALS, HANDSHAKES_MAX } from '../limits.ts';
 import { DecodeError } from '../storage/bytes.ts';
 import { TokenBucket } from '../token-bucket.ts';
 import { type AcceptorOptions, contextOptions, type TlsIdentity } from './acceptor.ts';
@@ -19,7 +19,15 @@ import type { FrameStream } from './stream.ts';
 
 type Settings = Pick<
   PeerTransportOptions,
-  'self' | 'bind' | 'sourceFor' | 'tls' | 'endpointsOf' | 'connectsByItself' | 'heeds' | 'onDisowned'
+  | 'self'
+  | 'bind'
+  | 'sourceFor'
+  | 'tls'
+  | 'endpointsOf'
+  | 'connectsByItself'
+  | 'backoffFactor'
+  | 'heeds'
+  | 'onDisowned'
 >;
 
 /** What the Connector needs of its transport. */
@@ -41,6 +49,10 @@ export class Connector {
   readonly #settings: Settings;
   readonly #owner: ConnectorOwner;
   readonly #rate = new TokenBucket(DIALS);
+  /** Peers that connect by themselves queue apart, so that hundreds of learners do not keep two voters from connecting. */
+  readonly #rateOfSelfConnecting = new TokenBucket(DIALS);
+  /** The peers that have accepted our TCP connection, and have not sent their hello yet. */
+  readonly #handshaking = new Set<ReplicaId>();
   #secureContext: SecureContext;
   #startedMs = 0;
 
@@ -70,12 +82,16 @@ export class Connector {
 
   /** Creates the schedule of the attempts to connect to one peer. */
   redialerFor(replica: ReplicaId, isNeeded: () => boolean): Redialer {
+    const connectsByItself = (): boolean => this.#settings.connectsByItself?.(replica) === true;
     return new Redialer({
       isNeeded,
-      dial: (attempt, signal) => this.#dial(replica, attempt, signal),
-      connectsByItself: () => this.#settings.connectsByItself?.(replica) === true,
+      dial: (attempt, signal) =>
+        this.#dial(replica, attempt, signal).finally(() => this.#handshaking.delete(replica)),
+      connectsByItself,
+      backoffFactor: this.#settings.backoffFactor,
+      isCongested: () => this.#handshaking.size >= HANDSHAKES_MAX && connectsByItself(),
       onFailure: (error) => this.#owner.log('dial-failed', { replica, error }),
-      rate: this.#rate,
+      rate: { take: (nowMs) => (connectsByItself() ? this.#rateOfSelfConnecting : this.#rate).take(nowMs) },
     });
   }
 
@@ -114,6 +130,7 @@ export class Connector {
         if (halted !== sent?.halted) stream.write(FRAME.halted, encodeHalted(halted));
         owner.open(stream, replica, certificate, hello);
       },
+      onConnect: () => this.#handshaking.add(replica),
       onRefusal: (refusal) => this.#onRefusal(replica, refusal),
       signal,
     });

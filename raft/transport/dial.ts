@@ -37,6 +37,8 @@ export interface DialOptions<T> {
   readonly trust: (certificate: X509Certificate) => boolean;
   /** Takes over the stream. Throws a DecodeError or TransportError if the server's hello is not acceptable. */
   readonly open: (stream: FrameStream, hello: Hello, certificate: X509Certificate) => T;
+  /** Called when the TCP connection is open, and the handshake begins. */
+  readonly onConnect?: () => void;
   /** Called if the expected server refuses us. */
   readonly onRefusal?: (refusal: Refusal) => void;
   readonly signal?: AbortSignal | undefined;
@@ -90,6 +92,7 @@ export function dial<T>(options: DialOptions<T>): Promise<T> {
     };
     // Keep the server's certificate, because Node returns it only once.
     let certificate: X509Certificate | undefined;
+    stream.socket.once('connect', () => options.onConnect?.());
     stream.socket.once('secureConnect', () => {
       certificate = stream.socket.getPeerX509Certificate();
       if (certificate !== undefined && options.trust(certificate))

@@ -21,6 +21,8 @@ export interface PeerTransportOptions {
    * dial such a replica grows to a minute, or to ten if it has never accepted a connection, as behind NAT.
    */
   readonly connectsByItself?: (replica: ReplicaId) => boolean;
+  /** Multiplies the pauses after failed attempts to connect; 1 by default. For one of hundreds of replicas that dial the same peers. */
+  readonly backoffFactor?: () => number;
   /**
    * True for a replica whose messages should all take the TLS session; by default they take datagrams. For rare messages
    * that is cheaper than keeping both ways tested. A leader that sends its heartbeats as datagrams still gets datagrams.

@@ -23,9 +23,12 @@ export interface RedialerOptions {
   readonly dial: (attempt: number, signal: AbortSignal) => Promise<void>;
   /** Whether the peer dials this replica whenever it can. */
   readonly connectsByItself?: () => boolean;
+  readonly backoffFactor?: (() => number) | undefined;
+  /** True makes an attempt whose turn has come queue again. */
+  readonly isCongested?: () => boolean;
   readonly onFailure: (error: unknown) => void;
   /** The rate limit that the attempts to all peers share. */
-  readonly rate: TokenBucket;
+  readonly rate: Pick<TokenBucket, 'take'>;
 }
 
 /** An attempt of this age has probably lost a packet, and waits for TCP to send it again. */
@@ -62,7 +65,10 @@ export class Redialer {
 
   /** Dials without backoff, as soon as the rate limit for all peers allows. */
   soon(): void {
-    const dial = (): void => void this.now().catch(() => undefined); // onFailure reports the error
+    const dial = (): void => {
+      if (this.#options.isCongested?.()) this.#ifNeededAfter(DIAL_BACKOFF_MS_MIN, () => this.soon());
+      else this.now().catch(() => undefined); // onFailure reports the error
+    };
     if (this.#attempt !== null) return;
     const nowMs = performance.now();
     if (nowMs >= this.#turnAtMs) this.#turnAtMs = nowMs + this.#options.rate.take(nowMs);
@@ -134,7 +140,7 @@ export class Redialer {
   #backoffMs(): number {
     if (this.#failures === 0) return 0;
     const ceiling = Math.min(this.#backoffMsMax(), DIAL_BACKOFF_MS_MIN * 2 ** Math.min(this.#failures, 16));
-    return randomInt(ceiling / 2, ceiling);
+    return randomInt(ceiling / 2, ceiling) * (this.#options.backoffFactor?.() ?? 1);
   }
 
   #backoffMsMax(): number {

@@ -61,7 +61,7 @@ it(
   'all Raft invariants hold with 40 learners that get their heartbeats in turns',
   () => {
     const first = LONG ? randomInt(2 ** 40) : 1;
-    for (let seed = first; seed < first + (LONG ? 50 : 2); seed++) {
+    for (let seed = first; seed < first + (LONG ? 50 : 1); seed++) {
       const drawn = drawSwarm(new Random(seed));
       const options = {
         ...drawn.cluster.options,

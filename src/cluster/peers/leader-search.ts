@@ -8,7 +8,6 @@
  */
 import { randomInt, X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../../raft/index.ts';
-import { FEW_LEARNERS_MAX } from '../../config/limits.ts';
 import { backoffMs } from '../../lib/backoff.ts';
 import { deadline } from '../../lib/deadline.ts';
 import { type Log, reportTo } from '../../lib/log.ts';
@@ -22,6 +21,7 @@ import { leaseKey } from '../state/leases/lease.ts';
 import { type ClusterState, memberByReplica, ownLease } from '../state/state.ts';
 import { hasAddress, namedEndpoints, resolveEndpoints } from './dns-names.ts';
 import { endpointsFrom } from './member-endpoints.ts';
+import { extraPauseMs, slowdown } from './retry-pace.ts';
 
 /** The pause before the first attempt, which is longer than an election. It doubles each time all hosts were asked. */
 const PAUSE_MS_MIN = 3_000;
@@ -79,8 +79,8 @@ export class LeaderSearch implements AsyncDisposable {
   update(): void {
     const { leader } = this.#replica.raft;
     if (leader === null) {
-      if (this.#asked === 0) this.#worker.wake(PAUSE_MS_MIN);
-      this.#contactWorker.wake(PAUSE_MS_MIN);
+      if (this.#asked === 0) this.#worker.wake(PAUSE_MS_MIN + this.#extraPauseMs());
+      this.#contactWorker.wake(PAUSE_MS_MIN + this.#extraPauseMs());
       return;
     }
     this.#asked = 0;
@@ -102,7 +102,7 @@ export class LeaderSearch implements AsyncDisposable {
   async #tryContacts(signal: AbortSignal): Promise<void> {
     const replica = this.#replica;
     if (replica.raft.leader !== null) return;
-    this.#contactWorker.wake(CONTACT_MS);
+    this.#contactWorker.wake(CONTACT_MS + this.#extraPauseMs());
     const voters = replica.knownVoters().filter(({ replicaId }) => replicaId !== replica.id);
     const all = new Map(
       [...this.#contacts, ...namedEndpoints(voters)].map((one) => [`${one.host} ${one.port}`, one]),
@@ -137,11 +137,18 @@ export class LeaderSearch implements AsyncDisposable {
       return member !== null;
     });
     this.#hadResponse = (await Promise.all(asked)).includes(true);
-    this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX));
+    this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX) + this.#extraPauseMs());
+  }
+
+  /** Voters are few, and the quorum may depend on their search, so they keep the usual pace. */
+  #extraPauseMs(): number {
+    const { id, state } = this.#replica;
+    const isVoter = this.#replica.knownVoters().some(({ replicaId }) => replicaId === id);
+    return isVoter ? 0 : extraPauseMs(state);
   }
 
   get #isLargeCluster(): boolean {
-    return (this.#replica.state?.members.size ?? 0) > FEW_LEARNERS_MAX;
+    return slowdown(this.#replica.state) > 1;
   }
 
   /**

@@ -1,9 +1,10 @@
 /**
- * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds EpochWatch asks one
- * disconnected member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is
+ * Detects that the cluster was recovered into a newer epoch without this host. Every two seconds, or less often in a
+ * large cluster, EpochWatch asks one disconnected member for its epoch, and accepts the answer only from the holder of that member's key. A newer epoch is
  * only reported in `status`; the user decides what happens to this host's data.
  */
 
+import { untilTick } from '../../../raft/tick.ts';
 import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { deadline } from '../../lib/deadline.ts';
@@ -12,6 +13,7 @@ import { Worker } from '../../lib/worker.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Membership } from '../cluster-file.ts';
 import { endpointsFrom } from '../peers/member-endpoints.ts';
+import { extraPauseMs } from '../peers/retry-pace.ts';
 import type { Replica } from '../replica/replica.ts';
 import { probe } from '../rpc/probe.ts';
 import type { Member } from '../state/members/member.ts';
@@ -43,14 +45,17 @@ export class EpochWatch implements AsyncDisposable {
     this.#membership = membership;
     this.#log = log;
     this.#worker = new Worker({
-      intervalMs: INTERVAL_MS,
-      run: (signal) => this.askNext(signal),
+      run: async (signal) => {
+        await this.askNext(signal);
+        this.#worker.wake(untilTick(INTERVAL_MS + extraPauseMs(replica.state)));
+      },
       onError: reportTo(
         log,
         'epoch-watch-failed',
         'Cannot query an unreachable member for its cluster epoch.',
       ),
     });
+    this.#worker.wake(INTERVAL_MS);
   }
 
   /** The problem that reports a newer epoch; null until one is found. Never cleared, because epochs never go back. */
@@ -62,7 +67,7 @@ export class EpochWatch implements AsyncDisposable {
     return this.#worker.close();
   }
 
-  /** Asks one disconnected member for its epoch. The worker calls this every two seconds. */
+  /** Asks one disconnected member for its epoch. */
   async askNext(signal: AbortSignal): Promise<void> {
     const member = this.#problem === null ? this.#takeTurn() : undefined;
     if (member === undefined) return;

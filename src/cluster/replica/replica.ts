@@ -29,6 +29,7 @@ import { MemberLevels } from '../leader/member-levels.ts';
 import { refOf, toKnownMember, votersOf } from '../peers/known-members.ts';
 import { PeerDirectory } from '../peers/peer-directory.ts';
 import { PresenceServer } from '../peers/presence.ts';
+import { slowdown } from '../peers/retry-pace.ts';
 import { Sessions } from '../peers/sessions.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RpcAnswer, type RpcRequest } from '../rpc/rpc.ts';
 import type { CommandResult, Proposal } from '../state/command.ts';
@@ -122,6 +123,7 @@ export class Replica implements AsyncDisposable {
       connectsByItself: (peer) =>
         replica?.raft.configuration.learners.includes(peer) === true &&
         !replica.directory.isFellowLearner(peer),
+      backoffFactor: () => (replica?.raft.role === 'learner' ? slowdown(machine.state) : 1),
       prefersSession: (peer) => replica?.directory.prefersSession(peer) === true,
       heeds: (peer, what) => replica === undefined || replica.directory.heeds(peer, what),
       onDisowned: (by) => {

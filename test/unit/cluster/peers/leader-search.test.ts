@@ -11,7 +11,7 @@ beforeEach(() => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
   vi.mocked(probe).mockResolvedValue(null);
 });
-afterEach(() => void vi.useRealTimers());
+afterEach(() => void vi.clearAllTimers().useRealTimers());
 
 function loseLeader(hosts: number): void {
   const ids = Array.from({ length: hosts }, (_, place) => toReplicaId(place + 1));
@@ -27,21 +27,26 @@ function loseLeader(hosts: number): void {
   }
 }
 
-async function askedInNextRound(): Promise<readonly string[]> {
+async function askedWithin(ms: number): Promise<readonly string[]> {
   vi.mocked(probe).mockClear();
-  await vi.advanceTimersByTimeAsync(3_001);
+  await vi.advanceTimersByTimeAsync(ms);
   return vi.mocked(probe).mock.calls.map(([{ host }]) => host);
 }
 
 test('the hosts of a small cluster ask all other members at once', async () => {
   loseLeader(5);
-  expect(await askedInNextRound()).toHaveLength(5 * 4);
+  expect(await askedWithin(3_001)).toHaveLength(5 * 4);
 });
 
 test('the hosts of a large cluster ask different members, one each unless that member does not respond', async () => {
-  loseLeader(60);
-  const first = await askedInNextRound();
-  expect(first).toHaveLength(60);
+  loseLeader(64);
+  const first = await askedWithin(5_001);
+  expect(first).toHaveLength(64);
   expect(new Set(first).size).toBeGreaterThan(10);
-  expect(await askedInNextRound()).toHaveLength(60 * 8);
+  expect((await askedWithin(5_001)).length).toBeGreaterThanOrEqual(64 * 8);
+});
+
+test('250 hosts do not all start their search in the same second', async () => {
+  loseLeader(250);
+  expect((await askedWithin(4_000)).length).toBeLessThan(80);
 });

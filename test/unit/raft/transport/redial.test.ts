@@ -121,3 +121,33 @@ it('a restart replaces an attempt that hangs, but not one that has just begun', 
   await vi.runAllTimersAsync();
   expect(signals.map(({ aborted }) => aborted)).toEqual([true, true]);
 });
+
+it('the backoff factor delays repeated attempts, but not the first attempt', async () => {
+  const dial = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('refused'));
+  const rate = new TokenBucket(DIALS);
+  const dialler = new Redialer({
+    rate,
+    dial,
+    isNeeded: () => true,
+    backoffFactor: () => 30,
+    onFailure: () => undefined,
+  });
+  dialler.start(0);
+  await vi.advanceTimersByTimeAsync(1_499);
+  expect(dial).toHaveBeenCalledTimes(1);
+  await vi.advanceTimersByTimeAsync(1_502);
+  expect(dial).toHaveBeenCalledTimes(2);
+  dialler.stop();
+});
+
+it('an attempt waits while too many handshakes are under way', async () => {
+  const dial = vi.fn<() => Promise<void>>().mockResolvedValue();
+  const isCongested = vi.fn(() => true);
+  const rate = new TokenBucket(DIALS);
+  new Redialer({ rate, dial, isNeeded: () => true, isCongested, onFailure: () => undefined }).start(0);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(dial).not.toHaveBeenCalled();
+  isCongested.mockReturnValue(false);
+  await vi.runAllTimersAsync();
+  expect(dial).toHaveBeenCalledTimes(1);
+});
