@@ -29,6 +29,13 @@ const PMTUDISC_PROBE = 3;
 const IPPROTO_UDP = 17;
 const IP_TOS = 1;
 const SO_PRIORITY = 12;
+const SO_SNDBUF = 7;
+const SO_SNDBUFFORCE = 32;
+/**
+ * A probe to a dead neighbour stays in the send buffer for three seconds, until ARP gives up. With the default size, the
+ * probes to a failed rack would leave no room for those to live hosts.
+ */
+const SEND_BUFFER_BYTES = 4 << 20;
 const SOL_RAW = 255;
 const ICMP_FILTER = 1;
 /** The longest IP packet. */
@@ -129,6 +136,9 @@ export function openUdpSender(source: Ip, routing: ProbeRouting): UdpSender | nu
 function bindToPath(socket: Socket, source: Ip, routing: ProbeRouting | null): boolean {
   const family = ipFamily(source);
   const { level, freebind, mtuDiscover } = CONSTANTS[family];
+  // In a user namespace, the buffer cannot exceed net.core.wmem_max.
+  if (!socket.setOption(SOL_SOCKET, SO_SNDBUFFORCE, SEND_BUFFER_BYTES))
+    socket.setOption(SOL_SOCKET, SO_SNDBUF, SEND_BUFFER_BYTES);
   return (
     (routing === null || selectPath(socket, family, routing)) &&
     // IP_FREEBIND allows binding to the source address before this host has it.
