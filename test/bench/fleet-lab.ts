@@ -98,7 +98,10 @@ export class FleetLab {
     this.#simulated += count;
     const script = fileURLToPath(new URL('./learners.js', import.meta.url));
     const words = [this.#token, this.#voterAddresses.join(), `${addresses[0]}`, `${count}`, ...options];
-    const rack = { addresses, program: this.#crowd.start([process.execPath, script, ...words]) };
+    const rack = {
+      addresses,
+      program: this.#crowd.start([process.execPath, script, ...words], { ownSession: true }),
+    };
     this.racks.push(rack);
     return rack;
   }

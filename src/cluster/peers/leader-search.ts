@@ -4,7 +4,7 @@
  * where the leader is. All of these are only hints: the host at that address has to prove that it is a member.
  *
  * In a large cluster, hundreds of hosts lose the leader together. Each then asks the members in an order of its own, and
- * only one at a time while they respond, so that a member gets about one request in each pause.
+ * only one at a time, so that a member gets about one request in each pause.
  */
 import { randomInt, X509Certificate } from 'node:crypto';
 import type { Endpoint, RaftStatus, ReplicaId } from '../../../raft/index.ts';
@@ -57,8 +57,6 @@ export class LeaderSearch implements AsyncDisposable {
   #found: ReplicaId | null = null;
   /** How many hosts have been asked since the leader was lost. */
   #asked = 0;
-  /** Whether any of the hosts that were asked last has responded. */
-  #hadResponse = true;
   readonly #shuffleFactor = randomInt(1, SHUFFLE_PRIME);
 
   constructor(replica: LeaderlessReplica, options: LeaderSearchOptions) {
@@ -84,7 +82,6 @@ export class LeaderSearch implements AsyncDisposable {
       return;
     }
     this.#asked = 0;
-    this.#hadResponse = true;
     if (leader !== this.#found) this.#found = null;
   }
 
@@ -125,7 +122,7 @@ export class LeaderSearch implements AsyncDisposable {
     const endpoints = this.#replica.raft.leader === null ? this.#endpoints() : [];
     if (endpoints.length === 0) return;
     const start = this.#asked % endpoints.length;
-    const count = this.#isLargeCluster && this.#hadResponse ? 1 : ASKED_AT_ONCE;
+    const count = this.#isLargeCluster ? 1 : ASKED_AT_ONCE;
     const batch = endpoints.slice(start, start + count);
     const rounds = Math.floor(this.#asked / endpoints.length);
     this.#asked += batch.length;
@@ -134,9 +131,8 @@ export class LeaderSearch implements AsyncDisposable {
       // A session must not run through the container network, which depends on it.
       if (member !== null)
         await this.#follow(member.isLeader && !isInNetwork ? endpoint : member.leader, signal);
-      return member !== null;
     });
-    this.#hadResponse = (await Promise.all(asked)).includes(true);
+    await Promise.all(asked);
     this.#worker.wake(backoffMs(rounds + 1, PAUSE_MS_MIN, PAUSE_MS_MAX) + this.#extraPauseMs());
   }
 

@@ -38,12 +38,12 @@ test('the hosts of a small cluster ask all other members at once', async () => {
   expect(await askedWithin(3_001)).toHaveLength(5 * 4);
 });
 
-test('the hosts of a large cluster ask different members, one each unless that member does not respond', async () => {
+test('the hosts of a large cluster ask different members, one at a time even if those do not respond', async () => {
   loseLeader(64);
   const first = await askedWithin(5_001);
   expect(first).toHaveLength(64);
   expect(new Set(first).size).toBeGreaterThan(10);
-  expect((await askedWithin(5_001)).length).toBeGreaterThanOrEqual(64 * 8);
+  expect((await askedWithin(5_001)).length).toBeLessThanOrEqual(64 * 2);
 });
 
 test('250 hosts do not all start their search in the same second', async () => {
