@@ -24,12 +24,13 @@ export interface Observation extends TunnelProbes {
 
 /** The state of a tunnel with one path for each subnet of the peer. These are probed at different rates: the newest result counts. */
 export function tunnelState(paths: readonly Evidence[]): EvidenceState {
+  const working = paths.filter(({ state }) => state === 'up');
   const isDead = paths.some(
     ({ state, failingSinceMs }) =>
-      state === 'dead' && paths.every((other) => other.answeredSince(failingSinceMs ?? 0) === null),
+      state === 'dead' && working.every((other) => other.answeredSince(failingSinceMs ?? 0) === null),
   );
   if (isDead) return 'dead';
-  return paths.some(({ state }) => state === 'up') ? 'up' : 'unknown';
+  return working.length > 0 ? 'up' : 'unknown';
 }
 
 export class TunnelHealth {
