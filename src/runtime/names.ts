@@ -14,3 +14,5 @@ export const NETWORK_DEVICE = 'tsfl0';
 export const LEASE_BRIDGES: readonly string[] = [DEFAULT_DEVICE, NETWORK_DEVICE];
 /** The bridge of `docker-opts --format cni`. flannel's CNI plugin uses the same name. */
 export const CNI_BRIDGE = 'cni0';
+/** The bridges that a runtime brings up again, so that they keep their subnet while they are down. */
+export const RUNTIME_BRIDGES: readonly string[] = [...LEASE_BRIDGES, CNI_BRIDGE];

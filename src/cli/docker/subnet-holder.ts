@@ -95,7 +95,7 @@ async function rivalOfNetwork(
   for (const bridge of new Set(foreign))
     context.output.remark(
       `Warning: The bridge ${bridge} is down, but has an address in this host's subnet.\n` +
-        `Leave it down, or run "ip link delete ${commandWord(bridge, 'BRIDGE')}".`,
+        `Run "ip link delete ${commandWord(bridge, 'BRIDGE')}": the bridge can cut off containers if it comes up.`,
     );
   return undefined;
 }

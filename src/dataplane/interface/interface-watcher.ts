@@ -9,13 +9,15 @@ import type { AgentOptions } from '../../config/agent-options.ts';
 import type { NetworkConfig } from '../../config/network-config.ts';
 import { EXIT, TsflannelError, type UserError, userError } from '../../lib/errors.ts';
 import type { Log } from '../../lib/log.ts';
+import { type Interfaces, isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrContains, hostCidr } from '../../lib/net/cidr.ts';
 import type { Family, Ip } from '../../lib/net/ip.ts';
-import type { Link, LinkAddress } from '../../lib/net/link.ts';
+import type { Link } from '../../lib/net/link.ts';
 import { isAddressHolder } from '../../lib/net/uplinks.ts';
 import { Worker } from '../../lib/worker.ts';
 import type { Kernel, KernelEvent } from '../../linux/kernel.ts';
 import { ROUTE_PROTOCOL } from '../../linux/ownership.ts';
+import { RUNTIME_BRIDGES } from '../../runtime/names.ts';
 import { isVxlanDeviceName } from '../tunnels/vxlan.ts';
 import { type InterfaceFacts, readInterfaceFacts, sampleHosts } from './interface-facts.ts';
 import {
@@ -178,7 +180,7 @@ export class InterfaceWatcher {
    * The names of the interfaces with an address in one of these subnets, which are the bridges of the containers there.
    */
   bridgesOn(subnets: readonly Cidr[]): readonly string[] {
-    return bridgesOn(this.#network.addresses, subnets);
+    return bridgesOn(this.#network, subnets);
   }
 
   onChange(listener: () => void): void {
@@ -258,12 +260,14 @@ export class InterfaceWatcher {
   }
 }
 
-export function bridgesOn(addresses: readonly LinkAddress[], subnets: readonly Cidr[]): readonly string[] {
-  const found = addresses.filter(
+/** Omits leftover bridges that are down, which would hold a former subnet forever. */
+export function bridgesOn(host: Interfaces, subnets: readonly Cidr[]): readonly string[] {
+  const found = host.addresses.filter(
     ({ iface, ip }) =>
       iface !== 'lo' && !isVxlanDeviceName(iface) && subnets.some((subnet) => cidrContains(subnet, ip)),
   );
-  return [...new Set(found.map(({ iface }) => iface))].sort();
+  const names = [...new Set(found.map(({ iface }) => iface))].sort();
+  return names.filter((name) => !isDown(host, name) || RUNTIME_BRIDGES.includes(name));
 }
 
 export function addressMissing(iface: string, family: Family, isTunnelIpv4: boolean): UserError {

@@ -16,6 +16,7 @@ import { readRuleset } from '../../dataplane/firewall/drivers/read-ruleset.ts';
 import { evaluatePacket, type Hook, type Ruleset } from '../../dataplane/firewall/inspection/evaluator.ts';
 import type { Packet } from '../../dataplane/firewall/inspection/packet-match.ts';
 import { TsflannelError } from '../../lib/errors.ts';
+import { isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrBase, cidrContains, cidrFamily } from '../../lib/net/cidr.ts';
 import { type Ip, ipFamily } from '../../lib/net/ip.ts';
 import { WIREGUARD_DEVICE } from '../../linux/desired-state.ts';
@@ -61,7 +62,7 @@ export async function tracePackets(parts: TracedHost, query: PacketQuery): Promi
   const isSource = cidrContains(lease, src);
   const own = isSource ? src : dst;
   const links = await kernel.links();
-  const bridge = bridgeOf(links, lease, parts);
+  const bridge = bridgeOf(links, lease, parts.device);
   // Pings first, so that the kernel resolves the neighbour entry whose state is read later.
   const presence = await presenceOf({ ...parts, kernel, links }, bridge, own);
   const rules = await readRules(system, own);
@@ -108,12 +109,13 @@ export function headersOf({ src, dst, port }: PacketQuery): readonly [request: H
 
 /**
  * The interface with an address of the lease to which containers are connected: not the tunnel device, nor `lo`, which
- * may have the lease's base address.
+ * may have the lease's base address. Prefers an interface that is up, because a leftover bridge may have the same subnet.
  */
-function bridgeOf({ addresses }: HostLinks, lease: Cidr, { device }: TracedHost): string | null {
-  const found = addresses.find(
+export function bridgeOf(host: HostLinks, lease: Cidr, device: string | null): string | null {
+  const candidates = host.addresses.filter(
     ({ iface, ip }) => cidrContains(lease, ip) && iface !== 'lo' && iface !== device,
   );
+  const found = candidates.find(({ iface }) => !isDown(host, iface)) ?? candidates[0];
   return found?.iface ?? null;
 }
 

@@ -26,6 +26,6 @@ export function bridgeRanges(
 }
 
 /** Whether the interface is administratively down, and so has no routes. A bridge that only lacks ports is up. */
-export function isDown({ links }: Interfaces, iface: string): boolean {
+export function isDown({ links }: Pick<Interfaces, 'links'>, iface: string): boolean {
   return links.some(({ name, up }) => name === iface && up === false);
 }

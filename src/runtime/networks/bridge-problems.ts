@@ -8,7 +8,7 @@ import { groupBy } from '../../lib/group-by.ts';
 import { type BridgeRange, bridgeRanges, type Interfaces, isDown } from '../../lib/net/bridges.ts';
 import { type Cidr, cidrsOverlap } from '../../lib/net/cidr.ts';
 import type { EngineNetwork } from '../engine/engine.ts';
-import { CNI_BRIDGE, LEASE_BRIDGES } from '../names.ts';
+import { CNI_BRIDGE, LEASE_BRIDGES, RUNTIME_BRIDGES } from '../names.ts';
 import type { ContainerNetwork } from './problems.ts';
 
 export interface HostBridges {
@@ -59,6 +59,7 @@ function formerSubnets(
     subnets.some((subnet) => cidrsOverlap(subnet, range));
   const isFormer = ({ bridge, range }: BridgeRange): boolean => {
     if (isIn(leases, range) || isOfEngine(host, bridge)) return false;
+    if (isDown(host.interfaces, bridge) && !RUNTIME_BRIDGES.includes(bridge)) return false;
     return isIn(draining, range) || (bridge === CNI_BRIDGE && (hasCniConfig || isIn(networks, range)));
   };
   const byBridge = groupBy(bridgeRanges(host.interfaces).filter(isFormer), ({ bridge }) => bridge);

@@ -54,3 +54,7 @@ test('the advice for Podman stops the agent first, which would recreate the netw
     '"tsflannel down" and "podman network rm tsflannel"',
   );
 });
+
+test('a leftover bridge that is down is not blamed for a draining subnet', () => {
+  expect(codesOf({ down: '10.4.1.1/24' })).toEqual([]);
+});

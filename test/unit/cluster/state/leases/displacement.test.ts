@@ -3,6 +3,7 @@ import { displacement } from '../../../../../src/cluster/state/leases/lease-comm
 import { bridgesOn } from '../../../../../src/dataplane/interface/interface-watcher.ts';
 import { toCidr } from '../../../../../src/lib/net/cidr.ts';
 import { toIp } from '../../../../../src/lib/net/ip.ts';
+import { address as addressOn, link } from '../../../../support/kernel-samples.ts';
 import { acquireCommand, attributes, cluster, node } from '../samples.ts';
 
 const addresses = [
@@ -23,10 +24,19 @@ const addresses = [
 
 describe('the bridges on a subnet', () => {
   it('include only foreign devices', () => {
-    const on = (subnet: string) => bridgesOn(addresses, [toCidr(subnet)]);
+    const on = (subnet: string) => bridgesOn({ links: [], addresses }, [toCidr(subnet)]);
     expect(on('10.5.1.0/24')).toEqual(['docker0']);
     expect(on('10.5.2.0/24')).toEqual([]);
     expect(on('192.0.2.0/24')).toEqual(['eth0']);
+  });
+
+  it('include a bridge that is down only if a runtime brings it up again', () => {
+    const names = ['cni0', 'leftover', 'tsfl0'];
+    const host = {
+      links: names.map((name, index) => link(name, index, { kind: 'bridge', up: false })),
+      addresses: names.map((name) => addressOn(name, '10.5.1.1')),
+    };
+    expect(bridgesOn(host, [toCidr('10.5.1.0/24')])).toEqual(['cni0', 'tsfl0']);
   });
 });
 
