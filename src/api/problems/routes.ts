@@ -74,6 +74,26 @@ export const ROUTE_PROBLEMS = {
       `The IPv${family} routing rule with priority ${priority} comes before tsflannel's, and ${table === null ? `drops ${DIVERTED_TRAFFIC[traffic]}` : `diverts ${DIVERTED_TRAFFIC[traffic]} to table ${table}`}.`,
     fix: foreignRuleFix,
   }),
+  'drop-rule-bypassed': define<Pick<ForeignRule, 'family' | 'priority'>>({
+    title: 'Routing rule does not block containers',
+    severity: 'warning',
+    check: 'D01',
+    examples: [{ family: 4, priority: 6000 }],
+    text: ({ family, priority }) =>
+      `The IPv${family} routing rule with priority ${priority} drops no packets to containers, because tsflannel's rule has to precede an earlier foreign rule.`,
+    fix: ({ family }) =>
+      `Delete the rule, or recreate it before the rules that "ip -${family} rule" shows with "proto 139".`,
+  }),
+  'vpn-exception-at-risk': define<Pick<ForeignRule, 'family' | 'priority'>>({
+    title: 'VPN can overtake its exception',
+    severity: 'warning',
+    check: 'D01',
+    examples: [{ family: 4, priority: 100 }],
+    text: ({ family, priority }) =>
+      `tsflannel's IPv${family} routing rule precedes the rule with priority ${priority}. When wg-quick restarts, its rules can get ahead of both, and cut off any SSH access that depends on rule ${priority}.`,
+    fix: () =>
+      `If wg-quick's PostUp adds the rule and PreDown deletes it, use priority 5 in both. Otherwise give the VPN's rules priorities. See "Routing rules" in docs/guides/vpn.md.`,
+  }),
   'route-into-cluster': define({
     title: 'Foreign route cuts this host off',
     severity: ({ hosts }: RouteIntoCluster) => (hosts.length > 0 ? 'error' : 'warning'),
@@ -209,10 +229,10 @@ function foreignRuleFix({ family, priority, table, remedy }: ForeignRule): strin
     case 'exempt-network':
       if (table === null)
         return `${find} Narrow it so that it does not cover ${remedy.network}, and keep its priority.`;
-      return `Delete any routes within ${remedy.network} from table ${table}. Then run "ip -${family} route add throw ${remedy.network} table ${table}", now and at each boot. The agent checks again within a minute.`;
+      return `Delete any routes within ${remedy.network} from table ${table}. Then run "ip -${family} route add throw ${remedy.network} table ${table}", now and at each boot or VPN start. The agent checks again within a minute.`;
     case 'exempt-marks':
-      return `${find} Add a copy with the same priority and "fwmark 0/${remedy.mask}", then delete the original.`;
+      return `${find} Add a copy with the same priority and "fwmark 0/${remedy.mask}", then delete the original. Make the same change in the configuration that adds the rule at each boot or VPN start.`;
     case 'renumber':
-      return `${find} Raise its priority above 100, but keep the order of all foreign rules, because your SSH access may depend on that order.`;
+      return `${find} Raise its priority above 100, but keep the order of all foreign rules, because your SSH access may depend on that order. Make the same change in the configuration that adds the rule.`;
   }
 }

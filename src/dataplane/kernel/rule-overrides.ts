@@ -13,6 +13,7 @@ import { hex, MARKS } from '../../linux/firewall/marks.ts';
 import type { ActualRule, ActualState, Kernel, RoutedPacket } from '../../linux/kernel.ts';
 import { isOurRule, LOCAL_TABLE, MAIN_TABLE } from '../../linux/ownership.ts';
 import { EXTERNAL_ADDRESS, isContainerBridge } from './misrouted.ts';
+import { ruleOrderProblems } from './rule-order.ts';
 
 /** The most packets that one search looks up. */
 const LOOKUPS_MAX = 64;
@@ -29,7 +30,7 @@ interface Contest {
   readonly packet: RoutedPacket;
 }
 
-/** One problem for each foreign rule that wins. Rejects with a KernelError. */
+/** One problem for each foreign rule that wins, then the warnings about the rules' order. Rejects with a KernelError. */
 export async function ruleOverrides(
   kernel: Pick<Kernel, 'tableOf'>,
   routing: Routing,
@@ -43,7 +44,7 @@ export async function ruleOverrides(
     const facts = { family, priority, table, traffic: trafficOf(ours), remedy: remedyFor(ours, foreign) };
     winners.set(foreign, problem('foreign-rule', facts));
   }
-  return [...winners.values()];
+  return [...winners.values(), ...ruleOrderProblems(routing.desired.rules, routing.actual.rules)];
 }
 
 /** Chooses a change that frees our packets and keeps the order of the foreign rules, on which remote access may depend. */

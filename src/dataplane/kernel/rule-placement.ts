@@ -8,7 +8,7 @@
  * Cilium and VRF setups move the rule "lookup local" away from priority 0. Where our rules must precede it, they get copies
  * that look up the local table for the same packets.
  */
-import { type Cidr, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
+import { type Cidr, cidrCovers, cidrsOverlap, hostCidr } from '../../lib/net/cidr.ts';
 import { FAMILIES, type Family } from '../../lib/net/ip.ts';
 import type { DesiredState, Rule } from '../../linux/desired-state.ts';
 import type { ActualRule, ActualState } from '../../linux/kernel.ts';
@@ -62,11 +62,12 @@ function localRulePriority(family: Family, { rules, withoutFirstRule }: FoundRul
 /** Gives each rule the last free priority before its rivals and before our next rule. */
 function aheadOfRivals(rules: readonly Rule[], host: Surroundings): readonly Rule[] {
   const lastFirst = [...new Set(rules.map(({ priority }) => priority))].sort((a, b) => b - a);
+  const withoutBlocks = host.foreign.filter((other) => !rules.some((rule) => blocksContainers(other, rule)));
   const placed: Rule[] = [];
   let next = MAIN_RULE_PRIORITY;
   for (const nominal of lastFirst) {
     const group = rules.filter(({ priority }) => priority === nominal);
-    const passable = host.foreign.filter((other) => mayOvertake(other, nominal));
+    const passable = withoutBlocks.filter((other) => mayOvertake(other, nominal));
     const rivals = passable.filter((other) => group.some((rule) => isRival(other, rule, host)));
     const before = rivals.reduce((lowest, { priority }) => Math.min(lowest, priority), next);
     const priority = freePriorityBefore(before, passable);
@@ -74,6 +75,12 @@ function aheadOfRivals(rules: readonly Rule[], host: Surroundings): readonly Rul
     next = priority;
   }
   return placed;
+}
+
+/** Whether a foreign rule drops packets to addresses within the network of our rule. A VPN's kill switch is wider. */
+export function blocksContainers(other: ActualRule, ours: Rule): boolean {
+  if (other.action !== 'drop' || other.isInverted) return false;
+  return ours.to !== null && other.to !== null && cidrCovers(ours.to, other.to);
 }
 
 /** Whether our rule may go before a foreign rule. Users block container traffic with early rules that drop packets. */

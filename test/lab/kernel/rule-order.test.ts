@@ -143,6 +143,31 @@ describe.each([
     await expectSameOrderAndRoutedContainers();
   });
 
+  test('an exception that our rules precede is reported, and survives that restart at the advised priority', async () => {
+    const up = (priority: number): string[] => [
+      ...WG_QUICK,
+      `add priority ${priority} from ${address} lookup 200`,
+    ];
+    const down = (priority: number): string[] => up(priority).map((line) => line.replace('add', 'delete'));
+    await onBothHosts(up(100));
+    expect(await problemTexts()).toEqual([expect.stringContaining('When wg-quick restarts')]);
+    await onBothHosts([...down(100), ...up(5)]);
+    expect(await problemTexts()).toEqual([]);
+    await onBothHosts([...down(5), ...up(5)]);
+    await expectSameOrderAndRoutedContainers();
+  });
+
+  test.each(['before', 'after'])(
+    'a block without a priority that is added %s our rules stays in force',
+    async (when) => {
+      if (when === 'after') await reconcile();
+      await onBothHosts([`add to ${container} prohibit`]);
+      await reconcile();
+      await expect(host.ip(`route get ${container}`)).rejects.toThrow('Permission denied');
+      expect(await opsTo(DESIRED, kernel)).toEqual([]);
+    },
+  );
+
   test('the early rules that version 0.6.0 has left are moved back', async () => {
     await kernel.apply(DESIRED.rules.map((rule) => ({ kind: 'rule-add', rule })));
     await reconcile();

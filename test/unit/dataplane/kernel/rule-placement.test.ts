@@ -24,6 +24,10 @@ const WITH_PORTS: readonly Rule[] = [
 const LAST = '32763, 32764, 32765';
 const CILIUM = [foreignRule(9, 2004, { mark: 0x200, mask: 0xf00 }), foreignRule(100, LOCAL_TABLE)];
 
+function dropTo(range: string): ActualRule {
+  return foreignRule(1000, 0, { action: 'drop', to: toCidr(range) });
+}
+
 /** Our priorities, with `local` after those of lookups in the local table. */
 function placed(desired: readonly Rule[], rules: readonly ActualRule[], isLocalMoved = false): string {
   return placeRules(
@@ -48,6 +52,10 @@ describe('with the local rule at priority 0', () => {
       '48, 49, 32765',
     ],
     ['a rule that drops', [foreignRule(50, 0, { action: 'drop' })], '32765', LAST],
+    ['a block of a subnet', [dropTo('10.5.2.0/24')], '32765', LAST],
+    ['a block of the network', [dropTo('10.5.0.0/16')], '32765', LAST],
+    ['a block of a wider range', [dropTo('10.0.0.0/8')], '999', '997, 998, 999'],
+    ['an inverted block', [{ ...dropTo('10.5.2.0/24'), isInverted: true as const }], '999', '997, 998, 999'],
     ['a rule that leaves no room', [foreignRule(12, 100), foreignRule(40, 101)], '39', '37, 38, 39'],
     ['a taken priority', [foreignRule(99, MAIN_TABLE), foreignRule(100, 101)], '98', '96, 97, 98'],
     ['a second local rule', [foreignRule(100, LOCAL_TABLE)], '32765', LAST],
