@@ -1,7 +1,7 @@
 /** Problems of the firewall: tsflannel's own rules, and foreign rules that drop container traffic. */
 
 import { shortList } from '../../lib/errors.ts';
-import { toCidr } from '../../lib/net/cidr.ts';
+import { cidrBase, hostCidr, toCidr } from '../../lib/net/cidr.ts';
 import { define, list } from './definition.ts';
 import {
   type FirewalldSteps,
@@ -64,7 +64,11 @@ export const FIREWALL_PROBLEMS = {
       const ways = flows.map(
         ({ from, to }) => `from ${from} to ${to === null ? 'external networks' : 'containers'}`,
       );
-      return `firewalld rejects connections that its policy ${policy} does not list: ${shortList(ways)}.`;
+      const hasHost = flows.some(({ from }) => from === hostCidr(cidrBase(from)));
+      const condition = hasHost
+        ? ' A member sends from its own address only if it runs without --ip-masq.'
+        : '';
+      return `firewalld rejects connections that its policy ${policy} does not list: ${shortList([...new Set(ways)])}.${condition}`;
     },
     fix: forwardingAdvice,
   }),

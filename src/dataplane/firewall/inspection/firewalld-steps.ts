@@ -11,7 +11,12 @@ import { type Cidr, cidrCovers, hostCidr, parseCidr } from '../../../lib/net/cid
 import { parseIp } from '../../../lib/net/ip.ts';
 import type { NftChain } from '../../../linux/firewall/nft-chains.ts';
 import { LEASE_BRIDGES } from '../../../runtime/names.ts';
-import type { FirewallConfig, FirewallFamily } from '../rules/config.ts';
+import {
+  containerSubnets,
+  type FirewallConfig,
+  type FirewallFamily,
+  formerSubnets,
+} from '../rules/config.ts';
 import {
   BRIDGES_ZONE_NAME,
   POLICY_FILE,
@@ -55,9 +60,9 @@ export function rangeSteps(chains: readonly NftChain[], config: FirewallConfig):
   const permitted = accepts?.rules.flatMap((rule) => flowOfRule(rule) ?? []) ?? [];
   const hasPods = families.some((family) => hasCniBridge(config, family));
   const wanted = [
-    ...families.flatMap(containerFlows),
+    ...families.flatMap((family) => containerFlows(config, family)),
     // Podman permits outbound connections only until a reload, and the CNI plugins never do.
-    ...families.map(({ subnet }) => ({ from: subnet, to: null })),
+    ...families.flatMap(containerSubnets).map((subnet) => ({ from: subnet, to: null })),
     ...families.flatMap(inboundFlows),
   ];
   const flows = wanted.filter((flow) => !permitted.some((wider) => covers(wider, flow)));
@@ -116,14 +121,23 @@ function hasCniBridge({ engine }: FirewallConfig, { bridge }: FirewallFamily): b
   return !engine?.networks.some(({ device }) => device === bridge);
 }
 
-function containerFlows({ network, named }: FirewallFamily): readonly Flow[] {
-  const namedRanges = named?.local.map(({ range }) => range) ?? [];
-  return [network, ...namedRanges].map((range) => ({ from: range, to: range }));
+/** The flows to this host's containers from other containers. The outbound flows cover the way to peers' former subnets. */
+function containerFlows(config: FirewallConfig, family: FirewallFamily): readonly Flow[] {
+  const shared = [family.network, ...formerSubnets(config, family)];
+  const named = family.named?.local.map(({ range }) => ({ from: range, to: range })) ?? [];
+  return [...flowsToShared(shared, family), ...named];
 }
 
 /** Each sender is listed, so that containers stay closed to other machines while tsflannel's own rules are missing. */
-function inboundFlows({ network, allowedSources = [], directSenders = [] }: FirewallFamily): readonly Flow[] {
-  return [...allowedSources, ...directSenders.map(hostCidr)].map((from) => ({ from, to: network }));
+function inboundFlows(family: FirewallFamily): readonly Flow[] {
+  const { allowedSources = [], directSenders = [] } = family;
+  return flowsToShared([...allowedSources, ...directSenders.map(hostCidr)], family);
+}
+
+/** The flows from each source to the shared network, and to this host's subnets from an earlier `Network` setting. */
+function flowsToShared(sources: readonly Cidr[], family: FirewallFamily): readonly Flow[] {
+  const former = containerSubnets(family).filter((subnet) => !cidrCovers(family.network, subnet));
+  return [family.network, ...former].flatMap((to) => sources.map((from) => ({ from, to })));
 }
 
 function covers(wider: Flow, { from, to }: Flow): boolean {

@@ -9,13 +9,14 @@ import { type FirewalldSteps, type Flow, isFirewalldRule } from '../../../api/pr
 import type { Problem } from '../../../api/status.ts';
 import { sliceOf } from '../../../cluster/state/networks/named-network.ts';
 import { groupBy } from '../../../lib/group-by.ts';
-import { type Cidr, cidrBase, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
+import { type Cidr, cidrBase, cidrCovers, cidrFamily, cidrLast } from '../../../lib/net/cidr.ts';
 import { type Family, type Ip, ipAdd, toIp } from '../../../lib/net/ip.ts';
 import { firstUplink } from '../../../lib/net/uplinks.ts';
 import { IPTABLES } from '../../../linux/firewall/iptables-text.ts';
 import { MARKS } from '../../../linux/firewall/marks.ts';
 import { NETWORK_DEVICE, type RuntimeName } from '../../../runtime/names.ts';
 import {
+  containerSubnets,
   type FirewallConfig,
   type FirewallFamily,
   type FirewallNetwork,
@@ -153,14 +154,17 @@ function firewalldSteps(
 
 /** The warning about senders that came after the policy by address, such as a new host on the LAN. */
 function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: FirewallFamily): readonly Problem[] {
-  const { network, subnet, bridge } = family;
+  // A bridge that is still on a draining subnet is unknown, but the policy treats all bridges alike.
+  const bridge = family.bridge ?? (family.draining === undefined ? undefined : NETWORK_DEVICE);
   const nftables = firewalldChains(rules);
   if (bridge === undefined || nftables.length === 0) return [];
   const steps = rangeSteps(nftables, { ...config, families: [family] });
   if (steps === null || steps.isNew) return [];
-  const version = cidrFamily(subnet);
+  const version = cidrFamily(family.subnet);
   const uplink = firstUplink(config);
   const isRejected = ({ from, to }: Flow): boolean => {
+    const subnet = containerSubnets(family).find((own) => cidrCovers(to ?? from, own));
+    if (subnet === undefined) return false;
     const way =
       to === null
         ? { src: containerIn(subnet), dst: EXTERNAL_HOST[version], in: bridge, out: uplink }
@@ -169,7 +173,7 @@ function outdatedPolicy(rules: Ruleset, config: FirewallConfig, family: Firewall
       evaluatePacket({ iptables: [], nftables }, ['forward'], { ...ping(version), ...way }).verdict === 'drop'
     );
   };
-  const flows = steps.flows.filter(({ to }) => to === null || to === network).filter(isRejected);
+  const flows = steps.flows.filter(isRejected);
   return flows.length === 0 ? [] : [problem('firewalld-policy-outdated', { ...steps, flows })];
 }
 

@@ -216,6 +216,7 @@ describe("firewalld, for a bridge outside Docker's zone", () => {
     const [found] = problems(withPolicy([WITHIN]));
     expect(found).toMatchObject({
       code: 'firewalld-policy-outdated',
+      text: expect.stringContaining('only if it runs without --ip-masq'),
       fix: expect.stringContaining('10.0.0.12'),
     });
     expect(found?.fix).not.toMatch(/--new-policy|--reload|source address=10.5/);
@@ -227,6 +228,18 @@ describe("firewalld, for a bridge outside Docker's zone", () => {
     ['another policy', withPolicy([WITHIN], MEMBER)],
   ])('has no problem once that host is permitted by %s', (_, nft) => {
     expect(problems(nft)).toEqual([]);
+  });
+
+  test('gets the rules between the network and former subnets while its bridge is on a draining subnet', () => {
+    const { bridge: _, ...family } = firewallFamily({ draining: [toCidr('10.4.1.0/24')] });
+    const peers = [{ subnet: toCidr('10.4.7.0/24'), iface: 'eth0', mac: null }];
+    const nft = withPolicy([WITHIN, WITHIN.replaceAll('10.5', '10.4'), 'ip saddr 10.4.1.0/24 accept']);
+    const config = firewallConfig({ peers, families: [family] });
+    const [found] = foreignDrops({ iptables: [], nftables: parseNftRuleset(nft) }, config, family);
+    expect([...new Set(found?.fix?.match(/source [^']*/g))]).toEqual([
+      'source address=10.4.7.0/24 destination address=10.5.0.0/16 accept',
+      'source address=10.5.0.0/16 destination address=10.4.1.0/24 accept',
+    ]);
   });
 
   test('does not get the same commands again if an earlier policy rejects the packets', () => {
