@@ -29,6 +29,7 @@ import { networkDetails, networkEntry, networkOptions, serviceEntry } from './ne
 import { lastRole, portDetails, portExamination } from './ports.ts';
 import { status, WAIT_TARGETS } from './status.ts';
 import { tcpPort, whyFields } from './why.ts';
+import { goneHosts } from './prune.ts';
 
 export const PROTOCOL_VERSION = 1;
 export const MAX_REQUEST_BYTES = 1 << 20;
@@ -166,6 +167,10 @@ export const METHODS = {
   /** The forwarded ports that the removal of a member would leave without an entry host or a target host. */
   memberPorts: { params: looseObject({ node: string }), answer: array(lastRole) },
   memberRemove: { params: looseObject({ node: string, yes: boolean }), answer: answers.removedMember },
+  /** The learners that no voter has reached for `downForMs`. */
+  memberGone: { params: looseObject({ downForMs: number }), answer: goneHosts },
+  /** Removes those of the hosts with these ids that are still gone, and lists them. */
+  memberPrune: { params: looseObject({ downForMs: number, ids: array(string) }), answer: goneHosts },
   transferLeader: { params: looseObject({ node: nullable(string) }), answer: withChanged(answers.newLeader) },
   /** Connects to the member at an address or DNS name, and returns that member's name. */
   contact: {

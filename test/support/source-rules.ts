@@ -44,6 +44,7 @@ export const CLUSTER_LAYERS = [
   'time/',
   'peers/',
   'voting/',
+  'absence/',
   'leader/',
   'admission/',
   'replica/',

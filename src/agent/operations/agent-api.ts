@@ -38,6 +38,7 @@ import { listServices } from './reports/services.ts';
 import { examinedStatus, listRoutes, waitFor } from './reports/status.ts';
 import { why } from './reports/why.ts';
 import { leaveCluster } from './teardown/leave.ts';
+import { listGoneHosts, pruneHosts } from './cluster/prune.ts';
 
 export function agentApi(agent: RunningAgent): AgentApi {
   const { network, cluster, extras } = agent;
@@ -117,6 +118,8 @@ export function agentApi(agent: RunningAgent): AgentApi {
     memberDrain: async ({ node, drained }, call) => setDrained(asMember(call), node, drained),
     memberPorts: async ({ node }) => read((_, state) => lastRolesOf(state, node)).data,
     memberRemove: async ({ node, yes }, call) => removeMember(await afterBackup(call), node, yes),
+    memberGone: async ({ downForMs }, call) => listGoneHosts(asVoter(call), downForMs),
+    memberPrune: async ({ downForMs, ids }, call) => pruneHosts(await afterBackup(call), downForMs, ids),
     transferLeader: async ({ node }, call) => transferLeader(asVoter(call), node),
     contact: async (endpoint, call) => contactMember(asMember(call), endpoint),
     leave: async ({ yes }, call) => {

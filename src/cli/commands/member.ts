@@ -11,6 +11,7 @@ import { duration, hostAddresses, hostName, orDash, shortId, table } from '../te
 import { lastRoleWarning } from '../text/port-text.ts';
 import { drain, resume } from './drain.ts';
 import { matchPeer } from './paths.ts';
+import { prune } from './prune.ts';
 
 const list: CommandSpec = {
   usage: 'ls',
@@ -128,5 +129,5 @@ const transferLeader: CommandSpec = {
 export const member: CommandGroup = {
   name: 'member',
   summary: 'list, drain, promote or remove hosts; HOST is a name, id or address',
-  commands: [list, drain, resume, promote, demote, remove, transferLeader],
+  commands: [list, drain, resume, promote, demote, remove, prune, transferLeader],
 };

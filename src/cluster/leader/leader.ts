@@ -40,6 +40,7 @@ import { type ObservingReplica, VoterChanges } from '../voting/voter-changes.ts'
 import { handOverAddresses } from './address-handover.ts';
 import { type LevelObstacle, levelError, requestedFeature } from './level-error.ts';
 import type { MemberLevels } from './member-levels.ts';
+import { withPruneAdvice } from '../absence/shortage.ts';
 
 export type LeaderRequest = RequestOf<'propose' | 'read-index' | 'transfer-leadership'>;
 
@@ -199,6 +200,7 @@ export class Leadership {
       this.voterChanges.recheck(proposal.nodeId);
       return answer;
     }
+    if (proposal.kind === 'acquire') return this.#withAdvice(await this.#append(proposal));
     return proposal.kind === 'member-remove' ? await this.#remove(proposal) : await this.#append(proposal);
   }
 
@@ -247,6 +249,13 @@ export class Leadership {
       (token) => token.expiresAt <= now && checkToken(token, state.time).ok,
     );
     if (subnets.length > 0 || hasTokenExpired) await this.propose({ kind: 'mark-absent', subnets });
+  }
+
+  #withAdvice(answer: AnswerOf<'applied' | 'uncertain'>): AnswerOf<'applied' | 'uncertain'> {
+    const { state } = this.#replica;
+    if (answer.kind !== 'applied' || answer.result.kind !== 'refused' || state === null) return answer;
+    const disconnected = this.#node.status().configuration.learners.filter((id) => !this.#replica.hears(id));
+    return { ...answer, result: withPruneAdvice(answer.result, state, disconnected) };
   }
 
   /** Transfers leadership to `target` or, if that is null, to the best successor. */

@@ -16,16 +16,15 @@ import { problem } from '../../api/problems/catalogue.ts';
 import type { Problem } from '../../api/status.ts';
 import { deadline } from '../../lib/deadline.ts';
 import type { Log } from '../../lib/log.ts';
-import { cidrBase, cidrFamily } from '../../lib/net/cidr.ts';
 import type { pingOnce } from '../../linux/icmp/ping.ts';
 import { keyOf } from '../certificates/credentials.ts';
 import type { Identity } from '../certificates/identity.ts';
 import { proveIdentity, provesIdentity } from '../rpc/join-proofs.ts';
 import { type AnswerOf, encodeRpc, parseRpcAnswer, type RequestOf, type RpcClient } from '../rpc/rpc.ts';
-import { leaseKey, subnetOf } from '../state/leases/lease.ts';
 import { type Member, nodeIdOf } from '../state/members/member.ts';
 import type { NodeId } from '../state/members/node-id.ts';
-import { type ClusterState, ownLease } from '../state/state.ts';
+import type { ClusterState } from '../state/state.ts';
+import { probeSubnet } from './subnet-probe.ts';
 
 /** How long the original has to respond. Every host that has really moved waits this long. */
 const RESPONSE_MS = 500;
@@ -130,14 +129,14 @@ export class PresenceServer {
     const member = state?.members.get(nodeId);
     if (state === null || member === undefined) return 'nothing';
     // The sender has closed its own sessions, so a session that still works leads to another machine.
-    const [response, isUp] = await Promise.all([
+    const [response, probe] = await Promise.all([
       replica.reachesAgent(member.replicaId)
         ? replica.ask(member.replicaId, { method: 'probe' }, deadline(RESPONSE_MS))
         : undefined,
-      pingsSubnet && isSubnetUp(this.#ping, state, replica.identity.nodeId, nodeId),
+      pingsSubnet && probeSubnet(this.#ping, state, replica.identity.nodeId, nodeId),
     ]);
     if (response !== undefined) return 'agent';
-    return isUp ? 'subnet' : 'nothing';
+    return probe === 'replied' ? 'subnet' : 'nothing';
   }
 
   #record(nodeId: NodeId, address: string): void {
@@ -146,28 +145,6 @@ export class PresenceServer {
     this.#copies.set(nodeId, { address, isShared: member?.address === address, atMs: performance.now() });
     if (isNew && member !== undefined) this.#log.warn('copy-refused', copyRefused(member, address).text);
   }
-}
-
-/** True if the kernel of host `to` responds at the base address of its subnet, which it does without its agent too. */
-async function isSubnetUp(
-  ping: typeof pingOnce,
-  state: ClusterState,
-  from: NodeId,
-  to: NodeId,
-): Promise<boolean> {
-  const [own, other] = [ownLease(state, from), ownLease(state, to)];
-  if (own === undefined || other === undefined || state.config.Backend.Type === 'alloc') return false;
-  const subnet = leaseKey(other);
-  const source = subnetOf(own, cidrFamily(subnet));
-  if (source === null) return false;
-  const timing = { waitMs: RESPONSE_MS, signal: deadline(RESPONSE_MS) };
-  const { kind } = await ping({
-    source: cidrBase(source),
-    to: cidrBase(subnet),
-    length: null,
-    ...timing,
-  });
-  return kind === 'answered';
 }
 
 function copyRefused({ name }: Member, address: string): Problem {

@@ -41,6 +41,7 @@ import { type ClockReading, NO_READING } from '../time/downtime.ts';
 import { haltedVoterError, missingVotersError, portError } from './replica-errors.ts';
 import { type HostViewer, type ListServer, RpcServer, type RpcServerOptions } from './rpc-server.ts';
 import { STALLED, watchForStalls } from './stall-watch.ts';
+import { RollCall } from '../absence/roll-call.ts';
 
 export interface ReplicaOptions extends RpcServerOptions {
   readonly identity: Identity;
@@ -88,6 +89,7 @@ export class Replica implements AsyncDisposable {
   readonly leadership: Leadership;
   readonly levels: MemberLevels;
   readonly presence: PresenceServer;
+  readonly rollCall: RollCall;
   readonly directory: PeerDirectory;
   readonly sessions: Sessions;
   readonly #options: ReplicaOptions;
@@ -189,6 +191,7 @@ export class Replica implements AsyncDisposable {
     this.levels = new MemberLevels(this, options.membership.levels);
     this.leadership = new Leadership(node, this, log);
     this.presence = new PresenceServer(this, options.pingOnce ?? pingOnce, log);
+    this.rollCall = new RollCall(this, options.pingOnce ?? pingOnce);
     this.#server = new RpcServer(this, options);
     this.sessions.onChange((peer) => void this.levels.probe(peer));
   }

@@ -37,6 +37,7 @@ import { authorize, type Sender } from '../state/permissions.ts';
 import { memberByReplica } from '../state/state.ts';
 import type { ClusterClock } from '../time/cluster-clock.ts';
 import { tryConnect, type Witness } from '../voting/connect-attempts.ts';
+import type { RollCall } from '../absence/roll-call.ts';
 
 /** Answers members' queries about this host. Throws TsflannelError to refuse a query. */
 export type HostViewer = (query: HostQuery) => Promise<object>;
@@ -52,6 +53,7 @@ interface ServingReplica extends AdmittingReplica, ForwardingReplica, Pick<Witne
   readonly credentials: AdmittingReplica['credentials'] & Pick<Credentials, 'caKeys'>;
   readonly clock: Pick<ClusterClock, 'reading'>;
   readonly presence: Pick<PresenceServer, 'respond'>;
+  readonly rollCall: Pick<RollCall, 'respond'>;
   peers(): readonly PeerStatus[];
   readonly directory: Pick<PeerDirectory, 'endpointsOf' | 'publicEndpointOf'>;
   missingVoters(): readonly { readonly name: string }[];
@@ -86,6 +88,7 @@ const ALLOWED: Readonly<
   'try-connect': 'voter',
   'blocked-hosts': 'member',
   'member-levels': 'member',
+  'roll-call': 'voter',
 };
 
 export class RpcServer {
@@ -162,6 +165,8 @@ export class RpcServer {
       }
       case 'member-levels':
         return { kind: 'member-levels', levels: replica.levels.recordsOf(request.replicas) };
+      case 'roll-call':
+        return await replica.rollCall.respond(request.replicas);
       case 'forward':
         return await this.#forwarder.forward(caller.replica, request);
       default:

@@ -46,6 +46,8 @@ import { address, hostQuery, QUERY_FIELDS } from './queries/registry.ts';
 export const ADDRESS_LOOKUPS_MAX = 64;
 /** The maximum number of replicas in one `try-connect` request. */
 export const CONNECT_TARGETS_MAX = 16;
+/** The maximum number of replicas in one `roll-call` request. Older voters get `whereabouts` in its place. */
+export const ROLL_CALL_MAX = ADDRESS_LOOKUPS_MAX;
 export const LIST_MAX = 1_024;
 const MESSAGE_LENGTH_MAX = 1_024;
 
@@ -131,9 +133,19 @@ const REQUESTS = {
   lists: LISTS_REQUEST,
   /** Asks a voter which feature levels these replicas supported when they were last seen. */
   'member-levels': { replicas: list(replicaId, MEMBERS_MAX) },
+  /** Asks a voter to probe these replicas' hosts now, and to report on its sessions with them. */
+  'roll-call': { replicas: list(replicaId, ROLL_CALL_MAX) },
 };
 
 const addressList = list(openObject({ replica: replicaId, endpoint: ipEndpoint }), ADDRESS_LOOKUPS_MAX);
+
+const hostContact = openObject({
+  replica: replicaId,
+  isConnected: boolean,
+  /** The time since the voter's last session with the host ended; null if it has had none within `watchedMs`. */
+  disconnectedMs: nullable(integer(0)),
+  probe: oneOf('replied', 'unanswered', 'impossible'),
+});
 
 const ANSWERS = {
   probe: {
@@ -190,6 +202,8 @@ const ANSWERS = {
   },
   lists: LISTS_PAGE,
   'member-levels': { levels: levelRecords },
+  /** `watchedMs` is how long the responding agent has run as a voter. */
+  'roll-call': { watchedMs: integer(0), hosts: list(hostContact, ROLL_CALL_MAX) },
   /** It is not known whether the request was carried out. The sender can repeat it with the same ids. */
   uncertain: {},
   refused: {

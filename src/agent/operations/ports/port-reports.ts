@@ -15,6 +15,7 @@ import { unknownVerdict } from '../../../services/ports/verdicts.ts';
 import { localState, nodeRef, type Operation } from '../operation.ts';
 import { type QueryFailure, queryAll, queryHost } from '../queries/query-host.ts';
 import { hasAddress } from './port-probes.ts';
+import type { NodeId } from '../../../cluster/state/members/node-id.ts';
 
 interface Report {
   readonly member: Member;
@@ -96,11 +97,15 @@ async function reportOfEntry(
 
 /** Throws TsflannelError unless `node` is a member. */
 export function lastRolesOf(state: ClusterState, node: string): readonly LastRole[] {
-  const leaving = orThrow(memberToChange(state, node)).member.nodeId;
-  const staying = [...state.members.keys()].filter((host) => host !== leaving);
+  return lastRolesOfAll(state, [orThrow(memberToChange(state, node)).member.nodeId]);
+}
+
+/** The same for several hosts that are removed together. */
+export function lastRolesOfAll(state: ClusterState, leaving: readonly NodeId[]): readonly LastRole[] {
+  const staying = [...state.members.keys()].filter((host) => !leaving.includes(host));
   return state.ports.flatMap((port): readonly LastRole[] => {
     const isLast = (hasRole: typeof isEntry): boolean =>
-      hasRole(port, leaving) && !staying.some((host) => hasRole(port, host));
+      leaving.some((host) => hasRole(port, host)) && !staying.some((host) => hasRole(port, host));
     if (isLast(isEntry)) return [{ port: mappingText(port), role: 'entry' }];
     return isLast(isTarget) ? [{ port: mappingText(port), role: 'target' }] : [];
   });

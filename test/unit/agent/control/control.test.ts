@@ -84,6 +84,8 @@ describe('control socket calls', () => {
       memberPorts: { node: 'b' },
       catchUp: { scope: 'host' },
       memberRemove: { node: 'b', yes: true },
+      memberGone: { downForMs: 1 },
+      memberPrune: { downForMs: 1, ids: ['3f2a'] },
       memberDrain: { node: null, drained: true },
       transferLeader: { node: null },
       hostWhy: { node: 'host-a', ip: '10.5.42.7', from: null },

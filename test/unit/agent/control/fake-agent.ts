@@ -216,6 +216,8 @@ export function fakeAgent(overrides: Partial<AgentApi> = {}): AgentApi {
     }),
     memberRole: async ({ role }) => ({ node: hostB, role, pending: null }),
     memberRemove: async ({ yes }) => ({ node: hostB, subnet: '10.5.23.0/24', released: yes }),
+    memberGone: async () => ({ hosts: [], forwardedPorts: [], missingVoters: [] }),
+    memberPrune: async () => ({ hosts: [], forwardedPorts: [], missingVoters: [] }),
     memberDrain: async ({ drained }) => ({
       node: hostB,
       drained,

@@ -1,0 +1,87 @@
+/** `member prune`: finds the learners that no voter reaches, and removes them with their subnets. */
+import type { ReplicaId } from '../../../../raft/index.ts';
+import type { GoneHost, GoneHosts } from '../../../api/prune.ts';
+import { downtimeMs, evidenceOf, isReached } from '../../../cluster/absence/evidence.ts';
+import { ROLL_CALL_MAX } from '../../../cluster/rpc/rpc.ts';
+import { leaseKey } from '../../../cluster/state/leases/lease.ts';
+import type { Member } from '../../../cluster/state/members/member.ts';
+import { toNodeId } from '../../../cluster/state/members/node-id.ts';
+import { type ClusterState, memberByReplica, ownLease } from '../../../cluster/state/state.ts';
+import { TsflannelError, EXIT } from '../../../lib/errors.ts';
+import { change, localState, newestState, type Operation } from '../operation.ts';
+import { lastRolesOfAll } from '../ports/port-reports.ts';
+
+interface Search {
+  readonly downForMs: number;
+  /** The node ids to check; by default those of all learners. */
+  readonly ids?: readonly string[];
+  /** Called for each host right after it was found to be gone. */
+  readonly onGone?: (member: Member) => Promise<void>;
+}
+
+export function listGoneHosts(operation: Operation, downForMs: number): Promise<GoneHosts> {
+  return findGoneHosts(operation, { downForMs });
+}
+
+/** Checks the hosts again, because they may have returned while the user read the list. */
+export function pruneHosts(
+  operation: Operation,
+  downForMs: number,
+  ids: readonly string[],
+): Promise<GoneHosts> {
+  return findGoneHosts(operation, { downForMs, ids, onGone: (member) => remove(operation, member) });
+}
+
+async function findGoneHosts(operation: Operation, { downForMs, ids, onGone }: Search): Promise<GoneHosts> {
+  const { replica, signal } = operation;
+  const state = await newestState(operation);
+  const isDisconnectedLearner = ({ replicaId }: Member): boolean =>
+    memberByReplica(replica.state, replicaId) !== undefined &&
+    !replica.isVoter(replicaId) &&
+    !replica.reachesAgent(replicaId);
+  const chosen = [...state.members.values()].filter(({ nodeId }) => ids?.includes(nodeId) ?? true);
+  const unchecked = chosen.filter(isDisconnectedLearner);
+  const hosts: GoneHost[] = [];
+  const missingVoters = new Set<ReplicaId>();
+  while (unchecked.length > 0 && !signal.aborted) {
+    const batch = unchecked.splice(0, ROLL_CALL_MAX);
+    const roll = await replica.rollCall.call(batch);
+    for (const voter of roll.missingVoters) missingVoters.add(voter);
+    for (const member of batch) {
+      const evidence = evidenceOf(roll, member);
+      const downMs = downtimeMs(state, member, evidence, replica.clusterTime);
+      if (isReached(evidence) || downMs < downForMs || !isDisconnectedLearner(member)) continue;
+      await onGone?.(member);
+      hosts.push(describe(state, member, downMs));
+    }
+  }
+  if (unchecked.length > 0) throw timedOut(unchecked.length);
+  const nodeIds = hosts.map(({ id }) => toNodeId(id));
+  return {
+    hosts,
+    forwardedPorts: lastRolesOfAll(state, nodeIds),
+    missingVoters: [...missingVoters].map((voter) => replica.nameOf(voter)),
+  };
+}
+
+async function remove(operation: Operation, { nodeId }: Member): Promise<void> {
+  try {
+    await change(operation, { kind: 'member-remove', nodeId, keepsLease: false }, 'member-removed');
+  } catch (error) {
+    // The response to an earlier attempt was lost, or somebody else has removed the host.
+    if (!(error instanceof TsflannelError) || error.refusal.code !== 'not-a-member') throw error;
+  }
+  for (const [subnet, owner] of localState(operation.replica).reservations)
+    if (owner === nodeId) await change(operation, { kind: 'unreserve', subnet }, 'unreserved');
+}
+
+function describe(state: ClusterState, { nodeId, name, drained }: Member, downMs: number): GoneHost {
+  const lease = ownLease(state, nodeId);
+  const subnet = lease === undefined ? null : leaseKey(lease);
+  return { id: nodeId, name, ...(drained && { drained }), subnet, downMs };
+}
+
+function timedOut(unchecked: number): TsflannelError {
+  const text = `Timed out with ${unchecked} of the hosts still to be checked.`;
+  return TsflannelError.of('timeout', EXIT.timeout, text, 'Run the command again with a longer --timeout.');
+}

@@ -1,0 +1,53 @@
+/** Combines what the voters report of a learner, and says whether and for how long that host is gone. Pure. */
+import type { ReplicaId } from '../../../raft/index.ts';
+import type { ProbeResult } from '../peers/subnet-probe.ts';
+import type { AnswerOf } from '../rpc/rpc.ts';
+import { type ClusterTime, LEASE_LIFETIME_MS } from '../state/leases/lease.ts';
+import type { Member } from '../state/members/member.ts';
+import { type ClusterState, ownLease } from '../state/state.ts';
+
+export type VoterReport = AnswerOf<'roll-call'>;
+
+export interface Roll {
+  readonly reports: readonly VoterReport[];
+  /** The voters that have not responded, and may reach any host. */
+  readonly missingVoters: readonly ReplicaId[];
+}
+
+export interface Evidence {
+  /** Whether any voter has a session with the host's agent. */
+  readonly isConnected: boolean;
+  /** The best result of any voter. */
+  readonly probe: ProbeResult;
+  /** How long no voter has had a session, at least. */
+  readonly disconnectedMs: number;
+}
+
+export function evidenceOf({ reports }: Roll, { replicaId }: Member): Evidence {
+  const contacts = reports.flatMap(({ hosts }) => hosts.filter(({ replica }) => replica === replicaId));
+  const probes = contacts.map(({ probe }) => probe);
+  const sinceSessions = contacts.flatMap(({ disconnectedMs }) => disconnectedMs ?? []);
+  const longestWatchMs = Math.max(0, ...reports.map(({ watchedMs }) => watchedMs));
+  return {
+    isConnected: contacts.some(({ isConnected }) => isConnected),
+    probe: (['replied', 'unanswered'] as const).find((result) => probes.includes(result)) ?? 'impossible',
+    disconnectedMs: Math.min(longestWatchMs, ...sinceSessions),
+  };
+}
+
+export function isReached({ isConnected, probe }: Evidence): boolean {
+  return isConnected || probe === 'replied';
+}
+
+/** How long a host that no voter reaches has been down, at least. Voters forget sessions when they restart, but its lease still tells. */
+export function downtimeMs(
+  state: ClusterState,
+  member: Member,
+  evidence: Evidence,
+  now: ClusterTime,
+): number {
+  const lease = ownLease(state, member.nodeId);
+  const renewedAt = lease === undefined ? member.joinedAt : lease.expiresAt - LEASE_LIFETIME_MS;
+  const expiredMs = lease?.state === 'absent' ? now - lease.expiresAt : 0;
+  return Math.max(expiredMs, Math.min(evidence.disconnectedMs, now - renewedAt));
+}
